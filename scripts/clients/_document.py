@@ -1,7 +1,8 @@
 """What a page in markdown has people type, and what it shows them below.
 
 Commands are the lines of a block marked `sh`, and those behind `$ ` in any other. A block whose first line is a comment with a
-file name is that file, and so is what `$ cat FILE` shows. `<!-- not run: REASON -->` before a block says why it cannot be run.
+file name is that file, and so is what `$ cat FILE` shows. `<!-- not run: REASON -->` before a block says why it cannot be run,
+and `<!-- copy of PATH -->` that it shows that file of the tree.
 """
 
 from __future__ import annotations
@@ -12,6 +13,9 @@ import subprocess
 
 BLOCK = re.compile(r"^(?:<!-- not run:(?P<reason>.*)-->\n)?```(?P<kind>\w*).*\n(?P<text>(?s:.*?))^```$", re.MULTILINE)
 FILE = re.compile(r"(?:#|//) ([\w-][\w./-]*\.\w+)$")
+COPY = re.compile(r"^<!-- copy of (\S+) -->\n```.*\n((?s:.*?))^```$", re.MULTILINE)
+# Two spaces set a comment off from its command.
+COMMENT = re.compile(r" {2,}# .*$")
 SHOWN_FILE = re.compile(r"cat ([\w-][\w./-]*)$")
 # A number as such has to be as it is shown; the digits of anything else, a time or a name, may be others.
 NUMBER = re.compile(r"\W*\d+\W*$")
@@ -23,6 +27,9 @@ class Command:
     line: int
     text: str
     shown: list[str] = dataclasses.field(default_factory=list)
+
+    def without_comment(self) -> str:
+        return COMMENT.sub("", self.text)
 
 
 @dataclasses.dataclass

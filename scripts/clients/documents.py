@@ -4,7 +4,8 @@
 
 Each page has a shell, a folder and a network of its own: so every port is free, nothing outside is reached, and all that was
 started ends with the page. A command has to print the lines that are shown below it, in their order, or end with status 0 where
-there are none. `_document.py` says which lines of a page are commands. Links have to lead somewhere, too.
+there are none. `_document.py` says which lines of a page are commands. Links have to lead somewhere, too, and
+a copy of a file has to equal it.
 """
 
 from __future__ import annotations
@@ -78,10 +79,11 @@ class Shell:
     def run(self, command: _document.Command) -> str:
         """Nothing, or what is wrong."""
         # Who types waits until a program in the background says that it serves.
-        background = command.text.endswith("&")
+        typed = command.without_comment()
+        background = typed.endswith("&")
         missing = list(command.shown or (["READY …"] if background else []))
         # Whoever ends a job sees its end, after which the next job has its number.
-        then = command.text.replace("kill", "wait") if re.fullmatch(r"kill( %\d)+", command.text) else ":"
+        then = typed.replace("kill", "wait") if re.fullmatch(r"kill( %\d)+", typed) else ":"
         os.write(self.commands, f'{command.text}\necho "<done $?>"\n{then}; jobs > /dev/null\n'.encode())
         printed, status = [], None
         deadline = time.monotonic() + SECONDS_MAX
@@ -161,12 +163,19 @@ def mentions(text: str) -> Iterator[str]:
             yield f"`{command}{options}`: there is no {' '.join(missing) or command}"
 
 
+def stale_copies(text: str) -> Iterator[str]:
+    """Blocks that differ from the file they show. Code gets into a page this way, because the file is what tests compile."""
+    for file, shown in _document.COPY.findall(text):
+        if not (ROOT / file).is_file() or (ROOT / file).read_text() != shown:
+            yield f"its copy of {file} differs from that file: paste the file in again"
+
+
 def run(path: pathlib.Path) -> list[str]:
     """What the page says that does not hold."""
     name, began = path.relative_to(ROOT), time.monotonic()
     text = path.read_text()
     page = _document.read(text)
-    wrong = [f"{name}: {why}" for why in (*mentions(text), *_links.broken(path))]
+    wrong = [f"{name}: {why}" for why in (*mentions(text), *stale_copies(text), *_links.broken(path))]
     with tempfile.TemporaryDirectory(prefix="ringwise-page-", ignore_cleanup_errors=True) as place:
         folder = pathlib.Path(place)
         folder.chmod(0o755)  # Functions and jobs run as users of their own.
