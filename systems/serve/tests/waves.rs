@@ -54,6 +54,11 @@ fn what_is_generated_can_be_run() {
     let server = start(&["--topology", named, "--unit-ports", "0"]);
     assert!(server.ready.contains("units=none"), "{}", server.ready);
     drop(server);
+    // As `>` writes it in Windows PowerShell.
+    let text = format!("\u{feff}{}", String::from_utf8_lossy(&drawn.stdout));
+    let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(&file, bytes).expect("a file");
+    drop(start(&["--topology", named, "--unit-ports", "0"]));
     std::fs::write(&file, "{\"nodes\":[\"a\"],\"links\":[[0,1]]}").expect("a file");
     check_refusal(PROGRAM, &["up", "--port", "0", "--topology", named], 2, "which is no node");
 }

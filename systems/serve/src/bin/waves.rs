@@ -203,7 +203,8 @@ fn text(named: Option<&Path>, usual: Option<&str>) -> Result<Option<(PathBuf, St
     if length > file::FILE_MAX as u64 {
         return Err(wrong(format!("has more than {} bytes", file::FILE_MAX)));
     }
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+    let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    let text = file::decode(&bytes).map_err(|error| wrong(error.to_string()))?;
     Ok(Some((path.to_owned(), text)))
 }
 

@@ -200,8 +200,8 @@ fn request_change(id: RequestId, change: NetworkChange, cx: &mut impl Cx) {
 
 /// Another network, from the text of a file.
 fn new_topology(request: &Request<'_>) -> Result<NetworkChange, String> {
-    let text = core::str::from_utf8(&request.body).map_err(|error| format!("this is no text: {error}"))?;
-    let network = file::read(text).map_err(|error| error.to_string())?;
+    let network = file::decode(&request.body).and_then(|text| file::read(&text));
+    let network = network.map_err(|error| error.to_string())?;
     // It becomes a part of addresses.
     let is_plain = |letter: &char| letter.is_ascii_alphanumeric() || "-_.".contains(*letter);
     let name: String =

@@ -44,7 +44,7 @@ const files = (() => {
 
   /** The network becomes that of a file. Throws with the service's own words. */
   async function load(file) {
-    const answer = await fetch(`/topology?name=${encodeURIComponent(file.name)}`, { method: "POST", body: await file.text() });
+    const answer = await fetch(`/topology?name=${encodeURIComponent(file.name)}`, { method: "POST", body: file });
     if (!answer.ok) throw new Error(`${file.name}: ${(await answer.json()).message}`);
   }
 

@@ -18,7 +18,7 @@ pub const FILE_MAX: usize = 64 << 20;
 /// Why a file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileError {
-    /// It is not JSON, or nested deeper than 127 levels: the parser's message, with line and column.
+    /// It is not text or not JSON, or nested deeper than 127 levels: the parser's message, with line and column.
     NotJson(String),
     /// A value has the wrong type, or is out of range.
     InvalidValue(String),
@@ -46,6 +46,27 @@ impl From<NetworkError> for FileError {
     }
 }
 
+/// The text of a file: UTF-8, or UTF-16 with its byte order mark, which is what `>` writes in Windows PowerShell.
+///
+/// # Errors
+/// Any other encoding: a guess at it would change names unnoticed.
+pub fn decode(bytes: &[u8]) -> Result<String, FileError> {
+    let wrong = |sentence: &str| FileError::NotJson(sentence.to_owned());
+    let from_pair = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => {
+            return core::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
+                let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+                FileError::At(line, Box::new(wrong("this is no UTF-8; save the file as UTF-8")))
+            });
+        }
+    };
+    let (pairs, rest) = bytes.as_chunks();
+    let text = char::decode_utf16(pairs.iter().copied().map(from_pair)).collect::<Result<String, _>>();
+    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| wrong("this is no UTF-16; save the file as UTF-8"))
+}
+
 /// Any JSON value. Some editors begin a file with a mark of its encoding.
 pub(crate) fn parse(text: &str) -> Result<Value, FileError> {
     serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
@@ -64,9 +85,15 @@ pub fn read(text: &str) -> Result<Network, FileError> {
     let Value::Object(object) = &value else {
         return Err(FileError::InvalidValue("a topology is an object".into()));
     };
+    // All keys have defaults, so another file, such as `config.json`, would be a network of one unit.
+    let is_tree = ["name", "port", "cpu", "children"].iter().any(|key| object.contains_key(*key));
     let network = match object.get("nodes") {
+        Some(_) if object.contains_key("edges") && !object.contains_key("links") => {
+            Err((vec![Part::Key("edges")], invalid(r#"edges are called "links" here"#)))
+        }
         Some(nodes) => graph(nodes, object.get("links")),
-        None => tree(object),
+        None if is_tree || object.is_empty() => tree(object),
+        None => Err((Vec::new(), invalid(r#"a topology has "nodes" and "links", or "name" and "children""#))),
     };
     network.map_err(|(path, error)| FileError::At(position::line(text, &path), Box::new(error)))
 }
@@ -285,6 +312,29 @@ mod tests {
         let child = "{\"name\":\"a\",\"children\":[{\"name\":\"b\"},\n{\"name\":\"c\",\"cpu\":0}]}";
         check(child, "line 2: unit \"c\" has not between 1 and 4096 processors");
         assert!(read("{\n\"nodes\": [}").unwrap_err().to_string().contains("line 2"));
+    }
+
+    #[test]
+    fn other_json_is_no_topology() {
+        let error = |text: &str| read(text).unwrap_err().to_string();
+        assert!(error(r#"{"max_cpu":75,"task_time":10}"#).contains(r#"has "nodes" and "links""#));
+        assert_eq!(
+            error("{\"nodes\":[\"a\",\"b\"],\n\"edges\":[[0,1]]}"),
+            r#"line 2: edges are called "links" here"#
+        );
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them() {
+        let text = "\u{feff}{\r\n\"name\":\"Zürich 🌊\"}\r\n";
+        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [text.as_bytes(), &little, &big] {
+            assert_eq!(read(&decode(bytes).unwrap()).unwrap().units()[0].name, "Zürich 🌊");
+        }
+        assert!(decode(&little[..little.len() - 1]).is_err());
+        let latin = decode(b"{\n\"name\":\"Z\xfcrich\"}").unwrap_err();
+        assert_eq!(latin.to_string(), "line 2: this is no UTF-8; save the file as UTF-8");
     }
 
     #[test]
