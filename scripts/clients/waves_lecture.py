@@ -5,6 +5,7 @@ On a phone, a laptop and a wide screen, in light and dark, nothing overlaps or i
 Given a second word, screenshots are left in that folder.
 """
 
+import json
 import os
 import pathlib
 import subprocess
@@ -169,21 +170,62 @@ def test_an_address_opens_at_its_moment_and_a_file_plays_without_the_service():
         assert text(browser, "now") == told
         click(browser, "back")
         assert text(browser, "when") == f"step 4 of {MESSAGES}"
+        browser.key("l")
+        assert text(browser, "when") == f"step 4 of {MESSAGES}", "a file has nothing that is live"
         browser.picture("saved.png")
         assert browser.value(FAULTS) == []
         assert browser.wrong == [], browser.wrong
 
 
+def test_a_wave_keeps_its_network_when_that_changes():
+    with eight() as net, Browser() as browser:
+        run_echo(browser, net)
+        click(browser, "back")
+        told = text(browser, "now")
+        browser.until(f"location.search.includes('at={MESSAGES}')", "the address has the moment")
+        address = browser.value("location.href")
+        browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
+        click(browser, "kill")
+        browser.until("document.querySelector('.unit.dead') !== null", "who kills a unit sees that")
+        net.ask("POST", "/units")
+        # Without its messages the address gets them from the service.
+        for each in [address, address.partition("#")[0]]:
+            open_page(browser, net, each)
+            browser.until("document.getElementById('when').textContent.startsWith('step')", "it opens there")
+            assert text(browser, "now") == told
+            units = browser.value("[...document.querySelectorAll('.unit')].map(each => each.getAttribute('class'))")
+            assert units == ["unit done"] * UNITS, units
+        assert browser.wrong == [], browser.wrong
+
+
 def test_a_dropped_file_is_the_network():
-    tree = '{"name":"top","cpu":2,"children":[{"name":"below","cpu":1,"children":[]}]}'
-    drop = """{const all = new DataTransfer(); all.items.add(new File([%r], 'two.json'));
+    name = "Zürich_" + "Halle_3_" * 7
+    tree = json.dumps({"name": name, "children": [{"name": "<b>below"}]}, ensure_ascii=False)
+    drop = """{const all = new DataTransfer(); all.items.add(new File([new Uint8Array(%r)], 'two.json'));
       document.body.dispatchEvent(new DragEvent('drop', { dataTransfer: all, bubbles: true, cancelable: true }))}"""
     with eight() as net, Browser() as browser:
+        screen(browser, 390)
         open_page(browser, net)
-        browser.value(drop % "no topology")
+        browser.value(drop % list(tree.encode("latin-1")))
         browser.until("document.getElementById('trouble').textContent.includes('two.json')", "it says what is wrong")
-        browser.value(drop % tree)
+        browser.value(drop % list(tree.encode("utf-16")))
         browser.until("document.querySelectorAll('#net circle.unit').length === 2", "the network has two units")
+        run_echo(browser, net)
+        click(browser, "next")
+        assert text(browser, "now").startswith(f"{name} starts the echo and asks <b>below"), text(browser, "now")
+        assert browser.value(FAULTS) == [], browser.value(FAULTS)
+
+
+def test_a_large_ring_has_its_units_apart_and_says_when_a_wave_is_too_long():
+    covered = """[...document.querySelectorAll('circle.unit')].map(each => ['cx', 'cy', 'r'].map(name => Number(each.getAttribute(name))))
+      .filter(([x, y, r], at, all) => at > 0 && Math.hypot(x - all[at - 1][0], y - all[at - 1][1]) < 2 * r).length"""
+    with Waves("--family", "ring", "--units", "100", "--balancer", "none") as net, Browser() as browser:
+        screen(browser, 390)
+        run_echo(browser, net)
+        assert browser.value(covered) == 0
+        click(browser, "finn")
+        browser.until("document.getElementById('now').textContent.includes('too many')", "it says why")
+        assert browser.value("document.getElementById('which').value") == "", "Next would go through the echo"
 
 
 def test_nothing_overlaps_or_is_cut_off():

@@ -3,8 +3,8 @@
 "use strict";
 
 /**
- * `page` has what this needs of the page: `history()`, `live()` (the state now), `name(unit)`, `chosen()`,
- * `show(state, wave, is_live)` and `moved()`, which is called after each change of the moment.
+ * `page` has what this needs of the page: `history()`, `live()` (the state now), `name(unit)`, `chosen()`, `too_long()`
+ * (the report on the newest wave, if it cannot be gone through), `show(state, wave, is_live)` and `moved()`, which is called after each change of the moment.
  */
 const lecture = (page) => {
   /** The most messages that a unit's panel lists: the last ones. */
@@ -54,10 +54,18 @@ const lecture = (page) => {
     say("when", when());
     $("live").setAttribute("aria-pressed", String(at === null));
     $("save").disabled = !wave;
-    const sentences = state ? words.now(state, page.name)
-      : ["Start a wave, and go through it message by message with Next and Back, or with the arrow keys.", "Select a unit to see what it knows."];
-    say("now", sentences.join(" "));
+    say("now", (state ? words.now(state, page.name) : invitation()).join(" "));
     tell_unit();
+  }
+
+  /** What can be done while no step is shown. */
+  function invitation() {
+    const how = "message by message with Next and Back, or with the arrow keys.";
+    const then = "Select a unit to see what it knows at each step.";
+    if (wave) return [`Go through ${wave.algorithm} ${wave.wave} ${how}`, then];
+    const report = page.too_long();
+    if (!report) return [`Start a wave, and go through it ${how}`, then];
+    return [`${report.algorithm} ${report.wave} has ${kit.whole(report.messages)} messages, too many to go through one by one.`, "A smaller network has fewer."];
   }
 
   function when() {

@@ -9,6 +9,9 @@ const picture = (box, choose) => {
   /** The most units with names beside them, and the most links that can be clicked. */
   const NAMES_MAX = 40;
   const CLICKED_MAX = 4000;
+  const RADIUS_MIN = 2;
+  /** The room of so many units is measured: each costs a look at all others. */
+  const MEASURED_MAX = 100;
   const [MARGIN, SIDE] = [26, 44];
   /** Messages wait at this part of their link, so that those of both directions are seen. */
   const WAITING_AT = 0.32;
@@ -76,7 +79,9 @@ const picture = (box, choose) => {
     pen.setTransform(scale, 0, 0, scale, 0, 0);
     drawing.setAttribute("viewBox", `0 0 ${width} ${height}`);
     drawn.at = drawn.places.map(([x, y]) => [SIDE + x * (width - 2 * SIDE), MARGIN + y * (height - 2 * MARGIN - 12)]);
-    drawn.radius = Math.max(3, Math.min(15, Math.sqrt((width * height) / drawn.places.length) / 5));
+    drawn.radius = Math.max(RADIUS_MIN, Math.min(15, Math.sqrt((width * height) / drawn.places.length) / 5, room() * 0.45));
+    // The rim would be all that is seen of small units.
+    drawing.style.setProperty("--rim", Math.min(1.5, drawn.radius / 4));
     for (const line of drawn.links.values()) {
       for (const each of [line, line.hit]) {
         if (!each) continue;
@@ -88,10 +93,18 @@ const picture = (box, choose) => {
       const size = drawn.alone ? 1 : Math.sqrt(drawn.members[cluster].length / (drawn.of.length / drawn.members.length));
       circle.setAttribute("cx", drawn.at[cluster][0]);
       circle.setAttribute("cy", drawn.at[cluster][1]);
-      circle.setAttribute("r", Math.max(2.5, drawn.radius * Math.min(1.8, Math.max(0.6, size))));
+      circle.setAttribute("r", Math.max(RADIUS_MIN, drawn.radius * Math.min(1.8, Math.max(0.6, size))));
     });
     place_names();
     place_flights();
+  }
+
+  /** Nine units in ten are at least so far from any other. On a ring or among leaves that is far less than the area says. */
+  function room() {
+    const every = Math.ceil(drawn.at.length / MEASURED_MAX);
+    const nearest = (one) => drawn.at.reduce((least, other) => (other === one ? least : Math.min(least, Math.hypot(one[0] - other[0], one[1] - other[1]))), Infinity);
+    const all = drawn.at.filter((_, unit) => unit % every === 0).map(nearest);
+    return all.sort((a, b) => a - b)[Math.floor(all.length / 10)];
   }
 
   /** Each name goes below, above or beside its unit, where it covers nothing; without its load if need be, or not at all. */

@@ -143,6 +143,19 @@ const replay = (() => {
   /** Messages on their way. */
   const flying = (state) => [...state.channels.values()].flat();
 
+  /**
+   * The network of a wave, from that of `/state` some time later. Units are only ever added, each with its links, so it is the
+   * first `count` of them. A unit that has received a message was alive then, and a link that has carried one was whole.
+   */
+  function network_then(now, count, got) {
+    const messages = got.filter(([, , kind]) => is_message(kind));
+    const alive = new Set(messages.flatMap(([from, to]) => [from, to]));
+    const whole = new Set(messages.flatMap(([from, to]) => [`${from}-${to}`, `${to}-${from}`]));
+    const units = now.units.slice(0, count).map((unit, id) => (alive.has(id) ? [...unit.slice(0, 4), 1, ...unit.slice(5)] : unit));
+    const links = now.links.filter(([a, b]) => a < count && b < count).map(([a, b, cut]) => [a, b, whole.has(`${a}-${b}`) ? 0 : cut]);
+    return { ...now, units, links };
+  }
+
   // ---- a wave as a short text, for addresses: `Echo:0-1.0-2.1-0`, with `g` and `l` for the given up and the late
 
   const MARKS = { gave_up: "g", late: "l" };
@@ -164,7 +177,7 @@ const replay = (() => {
     return got.includes(null) ? null : { wave: id, algorithm, units, links, got };
   }
 
-  return { start, receive, ordered, at, tree, flying, write, read, initiator };
+  return { start, receive, ordered, at, tree, flying, network_then, write, read, initiator };
 })();
 
 if (typeof module !== "undefined") module.exports = replay;

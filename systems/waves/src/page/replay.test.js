@@ -58,7 +58,14 @@ test("a neighbour that is given up is waited for no longer", () => {
   const wave = { wave: "0.1", algorithm: "Echo", units: 3, links: [[0, 1], [0, 2]], got: [[0, 1, "out"], [1, 0, "back"], [2, 0, "gave_up"]] };
   const end = replay.at(wave, 3);
   assert.ok(end.units.get(0).is_done && !end.units.has(2));
-  assert.match(words.now(end, name).join(" "), /hears nothing from unit-3.*decides: 2 units/);
+  assert.match(words.now(end, name).join(" "), /hears nothing from unit-3.*waits for nobody else and decides: 2 of 3 units/);
+});
+
+test("a wave has the network of its time", () => {
+  const unit = (id, alive) => [name(id), 8000 + id, 1, 0, alive, 0];
+  const now = { units: [unit(0, 1), unit(1, 0), unit(2, 0), unit(3, 1)], links: [[0, 1, 1], [0, 2, 1], [1, 3, 0]] };
+  const then = replay.network_then(now, 3, [[0, 1, "out"], [1, 0, "back"], [2, 0, "gave_up"]]);
+  assert.deepStrictEqual(then, { units: [unit(0, 1), unit(1, 1), unit(2, 0)], links: [[0, 1, 0], [0, 2, 1]] });
 });
 
 test("a wave over a large grid is put in order at once", () => {

@@ -23,8 +23,8 @@
   let view = null;
   let chosen = null;
 
-  const name_of = (unit) => (view && view.names[unit]) || `unit ${unit}`;
-  const port = (unit) => view.ports[unit];
+  const name_of = (unit) => (live && live.names[unit]) || `unit ${unit}`;
+  const port = (unit) => live.ports[unit];
   const chosen_unit = () => (chosen && chosen.unit !== undefined ? chosen.unit : null);
 
   function trouble(error) {
@@ -35,6 +35,7 @@
   const picture_of = picture($("net"), (what) => choose(what));
   const time = lecture({
     history: () => history, live: () => live, name: name_of, chosen: chosen_unit, picture: picture_of, moved: save_address,
+    too_long: () => [newest_lesson()].find((report) => report && report.messages > STEPS_MAX),
     show: (state, wave) => { view = state; show(wave); },
   });
 
@@ -69,7 +70,7 @@
     time.tell();
     log(update);
     // Waves that no page has watched may not be recorded: they are opened only when they are chosen.
-    if (update.sync && live.load.length > RECORDED_UNITS_MAX) followed = (live.reports.filter(is_lesson).pop() || { wave: "" }).wave;
+    if (update.sync && live.load.length > RECORDED_UNITS_MAX) followed = (newest_lesson() || { wave: "" }).wave;
     if (update.sync || notes.some((note) => note.what === "report")) {
       list_waves();
       follow();
@@ -79,15 +80,18 @@
   // ---- waves to go through
 
   /** Waves that balance come by themselves every few seconds: they do not take the place of one that was started. */
-  const is_lesson = (report) => report.purpose !== "Rebalance" && report.messages <= STEPS_MAX;
+  const newest_lesson = () => live.reports.filter((report) => report.purpose !== "Rebalance").pop();
 
   /** The wave that is offered to be gone through: the newest, unless one is gone through already. */
   let followed = "";
   function follow() {
-    const last = live.reports.filter(is_lesson).pop();
+    const last = newest_lesson();
     if (!last || last.wave === followed || time.at() !== null) return;
     followed = last.wave;
-    open_wave(last.wave);
+    if (last.messages <= STEPS_MAX) return open_wave(last.wave);
+    // Next would go through the wave before it.
+    time.choose(null);
+    list_waves();
   }
 
   function list_waves() {
@@ -105,7 +109,8 @@
       const answer = await kit.ask("GET", `/wave/${id}`);
       if (answer.steps_more) throw new Error(`Wave ${id} has too many messages to go through it.`);
       const got = answer.steps.filter((step) => step.kind !== "start").map((step) => [step.from, step.unit, step.kind]);
-      go_through(answer, id, answer.algorithm || answer.reports[0].algorithm, got, at);
+      const [report] = answer.reports.slice(-1);
+      go_through(replay.network_then(answer, report.of, got), id, report.algorithm, got, at);
     } catch (error) {
       trouble(error);
     }
@@ -192,6 +197,8 @@
   // ---- changes
 
   async function act(address) {
+    // Who starts a wave or changes the network wants to see that, and not the wave that was gone through before.
+    if (time.at() !== null) time.choose(time.wave());
     try {
       const answer = await kit.ask("POST", address);
       if (answer.status === "error") throw new Error(answer.message || "the network says no");
@@ -201,27 +208,22 @@
     }
   }
 
-  const at_unit = () => (chosen_unit() !== null && view.alive[chosen.unit] ? `&unit=${port(chosen.unit)}` : "");
-  const start_wave = (address) => {
-    // Who starts a wave wants to see it, and not the one that was gone through before.
-    if (time.at() !== null) time.choose(time.wave());
-    act(address + at_unit());
-  };
-  for (const button of document.querySelectorAll("[data-act]")) button.addEventListener("click", () => start_wave(button.dataset.act));
+  const at_unit = () => (chosen_unit() !== null && live.alive[chosen.unit] ? `&unit=${port(chosen.unit)}` : "");
+  for (const button of document.querySelectorAll("[data-act]")) button.addEventListener("click", () => act(button.dataset.act + at_unit()));
   kit.keys.set("Escape", () => choose(null));
   $("tasks-10").addEventListener("click", () => act(`/tasks?count=10${at_unit()}`));
   $("tasks-200").addEventListener("click", () => act(`/tasks?count=200${at_unit()}`));
-  $("kill").addEventListener("click", () => act(`/${view.alive[chosen.unit] ? "kill" : "revive"}?unit=${port(chosen.unit)}`));
+  $("kill").addEventListener("click", () => act(`/${live.alive[chosen.unit] ? "kill" : "revive"}?unit=${port(chosen.unit)}`));
   $("cut").addEventListener("click", () => {
     const [a, b] = chosen.link;
     act(`/${is_cut(chosen.link) ? "heal" : "cut"}?a=${port(a)}&b=${port(b)}`);
   });
   $("add").addEventListener("click", () => act(`/units?cpu=4${chosen_unit() !== null ? `&links=${port(chosen.unit)}` : ""}`));
   $("pick").addEventListener("change", () => {
-    const unit = view.ports.indexOf(Number($("pick").value));
+    const unit = live.ports.indexOf(Number($("pick").value));
     choose(unit < 0 ? null : { unit });
   });
-  const is_cut = ([a, b]) => view.links.some((link) => link[0] === a && link[1] === b && link[2]);
+  const is_cut = ([a, b]) => live.links.some((link) => link[0] === a && link[1] === b && link[2]);
 
   function choose(what) {
     chosen = what;
@@ -240,7 +242,7 @@
     const link = chosen && chosen.link;
     $("kill").disabled = unit === null;
     $("cut").disabled = !link;
-    say("kill", unit !== null && !view.alive[unit] ? "Revive unit" : "Kill unit");
+    say("kill", unit !== null && !live.alive[unit] ? "Revive unit" : "Kill unit");
     say("cut", link && is_cut(link) ? "Heal link" : "Cut link");
   }
 
@@ -259,6 +261,7 @@
     if (wave) {
       address.set("wave", wave.wave);
       address.set("at", time.at());
+      address.set("of", wave.units);
     }
     window.history.replaceState(null, "", `?${address}${wave ? `#${replay.write(wave)}` : ""}`);
   }
@@ -272,8 +275,12 @@
     const unit = view.ports.indexOf(Number(wanted.get("unit")));
     if (unit >= 0) choose({ unit });
     if (!wanted.has("wave")) return;
-    const wave = replay.read(wanted.get("wave"), location.hash.slice(1), net.units.length, net.links);
-    if (wave) go_through(net, wave.wave, wave.algorithm, wave.got, Number(wanted.get("at")) || 0);
+    const [id, at] = [wanted.get("wave"), Number(wanted.get("at")) || 0];
+    // An address that was typed or shortened has no messages: the service may still have them.
+    if (!location.hash && /^\d+\.\d+$/.test(id)) return open_wave(id, at);
+    const count = Number(wanted.get("of")) || net.units.length;
+    const wave = count <= net.units.length && replay.read(id, location.hash.slice(1), count, net.links);
+    if (wave) go_through(replay.network_then(net, count, wave.got), id, wave.algorithm, wave.got, at);
     else trouble(new Error("The wave of this address does not fit this network."));
   }
 
@@ -307,12 +314,14 @@
     list_waves();
     if (recorded) {
       document.body.classList.add("saved");
+      // Nothing is live here.
+      kit.keys.delete("l");
       say("label", `${recorded.algorithm} ${recorded.wave} · ${net.label || "a network"} · ${net.units.length} units, ${net.links.length} links`);
       return go_through(net, recorded.wave, recorded.algorithm, recorded.got, recorded.at);
     }
     say("label", `${net.label || "a network"} · ${kit.whole(net.units.length)} units, ${kit.whole(net.links.length)} links on ${net.cores} cores · balancer ${net.balancer || "none"}`);
     plot.push(net.at_us / 1000, { discrepancy: discrepancy(live) });
-    restore_from_address();
+    await restore_from_address();
     kit.live("/events", on_update);
     const load = (file) => files.load(file).then(() => location.replace("/"), trouble);
     files.on_drop($("file"), load);

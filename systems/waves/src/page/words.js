@@ -32,9 +32,11 @@ const words = (() => {
       : kind === "back" ? `${me} has the answer of ${other}, for ${other} and all below it.`
         : `${me} and ${other} have asked each other: their link is no part of the tree.`;
     if (!decides) return [first, unit.waits.size ? `It still waits for ${list(unit.waits, name)}.` : "It has answered already."];
+    const done = unit.received.some((each) => missed[each.kind]) ? "It waits for nobody else" : "It has heard from all its neighbours";
+    const of = state.units.size < state.wave.units ? ` of ${state.wave.units}` : "";
     return [first, unit.parent === null
-      ? `It has heard from all its neighbours and decides: ${state.units.size} units took part.`
-      : `It has heard from all its neighbours and answers its parent ${name(unit.parent)}.`];
+      ? `${done} and decides: ${state.units.size}${of} units took part.`
+      : `${done} and answers its parent ${name(unit.parent)}.`];
   }
 
   function finn(state, name) {
