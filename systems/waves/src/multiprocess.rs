@@ -2,7 +2,7 @@
 //!
 //! The first process is the balancer: it serves the page and starts a process for each unit. Every process runs the
 //! same service [`Waves`] as a core does otherwise, and its messages to other cores go to other processes. Wave
-//! messages arrive at the unit's own `/ws` as JSON, so a unit of another implementation can take part. All other
+//! messages arrive at the unit's own `/ws` as JSON, in the format of the classic exercise. All other
 //! messages arrive there in a binary format of ours (`packet.rs`).
 //!
 //! A process may die, which a core does not. What it was asked and had not answered is then answered in its name
