@@ -1,7 +1,7 @@
 //! The addresses that a process listens at. They are reserved before anything starts, and a program that takes over gets the
 //! very sockets, so that connections which wait in them are not lost.
 
-use super::socket::{bind_shared, listen_shared, set_keepalive, try_alone};
+use super::socket::{bind_shared, claim, listen_shared, release_claim, set_keepalive};
 use crate::lifecycle::fatal::ExitError;
 use machine::CoreId;
 use socket2::Socket;
@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// How long a taken port is tried: the ring of a program that was killed holds its listeners a little longer than
-/// the program lives, and with port 0 somebody else may take the free one that was found.
+/// the program lives, and two that claim a port at the same moment may both be refused.
 const RETRY_FOR: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// More cores than any machine this runs on has.
@@ -34,7 +34,7 @@ struct Reserved {
     /// As it was asked for, perhaps with port 0.
     asked: SocketAddr,
     /// Bound, not listening: keeps the port ours while no core listens there.
-    _socket: Socket,
+    holder: Socket,
     shared_by: Arc<SharedBy>,
     /// Sockets of the program before this one: how many there were, and those that no core has taken yet, by number.
     inherited: usize,
@@ -74,20 +74,22 @@ impl ListenAddresses {
     /// Status 4 with a sentence when the port is taken, forbidden, or no address of this machine.
     pub fn reserve(&self, at: SocketAddr) -> Result<SocketAddr, ExitError> {
         let mut reserved = self.reserved();
+        // Cores that join at the same moment all come here, and must not be refused by our own claim.
+        if reserved.contains_key(&at) {
+            return Ok(at);
+        }
         let number = reserved.len();
         if let Some(Inherited { found, sockets, .. }) = self.take_inherited(at) {
+            let holder = bind_shared(found).map_err(|error| refusal(found, &error))?;
             let sockets = sockets.into_iter().map(Socket::from).enumerate().collect();
-            let address =
-                Reserved::new(number, at, found, sockets).map_err(|error| refusal(found, &error))?;
-            reserved.insert(found, address);
+            reserved.insert(found, Reserved::new(number, at, holder, sockets));
             return Ok(found);
         }
         let until = Instant::now() + RETRY_FOR;
         loop {
-            let found = try_alone(at);
-            match found.and_then(|found| Ok((found, Reserved::new(number, at, found, Vec::new())?))) {
-                Ok((found, address)) => {
-                    reserved.insert(found, address);
+            match claim(at) {
+                Ok((found, holder)) => {
+                    reserved.insert(found, Reserved::new(number, at, holder, Vec::new()));
                     return Ok(found);
                 }
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
@@ -144,8 +146,7 @@ impl ListenAddresses {
         (core, cores): (CoreId, usize),
         keepalive: Duration,
     ) -> Result<(Vec<Socket>, SocketAddr, Arc<SharedBy>), ExitError> {
-        let is_reserved = at.port() != 0 && self.reserved().contains_key(&at);
-        let at = if is_reserved { at } else { self.reserve(at)? };
+        let at = self.reserve(at)?;
         let mut reserved = self.reserved();
         let address = reserved.get_mut(&at).expect("it was reserved above");
         let sockets =
@@ -153,27 +154,23 @@ impl ListenAddresses {
         for socket in &sockets {
             address.listening.push(socket.try_clone().map_err(|error| refusal(at, &error))?);
         }
+        release_claim(&address.holder).map_err(|error| refusal(at, &error))?;
         address.shared_by.set(core.index(), true);
         Ok((sockets, at, address.shared_by.clone()))
     }
 }
 
 impl Reserved {
-    fn new(
-        number: usize,
-        asked: SocketAddr,
-        found: SocketAddr,
-        untaken: Vec<(usize, Socket)>,
-    ) -> io::Result<Self> {
-        Ok(Self {
+    fn new(number: usize, asked: SocketAddr, holder: Socket, untaken: Vec<(usize, Socket)>) -> Self {
+        Self {
             number,
             asked,
-            _socket: bind_shared(found)?,
+            holder,
             shared_by: Arc::new(SharedBy((0..CORES_MAX).map(|_| AtomicBool::new(false)).collect())),
             inherited: untaken.len(),
             untaken,
             listening: Vec::new(),
-        })
+        }
     }
 
     /// Inherited sockets are dealt to all cores; a core for which there is none opens one.
@@ -204,4 +201,32 @@ fn refusal(at: SocketAddr, error: &io::Error) -> ExitError {
         _ => error.to_string(),
     };
     ExitError::taken(format!("cannot listen on {at}: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reserved() -> (ListenAddresses, SocketAddr) {
+        let addresses = ListenAddresses::default();
+        let at = addresses.reserve(([127, 0, 0, 1], 0).into()).expect("a free port");
+        (addresses, at)
+    }
+
+    #[test]
+    fn a_reserved_port_is_taken_for_others_before_anybody_listens() {
+        let (addresses, at) = reserved();
+        assert_eq!(claim(at).expect_err("it is taken").kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(addresses.reserve(at).expect("it is ours"), at);
+    }
+
+    #[test]
+    fn the_port_of_a_program_that_drains_is_free() {
+        let (addresses, at) = reserved();
+        let joined = addresses.join(at, (CoreId(0), 1), Duration::ZERO).expect("it is ours");
+        assert_eq!(claim(at).expect_err("it is taken").kind(), io::ErrorKind::AddrInUse);
+        drop(joined);
+        addresses.close_duplicates();
+        assert_eq!(ListenAddresses::default().reserve(at).expect("nobody listens"), at);
+    }
 }

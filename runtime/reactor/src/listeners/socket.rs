@@ -13,13 +13,25 @@ const PROBES: u32 = 3;
 /// The kernel takes no longer silence before the first (Linux, net/tcp.h, MAX_TCP_KEEPIDLE).
 const SILENCE_MAX: Duration = Duration::from_secs(32_767);
 
-/// An address as it is found when it is bound, with its port. Bound alone: with SO_REUSEPORT a second server would share the port
-/// unseen.
-pub(super) fn try_alone(at: SocketAddr) -> io::Result<SocketAddr> {
-    let socket = new_socket(at)?;
-    socket.bind(&at.into())?;
-    socket.listen(1)?;
-    Ok(socket.local_addr()?.as_socket().expect("an IP socket has an IP address"))
+/// Takes an address that nobody else has: gives it with its port, and a socket that is bound there and does not listen.
+/// Until [`release_claim`], every other claim of it fails, so of programs that start at the same moment one gets it.
+pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
+    // Without SO_REUSEPORT, or a second server would share the port unseen. The kernel lets only one such socket listen.
+    let probe = new_socket(at)?;
+    probe.bind(&at.into())?;
+    probe.listen(1)?;
+    let found = probe.local_addr()?.as_socket().expect("an IP socket has an IP address");
+    // The probe keeps others out until the holder does, so the port is never free in between.
+    probe.set_reuse_port(true)?;
+    let holder = bind_shared(found)?;
+    // With SO_REUSEADDR, a socket that does not listen is in nobody's way.
+    holder.set_reuse_address(false)?;
+    Ok((found, holder))
+}
+
+/// For when a listener keeps others out. The next program can then start as soon as the listeners close, while this one drains.
+pub(super) fn release_claim(holder: &Socket) -> io::Result<()> {
+    holder.set_reuse_address(true)
 }
 
 /// Bound beside others of this program, and not listening.

@@ -1,0 +1,67 @@
+//! Programs that want the same port: of those that start at the same moment one gets it, and so does the next after a kill.
+#![cfg(all(feature = "dht", feature = "balancer", feature = "faas", feature = "waves"))]
+
+mod program;
+
+use program::Program;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+
+/// A program and its words, up to the option that takes the contested port. All its other ports are free ones.
+type Server = (&'static str, &'static str);
+
+const DHT: Server = (env!("CARGO_BIN_EXE_dht"), "serve --frame-port 0 --core-port 0 --metrics-port 0 --port");
+const BALANCER: Server = (env!("CARGO_BIN_EXE_balancer"), "serve --replicas 0 --admin-port 0 --port");
+const FAAS: Server =
+    (env!("CARGO_BIN_EXE_faas"), "serve --mode pull --store memory --dispatch-port 0 --port");
+const WAVES: Server = (env!("CARGO_BIN_EXE_waves"), "up --page-port 0 --unit-ports 0 --port");
+
+fn free_port() -> u16 {
+    TcpListener::bind("127.0.0.1:0").and_then(|held| held.local_addr()).expect("a free port").port()
+}
+
+fn spawn((program, words): Server, port: u16) -> Child {
+    let mut command = Command::new(program);
+    command.args(words.split(' ')).arg(port.to_string()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.spawn().expect("the program is built")
+}
+
+/// Waits until it serves or has ended.
+fn settled(mut child: Child) -> Program {
+    let mut out = BufReader::new(child.stdout.take().expect("it is piped"));
+    let mut ready = String::new();
+    out.read_line(&mut ready).expect("it is text");
+    Program { child, ready, out }
+}
+
+#[test]
+fn of_programs_that_start_at_the_same_moment_one_gets_the_port() {
+    for servers in [[DHT; 4], [BALANCER; 4], [FAAS; 4], [WAVES; 4], [DHT, BALANCER, FAAS, WAVES]] {
+        let port = free_port();
+        let started = servers.map(|server| spawn(server, port)).map(settled);
+        let (winners, losers): (Vec<_>, Vec<_>) =
+            started.into_iter().partition(|one| one.ready.starts_with("READY"));
+        assert_eq!(winners.len(), 1, "{servers:?}");
+        for mut loser in losers {
+            let mut said = String::new();
+            loser.child.stderr.take().expect("it is piped").read_to_string(&mut said).expect("it is text");
+            assert_eq!(loser.child.wait().expect("it ends").code(), Some(4), "{said}");
+            assert!(said.contains(&format!(":{port}: another program listens there")), "{said}");
+        }
+    }
+}
+
+#[test]
+fn the_port_of_a_killed_program_can_be_had_at_once() {
+    let port = free_port();
+    for _ in 0..3 {
+        let mut server = settled(spawn(DHT, port));
+        // A connection that outlives its server still has the port.
+        let mut client = server.connect("resp");
+        client.write_all(b"PING\r\n").expect("it reads");
+        client.read_exact(&mut [0; 7]).expect("it answers");
+        server.child.kill().expect("it runs");
+        server.child.wait().expect("it ends");
+    }
+}
