@@ -117,14 +117,14 @@ impl fmt::Display for Refusal {
                 )
             }
             Refusal::Keyless => f.write_str(
-                "the other node has no cluster key and this one has: give both the same --cluster-key-file",
+                "the other node has no cluster key and this one has: give both the same --key-file",
             ),
             Refusal::Keyed => f.write_str(
-                "the other node has a cluster key and this one has none: give both the same --cluster-key-file",
+                "the other node has a cluster key and this one has none: give both the same --key-file",
             ),
-            Refusal::OtherKey => f.write_str(
-                "the other node has another cluster key: give both the same --cluster-key-file",
-            ),
+            Refusal::OtherKey => {
+                f.write_str("the other node has another cluster key: give both the same --key-file")
+            }
         }
     }
 }

@@ -154,7 +154,7 @@ fn keys() {
     for (node, other) in [(0, 1), (1, 0)] {
         cluster.wait_line(node, &format!("UP {other}"));
     }
-    cluster.wait_line(0, "sender: the link to node 2 was refused: the other node has another cluster key: give both the same --cluster-key-file");
+    cluster.wait_line(0, "sender: the link to node 2 was refused: the other node has another cluster key: give both the same --key-file");
     cluster.wait_line(
         0,
         "sender: the link to node 3 was refused: the other node has no cluster key and this one has",

@@ -83,10 +83,7 @@ fn who_can_not_go_on_says_why() {
     check(b"RWLK\x00\x03\0\0\0\0\x21", name);
     assert_eq!(link::read_hello(b"X", &OURS), Outcome::Fault(Refusal::Stranger));
     let keyed = b"RWLK\x00\x03\0\0\0\0\x03dht\x01";
-    check(
-        keyed,
-        "the other node has a cluster key and this one has none: give both the same --cluster-key-file",
-    );
+    check(keyed, "the other node has a cluster key and this one has none: give both the same --key-file");
     let keyless = link::read_hello(b"RWLK\x00\x03\0\0\0\0\x03dht\0", &KEYED);
     assert_eq!(keyless, Outcome::Fault(Refusal::Keyless));
 }
