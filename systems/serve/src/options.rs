@@ -11,7 +11,7 @@ mod redis_conf;
 use crate::logs;
 use crate::values::{self, Cores};
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
-use config_file::{with_default, with_file};
+use config_file::{with_defaults, with_file};
 use reactor::{ExitError, ListenAddresses, RuntimeConfig, fatal};
 use std::any::TypeId;
 use std::ffi::OsString;
@@ -27,42 +27,45 @@ pub const VERSION: &str = env!("RINGWISE_VERSION");
 /// What every program can be told.
 #[derive(Args, Clone, Debug)]
 pub struct Common {
-    /// Where to listen, an address or a name; one that others can reach needs --auth-file or --insecure-open
+    /// Address or host name to listen on. An address that other machines can reach requires --auth-file or
+    /// --insecure-open
     #[arg(long, env = "RINGWISE_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub listen: IpAddr,
-    /// Let everybody who can reach --listen read and change everything
+    /// Allow a listen address that other machines can reach, without --auth-file. Every client then has full access,
+    /// except that the balancer still refuses remote changes to itself (/add, /rm, /kill, /reload)
     #[arg(long, env = "RINGWISE_INSECURE_OPEN")]
     pub insecure_open: bool,
-    /// A name of this host by which browsers and programs reach its pages, besides localhost, addresses and the machine's
-    /// own name; requests for other names are refused. Repeat it for more
+    /// Additional host name to accept in HTTP requests for the program's own pages and API. localhost, IP addresses and
+    /// the machine's host name are always accepted; other names are refused. Repeatable
     #[arg(long = "host-name", env = "RINGWISE_HOST_NAME", value_delimiter = ',', value_name = "NAME", value_parser = values::host_name)]
     pub host_names: Vec<Box<str>>,
-    /// Kernel numbers of the cores to run on, such as 0,2-5 [default: every core allowed, or as many as the processor
-    /// quota of a container is worth]
+    /// CPUs to run on, as the kernel numbers them, such as 0,2-5 [default: all allowed CPUs, or as many as a
+    /// container's CPU quota covers]
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
-    /// The folder for what outlives the process. dht keeps nothing without one; faas and `scheduler up` take one below
-    /// ~/.local/state/ringwise; balancer and waves have nothing to keep
+    /// Directory for persistent data. Without it, dht stores nothing on disk, and faas and `scheduler up` use a
+    /// directory under ~/.local/state/ringwise. balancer and waves store nothing
     #[arg(long, env = "RINGWISE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// A file in which every option can stand, without its dashes: port = 6379
+    /// Configuration file. It can set any option, by its name without the leading dashes: port = 6379
     #[arg(long, env = "RINGWISE_CONFIG", value_name = "FILE.toml")]
     pub config: Option<PathBuf>,
-    /// How much is written to standard error
+    /// Verbosity of the log on standard error
     #[arg(long, env = "RINGWISE_LOG_LEVEL", default_value = "info")]
     pub log_level: logs::Level,
-    /// How lines on standard error look
+    /// Format of the log on standard error
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     pub log_format: logs::Format,
-    /// How long what is in flight may take to finish after SIGTERM; then the program ends, whoever has not read
+    /// Time that requests in flight get to finish after SIGTERM. The program then exits, even if clients have not read
+    /// their responses
     #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
     pub drain_timeout: Duration,
-    /// Silence after which a client's connection is probed (TCP keep-alive); a client that answers nothing for as long again
-    /// is disconnected. 0: no probes
+    /// Idle time before TCP keep-alive probes are sent to a client. A client that answers none for the same time again
+    /// is disconnected. 0 disables probes
     #[arg(long, env = "RINGWISE_TCP_KEEPALIVE", default_value = "300s", value_parser = values::span)]
     pub tcp_keepalive: Duration,
-    /// How long a core that has nothing to do looks for more before it sleeps, in microseconds
+    /// Time that an idle core polls for work before it sleeps, in microseconds
     #[arg(long, env = "RINGWISE_SPIN_US", default_value_t = 0)]
     pub spin_us: u64,
 }
@@ -240,7 +243,7 @@ fn with_earlier_variables(command: Command, name: &str) -> Command {
             }
         }
     }
-    found.into_iter().fold(command, |command, (id, value)| with_default(command, name, id, value))
+    found.into_iter().fold(command, |command, (id, value)| with_defaults(command, name, id, vec![value]))
 }
 
 #[cfg(test)]
@@ -269,6 +272,16 @@ mod tests {
             #[command(flatten)]
             common: Common,
         },
+        Lists {
+            #[arg(long)]
+            config: Option<PathBuf>,
+            #[arg(long, value_delimiter = ':')]
+            colons: Vec<String>,
+            #[arg(long, value_delimiter = ',', default_value = "usual")]
+            commas: Vec<String>,
+            #[arg(long, required = true)]
+            whole: Vec<String>,
+        },
         Doctor,
     }
 
@@ -279,6 +292,9 @@ mod tests {
                 Ok(format!("{port} {} {:?} {:?}", common.listen, common.cores(), common.drain_timeout))
             }
             Ok(Ok(Cli { what: Action::Work { common } })) => Ok(format!("work at {}", common.listen)),
+            Ok(Ok(Cli { what: Action::Lists { colons, commas, whole, .. } })) => {
+                Ok([colons, commas, whole].map(|list| list.join(" ")).join("|"))
+            }
             Ok(Ok(Cli { what: Action::Doctor })) => Ok("doctor".into()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(fatal) => Err(fatal.sentence),
@@ -302,6 +318,18 @@ mod tests {
             Ok("9 127.0.0.1 [0, 2, 3] 3s".into())
         );
         assert_eq!(meant("x doctor"), Ok("doctor".into()));
+    }
+
+    #[test]
+    fn an_array_is_the_repeated_option() {
+        let lists =
+            |text: &str, typed: &str| meant(&format!("x lists --config {}{typed}", file("lists", text)));
+        let arrays = "colons = ['/a', '/b,c']\ncommas = ['a', 1]\nwhole = ['a,b', 'c:d']";
+        assert_eq!(lists(arrays, ""), Ok("/a /b,c|a 1|a,b c:d".into()));
+        assert_eq!(lists(arrays, " --colons /z"), Ok("/z|a 1|a,b c:d".into()));
+        assert_eq!(lists("colons = '/a:/b'\ncommas = 'a,b'\nwhole = 'a,b'", ""), Ok("/a /b|a b|a,b".into()));
+        assert_eq!(lists("colons = []\ncommas = []\nwhole = ['a']", ""), Ok("||a".into()));
+        assert!(lists("whole = []", "").unwrap_err().contains("required"));
     }
 
     #[test]
@@ -338,6 +366,7 @@ mod tests {
         check("# a\nprot = 7\n", "there is no option \"prot\" (line 2); is port meant?");
         check("xyz = 7\n", "there is no option \"xyz\" (line 1)");
         check("port = { a = 1 }\n", "port must be a plain value");
+        check("\ndata = ['/a', '/b']\n", "data takes one value, not a list (line 2)");
         check("port = \"seven\"\n", "invalid value 'seven'");
         check("port = \n", "TOML parse error");
         check("port = 7\nold-port = 8\n", "two of its names");

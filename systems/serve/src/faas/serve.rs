@@ -22,71 +22,76 @@ use std::time::Duration;
 pub struct Serve {
     #[command(flatten)]
     common: Common,
-    /// Where clients are served; 0 takes a free port, and READY tells it
+    /// Port for clients; 0 picks a free port, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value_t = 8000)]
     port: u16,
-    /// Whose workers run tasks: started here (local), or connecting and asking (pull) or being sent (push) tasks
+    /// Where tasks run. local starts workers on this machine. pull and push start no local workers: tasks wait until a
+    /// `faas worker` connects, and either requests tasks (pull) or is sent them (push)
     #[arg(long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
     mode: Mode,
-    /// Slots of local workers in all: so many tasks run at once [default: as many as cores]
+    /// Total number of slots of local workers, which is how many tasks run at once [default: the number of cores]
     #[arg(long, env = "RINGWISE_WORKERS")]
     workers: Option<u16>,
-    /// Where workers connect in pull and push mode [default: 5555, or a free port with --port 0]
+    /// Port for workers in pull and push mode [default: 5555, or a free port with --port 0]
     #[arg(long, env = "RINGWISE_DISPATCH_PORT")]
     dispatch_port: Option<u16>,
-    /// What outlives the process, and where: memory (nothing), log (in --data) or log:DIR
+    /// Storage: memory (nothing is persisted), log (a write-ahead log in --data) or log:DIR
     #[arg(long, env = "RINGWISE_STORE", default_value = "log", value_parser = store)]
     store: Store,
-    /// A file of tokens, one a line: who asks must show one (Authorization: Bearer TOKEN), and so must workers
+    /// File of tokens, one per line. Clients (Authorization: Bearer TOKEN) and workers must send one of them
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
     #[command(flatten)]
     compatibility: Spoken,
     #[command(flatten)]
     bounds: Bounds,
-    /// The Python of local workers, 3.8 or newer; functions pickled by value need the version they were pickled by
+    /// Python interpreter of local workers, 3.8 or newer. Functions pickled by value need the version that pickled them
     /// [default: python3]
     #[arg(long, env = "RINGWISE_PYTHON", value_name = "PROGRAM")]
     python: Option<String>,
-    /// Where local workers look for the modules of functions, before the places in PYTHONPATH
-    #[arg(long, env = "RINGWISE_PYTHONPATH", value_name = "DIR:DIR")]
-    pythonpath: Option<String>,
-    /// Modules that local workers import once, before slots are forked
-    #[arg(long, env = "RINGWISE_PRELOAD", value_name = "MODULE,MODULE")]
-    preload: Option<String>,
-    /// A folder that functions of local workers may read, where it is closed to them otherwise. Repeat it for more
-    #[arg(long, env = "RINGWISE_MOUNT", value_name = "DIR")]
+    /// Directories that local workers search for modules, before those in PYTHONPATH. For several, repeat the option or
+    /// separate them with colons
+    #[arg(long, env = "RINGWISE_PYTHONPATH", value_delimiter = ':', value_name = "DIR")]
+    pythonpath: Vec<String>,
+    /// Modules that local workers import once, before they fork slots. For several, repeat the option or separate them
+    /// with commas
+    #[arg(long, env = "RINGWISE_PRELOAD", value_delimiter = ',', value_name = "MODULE")]
+    preload: Vec<String>,
+    /// Directories that functions on local workers may read, and otherwise could not. For several, repeat the option or
+    /// separate them with colons
+    #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
     /// Let functions of local workers use the network
     #[arg(long, env = "RINGWISE_ALLOW_NETWORK")]
     allow_network: bool,
-    /// Let local workers run functions also where they could read tokens, or every file
+    /// Let local workers run functions even if these could read the tokens, or all files
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
-    /// Further arguments for local workers, as they are typed: "--slot-memory-mib 8192 --slot-cpu 1h"
-    #[arg(long, env = "RINGWISE_WORKER_ARGS", default_value = "", allow_hyphen_values = true)]
-    worker_args: String,
+    /// Additional command-line arguments for local workers: "--slot-memory-mib 8192 --slot-cpu 1h". Repeatable
+    #[arg(long, env = "RINGWISE_WORKER_ARGS", allow_hyphen_values = true)]
+    worker_args: Vec<String>,
 }
 
 /// How clients are answered.
 #[derive(Args)]
 struct Spoken {
-    /// How clients are answered: strict is to the letter; lax answers 200 for what was created and registers anything
+    /// API behavior: strict follows the specification exactly; lax responds with 200 instead of 201 and accepts any
+    /// payload as a function
     #[arg(long, alias = "profile", env = "RINGWISE_API_PROFILE", default_value = "strict", value_parser = one_of(PROFILES))]
     api_profile: ApiCompatibility,
-    /// The status of what was created [default: 201, or 200 with --api-profile lax]
+    /// HTTP status for a created function or task [default: 201, or 200 with --api-profile lax]
     #[arg(long, env = "RINGWISE_CREATED_STATUS", value_parser = clap::value_parser!(u16).range(200..300))]
     created_status: Option<u16>,
-    /// The status for unknown functions and tasks [default: 404]
+    /// HTTP status for an unknown function or task [default: 404]
     #[arg(long, env = "RINGWISE_UNKNOWN_STATUS", value_parser = clap::value_parser!(u16).range(400..600))]
     unknown_status: Option<u16>,
-    /// The status of a result that is not there yet [default: 200]
+    /// HTTP status for a result that is not ready [default: 200]
     #[arg(long, env = "RINGWISE_PENDING_STATUS", value_parser = clap::value_parser!(u16).range(200..600))]
     pending_status: Option<u16>,
-    /// The result of a failed task: the exception, or what it says
+    /// Result of a failed task: the exception object, or its message
     #[arg(long, env = "RINGWISE_FAILURE_AS", default_value = "exception", value_parser = one_of(FAILURES))]
     failure_as: FailureFormat,
-    /// What the state of a task is called that went well
+    /// Name of the state of a successful task
     #[arg(long, env = "RINGWISE_COMPLETED_WORD", default_value = "COMPLETED", ignore_case = true, value_parser = one_of(COMPLETED))]
     completed_word: &'static str,
 }
@@ -94,43 +99,47 @@ struct Spoken {
 /// How much of everything.
 #[derive(Args)]
 struct Bounds {
-    /// Bytes of a request's body; over it 413
+    /// Maximum size of a request body; a larger one gets status 413
     #[arg(long, env = "RINGWISE_BODY_MAX", default_value = "48mb", value_name = "BYTES", value_parser = values::size)]
     body_max: usize,
-    /// Tasks that wait or run; over it 429
+    /// Maximum number of queued and running tasks; further tasks get status 429
     #[arg(long, env = "RINGWISE_TASKS_MAX", default_value_t = 2_000_000, value_name = "COUNT")]
     tasks_max: usize,
-    /// Bytes of tasks that wait or run; over it 429. Results may take as many again: then those go first that were fetched
+    /// Maximum total size of queued and running tasks; further tasks get status 429. Results have a separate limit of
+    /// the same size, at which fetched results are evicted first
     #[arg(long, env = "RINGWISE_BYTES_MAX", default_value = "4gb", value_name = "BYTES", value_parser = values::size)]
     bytes_max: usize,
-    /// Bytes of one large argument or result, which travels beside its task, at most half of --data-bytes-max; over it 413
+    /// Maximum size of one large argument or result (these are transferred separately from their task), up to half of
+    /// --data-bytes-max; a larger one gets status 413
     #[arg(long, env = "RINGWISE_DATA_MAX", default_value = "256mb", value_name = "BYTES", value_parser = values::size)]
     data_max: usize,
-    /// Bytes of all large arguments and results; over it those go that no task needs, and where there are none such, 429
+    /// Maximum total size of large arguments and results. At the limit, those that no task needs are evicted; if there
+    /// are none, requests get status 429
     #[arg(long, env = "RINGWISE_DATA_BYTES_MAX", default_value = "4gb", value_name = "BYTES", value_parser = values::size)]
     data_bytes_max: usize,
-    /// Bytes of large arguments and results that stay in memory; the others go to files, unless the store is memory
+    /// Memory limit for large arguments and results. The rest are written to files, except with --store memory
     #[arg(long, env = "RINGWISE_DATA_MEMORY_MAX", default_value = "128mb", value_name = "BYTES", value_parser = values::size)]
     data_memory_max: usize,
-    /// Functions; over it those go that were not used for longest, and where all are in use, 429
+    /// Maximum number of functions. At the limit, the least recently used are evicted; if all are in use, requests get
+    /// status 429
     #[arg(long, env = "RINGWISE_FUNCTIONS_MAX", default_value_t = 10_000, value_name = "COUNT")]
     functions_max: usize,
-    /// Tasks in one batch
+    /// Maximum number of tasks in one batch
     #[arg(long, env = "RINGWISE_BATCH_MAX", default_value_t = 10_000, value_name = "COUNT")]
     batch_max: usize,
-    /// How long results are kept, from the end of their tasks or the last start of the service on
+    /// How long a result is kept, counted from the end of its task or the last start of the service
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
-    /// Results that are kept; of more the oldest go, and first those that were fetched
+    /// Maximum number of stored results. At the limit, the oldest are evicted, fetched results first
     #[arg(long, env = "RINGWISE_RESULTS_MAX", default_value_t = 1_000_000, value_name = "COUNT")]
     results_max: usize,
-    /// How long a task may run where it does not say itself ("timeout_s")
+    /// Time limit for a task that does not set its own ("timeout_s")
     #[arg(long, env = "RINGWISE_TASK_TIMEOUT", default_value = "60s", value_parser = values::span)]
     task_timeout: Duration,
-    /// How often a task is begun whose worker or slot is lost, before it fails
+    /// Maximum number of attempts for a task whose worker or slot is lost; after that it fails
     #[arg(long, env = "RINGWISE_MAX_ATTEMPTS", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_attempts: u32,
-    /// How long a worker that has tasks may be silent before it is taken for lost
+    /// How long a worker with tasks may be silent before it is considered lost
     #[arg(long, env = "RINGWISE_HEARTBEAT_TIMEOUT", default_value = "30s", value_parser = values::span)]
     heartbeat_timeout: Duration,
 }
@@ -214,12 +223,13 @@ impl Serve {
     fn local(&self, cores: usize, folder: &Path, data: Option<&Path>) -> Result<LocalWorkers, ExitError> {
         let path = folder.join("core");
         let mut args: Vec<Box<str>> = vec!["worker".into()];
-        let named =
-            [("--python", &self.python), ("--pythonpath", &self.pythonpath), ("--preload", &self.preload)];
-        for (name, value) in named {
-            if let Some(value) = value {
-                args.extend([name.into(), value.as_str().into()]);
-            }
+        let named = [
+            ("--python", self.python.as_slice()),
+            ("--pythonpath", &self.pythonpath),
+            ("--preload", &self.preload),
+        ];
+        for (name, values) in named {
+            args.extend(values.iter().flat_map(|value| [name.into(), value.as_str().into()]));
         }
         // Functions see neither what others sent nor the way to us.
         let hidden = [Some(folder), data].into_iter().flatten();
@@ -229,10 +239,11 @@ impl Serve {
             let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.clone());
             args.push(format!("--mount={}", folder.display()).into());
         }
-        let is_networked = self.allow_network && !self.worker_args.contains("--allow-network");
+        let worker_args = self.worker_args.join(" ");
+        let is_networked = self.allow_network && !worker_args.contains("--allow-network");
         args.extend(is_networked.then(|| "--allow-network".into()));
         args.extend(self.allow_unrestricted.then(|| "--allow-unrestricted".into()));
-        args.extend(self.worker_args.split_whitespace().map(Box::from));
+        args.extend(worker_args.split_whitespace().map(Box::from));
         let env = std::env::vars()
             .filter(|(name, _)| {
                 name.starts_with("PYTHON") || ["VIRTUAL_ENV", "PATH", "TMPDIR"].contains(&name.as_str())
@@ -307,4 +318,36 @@ pub fn serve(asked: &Serve) -> Result<(), ExitError> {
     drop(sockets);
     logs::say(Level::Info, "drained");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    enum Cli {
+        Serve(Serve),
+    }
+
+    /// What local workers are started with, by this configuration file.
+    fn worker_words(text: &str) -> String {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, text).expect("it is written");
+        let typed = ["faas".into(), "serve".into(), "--config".into(), file.path().into()];
+        let Cli::Serve(asked) = options::parse_words(&typed).expect("it is right");
+        asked.local(1, Path::new("/sockets"), None).expect("the program is there").args.join(" ")
+    }
+
+    #[test]
+    fn arrays_and_strings_of_a_file_reach_local_workers_alike() {
+        let expected = "worker --pythonpath /c --pythonpath /d --preload math --preload json --hide-whole=/sockets \
+                        --mount=/a --mount=/b --slot-cpu 1h";
+        let arrays = "mount = ['/a', '/b']\npythonpath = ['/c', '/d']\npreload = ['math', 'json']\n\
+                      worker-args = ['--slot-cpu', '1h']";
+        let strings =
+            "mount = '/a:/b'\npythonpath = '/c:/d'\npreload = 'math,json'\nworker-args = '--slot-cpu 1h'";
+        assert_eq!(worker_words(arrays), expected);
+        assert_eq!(worker_words(strings), expected);
+    }
 }

@@ -2,10 +2,13 @@
 
 use super::redis_conf;
 use clap::error::{ContextKind, ContextValue};
-use clap::{Arg, Command, Id};
+use clap::{Arg, ArgAction, Command, Id};
 use reactor::ExitError;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+/// Options that cannot be repeated, and whose one value is a list with commas.
+const COMMA_LISTS: &[&str] = &["client-output-buffer-limit", "cores", "health-status"];
 
 /// The same command with a file's values as the defaults of that subcommand, and a sentence about what was passed over.
 pub(super) fn with_file(
@@ -16,15 +19,17 @@ pub(super) fn with_file(
     let wrong = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
     let text = std::fs::read(file).map(text).map_err(|error| wrong(error.to_string()))?;
     let is_redis = redis_conf::is_for(&command);
-    let mut settings = match text.parse::<toml::Table>() {
-        Ok(table) => settings(&table).map_err(wrong)?,
-        Err(_) if is_redis && redis_conf::is_one(&text) => redis_conf::read(&text).map_err(wrong)?,
+    let (mut settings, mut arrays) = match text.parse::<toml::Table>() {
+        Ok(table) => (settings(&table).map_err(wrong)?, arrays(&table)),
+        Err(_) if is_redis && redis_conf::is_one(&text) => {
+            (redis_conf::read(&text).map_err(wrong)?, BTreeMap::new())
+        }
         Err(error) => return Err(wrong(error.to_string())),
     };
     let known = |command: &Command, key: &str| {
         let sub = command.find_subcommand(name).expect("it was just called");
         let found = sub.get_arguments().find(|arg| is_called(arg, key) && key != "config");
-        found.map(|arg| arg.get_id().clone())
+        found.cloned()
     };
     let mut passed_over = None;
     if is_redis {
@@ -37,11 +42,18 @@ pub(super) fn with_file(
     }
     let mut named = BTreeSet::new();
     for (key, value) in settings {
-        let id = known(&command, &key).ok_or_else(|| wrong(unknown(&command, name, &key, &text)))?;
-        if !named.insert(id.clone()) {
+        let arg = known(&command, &key).ok_or_else(|| wrong(unknown(&command, name, &key, &text)))?;
+        if !named.insert(arg.get_id().clone()) {
             return Err(wrong(format!("{key} stands there by two of its names")));
         }
-        command = with_default(command, name, id, value);
+        let values = match arrays.remove(&key) {
+            Some(items) if matches!(arg.get_action(), ArgAction::Append) => items,
+            Some(items) if items.len() > 1 && !COMMA_LISTS.contains(&&*key) => {
+                return Err(wrong(format!("{key} takes one value, not a list{}", at_line(&text, &key))));
+            }
+            Some(_) | None => vec![value],
+        };
+        command = with_defaults(command, name, arg.get_id().clone(), values);
     }
     Ok((command, passed_over))
 }
@@ -61,9 +73,17 @@ fn settings(table: &toml::Table) -> Result<Vec<redis_conf::Setting>, String> {
     table.iter().map(one).collect()
 }
 
+/// The items of each array, by its name. In [`settings`] they are joined by commas.
+fn arrays(table: &toml::Table) -> BTreeMap<String, Vec<String>> {
+    let one = |(key, value): (&String, &toml::Value)| {
+        Some((redis_conf::plain_name(key), value.as_array()?.iter().filter_map(plain).collect()))
+    };
+    table.iter().filter_map(one).collect()
+}
+
 /// What is said of a name that no option has: where it stands, and which option may be meant.
 fn unknown(command: &Command, subcommand: &str, name: &str, text: &str) -> String {
-    let line = line_of(text, name).map_or_else(String::new, |line| format!(" (line {line})"));
+    let line = at_line(text, name);
     // Clap looks for the nearest name when it refuses the same on a command line.
     let typed = [command.get_name(), subcommand, &format!("--{name}")].map(str::to_owned);
     let refused = command.clone().try_get_matches_from(typed).err();
@@ -73,6 +93,11 @@ fn unknown(command: &Command, subcommand: &str, name: &str, text: &str) -> Strin
         _ => String::new(),
     };
     format!("there is no option {name:?}{line}{nearest}")
+}
+
+/// ` (line 3)`, or nothing where the line is not found.
+fn at_line(text: &str, option: &str) -> String {
+    line_of(text, option).map_or_else(String::new, |line| format!(" (line {line})"))
 }
 
 /// The line that sets an option, counted from 1.
@@ -96,12 +121,16 @@ fn is_called(arg: &Arg, name: &str) -> bool {
     arg.get_long() == Some(name) || arg.get_all_aliases().unwrap_or_default().contains(&name)
 }
 
-/// The same command with another default for an option of this subcommand.
-pub(super) fn with_default(command: Command, name: &str, id: Id, value: String) -> Command {
-    // Read once, at start: leaking it is what gives clap the lifetime it wants.
-    let value: &'static str = value.leak();
-    // What is required may stand in the file, too; clap does not count a default as given.
-    command.mut_subcommand(name, |sub| sub.mut_arg(id, |arg| arg.required(false).default_value(value)))
+/// The same command with other defaults for an option of this subcommand: one for each time that it would be typed.
+pub(super) fn with_defaults(command: Command, name: &str, id: Id, values: Vec<String>) -> Command {
+    // Read once, at start: leaking them is what gives clap the lifetime it wants.
+    let values: Vec<&'static str> = values.into_iter().map(|value| &*value.leak()).collect();
+    let with_values = |arg: Arg| {
+        // What is required may stand in the file, too; clap does not count a default as given.
+        let is_required = arg.is_required_set() && values.is_empty();
+        arg.required(is_required).default_values(values)
+    };
+    command.mut_subcommand(name, |sub| sub.mut_arg(id, with_values))
 }
 
 /// A value as it would be typed.
