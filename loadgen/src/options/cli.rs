@@ -14,11 +14,12 @@ use std::time::Duration;
 /// The value of one option that is a list. clap takes a `Vec` for an option that is given several times.
 type List<T> = Vec<T>;
 
-/// Measures what requests to a server cost.
+/// Measures a server's throughput and latency.
 ///
-/// Exit status: 0 done, 1 the target cannot be reached, 2 wrong use, 3 the machine cannot, 6 the result is invalid
-/// and --strict was given, 7 a scenario ended otherwise than expected, 8 the second result is slower, 9 saturate did
-/// not find the server's limit, 10 a history is not linearizable, 11 a condition of --fail-if is true, 101 a bug.
+/// Exit status: 0 success, 1 the target cannot be reached, 2 usage error, 3 this machine cannot generate the load, 4 the
+/// agent's port is in use, 6 the result is invalid and --strict was given, 7 a scenario did not end as expected, 8 the
+/// second result is slower, 9 saturate did not find the server's limit, 10 a history is not linearizable, 11 a --fail-if
+/// condition is true, 101 a bug.
 #[derive(Parser, Debug)]
 #[command(name = "loadgen", version = env!("RINGWISE_VERSION"), max_term_width = 100)]
 pub(crate) struct Cli {
@@ -28,36 +29,37 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// One measurement.
+    /// Run one measurement.
     Run(Box<RunArgs>),
-    /// The runs of a scenario file, and whether each ended as the file expects.
+    /// Run a scenario file, and check that each run ends as the file expects.
     Scenario(ScenarioArgs),
-    /// The highest rate that keeps an objective: TARGET --slo p99=1ms [--start RATE] and options of `run` but --rate.
+    /// Find the highest rate that meets an objective: TARGET --slo p99=1ms [--start RATE], and options of `run` except
+    /// --rate.
     Saturate(SeriesArgs),
-    /// A curve: TARGET with --rates, --connections or --pipeline as lists with commas, and options of `run`.
+    /// Measure a curve: TARGET with comma-separated --rates, --connections or --pipeline, and options of `run`.
     Sweep(SeriesArgs),
-    /// Whether the second of two results is slower: status 8 when it is. Several runs of each side tell more.
+    /// Compare two results, and exit with status 8 if the second is slower. Several runs per side are more reliable.
     Compare(CompareArgs),
-    /// Generates load for runs on other machines, which name it with --agents. It serves one run at a time.
+    /// Generate load for runs on other machines that list this agent in --agents, one run at a time.
     Agent(AgentArgs),
-    /// Whether a history is linearizable: status 10 when not.
+    /// Check that a history is linearizable, and exit with status 10 if it is not.
     Check {
-        /// What --history wrote.
+        /// A file written by --history.
         file: PathBuf,
     },
-    /// Makes report.html again from the files of a folder.
+    /// Regenerate report.html from the files in a result directory.
     Report {
-        /// The folder that --out wrote.
+        /// A directory written by --out.
         folder: PathBuf,
     },
-    /// Whether this machine can generate load, and what to change where it cannot.
+    /// Check whether this machine can generate load, and print what to change if it cannot.
     Doctor(DoctorArgs),
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(args_override_self = true)] // options typed after those of a scenario replace them
 pub(crate) struct RunArgs {
-    /// The server; several of one kind with commas:
+    /// The server, or several of one kind separated by commas:
     /// http://HOST:PORT/PATH - see the options that begin with HTTP;
     /// redis://USER:PASSWORD@HOST:PORT/DATABASE or resp://... - all but the host can be left out;
     /// resp-cluster://HOST:PORT - its nodes are looked up, and each request goes to the one that has its key;
@@ -68,16 +70,16 @@ pub(crate) struct RunArgs {
     #[arg(verbatim_doc_comment)]
     pub(crate) target: String,
 
-    /// Connections held open, over all cores.
+    /// Number of open connections, across all cores.
     #[arg(short = 'c', long, default_value = "50", value_parser = units::count)]
     pub(crate) connections: u64,
 
-    /// Requests in flight on each connection, at most.
+    /// Maximum number of requests in flight on each connection.
     #[arg(short = 'P', long, default_value = "1", value_parser = units::count)]
     pub(crate) pipeline: u64,
 
-    /// Requests a second, sent when due whatever the server does (200k, 1.5M). Without it a closed loop: each
-    /// connection sends its next request when the last one was answered.
+    /// Requests per second (200k, 1.5M), sent on schedule regardless of the server's responses. Without it, the run is
+    /// a closed loop: each connection sends its next request when the previous one is answered.
     #[arg(short = 'r', long, value_parser = units::rate)]
     pub(crate) rate: Option<Rate>,
 
@@ -85,7 +87,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_enum, default_value = "constant")]
     pub(crate) arrival: Arrival,
 
-    /// Connections made a second (1000/s). Without it as fast as the server accepts them.
+    /// New connections per second (1000/s). Without it, as fast as the server accepts them.
     #[arg(long, value_parser = units::rate)]
     pub(crate) ramp: Option<Rate>,
 
@@ -101,29 +103,29 @@ pub(crate) struct RunArgs {
     #[arg(long, default_value = "0s", value_parser = units::duration, conflicts_with = "rate")]
     pub(crate) think_time: Duration,
 
-    /// Measured requests to send, at most (100k, 1M).
+    /// Maximum number of measured requests (100k, 1M).
     #[arg(short = 'n', long, value_parser = units::count)]
     pub(crate) requests: Option<u64>,
 
-    /// How many keys.
+    /// Number of keys.
     #[arg(short = 'k', long, default_value = "100k", value_parser = units::count)]
     pub(crate) keys: u64,
 
-    /// Which keys: uniform, zipfian or zipfian:THETA, hot-spot or hot-spot:KEYS%:OPERATIONS%, latest or latest:THETA,
-    /// or sequential.
+    /// Key distribution: uniform, zipfian or zipfian:THETA, hot-spot or hot-spot:KEYS%:OPERATIONS%, latest or
+    /// latest:THETA, or sequential.
     #[arg(long, default_value = "uniform", value_parser = key_choice::parse)]
     pub(crate) key_choice: KeyChoice,
 
-    /// Bytes of a key.
+    /// Key size in bytes.
     #[arg(long, default_value = "16", value_parser = units::size)]
     pub(crate) key_size: usize,
 
-    /// Bytes of a value: one size, a range (16-1024), or several by weight (32=90,4KiB=10). From 16 on a value contains
-    /// its key and version, so that a reply to another request is detected.
+    /// Value size in bytes: one size, a range (16-1024), or weighted sizes (32=90,4KiB=10). Values of 16 bytes or more
+    /// contain their key and version, so that a reply to the wrong request is detected.
     #[arg(short = 's', long, default_value = "32", value_parser = value_sizes::parse)]
     pub(crate) value_size: ValueSizes,
 
-    /// How often each operation comes, by weight; also del.
+    /// Relative weights of the operations get, set and del.
     #[arg(short = 'm', long, default_value = "get=90,set=10", value_parser = operation_mix::parse)]
     pub(crate) mix: OperationMix,
 
@@ -134,18 +136,18 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) seed: Option<u64>,
 
-    /// Cores to run on, by the kernel's numbers (1 or 0,2-5), one pinned worker each [default: every core allowed; half of
-    /// them where a web server is asked on this machine]
+    /// CPUs to run on, as the kernel numbers them (1 or 0,2-5), with one pinned worker each [default: all allowed CPUs,
+    /// or half of them if the target is a web server on this machine]
     #[arg(long, value_parser = units::cores)]
     pub(crate) cores: Option<List<usize>>,
 
-    /// How long an idle worker spins before it sleeps. Waking takes some 20 µs, which are then in the read delay
-    /// [default: 1ms where --cores gives this program cores of its own, else 0s]
+    /// How long an idle worker spins before it sleeps. Waking takes about 20 µs, which adds to the read delay [default:
+    /// 1ms if --cores gives this program dedicated CPUs, otherwise 0s]
     #[arg(long, value_parser = units::duration)]
     pub(crate) spin: Option<Duration>,
 
-    /// Where the server counts its requests, to be compared with ours: http://HOST:PORT/metrics#NAME. RESP servers
-    /// are asked by INFO.
+    /// The server's request counter, to compare with loadgen's own count: http://HOST:PORT/metrics#NAME. RESP servers
+    /// are queried with INFO.
     #[arg(long)]
     pub(crate) metric: Option<String>,
 
@@ -153,11 +155,11 @@ pub(crate) struct RunArgs {
     #[arg(long, default_value = "5s", value_parser = units::duration)]
     pub(crate) timeout: Duration,
 
-    /// Addresses to connect from (127.0.0.2-127.0.0.9): one address has some 28,000 ports towards one target.
+    /// Source addresses to connect from (127.0.0.2-127.0.0.9). Each address provides about 28,000 ports per target.
     #[arg(long, value_parser = units::ip_addresses)]
     pub(crate) source: Option<List<IpAddr>>,
 
-    /// Do not write every key first. Reads that find nothing are then no errors.
+    /// Do not write every key before the run. Reads of missing keys then do not count as errors.
     #[arg(long, alias = "no-load")]
     pub(crate) no_preload: bool,
 
@@ -170,7 +172,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_delimiter = ',')]
     pub(crate) agents: Vec<String>,
 
-    /// The file with the key that the agents have too.
+    /// File with the key shared with the agents.
     #[arg(long)]
     pub(crate) key_file: Option<PathBuf>,
 
@@ -182,14 +184,15 @@ pub(crate) struct RunArgs {
     #[arg(long, alias = "no-stamps")]
     pub(crate) no_rx_timestamps: bool,
 
-    /// Write every read and write with its call and its return to this file, for `loadgen check`.
+    /// Record every read and write, with its start and end, in this file for `loadgen check`.
     #[arg(long)]
     pub(crate) history: Option<PathBuf>,
 
-    /// What was done to the server meanwhile. A file, read when the run is over: lines of seconds since its start, or
-    /// since 1970, a comma and a description (12.5,node 2 killed). Or an address that receives descriptions by UDP during
-    /// the run (127.0.0.1:9999; in bash `echo node 2 killed >/dev/udp/127.0.0.1/9999`). They are marked on the timeline,
-    /// with the time to recover; and every key is read after the run, to count acknowledged writes that are lost.
+    /// Events during the run, such as a killed node. Either a file, read after the run, whose lines have a time
+    /// (seconds since the start of the run, or Unix time), a comma and a description (12.5,node 2 killed); or a UDP
+    /// address that receives descriptions during the run (127.0.0.1:9999; in bash `echo node 2 killed
+    /// >/dev/udp/127.0.0.1/9999`). Events are marked on the timeline with their recovery time, and every key is read
+    /// after the run to count lost acknowledged writes.
     #[arg(long, value_parser = event_source)]
     pub(crate) events: Option<EventSource>,
 
@@ -267,13 +270,13 @@ pub(crate) struct SeriesArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct CompareArgs {
-    /// A folder that --out wrote, or one with such folders in it: several runs of one side. More with commas.
+    /// A directory written by --out, or a directory of such directories for several runs. Separate several with commas.
     pub(crate) a: PathBuf,
 
-    /// The same of the other side.
+    /// The results to compare with A, in the same form.
     pub(crate) b: PathBuf,
 
-    /// Compare although processor, kernel, limits or the like are not the same.
+    /// Compare even if the environments differ (processor, kernel, limits and so on).
     #[arg(long)]
     pub(crate) allow_env_diff: bool,
 
@@ -288,19 +291,19 @@ pub(crate) struct CompareArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct AgentArgs {
-    /// Where to listen for runs: an address or a name, and a port.
+    /// Address or host name, and port, to listen on for runs.
     #[arg(long, default_value = "127.0.0.1:7300", value_parser = units::socket_address)]
     pub(crate) listen: SocketAddr,
 
-    /// A file with a key of 16 bytes and more, which whoever starts a run must have too.
+    /// File with a key of at least 16 bytes. A run must have the same key.
     #[arg(long)]
     pub(crate) key_file: Option<PathBuf>,
 
-    /// Serve everybody who can reach the address, without a key.
+    /// Accept runs without a key from anyone who can reach the address.
     #[arg(long)]
     pub(crate) insecure_open: bool,
 
-    /// Cores to run on, by the kernel's numbers (1 or 0,2-5) [default: every core allowed]
+    /// CPUs to run on, as the kernel numbers them (1 or 0,2-5) [default: all allowed CPUs]
     #[arg(long, value_parser = units::cores)]
     pub(crate) cores: Option<List<usize>>,
 

@@ -14,7 +14,7 @@ pub(crate) struct HttpArgs {
     #[arg(short = 'H', long)]
     pub(crate) header: Vec<String>,
 
-    /// HTTP: the body, or the file that contains it (@FILE), of any bytes.
+    /// HTTP: the request body, or @FILE to read it from a file, which may be binary.
     #[arg(long)]
     pub(crate) body: Option<String>,
 
@@ -27,7 +27,7 @@ pub(crate) struct HttpArgs {
     #[arg(long)]
     pub(crate) urls: Option<PathBuf>,
 
-    /// HTTP: follow redirections to the same server. A request then takes until its last response.
+    /// HTTP: follow redirects to the same server. A request is then timed until its last response.
     #[arg(short = 'L', long)]
     pub(crate) follow_redirects: bool,
 
@@ -35,7 +35,7 @@ pub(crate) struct HttpArgs {
     #[arg(long, default_value = "200-299", value_parser = units::http_statuses)]
     pub(crate) expect_status: (u16, u16),
 
-    /// HTTP: what each body must contain.
+    /// HTTP: text that each response body must contain.
     #[arg(long)]
     pub(crate) expect_body: Option<String>,
 }

@@ -40,15 +40,15 @@ struct Cli {
 enum Action {
     /// Serve in the foreground until SIGTERM
     Serve(Box<Serve>),
-    /// Ask a server, or all nodes of a list: a prompt that also takes commands from a pipe
+    /// Interactive client for one server or a list of nodes; also reads commands from a pipe
     Client(client::Options),
-    /// Say what this machine lacks, each with the line to type
+    /// Check this machine's requirements, and print the command that fixes each problem
     Doctor,
-    /// Say whether what a directory keeps can be read, and what there is
+    /// Check that a data directory is readable, and summarize its contents
     Check(check::Options),
-    /// Write all keys to standard output, as requests that set them
+    /// Write all keys to standard output, as commands that recreate them
     Export(exchange::export::Options),
-    /// Carry out the requests of a file, such as export writes, on a server
+    /// Load a file, such as the output of export, into a server
     Import(exchange::import::Options),
 }
 
@@ -56,21 +56,21 @@ enum Action {
 struct Serve {
     #[command(flatten)]
     common: Common,
-    /// Where RESP is served; 0 takes a free one, and READY tells it
-    /// [default: 6379, or what --nodes says]
+    /// Port for Redis clients (RESP); 0 picks a free port, shown in the READY line [default: 6379, or the port in
+    /// --nodes]
     #[arg(long, env = "RINGWISE_PORT", value_name = "PORT")]
     port: Option<u16>,
-    /// Where framed text is served [default: 5050, or a free one with --port 0]
+    /// Port for the framed text protocol [default: 5050, or a free port with --port 0]
     #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
     frame_port: Option<u16>,
-    /// The first core's own port, the next core having the next [default: 7000, or free ones with --port 0]
+    /// First per-core port; further cores use consecutive ports [default: 7000, or free ports with --port 0]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
     core_port: Option<u16>,
-    /// Where the page, /metrics and /healthz are served [default: 9121, or a free one with --port 0]
+    /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
     metrics_port: Option<u16>,
-    /// Whether clients that ask are told of a cluster, in which each core is a node; `no` answers as a standalone Redis
-    /// does, for clients that would take the one for the other
+    /// Whether the server presents itself as a Redis cluster in which each core is a node. With `no` it answers like a
+    /// standalone Redis, for clients that would otherwise switch to cluster mode
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", default_value = "yes", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     cluster_enabled: bool,

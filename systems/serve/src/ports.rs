@@ -25,7 +25,7 @@ impl Guard {
     /// The option that names it, and what strangers could do without it.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::Token(_) => ("--auth-file", "read and change everything"),
+            Self::Token(_) => ("--auth-file", "connect without authentication"),
             Self::Key(_) => ("--key-file", "pass for a node of the cluster"),
         }
     }

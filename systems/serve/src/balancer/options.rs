@@ -30,27 +30,27 @@ pub(super) struct Cli {
 pub(super) enum Action {
     /// Serve in the foreground until SIGTERM
     Serve(Box<Serve>),
-    /// Be a replica that says hello: what `serve` starts by default
+    /// Run the demo replica that `serve` starts by default; it responds with a greeting
     Replica(BeReplica),
-    /// Remove containers and networks that a killed balancer left at a Docker engine
+    /// Remove Docker containers and networks that a killed balancer left behind
     Sweep(Engine),
-    /// Say whether `serve --config FILE` would start, and what would run
+    /// Check whether `serve --config FILE` would start, and print what it would run
     Check {
         /// The configuration file
         #[arg(value_name = "FILE.toml")]
         file: PathBuf,
     },
-    /// Say what this machine lacks, each with the line to type
+    /// Check this machine's requirements, and print the command that fixes each problem
     Doctor,
 }
 
 /// Where containers are.
 #[derive(Args, Clone)]
 pub(super) struct Engine {
-    /// The engine's socket, for --driver docker
+    /// Socket of the Docker Engine, for --driver docker
     #[arg(long, env = "RINGWISE_DOCKER_SOCKET", default_value = "/var/run/docker.sock", value_name = "PATH")]
     pub(super) docker_socket: String,
-    /// The network of the replicas, made when it is not there
+    /// Docker network for replicas; created if it does not exist
     #[arg(long, env = "RINGWISE_DOCKER_NETWORK", default_value = "ringwise")]
     pub(super) docker_network: String,
 }
@@ -71,14 +71,14 @@ impl Engine {
 
 #[derive(Args)]
 pub(super) struct BeReplica {
-    /// Where to listen, an address or a name
+    /// Address or host name to listen on
     #[arg(long, env = "RINGWISE_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub(super) listen: IpAddr,
-    /// The port
+    /// Port to listen on
     #[arg(long, env = "RINGWISE_PORT", default_value_t = 5000)]
     pub(super) port: u16,
-    /// The number it says hello with
+    /// Replica number shown in the greeting
     #[arg(long, env = "RINGWISE_ID", default_value_t = 1)]
     pub(super) id: u64,
 }
@@ -87,47 +87,49 @@ pub(super) struct BeReplica {
 pub(super) struct Serve {
     #[command(flatten)]
     pub(super) common: Common,
-    /// Where clients connect; 0 takes a free port, and READY tells it
+    /// Port for client traffic; 0 picks a free port, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value_t = 5000)]
     pub(super) port: u16,
-    /// Where operators connect: page, /explain, /distribution, /metrics, /healthz
+    /// Port for the status page, /explain, /distribution, /metrics and /healthz
     #[arg(long, env = "RINGWISE_ADMIN_PORT", default_value_t = 5001)]
     pub(super) admin_port: u16,
-    /// The address of the admin port, or its name
+    /// Address or host name that the admin port listens on
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub(super) admin_listen: IpAddr,
-    /// A file of bearer tokens, one a line, with which others than this machine may add and remove
+    /// File of bearer tokens, one per line, that authorize other machines to change the balancer, such as adding and
+    /// removing replicas. Proxied requests never need a token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub(super) auth_file: Option<PathBuf>,
-    /// Proxies in front, by address, name or network (10.0.0.0/8): what they say of the client, its protocol and host
-    /// (X-Forwarded-..., Forwarded, Via) is kept for replicas; what anybody else says is replaced
+    /// Trusted proxies in front of the balancer, by address, name or network (10.0.0.0/8). Their headers about the
+    /// client, protocol and host (X-Forwarded-..., Forwarded, Via) are passed to replicas; those from other senders are
+    /// replaced
     #[arg(long, env = "RINGWISE_TRUSTED_PROXY", value_name = "CIDR", value_delimiter = ',',
           value_parser = network)]
     pub(super) trusted_proxy: Vec<Network>,
-    /// Whether /rep, /add and /rm are on the traffic port; else they are on the admin port alone
+    /// Whether /rep, /add and /rm are served on the traffic port as well as on the admin port
     #[arg(long, alias = "classic", env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", default_value = "on",
           action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) control_on_traffic_port: bool,
-    /// What requests are spread by: request-id, path, client-ip, header:NAME
+    /// The part of a request that selects its replica: request-id, path, client-ip, header:NAME
     #[arg(long, env = "RINGWISE_KEY", default_value = "request-id", value_parser = key)]
     pub(super) key: KeyFrom,
-    /// How requests are spread [default: rendezvous up to 64 replicas, maglev for more]
+    /// Balancing algorithm [default: rendezvous for up to 64 replicas, maglev for more]
     #[arg(long, env = "RINGWISE_RING", value_parser = one_of(RINGS))]
     pub(super) ring: Option<Algorithm>,
     /// Which hash functions --ring slots512 uses: 0, 1 or 2
     #[arg(long, env = "RINGWISE_SLOTS512_PAIR", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..3))]
     pub(super) slots512_pair: u8,
-    /// How many times the mean a replica may bear before its requests go elsewhere; 0: no bound
+    /// Maximum load of a replica, as a multiple of the mean; further requests go to other replicas. 0 for no limit
     #[arg(long, env = "RINGWISE_LOAD_FACTOR", default_value = "1.25", value_parser = factor)]
     pub(super) load_factor: u32,
-    /// How many replicas there are at first
+    /// Initial number of replicas
     #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
     pub(super) replicas: usize,
-    /// Requests in flight to one replica; more wait
+    /// Maximum number of requests in flight to one replica; further requests are queued
     #[arg(long, env = "RINGWISE_REPLICA_MAX", default_value_t = 256, value_name = "COUNT")]
     pub(super) replica_max: u32,
-    /// Replicas that start or stop at once
+    /// Maximum number of replicas that start or stop at once
     #[arg(long, env = "RINGWISE_START_BATCH", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) start_batch: u16,
     #[command(flatten)]
@@ -145,36 +147,36 @@ pub(super) struct Serve {
 /// Who runs replicas, and how.
 #[derive(Args, Clone)]
 pub(super) struct ReplicaOptions {
-    /// Who runs replicas: the balancer as processes, a Docker Engine, or somebody else (static) [default: static with
-    /// --replica-address, docker with --docker-image, else process]
+    /// How replicas are run: as child processes, as Docker containers, or externally (static) [default: static with
+    /// --replica-address, docker with --docker-image, otherwise process]
     #[arg(long, env = "RINGWISE_DRIVER")]
     pub(super) driver: Option<DriverName>,
-    /// What a replica is started by, with {port}, {host} and {id} filled in; PORT and HOST are in its environment too
-    /// [default: balancer replica]
+    /// Command that starts a replica. {port}, {host} and {id} are substituted, and PORT and HOST are set in its
+    /// environment [default: balancer replica]
     #[arg(long, env = "RINGWISE_REPLICA_COMMAND", value_name = "COMMAND")]
     pub(super) replica_command: Option<String>,
-    /// Ports that replicas may be given
+    /// Range of ports to assign to replicas
     #[arg(long, env = "RINGWISE_REPLICA_PORTS", default_value = "20000-29999", value_parser = ports)]
     pub(super) replica_ports: (u16, u16),
-    /// A replica that somebody else runs; again for each. Each address that a name has is a replica
+    /// Address of an externally managed replica. Each address that a host name resolves to is a replica. Repeatable
     #[arg(long, env = "RINGWISE_REPLICA_ADDRESS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) replica_address: Vec<String>,
-    /// How often names in --replica-address are looked up again
+    /// Interval at which host names in --replica-address are resolved again
     #[arg(long, env = "RINGWISE_RESOLVE_INTERVAL", default_value = "5s", value_parser = span)]
     pub(super) resolve_interval: Duration,
     #[command(flatten)]
     pub(super) engine: Engine,
-    /// The image of a replica [default: ringwise-replica]
+    /// Docker image for replicas [default: ringwise-replica]
     #[arg(long, env = "RINGWISE_DOCKER_IMAGE")]
     pub(super) docker_image: Option<String>,
-    /// Which system calls a replica may make: a profile, or unconfined [default: the engine's own profile, which
-    /// forbids io_uring from engine 25 on]
+    /// Seccomp profile for replica containers, or unconfined [default: Docker's own profile, which blocks io_uring in
+    /// Docker 25 and later]
     #[arg(long, env = "RINGWISE_DOCKER_SECCOMP", value_name = "FILE|unconfined")]
     pub(super) docker_seccomp: Option<String>,
-    /// The port of a replica in its container
+    /// Port that a replica listens on inside its container
     #[arg(long, env = "RINGWISE_DOCKER_PORT", default_value_t = 5000)]
     pub(super) docker_port: u16,
-    /// What asks a replica to end
+    /// Signal that stops a replica
     #[arg(long, env = "RINGWISE_STOP_SIGNAL", default_value = "INT", value_parser = signal)]
     pub(super) stop_signal: Signal,
 }
@@ -182,28 +184,29 @@ pub(super) struct ReplicaOptions {
 /// When a replica is healthy.
 #[derive(Args, Clone)]
 pub(super) struct HealthOptions {
-    /// A page that a healthy replica answers; without it, one that accepts connections is healthy
+    /// Path to request in health checks. Without it, a replica is healthy if it accepts connections
     #[arg(long, env = "RINGWISE_HEALTH_PATH", value_name = "PATH", value_parser = path)]
     pub(super) health_path: Option<Box<str>>,
-    /// Which status a healthy replica's answer may have: one, a range, or a list of them [default: 200-399]
+    /// HTTP statuses that pass a health check: one status, a range, or a comma-separated list of these [default:
+    /// 200-399]
     #[arg(long, env = "RINGWISE_HEALTH_STATUS", value_name = "STATUS", value_parser = statuses)]
     pub(super) health_status: Option<Statuses>,
-    /// The Host of health checks [default: the replica's address]
+    /// Host header of health checks [default: the replica's address]
     #[arg(long, env = "RINGWISE_HEALTH_HOST", value_name = "NAME", value_parser = health_host)]
     pub(super) health_host: Option<Box<str>>,
-    /// Between two health checks, and how long one may take
+    /// Interval between health checks, and the timeout of each
     #[arg(long, alias = "heartbeat-interval", env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = span)]
     pub(super) health_interval: Duration,
-    /// So many failed checks in a row, and a replica is dead
+    /// Consecutive failed health checks after which a replica is considered dead
     #[arg(long, env = "RINGWISE_MAX_FAIL", default_value_t = 2, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) max_fail: u32,
-    /// So many failed connections in a row, and a replica is out for a while; 0: never
+    /// Consecutive connection failures after which a replica is temporarily ejected; 0 for never
     #[arg(long, env = "RINGWISE_EJECT_AFTER", default_value_t = 5, value_name = "COUNT")]
     pub(super) eject_after: u32,
-    /// So many responses of 500 and more in a row, and a replica is out for a while; 0: never
+    /// Consecutive responses with status 500 or higher after which a replica is temporarily ejected; 0 for never
     #[arg(long, env = "RINGWISE_EJECT_AFTER_5XX", default_value_t = 0, value_name = "COUNT")]
     pub(super) eject_after_5xx: u32,
-    /// For how long such a replica is out at first
+    /// Duration of a replica's first ejection
     #[arg(long, env = "RINGWISE_EJECT_TIME", default_value = "10s", value_parser = span)]
     pub(super) eject_time: Duration,
 }
@@ -211,35 +214,35 @@ pub(super) struct HealthOptions {
 /// How long things may take.
 #[derive(Args, Clone)]
 pub(super) struct TimeoutOptions {
-    /// From the first byte of a request's head to its last
+    /// Timeout for receiving a request head, from its first byte to its last
     #[arg(long, env = "RINGWISE_HEAD_TIMEOUT", default_value = "10s", value_parser = span)]
     pub(super) head_timeout: Duration,
-    /// Between two pieces of a request's body
+    /// Timeout between two reads of a request body
     #[arg(long, env = "RINGWISE_BODY_TIMEOUT", default_value = "60s", value_parser = span)]
     pub(super) body_timeout: Duration,
-    /// Until a replica takes a connection
+    /// Timeout for connecting to a replica
     #[arg(long, env = "RINGWISE_CONNECT_TIMEOUT", default_value = "2s", value_parser = span)]
     pub(super) connect_timeout: Duration,
-    /// From a request's end to its answer, and between two pieces of the answer
+    /// Timeout from the end of a request to its response, and between two reads of the response
     #[arg(long, env = "RINGWISE_RESPONSE_TIMEOUT", default_value = "60s", value_parser = span)]
     pub(super) response_timeout: Duration,
-    /// Between two requests on a connection
+    /// Timeout between two requests on a connection
     #[arg(long, env = "RINGWISE_IDLE_TIMEOUT", default_value = "60s", value_parser = span)]
     pub(super) idle_timeout: Duration,
-    /// In the queue, when every replica has as many requests as it may
+    /// Maximum time that a request is queued while every replica is at its request limit
     #[arg(long, env = "RINGWISE_QUEUE_TIMEOUT", default_value = "30s", value_parser = span)]
     pub(super) queue_timeout: Duration,
-    /// From a replica's start until it is healthy [default: 60s for a command or an image of yours, else 10s]
+    /// Time that a new replica gets to become healthy [default: 60s with your own command or image, otherwise 10s]
     #[arg(long, env = "RINGWISE_START_TIMEOUT", value_parser = span)]
     pub(super) start_timeout: Option<Duration>,
-    /// From the stop signal to SIGKILL
+    /// Time between the stop signal and SIGKILL
     #[arg(long, env = "RINGWISE_STOP_TIMEOUT", default_value = "5s", value_parser = span)]
     pub(super) stop_timeout: Duration,
-    /// How long a newcomer takes less than its share
+    /// Period during which a new replica gets less than its full share of requests
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = span)]
     pub(super) slow_start: Duration,
-    /// How long WebSockets and other connections of clients may go on after an upgrade of the program (SIGUSR2) [default:
-    /// as long as --drain-timeout]
+    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2) [default: same as
+    /// --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = span)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }
@@ -250,16 +253,16 @@ pub(super) struct HeaderOptions {
     /// Add X-Forwarded-For, -Proto and -Host
     #[arg(long, env = "RINGWISE_X_FORWARDED", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) x_forwarded: bool,
-    /// Add Forwarded
+    /// Add the Forwarded header
     #[arg(long, env = "RINGWISE_FORWARDED", default_value = "off", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) forwarded: bool,
-    /// Add Via, to requests and to answers
+    /// Add the Via header to requests and responses
     #[arg(long, env = "RINGWISE_VIA", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) via: bool,
-    /// Bytes of a request's head, 64kb at most; a longer one is answered 431
+    /// Maximum size of a request head, up to 64kb; a larger one gets status 431
     #[arg(long, env = "RINGWISE_HEAD_MAX", default_value = "16kb", value_name = "BYTES", value_parser = values::size)]
     pub(super) head_max: usize,
-    /// Headers of a request; more are answered 431
+    /// Maximum number of request headers; a request with more gets status 431
     #[arg(long, env = "RINGWISE_HEADERS_MAX", default_value_t = 100, value_name = "COUNT")]
     pub(super) headers_max: usize,
 }
@@ -270,17 +273,17 @@ pub(super) struct AccessLogOptions {
     /// Write a line for each request to this file, or to standard output (-)
     #[arg(long, env = "RINGWISE_ACCESS_LOG", value_name = "FILE|-")]
     pub(super) access_log: Option<String>,
-    /// How lines of the access log look
+    /// Format of the access log
     #[arg(long, env = "RINGWISE_ACCESS_LOG_FORMAT", default_value = "text", value_parser = one_of(LOG_FORMATS))]
     pub(super) access_log_format: AccessLogFormat,
-    /// Which part of the requests gets a line: 1 is all, 1% or 0.01 every hundredth
+    /// Fraction of requests to log: 1 for all, 1% or 0.01 for every hundredth
     #[arg(long, env = "RINGWISE_ACCESS_LOG_SAMPLE", default_value = "1", value_name = "PART")]
     pub(super) access_log_sample: Sample,
 }
 
 const LOG_FORMATS: &[(&str, &str, AccessLogFormat)] = &[
-    ("text", "The combined format of web servers, then replica, retries and times", AccessLogFormat::Text),
-    ("json", "An object a line", AccessLogFormat::Json),
+    ("text", "Combined Log Format, followed by replica, retries and timings", AccessLogFormat::Text),
+    ("json", "One JSON object per line", AccessLogFormat::Json),
 ];
 
 const SWITCH: &[(&str, &str, bool)] = &[("on", "", true), ("off", "", false)];

@@ -22,7 +22,7 @@ enum Action {
     Serve(Box<Serve>),
     /// Run functions for a service until SIGTERM
     Worker(Box<Worker>),
-    /// Say what this machine lacks, each with the line to type
+    /// Check this machine's requirements, and print the command that fixes each problem
     Doctor,
 }
 

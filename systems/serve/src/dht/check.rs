@@ -12,10 +12,10 @@ use std::path::PathBuf;
 /// What is typed about it.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// What --data named
+    /// The data directory, as given to --data
     #[arg(value_name = "DIR")]
     data: PathBuf,
-    /// The node whose data it is
+    /// ID of the node that wrote the directory
     #[arg(long, default_value_t = 0)]
     id: u16,
 }

@@ -34,25 +34,25 @@ const VALUE_SIZE: usize = 20;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = command::HELP)]
 pub struct Options {
-    /// Where the server is: a name or an address
+    /// Host name or address of the server
     #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
     host: String,
-    /// Its port for framed text
+    /// The server's port for framed text
     #[arg(long, default_value_t = crate::dht::FRAME_PORT)]
     port: u16,
-    /// A list of nodes instead of one server: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}
+    /// Use the nodes in this file instead of one server: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}
     #[arg(long, value_name = "FILE.json", conflicts_with_all = ["host", "port"])]
     nodes: Option<PathBuf>,
-    /// Which of the nodes has a key
+    /// How keys are assigned to nodes
     #[arg(long, default_value = "md5-mod", requires = "nodes", value_parser = values::one_of(PLACEMENTS))]
     placement: Rule,
-    /// A file of users, such as the server has, of which the first is said to be this client
+    /// Credentials file in the server's format; the client authenticates with the first entry
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// Bytes of each value that `benchmark put` stores
+    /// Size of each value that `benchmark put` stores
     #[arg(long, default_value_t = VALUE_SIZE, value_name = "BYTES")]
     value_size: usize,
-    /// How long a server may take to connect, or to answer
+    /// Timeout for connecting to a server, and for each reply
     #[arg(long, default_value = "10s", value_parser = values::span)]
     timeout: Duration,
 }

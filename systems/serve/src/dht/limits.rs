@@ -16,83 +16,86 @@ const VALUE_MAX: u64 = 32 << 20;
 /// What is typed about it.
 #[derive(Args, Clone, Debug)]
 pub struct LimitOptions {
-    /// Clients at a time, over all cores; one more is answered an error and disconnected
+    /// Maximum number of connected clients, across all cores. Further clients get an error and are disconnected
     #[arg(long, env = "RINGWISE_MAX_CLIENTS", default_value_t = Limits::default().clients_max, value_name = "COUNT",
           value_parser = clap::value_parser!(u32).range(1..))]
     pub max_clients: u32,
-    /// What all keys and values may take in memory, in equal shares for the cores; 0 for no bound
+    /// Memory limit for all keys and values, divided equally among the cores; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_MEMORY", default_value = "0", value_name = "BYTES", value_parser = bytes)]
     pub max_memory: u64,
-    /// What gives way when memory is full: noeviction (the write is refused), allkeys-lru, allkeys-lfu,
-    /// allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl
+    /// Eviction policy at the memory limit: noeviction (writes are refused), allkeys-lru, allkeys-lfu, allkeys-random,
+    /// volatile-lru, volatile-lfu, volatile-random, volatile-ttl
     #[arg(long, env = "RINGWISE_MAX_MEMORY_POLICY", default_value = "noeviction", value_name = "POLICY",
           value_parser = policy)]
     pub max_memory_policy: EvictionPolicy,
-    /// What answers that their clients have not read may take in memory, of all clients together: 256mb, a part of
-    /// --max-memory such as 5%, or 0 (no bound). Near it, requests of those with most are no longer read until they have
-    /// read answers; who takes none for 10 s then is disconnected
+    /// Memory limit for the unread replies of all clients together: a size, a percentage of --max-memory such as 5%, or
+    /// 0 for no limit. Near the limit, the server stops reading requests from the clients with the most unread replies
+    /// until they catch up, and disconnects those that then read nothing for 10 s
     #[arg(long, alias = "maxmemory-clients", env = "RINGWISE_MAX_MEMORY_CLIENTS", value_name = "BYTES|PERCENT",
           default_value = "256mb", value_parser = share)]
     pub max_memory_clients: MemoryShare,
-    /// What one client's unread answers may take, by class (normal, replica for other nodes, pubsub): the bound, and how
-    /// much may wait for no longer than so many seconds before the client is disconnected; 0 for no bound
+    /// Limits on one client's unread replies, by class (normal, replica for other nodes, pubsub). A client is
+    /// disconnected when it exceeds HARD, or stays above SOFT for more than SECONDS; 0 for no limit
     #[arg(long, env = "RINGWISE_CLIENT_OUTPUT_BUFFER_LIMIT", value_name = "CLASS HARD SOFT SECONDS",
           default_value = "normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60", value_parser = output)]
     pub client_output_buffer_limit: OutputLimits,
-    /// A longer key is answered an error
+    /// Maximum key size. A longer key gets an error
     #[arg(long, env = "RINGWISE_MAX_KEY", default_value = "64kb", value_name = "BYTES", value_parser = |text: &str| between(text, KEY_MAX))]
     pub max_key: usize,
-    /// A longer value is answered an error, and in RESP the connection closed
+    /// Maximum value size. A longer value gets an error, and a RESP connection is also closed
     #[arg(long, env = "RINGWISE_MAX_VALUE", default_value = "16mb", value_name = "BYTES", value_parser = |text: &str| between(text, VALUE_MAX))]
     pub max_value: usize,
-    /// A client that is idle for so long is disconnected; 0 for never
+    /// Disconnect clients that are idle for this long; 0 for never
     #[arg(long, env = "RINGWISE_TIMEOUT", default_value = "0", value_parser = crate::values::span)]
     pub timeout: Duration,
-    /// A core that is at one thing for longer counts it in /metrics; a line a minute tells of it, unless it was the
-    /// machine that ran something else
+    /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most
+    /// once a minute, unless they occurred because the machine was running something else
     #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = crate::values::span)]
     pub stall_threshold: Duration,
-    /// What an acknowledged write outlives; batch and sync need --data [default: batch with --data, else memory]
+    /// Which acknowledged writes survive a crash (a kill or a power failure); batch and sync require --data [default:
+    /// batch with --data, otherwise memory]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
     pub durability: Option<Durability>,
-    /// Bytes of a segment of the log, of which each core writes two at its first start
+    /// Size of a write-ahead log segment. Each core creates two at its first start
     #[arg(long, env = "RINGWISE_LOG_SEGMENT", default_value = "32mb", value_name = "BYTES", value_parser = segment)]
     pub log_segment: u64,
-    /// A snapshot is begun when a core's log has grown by this much since the last, and by as much as that was long; the
-    /// log before it goes. Less makes a start shorter, and all keys be written more often; 0 for never
+    /// Start a snapshot when a core's log has grown, since the last snapshot, by both this size and the size of that
+    /// snapshot. The log before the snapshot is then deleted. A smaller value shortens start-up but rewrites all keys
+    /// more often; 0 for never
     #[arg(long, env = "RINGWISE_SNAPSHOT_AFTER", default_value = "256mb", value_name = "BYTES", value_parser = bytes)]
     pub snapshot_after: u64,
     /// Where to note what the disk is asked, for tests of power cuts
     #[arg(long, hide = true, value_name = "FILE")]
     pub log_calls: Option<PathBuf>,
-    /// A file of who may come in: lines of user:password, or of a password alone, which is the default user's
+    /// Credentials that clients must authenticate with. Each line is user:password, or only a password for the default
+    /// user
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub auth_file: Option<PathBuf>,
     /// The default user's password, for configuration files: on a command line everybody on the machine can read it
     #[arg(long, hide = true, value_name = "PASSWORD")]
     pub requirepass: Option<String>,
-    /// Whom cluster clients are told to ask: the owning core by its own port, or the node by the shared one
+    /// Which ports are advertised to cluster clients: each core's own port, or the node's shared port
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE", default_value = "core", value_parser = one_of(ANNOUNCED))]
     pub cluster_announce: Announce,
-    /// The address that cluster clients are told, or its name, looked up at the start [default: that of --listen, or if it is for
-    /// everybody, the one they asked]
+    /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address, or if
+    /// that is a wildcard, the address that the client connected to]
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_IP", value_name = "HOST", value_parser = crate::values::host)]
     pub cluster_announce_ip: Option<IpAddr>,
 }
 
 const ANNOUNCED: &[(&str, &str, Announce)] = &[
-    ("core", "Each core has a port, and owns its slots there", Announce::Cores),
-    ("node", "No core has a port of its own", Announce::Node),
+    ("core", "Each core serves its slots on its own port", Announce::Cores),
+    ("node", "Cores have no ports of their own", Announce::Node),
 ];
 
 const DURABILITIES: &[(&str, &str, Durability)] = &[
-    ("memory", "Nothing; with --data, SAVE and a clean stop make a snapshot", Durability::Memory),
     (
-        "batch",
-        "A kill and a power cut, but for the last 10 ms and what the disk is at just then",
-        Durability::Batch,
+        "memory",
+        "Only those in the last snapshot, which SAVE and a graceful shutdown write if --data is set",
+        Durability::Memory,
     ),
-    ("sync", "Both, for it is on the disk before the answer", Durability::Sync),
+    ("batch", "All except those of the last 10 ms and of a disk sync in progress", Durability::Batch),
+    ("sync", "All, because a write is on disk before it is acknowledged", Durability::Sync),
 ];
 
 impl LimitOptions {

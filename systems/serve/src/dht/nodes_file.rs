@@ -16,8 +16,16 @@ use std::path::Path;
 
 /// Which node has a key, as it is typed.
 pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
-    ("md5-mod", "int(md5(key)) mod n: the client picks the node, a node stores what arrives", Rule::Md5Mod),
-    ("ring", "The slot's owner on the ring: any node can be asked", Rule::Ring),
+    (
+        "md5-mod",
+        "Node int(md5(key)) mod n. The client picks the node, and a node stores any key it receives",
+        Rule::Md5Mod,
+    ),
+    (
+        "ring",
+        "The node that owns the key's slot. Other nodes redirect Redis clients (MOVED) and forward framed text",
+        Rule::Ring,
+    ),
 ];
 
 /// The nodes of a file, by id.

@@ -15,18 +15,19 @@ use std::path::PathBuf;
 /// What is typed about it.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// Serve as one of the nodes of this list: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}; each may also have
-    /// "resp", its RESP port, and "cores", on how many it runs (1)
+    /// Run as one of the nodes in this file: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}. A node may also have
+    /// "resp", its RESP port, and "cores", its number of cores (default 1)
     #[arg(long, env = "RINGWISE_NODES", value_name = "FILE.json")]
     nodes: Option<PathBuf>,
-    /// Which of the nodes this is; without it, the one that has --listen and --frame-port
+    /// This node's ID in --nodes. Without it, the node that matches --listen and --frame-port
     #[arg(long, env = "RINGWISE_ID", value_name = "N", requires = "nodes")]
     id: Option<u16>,
-    /// Which of the nodes has a key
+    /// How keys are assigned to nodes
     #[arg(long, env = "RINGWISE_PLACEMENT", default_value = "md5-mod", requires = "nodes",
           value_parser = one_of(PLACEMENTS))]
     placement: Rule,
-    /// Take commands from standard input too, as `dht client` does, for the whole table; their end ends the server
+    /// Also read commands for the whole table from standard input, like `dht client`. The server stops at the end of
+    /// the input
     #[arg(long, env = "RINGWISE_PROMPT")]
     pub prompt: bool,
 }

@@ -27,41 +27,41 @@ const SLOTS_MAX: i64 = 1024;
 #[derive(Args)]
 #[command(group(ArgGroup::new("mode").args(["pull", "push"])))]
 pub struct Worker {
-    /// Ask the service for tasks when there is room (the default)
+    /// Request tasks from the service when a slot is free (the default)
     #[arg(long)]
     pull: bool,
     /// Let the service send tasks
     #[arg(long)]
     push: bool,
-    /// How many tasks run at a time, each in a process of its own
+    /// Number of concurrent tasks, each in its own process
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=SLOTS_MAX))]
     slots: u16,
-    /// Where the service is: tcp://HOST:PORT or unix:PATH
+    /// Address of the service: tcp://HOST:PORT or unix:PATH
     #[arg(default_value = "tcp://127.0.0.1:5555", value_parser = address)]
     service: Address,
     #[command(flatten)]
     python: Python,
     #[command(flatten)]
     jail: SandboxLimits,
-    /// The kernel's number of the core to run on; slots run on any
+    /// CPU for the worker process, as the kernel numbers it; slots run on any CPU
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     cores: Option<Cores>,
-    /// A file whose first token proves to the service that this worker may register
+    /// File of tokens; the worker authenticates to the service with the first
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// A file in which every option can stand, without its dashes
+    /// Configuration file. It can set any option, by its name without the leading dashes
     #[arg(long, env = "RINGWISE_CONFIG", value_name = "FILE.toml")]
     config: Option<PathBuf>,
-    /// How much is written to standard error
+    /// Verbosity of the log on standard error
     #[arg(long, env = "RINGWISE_LOG_LEVEL", default_value = "info")]
     log_level: logs::Level,
-    /// How lines on standard error look
+    /// Format of the log on standard error
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     log_format: logs::Format,
     /// How long running tasks may take to finish after SIGTERM
     #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
     drain_timeout: Duration,
-    /// How long to look for more before sleeping, when there is nothing to do, in microseconds
+    /// Time that the idle worker polls for work before it sleeps, in microseconds
     #[arg(long, env = "RINGWISE_SPIN_US", default_value_t = 0)]
     spin_us: u64,
 }
@@ -69,13 +69,15 @@ pub struct Worker {
 /// Which Python, and what it finds.
 #[derive(Args)]
 struct Python {
-    /// The Python that runs functions, 3.8 or newer; functions pickled by value need the version they were pickled by
+    /// Python interpreter that runs functions, 3.8 or newer. Functions pickled by value need the version that pickled
+    /// them
     #[arg(long, env = "RINGWISE_PYTHON", default_value = "python3", value_name = "PROGRAM")]
     python: String,
-    /// Modules that are imported once, before slots are forked
+    /// Modules to import once, before slots are forked. For several, repeat the option or separate them with commas
     #[arg(long, env = "RINGWISE_PRELOAD", value_delimiter = ',', value_name = "MODULE")]
     preload: Vec<String>,
-    /// Where modules of functions are looked for, before the places in PYTHONPATH
+    /// Directories to search for modules, before those in PYTHONPATH. For several, repeat the option or separate them
+    /// with colons
     #[arg(long, env = "RINGWISE_PYTHONPATH", value_delimiter = ':', value_name = "DIR")]
     pythonpath: Vec<String>,
 }
@@ -83,40 +85,42 @@ struct Python {
 /// What functions may use. Where a number is 0 there is no bound.
 #[derive(Args)]
 struct SandboxLimits {
-    /// MiB of memory that a process may write to
+    /// Limit on the writable memory of each process, in MiB
     #[arg(long, env = "RINGWISE_SLOT_MEMORY_MIB", default_value_t = 2048)]
     slot_memory_mib: u64,
-    /// MiB of a file
+    /// File size limit, in MiB
     #[arg(long, env = "RINGWISE_SLOT_FILE_MIB", default_value_t = 1024)]
     slot_file_mib: u64,
-    /// Processor time of a process for one task
+    /// CPU time limit of a process for one task
     #[arg(long, env = "RINGWISE_SLOT_CPU", default_value = "5m", value_parser = values::span)]
     slot_cpu: Duration,
-    /// Processes and threads of a slot
+    /// Limit on the processes and threads of a slot
     #[arg(long, env = "RINGWISE_SLOT_PROCESSES", default_value_t = 64)]
     slot_processes: u64,
-    /// KiB that a task may print
+    /// Limit on a task's printed output, in KiB
     #[arg(long, env = "RINGWISE_SLOT_OUTPUT_KIB", default_value_t = 16 * 1024)]
     slot_output_kib: u64,
-    /// MiB of large arguments that are kept as files for further tasks, in the folder for temporary ones (TMPDIR)
+    /// Size of the file cache that keeps large arguments for later tasks, in MiB. It is in the temporary directory
+    /// (TMPDIR)
     #[arg(long, env = "RINGWISE_DATA_CACHE_MIB", default_value_t = 4096)]
     data_cache_mib: u64,
-    /// A folder that functions may read; can be given several times
+    /// Directories that functions may read. For several, repeat the option or separate them with colons
     #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
     /// Let functions use the network
     #[arg(long, env = "RINGWISE_ALLOW_NETWORK")]
     allow_network: bool,
-    /// Files and folders that functions may not see, besides --auth-file
-    #[arg(long, env = "RINGWISE_HIDE", value_delimiter = ':', value_name = "PLACE:PLACE")]
+    /// Files and directories to hide from functions, in addition to --auth-file. For several, repeat the option or
+    /// separate them with colons
+    #[arg(long, env = "RINGWISE_HIDE", value_delimiter = ':', value_name = "PATH")]
     hide: Vec<PathBuf>,
     /// One more such place, in whose name colons are colons
     #[arg(long, hide = true, value_name = "PLACE")]
     hide_whole: Vec<PathBuf>,
-    /// Run functions also where they could read tokens, or every file
+    /// Run functions even if they could read the tokens, or all files
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
-    /// The first of 65,536 user ids for slots, where root starts the worker [default: some above 1000000000]
+    /// First of the 65,536 user IDs for slots, when root starts the worker [default: a range above 1000000000]
     #[arg(long, env = "RINGWISE_SLOT_USERS", value_name = "UID")]
     #[arg(default_value_t = 0, hide_default_value = true)]
     slot_users: u32,

@@ -20,14 +20,14 @@ const TRIES: usize = 100;
 /// What is typed about it.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// What --data named, of a server that does not run; or HOST or HOST:PORT of one that does (a Redis too, of which
-    /// strings are taken)
+    /// The data directory of a stopped server, or HOST or HOST:PORT of a running one. From a Redis server, only strings
+    /// are exported
     #[arg(value_name = "DIR|HOST")]
     from: String,
-    /// The node whose data it is, of a directory
+    /// ID of the node that wrote the data directory
     #[arg(long, default_value_t = 0)]
     id: u16,
-    /// A file that says as whom to ask a server: user:password, or a password alone
+    /// File with credentials for the server: user:password, or only a password
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
 }

@@ -26,14 +26,14 @@ const SHOWN: u64 = 10;
 /// What is typed about it.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// A snapshot of Redis (dump.rdb), of which strings are taken, or requests in RESP, such as `dht export` and Redis'
-    /// append-only files have; - for standard input
+    /// A Redis snapshot (dump.rdb), from which only strings are imported, or RESP commands, such as the output of `dht
+    /// export` or a Redis append-only file; - for standard input
     #[arg(value_name = "FILE")]
     file: String,
     /// HOST or HOST:PORT of the server
     #[arg(long, value_name = "HOST", default_value = DEFAULT)]
     to: String,
-    /// A file that says as whom to ask it: user:password, or a password alone
+    /// File with credentials for the server: user:password, or only a password
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
 }
