@@ -188,11 +188,11 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) history: Option<PathBuf>,
 
-    /// Events during the run, such as a killed node. Either a file, read after the run, whose lines have a time
-    /// (seconds since the start of the run, or Unix time), a comma and a description (12.5,node 2 killed); or a UDP
-    /// address that receives descriptions during the run (127.0.0.1:9999; in bash `echo node 2 killed
-    /// >/dev/udp/127.0.0.1/9999`). Events are marked on the timeline with their recovery time, and every key is read
-    /// after the run to count lost acknowledged writes.
+    /// Events during the run, such as a killed node. Either a file, read after the run, whose lines have a time (seconds
+    /// since the start of the run, or Unix time), a comma and a description (12.5,node 2 killed); or a UDP address that
+    /// receives descriptions during the run (127.0.0.1:9999; in bash `echo node 2 killed >/dev/udp/127.0.0.1/9999`).
+    /// Events are marked on the timeline with their recovery time, and every key is read after the run to count lost
+    /// acknowledged writes.
     #[arg(long, value_parser = event_source)]
     pub(crate) events: Option<EventSource>,
 
