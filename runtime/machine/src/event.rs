@@ -208,9 +208,9 @@ pub enum Limit {
     FileSize(u64),
     /// Processes and threads of its user.
     Processes(u64),
-    /// Somebody else's program: it begins in a new folder within `dir`, which is removed when it has ended, and sees
-    /// neither what the process that starts it was told to hide nor, where that can be, files of other users. All that it has
-    /// started ends with it, and by [`Signal::Kill`], also what has left its group.
+    /// Somebody else's program: it begins in a new folder within `dir`, which is its `TMPDIR` and is removed when it has ended, and
+    /// sees neither what the process that starts it was told to hide nor, where that can be, files of other users. All that it has
+    /// started, also what has left its group, ends at most a second after it, and at once by [`Signal::Kill`].
     Isolated,
     /// Its standard error is that of this program, where it is no pipe: for a child whose complaints the operator should read. A
     /// program that has taken over from a release without this has it only after a restart; until then it is `/dev/null`.

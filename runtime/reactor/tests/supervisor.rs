@@ -26,6 +26,8 @@ const PARTS: &[(&str, Part)] = &[
     ("limits_hold", limits_hold),
     ("an_isolated_child_has_a_folder_and_finds_nothing_hidden", isolated),
     ("all_that_an_isolated_child_has_started_ends_with_it", tree_ends),
+    ("what_an_isolated_child_prints_through_another_is_whole", last_lines_arrive),
+    ("address_space_does_not_count_as_memory", address_space_is_free),
     ("who_has_too_much_memory_is_ended_and_told", memory_is_watched),
     ("a_signal_reaches_grandchildren", signal_reaches_grandchildren),
     ("what_is_left_of_a_group_ends_with_its_leader", group_ends_with_leader),
@@ -332,7 +334,7 @@ fn isolated() {
     let mut supervisor = ProcessSupervisor::fork_with_isolation(1, isolation.unwrap_or_default()).unwrap();
     let mut client = supervisor.client(CoreId(0));
     let script = format!(
-        "id -u; pwd; mkdir within; echo mine > within/file; cat within/file > /dev/stdout; cat {}; ls {}",
+        "id -u; echo $TMPDIR; mkdir within; echo mine > within/file; cat $TMPDIR/within/file > /dev/stdout; chmod 500 within .; cat {}; ls {}",
         secret.display(),
         folder.display()
     );
@@ -379,9 +381,26 @@ fn tree_ends() {
     }
 }
 
+fn last_lines_arrive() {
+    let (_supervisor, mut client) = fork_one();
+    // It prints when the shell, which alone writes to it, has ended.
+    let mut command = shell("mkfifo lines; sort < lines & exec > lines; echo two; echo one");
+    command.limits = vec![Limit::Isolated];
+    assert_eq!(run_to_end(&mut client, &command), ("one\ntwo\n".to_owned(), ChildEvent::Exited(0)));
+}
+
+fn address_space_is_free() {
+    let (_supervisor, mut client) = fork_one();
+    let mut command = shell("ulimit -v; ulimit -d");
+    let unlimited = run_to_end(&mut client, &command);
+    command.limits = vec![Limit::Isolated, Limit::ResidentMemory(32 << 20)];
+    assert_eq!(run_to_end(&mut client, &command), unlimited);
+}
+
 fn memory_is_watched() {
     let (_supervisor, mut client) = fork_one();
-    let mut command = isolated_shell(":", "a=$(head -c 60000000 /dev/zero | tr '\\0' a); sleep 1000");
+    let mut command =
+        isolated_shell(":", "(a=$(head -c 60000000 /dev/zero | tr '\\0' a); sleep 1000; true); true");
     command.limits.push(Limit::ResidentMemory(32 << 20));
     let (mut updates, child, _) = start(&mut client, &command);
     drop(updates.take(child, PipeKind::Input));

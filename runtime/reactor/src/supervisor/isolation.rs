@@ -5,10 +5,12 @@
 
 use super::packet_socket::check;
 use std::ffi::{CStr, CString, OsStr, OsString};
-use std::fs::{self, DirBuilder};
-use std::io;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown, fchown,
+};
 use std::path::{Path, PathBuf};
 
 /// So many children have users of their own before the first of them is given to another child.
@@ -20,6 +22,9 @@ const RANGES: u32 = 16_384;
 
 /// The bits of a mode for those who are neither the owner nor of the group.
 const FOR_EVERYBODY: u32 = 0o007;
+
+/// The mode of a child's folder and of the files that it is given.
+const FOR_OWNER: u32 = 0o700;
 
 /// Names that are tried for the folder of a child.
 const FOLDER_TRIES: u32 = 1000;
@@ -188,7 +193,7 @@ fn cover(path: &CStr) -> io::Result<()> {
 pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::Result<PathBuf> {
     for attempt in 0..FOLDER_TRIES {
         let folder = above.join(format!("{name:x}-{attempt}"));
-        match DirBuilder::new().mode(0o700).create(&folder) {
+        match DirBuilder::new().mode(FOR_OWNER).create(&folder) {
             Ok(()) => {
                 chown(&folder, user, user)?;
                 return Ok(folder);
@@ -209,9 +214,10 @@ pub(super) fn is_file(name: &str) -> bool {
 /// Writes the files among these variables to the folder of a child, for the user who has it.
 pub(super) fn write_files(folder: &Path, env: &[(Box<str>, Box<str>)], user: Option<u32>) -> io::Result<()> {
     for (name, text) in env.iter().filter(|(name, _)| is_file(name)) {
-        let file = folder.join(&name[1..]);
-        fs::write(&file, text.as_bytes())?;
-        chown(&file, user, user)?;
+        let mut file =
+            File::options().write(true).create_new(true).mode(FOR_OWNER).open(folder.join(&name[1..]))?;
+        file.write_all(text.as_bytes())?;
+        fchown(&file, user, user)?;
     }
     Ok(())
 }
@@ -219,17 +225,33 @@ pub(super) fn write_files(folder: &Path, env: &[(Box<str>, Box<str>)], user: Opt
 /// Removes such a folder. That can take long if much is in it, and the supervisor must not wait: a process of its own does it.
 pub(super) fn remove_folder(folder: &Path) {
     if is_small(folder) {
-        return drop(fs::remove_dir_all(folder));
+        return remove_now(folder);
     }
     // SAFETY: the supervisor has one thread. The child closes the supervisor's sockets, whose end others wait for, removes the
     // folder and ends; the supervisor reaps it like any other.
     unsafe {
         if libc::fork() == 0 {
             libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32);
-            let _ = fs::remove_dir_all(folder);
+            remove_now(folder);
             libc::_exit(0);
         }
     }
+}
+
+/// Removes a folder, also where a program has made folders in it read-only, as `go` does with its modules.
+pub(super) fn remove_now(folder: &Path) {
+    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    if !fs::remove_dir_all(folder).is_err_and(is_denied) {
+        return;
+    }
+    let mut closed = vec![folder.to_owned()];
+    while let Some(next) = closed.pop() {
+        let _ = fs::set_permissions(&next, Permissions::from_mode(FOR_OWNER));
+        let entries = fs::read_dir(next).into_iter().flatten().flatten();
+        let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        closed.extend(folders.map(|entry| entry.path()));
+    }
+    let _ = fs::remove_dir_all(folder);
 }
 
 fn is_small(folder: &Path) -> bool {

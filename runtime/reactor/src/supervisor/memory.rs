@@ -53,10 +53,9 @@ impl MemoryLimit {
             tree.extend(families.get(&pid).into_iter().flatten());
             next += 1;
         }
-        let sum = |used: fn(libc::pid_t) -> u64| tree.iter().map(|pid| used(*pid)).sum::<u64>();
         // What several share, as a fork does its parent's pages, counts once. To find that out takes longer.
-        if sum(used) > self.bytes {
-            self.used = Some(sum(used_alone)).filter(|used| *used > self.bytes);
+        if tree.iter().map(|pid| used(*pid)).sum::<u64>() > self.bytes {
+            self.used = Some(used_together(&tree, used_alone)).filter(|used| *used > self.bytes);
         }
         self.used.is_some()
     }
@@ -83,6 +82,13 @@ fn used_alone(pid: libc::pid_t) -> u64 {
     }
 }
 
+/// Bytes of all these processes. Their parts of shared pages change while they are read, as others end or fork, and a page would
+/// count more than once: so all are read twice, and of each the smaller part counts.
+fn used_together(tree: &[libc::pid_t], mut part: impl FnMut(libc::pid_t) -> u64) -> u64 {
+    let first: Vec<u64> = tree.iter().map(|pid| part(*pid)).collect();
+    tree.iter().zip(first).map(|(pid, first)| part(*pid).min(first)).sum()
+}
+
 /// The bytes that these lines tell, which look like `Name:  123 kB`.
 fn sum_of(text: &str, names: &[&str]) -> u64 {
     let lines = text.lines().filter_map(|line| {
@@ -100,6 +106,14 @@ mod tests {
     fn files_do_not_count() {
         let status = "Name:\tx\nVmRSS:\t 900 kB\nRssAnon:\t 100 kB\nRssFile:\t 799 kB\nRssShmem:\t 1 kB\nVmSwap:\t 2 kB\n";
         assert_eq!(sum_of(status, &["RssAnon:", "RssShmem:", "VmSwap:"]), 103 << 10);
+    }
+
+    #[test]
+    fn pages_count_once_though_those_who_share_them_end_meanwhile() {
+        // Four share 120 bytes, and each but the first ends when it has been read.
+        let mut parts = [30, 30, 40, 60, 120, 0, 0, 0].into_iter();
+        assert_eq!(used_together(&[1, 2, 3, 4], |_| parts.next().expect("each is read twice")), 30);
+        assert_eq!(used_together(&[1, 2, 3, 4], |_| 30), 120);
     }
 
     #[test]

@@ -2,11 +2,11 @@
 //! client: what a slow one does not take is queued, and while much is queued nothing more is read from it. When every socket has
 //! ended, it kills what it owns until no descendant is left.
 
-use super::isolation::remove_folder;
+use super::isolation::{remove_folder, remove_now};
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_SHARE};
 use super::packet_socket::{self, check};
 use super::process_table::{
-    ENDING_MAX, families, has_no_child, kill_children, kill_group, next_exited, parent_of, reap_one,
+    ENDING_MAX, ProcessTable, has_no_child, kill_children, kill_group, next_exited, parent_of, reap_one,
 };
 use super::process_tree;
 use super::protocol::{self, Report, Request};
@@ -38,6 +38,7 @@ struct Supervisor {
     buffer: Vec<u8>,
     /// When the memory of children is looked at next.
     next_watch: Instant,
+    processes: ProcessTable,
 }
 
 struct Client {
@@ -77,8 +78,9 @@ pub(super) fn run(sockets: Vec<OwnedFd>, defaults: ChildDefaults, cleanup: Optio
             sockets.into_iter().map(|socket| Some(Client { socket, reports: VecDeque::new() })).collect();
         let (children, pids) = (BTreeMap::new(), BTreeMap::new());
         let (buffer, next_watch) = (vec![0; MESSAGE_MAX], Instant::now());
+        let processes = ProcessTable::default();
         let mut supervisor =
-            Supervisor { clients, children, pids, defaults, child_signals, buffer, next_watch };
+            Supervisor { clients, children, pids, defaults, child_signals, buffer, next_watch, processes };
         supervisor.serve()?;
         supervisor.end()?;
         cleanup.map_or(Ok(()), |cleanup| supervisor.clean_up(&cleanup))
@@ -163,11 +165,11 @@ impl Supervisor {
         let is_watched = |owned: &OwnedChild| owned.memory.as_ref().is_some_and(MemoryLimit::is_watched);
         let watched: Vec<_> = self.children.iter_mut().filter(|(_, owned)| is_watched(owned)).collect();
         let Some(oldest) = watched.iter().map(|(_, owned)| owned.started_at).min() else { return -1 };
-        // A look reads all of /proc, and short programs have ended before their first.
+        // A look lists all of /proc, and short programs have ended before their first.
         self.next_watch = self.next_watch.max(oldest + WATCH_EVERY);
         let began = Instant::now();
         if began >= self.next_watch {
-            let families = families();
+            let families = self.processes.families();
             for (pid, owned) in watched {
                 if owned.memory.as_mut().is_some_and(|memory| memory.is_over(*pid, &families)) {
                     owned.signal(*pid, libc::SIGKILL);
@@ -361,7 +363,7 @@ impl Supervisor {
         while began.elapsed() < ENDING_MAX {
             self.reap();
             if has_no_child() {
-                folders.iter().for_each(|folder| drop(std::fs::remove_dir_all(folder)));
+                folders.iter().for_each(|folder| remove_now(folder));
                 return Ok(());
             }
             kill_children();

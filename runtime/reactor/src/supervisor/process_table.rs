@@ -2,8 +2,9 @@
 
 use super::packet_socket::check;
 use machine::ChildEvent;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::os::unix::fs::DirEntryExt as _;
 use std::time::Duration;
 
 /// How long to go on killing what does not die (a process that waits for a dead disk cannot).
@@ -49,22 +50,45 @@ pub(super) fn has_no_child() -> bool {
 /// Kills every child. What they leave behind becomes our child, if we are a subreaper: so again and again, until there is none.
 pub(super) fn kill_children() {
     let own = std::process::id().cast_signed();
-    for pid in families().remove(&own).unwrap_or_default() {
+    for pid in ProcessTable::default().families().remove(&own).unwrap_or_default() {
         // SAFETY: kill takes numbers. The process is our child and not yet reaped, so the id is its own.
         unsafe { libc::kill(pid, libc::SIGKILL) };
     }
 }
 
-/// All processes, by /proc. None where that cannot be read.
-pub(super) fn families() -> Families {
-    let mut families = Families::new();
-    let Ok(entries) = std::fs::read_dir("/proc") else { return families };
-    for pid in entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
-        if let Some(parent) = parent_of(pid) {
-            families.entry(parent).or_default().push(pid);
+/// Finds the descendants of this process in /proc. It remembers all others, which never become one: to read about each of them
+/// at every look would take some hundredths of a processor.
+#[derive(Debug, Default)]
+pub(super) struct ProcessTable {
+    /// With the inodes of their folders, which tell a process from a later one with its id.
+    others: BTreeMap<libc::pid_t, u64>,
+}
+
+impl ProcessTable {
+    /// All descendants, and some others. None where /proc cannot be read.
+    pub(super) fn families(&mut self) -> Families {
+        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let listed: BTreeMap<libc::pid_t, u64> = entries
+            .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.ino())))
+            .collect();
+        self.others.retain(|pid, inode| listed.get(pid) == Some(inode));
+        let mut families = Families::new();
+        for pid in listed.keys().filter(|pid| !self.others.contains_key(pid)) {
+            if let Some(parent) = parent_of(*pid) {
+                families.entry(parent).or_default().push(*pid);
+            }
         }
+        // Only the child of another is surely another: a parent that has just ended may have been ours.
+        let own = std::process::id().cast_signed();
+        let mut parents: BTreeSet<libc::pid_t> = self.others.keys().copied().chain([0]).collect();
+        while let Some(parent) = parents.pop_first() {
+            for pid in families.remove(&parent).into_iter().flatten().filter(|pid| *pid != own) {
+                self.others.insert(pid, listed[&pid]);
+                parents.insert(pid);
+            }
+        }
+        families
     }
-    families
 }
 
 pub(super) fn parent_of(pid: libc::pid_t) -> Option<libc::pid_t> {

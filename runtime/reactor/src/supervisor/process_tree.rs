@@ -5,12 +5,20 @@
 use super::packet_socket::check;
 use super::process_table::{ENDING_MAX, has_no_child, kill_children, kill_group, next_exited, reap_one};
 use machine::ChildEvent;
-use std::io::{self, PipeReader, PipeWriter, Read as _};
-use std::os::fd::AsRawFd as _;
+use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Tells the watcher to end its tree. No [`machine::Signal`] is this one.
 const END: libc::c_int = libc::SIGQUIT;
+
+/// How long what a program has left behind may go on. A script that prints through `tee` or a filter ends before these have
+/// written its last lines.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The stack of a program before exec, where the C library may copy a pointer for each argument.
+const STACK_BYTES: usize = 1 << 20;
 
 /// Between two rounds of killing. A process needs about as long to die.
 const ROUND: Duration = Duration::from_millis(1);
@@ -21,23 +29,40 @@ pub(super) fn end(watcher: libc::pid_t) {
     unsafe { libc::kill(watcher, END) };
 }
 
-/// Divides the process that the supervisor has forked, before exec: it goes on as the watcher and does not return, and its child
-/// returns, to become the program. Gives that one its parent, and tells `supervisor` the program's id by the pipe.
-pub(super) fn divide(supervisor: libc::pid_t, pipe: &PipeWriter) -> io::Result<libc::pid_t> {
-    // SAFETY: plain system calls with numbers and with a local that outlives them. There is one thread. As in the supervisor every
-    // signal is blocked, so those that the watcher awaits wait for it.
-    unsafe {
-        check(libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64))?;
-        let watcher = libc::getpid();
-        let program = check(libc::fork())?;
-        if program > 0 {
-            watch(supervisor, program);
-        }
-        check(libc::setpgid(0, 0))?;
-        let own = libc::getpid().to_ne_bytes();
-        check(libc::write(pipe.as_raw_fd(), own.as_ptr().cast(), own.len()) as libc::c_int)?;
-        Ok(watcher)
+/// Turns the process that the supervisor has forked into the watcher of `program`, and tells `supervisor` that one's id by the pipe.
+/// Returns only if the program cannot be started.
+pub(super) fn become_watcher(
+    supervisor: libc::pid_t,
+    program: &mut Command,
+    mut pipe: &PipeWriter,
+) -> io::Result<()> {
+    // SAFETY: prctl takes numbers.
+    check(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64) })?;
+    let program = start(program)?;
+    pipe.write_all(&program.to_ne_bytes())?;
+    // As in the supervisor every signal is blocked, so those that the watcher awaits wait for it.
+    watch(supervisor, program)
+}
+
+/// Starts a program as posix_spawn(3) does: until exec the child borrows the memory of this process, which waits. A second fork would
+/// copy page tables only to throw them away, a tenth of all that a short job costs.
+fn start(program: &mut Command) -> io::Result<libc::pid_t> {
+    type Start<'a> = (&'a mut Command, Option<io::Error>);
+    extern "C" fn exec(start: *mut libc::c_void) -> libc::c_int {
+        // SAFETY: it is the `Start` below, whose owner sleeps until this child has called exec or ended.
+        let (program, error) = unsafe { &mut *start.cast::<Start<'_>>() };
+        *error = Some(program.exec());
+        libc::EXIT_FAILURE
     }
+    let mut start: Start<'_> = (program, None);
+    let mut stack = Vec::<u128>::with_capacity(STACK_BYTES / size_of::<u128>());
+    let top = stack.spare_capacity_mut().as_mut_ptr_range().end;
+    let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+    // SAFETY: the child has an aligned stack of its own, which outlives its use. There is one thread and it sleeps, so the child may
+    // do what that could; and no handler runs in it, because it unblocks signals only after it has reset all. What `exec` leaves
+    // changed in this process is the environment and its lock, which a watcher does not use.
+    let child = check(unsafe { libc::clone(exec, top.cast(), flags, (&raw mut start).cast()) })?;
+    start.1.map_or(Ok(child), Err)
 }
 
 /// The program's id, once it has begun.
@@ -58,37 +83,59 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
         match next_exited() {
             Some((pid, end)) if pid == program => break end,
             Some((pid, _)) => reap_one(pid),
-            None if parent != supervisor || next_signal() == END => break ChildEvent::Killed(libc::SIGKILL),
+            None if parent != supervisor || next_signal(None) == END => {
+                break ChildEvent::Killed(libc::SIGKILL);
+            }
             None => {}
         }
     };
-    // Most are in its group, and end at once.
-    kill_group(program, libc::SIGKILL);
+    if matches!(end, ChildEvent::Exited(_)) {
+        wait_for_rest();
+    } else {
+        // Most are in its group, and end at once. It is not yet reaped, so the id is still that of its group.
+        kill_group(program, libc::SIGKILL);
+    }
     end_tree();
     end_like(&end)
 }
 
-/// Waits for a child's end or for [`END`].
-fn next_signal() -> libc::c_int {
-    // SAFETY: a set of zeros is valid; sigwaitinfo may be told to write nothing.
+/// Waits until nothing is left of the tree, for at most [`GRACE`].
+fn wait_for_rest() {
+    let until = Instant::now() + GRACE;
+    while !is_tree_gone() {
+        let left = until.saturating_duration_since(Instant::now());
+        if left.is_zero() || next_signal(Some(left)) == END {
+            return;
+        }
+    }
+}
+
+/// Reaps all that have ended. Whether nobody is left.
+fn is_tree_gone() -> bool {
+    while let Some((pid, _)) = next_exited() {
+        reap_one(pid);
+    }
+    has_no_child()
+}
+
+/// Waits for a child's end or for [`END`]; -1 when the time is over.
+fn next_signal(timeout: Option<Duration>) -> libc::c_int {
+    let timeout = timeout
+        .map(|left| libc::timespec { tv_sec: left.as_secs() as _, tv_nsec: left.subsec_nanos().into() });
+    let timeout = timeout.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
+    // SAFETY: a set of zeros is valid; sigtimedwait may be told to write nothing, and reads a local or waits without end.
     unsafe {
         let mut awaited: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut awaited);
         libc::sigaddset(&raw mut awaited, libc::SIGCHLD);
         libc::sigaddset(&raw mut awaited, END);
-        libc::sigwaitinfo(&raw const awaited, std::ptr::null_mut())
+        libc::sigtimedwait(&raw const awaited, std::ptr::null_mut(), timeout)
     }
 }
 
 fn end_tree() {
     let began = Instant::now();
-    while began.elapsed() < ENDING_MAX {
-        while let Some((pid, _)) = next_exited() {
-            reap_one(pid);
-        }
-        if has_no_child() {
-            return;
-        }
+    while !is_tree_gone() && began.elapsed() < ENDING_MAX {
         kill_children();
         std::thread::sleep(ROUND);
     }

@@ -11,13 +11,9 @@ use machine::{ChildId, Command, Limit, PipeKind};
 use std::ffi::OsString;
 use std::io::{self, PipeReader};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, parent_id};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-
-/// What one process may map to write, beside four times its [`Limit::ResidentMemory`]: it holds who writes faster than is watched.
-/// Much more than is ever used is mapped by threads for their stacks: `import numpy` maps 40 MiB for each processor.
-const MAPPED_MIN: u64 = 4 << 30;
 
 /// The last signal the kernel knows; its set of them has eight bytes.
 const SIGNAL_MAX: libc::c_int = 64;
@@ -123,32 +119,23 @@ fn prepare(
     prepared.envs(defaults.env.iter().map(|(name, value)| (name, value)));
     if let Some(dir) = &place.dir {
         prepared.current_dir(dir);
+        if place.isolation.is_some() {
+            prepared.env("TMPDIR", dir);
+        }
         if place.user.is_some() {
             prepared.env("HOME", dir).env("PATH", &defaults.open_path);
         }
     }
     let variables = command.env.iter().filter(|(name, _)| !is_file(name));
     prepared.envs(variables.map(|(name, value)| (&**name, &**value)));
-    let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
-    prepared.stdin(stream(PipeKind::Input)).stdout(stream(PipeKind::Output)).stderr(stream(PipeKind::Error));
-    if command.limits.contains(&Limit::StandardError) && !command.pipes.contains(&PipeKind::Error) {
-        // The supervisor has kept it.
-        prepared.stderr(Stdio::inherit());
-    }
-    let (reader, writer) = if place.isolation.is_some() {
-        let (reader, writer) = io::pipe()?;
-        (Some(reader), Some(writer))
-    } else {
-        prepared.process_group(0);
-        (None, None)
-    };
+    prepared.process_group(0);
+    let has_tree = place.isolation.is_some();
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
-    // SAFETY: getpid has no conditions.
-    let supervisor = unsafe { libc::getpid() };
+    let supervisor = std::process::id().cast_signed();
     let begin = move || {
-        let parent =
-            writer.as_ref().map_or(Ok(supervisor), |writer| process_tree::divide(supervisor, writer))?;
+        // A watcher waits for this exec: only SIGKILL could end it before.
+        let parent = if has_tree { parent_id().cast_signed() } else { supervisor };
         if let Some(group) = &group {
             // SAFETY: the kernel reads one byte of a constant: 0 is who writes.
             check(unsafe { libc::write(group.as_raw_fd(), c"0".as_ptr().cast(), 1) } as libc::c_int)?;
@@ -159,7 +146,27 @@ fn prepare(
     };
     // SAFETY: the closure runs between fork and exec; it makes only plain system calls on values made before.
     unsafe { prepared.pre_exec(begin) };
-    Ok((prepared, reader))
+    let (mut first, program_id) =
+        if has_tree { under_watcher(prepared, supervisor)? } else { (prepared, None) };
+    let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
+    first.stdin(stream(PipeKind::Input)).stdout(stream(PipeKind::Output)).stderr(stream(PipeKind::Error));
+    if command.limits.contains(&Limit::StandardError) && !command.pipes.contains(&PipeKind::Error) {
+        // The supervisor has kept it.
+        first.stderr(Stdio::inherit());
+    }
+    Ok((first, program_id))
+}
+
+/// What starts the watcher of a program, which hands its streams on; and the pipe that tells the program's id.
+fn under_watcher(
+    mut program: std::process::Command,
+    supervisor: libc::pid_t,
+) -> io::Result<(std::process::Command, Option<PipeReader>)> {
+    let (reader, writer) = io::pipe()?;
+    let mut watcher = std::process::Command::new(program.get_program());
+    // SAFETY: the supervisor has one thread, so no lock is held in its fork. The closure returns only with an error.
+    unsafe { watcher.pre_exec(move || process_tree::become_watcher(supervisor, &mut program, &writer)) };
+    Ok((watcher, Some(reader)))
 }
 
 /// What the child does to itself before exec.
@@ -201,14 +208,11 @@ fn limits_for(
         // where it has caught that, SIGKILL.
         let (resource, bound, grace) = match *limit {
             Limit::Memory(bytes) => (libc::RLIMIT_AS, bytes, 0),
-            Limit::ResidentMemory(bytes) => {
-                (libc::RLIMIT_DATA, bytes.saturating_mul(4).saturating_add(MAPPED_MIN), 0)
-            }
             Limit::Cpu(time) => (libc::RLIMIT_CPU, time.as_secs().max(1), 1),
             Limit::Files(count) => (libc::RLIMIT_NOFILE, count, 0),
             Limit::FileSize(bytes) => (libc::RLIMIT_FSIZE, bytes, 0),
             Limit::Processes(count) => (libc::RLIMIT_NPROC, count, 0),
-            Limit::Isolated | Limit::StandardError => continue,
+            Limit::ResidentMemory(_) | Limit::Isolated | Limit::StandardError => continue,
         };
         let most = limit_of(resource)?.rlim_max;
         let bound =
