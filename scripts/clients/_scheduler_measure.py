@@ -410,7 +410,7 @@ def state(nodes, leader, seconds):
     return {
         "seconds": seconds,
         "applied": gauge("scheduler_applied_index"),
-        "ended": gauge('scheduler_jobs{state="ended"'),
+        "ended": gauge('scheduler_jobs{core="0",state="ended"'),
         "ledger_bytes": gauge("scheduler_ledger_bytes"),
         "resident_bytes": [resident(process.pid) for process in nodes.processes],
         "disk_bytes": [folder_bytes(f"{nodes.data}/{number}") for number in range(1, nodes.count + 1)],

@@ -45,6 +45,9 @@ def jobs(scheduler):
         ("BEGIN { print 1 + 1 }", {"interpreter": "awk -f"}, "2\n"),
         ("print('ü' * 3)", {}, "üüü\n"),
         ("#!/usr/bin/env bash\necho ${BASH_VERSION:+bash}", {}, "bash\n"),
+        ("\ufeff#!/bin/sh\r\necho saved on Windows\r\n", {}, "saved on Windows\n"),
+        ('#!/bin/sh\n[ "$1" ] && echo "$1" || "$0" again', {}, "again\n"),
+        ("import mmap; print(len(mmap.mmap(-1, 5 << 30, flags=mmap.MAP_PRIVATE | 0x4000)) >> 30)", {}, "5\n"),  # MAP_NORESERVE
         (sixteen_threads, {}, "16\n"),
     ]
     for program, more, expected in check:
@@ -97,6 +100,7 @@ def refusals(scheduler):
         (405, "DELETE", "/api/v1/jobs", None),
         (400, "GET", "/api/v1/jobs?limit=many", None),
         (400, "GET", "/api/v1/jobs?state=odd", None),
+        (400, "GET", "/api/v1/jobs?status=failed", None),
         (404, "GET", "/api/v1/nothing", None),
     ]
     for expected, method, path, body in check:
@@ -325,7 +329,7 @@ def command_line(scheduler):
 def follow_output(scheduler):
     """What a program prints is there before it ends, at the page, at any node and for who follows it."""
     with tempfile.NamedTemporaryFile() as stays:
-        program = f"import os, time; print('early', flush=True)\nwhile os.path.exists({stays.name!r}): time.sleep(0.05)\nprint('late')"
+        program = f"import os, time; print('early')\nwhile os.path.exists({stays.name!r}): time.sleep(0.05)\nprint('late')"
         job = scheduler.send(program, name="followed")
         server = ":".join(map(str, scheduler.nodes[0]))
         words = [sys.argv[1], "result", "--follow", "--server", server, job]
@@ -339,6 +343,34 @@ def follow_output(scheduler):
     listed = subprocess.run([sys.argv[1], "list", "--server", server], capture_output=True, text=True, timeout=60, check=True)
     lines = listed.stdout.splitlines()
     assert any("followed" in line for line in lines) and max(map(len, lines)) <= 80, listed.stdout
+
+
+def earlier_output(scheduler):
+    """Attempts that failed or were cancelled keep what they printed, byte for byte."""
+    server = ["--server", ":".join(map(str, scheduler.client))]
+
+    def printed(*words):
+        return subprocess.run([sys.argv[1], *words, *server], capture_output=True, timeout=60, check=False).stdout
+
+    job = scheduler.send("printf '\\351%s' $ATTEMPT; exit 3", interpreter="sh", retries=2, retry_delay_s=0.5)
+    followed = printed("result", "--follow", job)
+    ended = scheduler.wait(job)
+    failed = [event["attempt"] for event in ended["history"] if event["what"] == "failed"]
+    assert len(failed) == 3 and followed.endswith(b"\xe9%d" % failed[-1]), (followed, ended)
+    assert printed("logs", job, "--attempt", str(failed[0])) == b"\xe9%d" % failed[0]
+
+    job = scheduler.send("echo so far; sleep 60", interpreter="sh")
+    until(lambda: printed("logs", job) == b"so far\n", "its output")
+    scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
+    until(lambda: printed("result", job) == b"so far\n", "its output after it was cancelled")
+    assert scheduler.job(job)["history"][-1]["what"] == "cancelled"
+
+    # Who reads has had enough.
+    job = scheduler.send("while echo more; do sleep 0.1; done", interpreter="sh", timeout_s=600)
+    follower = subprocess.Popen([sys.argv[1], "result", "--follow", job, *server], stdout=subprocess.PIPE)
+    follower.stdout.close()
+    assert follower.wait(timeout=60) == 0
+    scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
 
 
 def twice(scheduler):
@@ -363,5 +395,6 @@ with Scheduler() as scheduler:
     live(scheduler)
     command_line(scheduler)
     follow_output(scheduler)
+    earlier_output(scheduler)
     stop(scheduler)
 print("scheduler_interface: all held")

@@ -2,6 +2,7 @@
 
 mod jobs;
 mod output;
+mod parameters;
 mod submission;
 mod views;
 
@@ -168,7 +169,7 @@ impl Api {
         if core::mem::take(&mut node.is_changed) || self.updated_at.is_none() {
             self.updated_at = Some(cx.now());
             let overview = views::overview(node, cx.now());
-            let update = page::update(&overview, &overview, &summary(&overview), false);
+            let update = page::Update::new(&overview, &overview, &summary(&overview), false).to_json(None);
             self.server.publish(UPDATES, "", &update, cx);
         }
     }
@@ -180,6 +181,9 @@ impl Api {
         }
         if node.is_stopped {
             return self.server.respond(id, Response::text(418, STOPPED), cx);
+        }
+        if let Some(why) = parameters::refusal(request.to, request.query(), &request.body) {
+            return self.server.refuse(id, 400, &why, cx);
         }
         match request.to {
             Endpoint::Page => {

@@ -3,6 +3,7 @@
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
 mod command;
+mod earlier_output;
 mod id;
 pub(crate) mod output;
 mod spec;
@@ -11,6 +12,8 @@ mod state;
 pub use id::JobId;
 pub use spec::{COMMAND_BYTES_MAX, JobSpec};
 pub use state::JobState;
+
+pub(crate) use spec::Size;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -44,6 +47,7 @@ pub struct Job {
     /// When it ended; 0 while it has not.
     pub ended_ms: u64,
     pub result: Option<JobResult>,
+    /// Results that do not count: late ones, and the output of attempts that failed or were cancelled.
     pub late: Vec<LateResult>,
     pub history: Vec<JobEvent>,
 }

@@ -8,10 +8,11 @@
 //! here until they do, or for so long that it must be lost.
 
 mod placement;
+mod reservation;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use placement::{Candidate, waiting_reason};
+pub(crate) use placement::{Candidate, spare_leader, waiting_reason};
 
 use crate::job::{Job, JobId, JobState};
 use crate::lease::{LEASE, WorkerStatus};
@@ -19,6 +20,7 @@ use crate::message::Heartbeat;
 use crate::state_machine::{Change, JobStore, NODE_STOPPED, Origin};
 use core::time::Duration;
 use machine::{DisconnectReason, Instant, Now, Rng};
+use reservation::Reservation;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Assignments that may be proposed and not yet committed: enough for one write of a disk.
@@ -139,7 +141,7 @@ impl Leader {
     ) -> Vec<Action> {
         let now = clocks.at;
         let mut actions = Vec::new();
-        self.report_dead_workers(now, &mut actions);
+        self.report_dead_workers(now, store, &mut actions);
         for job in store.with_workers() {
             self.check_assigned(now, job, store, &mut actions);
         }
@@ -160,11 +162,13 @@ impl Leader {
         actions
     }
 
-    fn report_dead_workers(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        for worker in self.workers.values_mut() {
+    fn report_dead_workers(&mut self, now: Instant, store: &JobStore, actions: &mut Vec<Action>) {
+        for (number, worker) in &mut self.workers {
             if !worker.is_reported_dead && worker.dead_reason(now).is_some() {
                 worker.is_reported_dead = true;
-                actions.push(Action::ReportDeadWorker);
+                if store.stopping_place(*number, worker.heartbeat.boot_id).is_none() {
+                    actions.push(Action::ReportDeadWorker);
+                }
             }
         }
     }
@@ -251,8 +255,12 @@ impl Leader {
             return;
         }
         let mut workers = self.candidates(now, store, takes_jobs);
-        let mut skipped = 0;
-        for job in store.waiting() {
+        if workers.iter().all(Candidate::is_full) {
+            return;
+        }
+        let (mut skipped, mut reservation) = (0, None::<Reservation>);
+        let jobs = store.waiting_that(&|size| workers.iter().any(|each| each.is_large_enough_for(size)));
+        for job in jobs {
             let is_full = workers.iter().all(Candidate::is_full);
             if is_full || self.assigning.len() >= ASSIGNING_MAX || skipped >= SKIPPED_MAX {
                 break;
@@ -260,8 +268,12 @@ impl Leader {
             if self.assigning.contains_key(&job.id) || self.is_backing_off(clocks, job) {
                 continue;
             }
-            let Some((worker, why)) = placement::choose(&job.spec, &workers, &mut self.rng) else {
-                skipped += usize::from(workers.iter().any(|each| each.is_large_enough_for(&job.spec)));
+            let mut eligible = placement::eligible(job.spec.size(), &workers, self.me);
+            eligible.retain(|each| reservation.is_none_or(|held| held.allows(job, each.worker)));
+            let Some((worker, why)) = placement::choose(&job.spec, &eligible, &mut self.rng) else {
+                skipped += 1;
+                reservation =
+                    reservation.or_else(|| Reservation::for_job(job, &eligible, store, clocks.wall.millis()));
                 continue;
             };
             let (cpu_milli, memory_mb) = (job.spec.cpu_milli, job.spec.memory_mb);
@@ -289,19 +301,17 @@ impl Leader {
         clocks.at < self.backing_off.entry(job.id).or_insert(until).at
     }
 
-    /// The workers that may get jobs, with what each has. The leader itself is one only where there is no other.
+    /// The workers that may get jobs, with what each has. The leader itself is one only for jobs that no other could take.
     fn candidates(&self, now: Instant, store: &JobStore, takes_jobs: impl Fn(u16) -> bool) -> Vec<Candidate> {
         let is_candidate = |number: &u16, worker: &WorkerStatus| {
             let is_stopping = self.is_stopping(*number, worker.heartbeat.boot_id);
             worker.is_available(now) && !is_stopping && takes_jobs(*number)
         };
-        let has_others =
-            self.workers.iter().any(|(number, worker)| *number != self.me && is_candidate(number, worker));
         // A new leader has received no heartbeats of the others yet.
-        let is_alone = !has_others && now.since(self.since) >= LEASE;
+        let knows_all = now.since(self.since) >= LEASE;
         let mut found: BTreeMap<u16, Candidate> = BTreeMap::new();
         for (number, worker) in &self.workers {
-            if is_candidate(number, worker) && (*number != self.me || is_alone) {
+            if is_candidate(number, worker) && (*number != self.me || knows_all) {
                 let resources = worker.heartbeat.resources;
                 let candidate =
                     Candidate { worker: *number, resources, assigned_cpu_milli: 0, assigned_memory_mb: 0 };
@@ -318,7 +328,9 @@ impl Leader {
                 candidate.assigned_memory_mb += memory_mb;
             }
         }
-        found.into_values().collect()
+        let mut found = found.into_values().collect();
+        spare_leader(&mut found, self.me);
+        found
     }
 
     /// Removes old results, now and then.

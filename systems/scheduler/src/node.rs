@@ -224,8 +224,8 @@ impl Node {
 
     /// Whether no job, request or change of leader needs this node soon.
     fn is_idle(&self) -> bool {
-        let jobs = self.store.counts();
-        jobs.waiting + jobs.with_workers == 0
+        self.store.counts().with_workers == 0
+            && !self.has_placeable_job()
             && self.proposals.pending.is_empty()
             && self.reads.is_empty()
             && self.shutdown.is_none()

@@ -52,15 +52,39 @@ pub(crate) fn client_page(
     fill(include_str!("page/client.html"), &places)
 }
 
-/// What the script of an open page gets when something has changed.
-pub(crate) fn update(jobs: &Value, nodes: &Value, summary: &str, has_buttons: bool) -> String {
-    serde_json::json!({
-        "jobs": tables::job_rows(list(jobs, "jobs"), has_buttons),
-        "nodes": tables::node_rows(list(nodes, "nodes"), has_buttons),
-        "summary": summary,
-        "limits": tables::memory_limit(list(nodes, "nodes")),
-    })
-    .to_string()
+/// What the script of an open page puts in its places.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Update {
+    jobs: String,
+    nodes: String,
+    summary: String,
+    limits: String,
+}
+
+impl Update {
+    pub(crate) fn new(jobs: &Value, nodes: &Value, summary: &str, has_buttons: bool) -> Self {
+        Self {
+            jobs: tables::job_rows(list(jobs, "jobs"), has_buttons),
+            nodes: tables::node_rows(list(nodes, "nodes"), has_buttons),
+            summary: summary.to_owned(),
+            limits: tables::memory_limit(list(nodes, "nodes")),
+        }
+    }
+
+    pub(crate) fn has_same_jobs(&self, other: &Self) -> bool {
+        self.jobs == other.jobs
+    }
+
+    /// For a page that shows `before`, if that is known. The load of nodes changes all the time, so the long rows of jobs are left
+    /// out where they have not.
+    pub(crate) fn to_json(&self, before: Option<&Self>) -> String {
+        let mut json =
+            serde_json::json!({"nodes": self.nodes, "summary": self.summary, "limits": self.limits});
+        if before.is_none_or(|before| !self.has_same_jobs(before)) {
+            json["jobs"] = self.jobs.as_str().into();
+        }
+        json.to_string()
+    }
 }
 
 fn list<'v>(value: &'v Value, name: &str) -> &'v [Value] {

@@ -5,6 +5,7 @@
 
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
+use crate::job::Size;
 use machine::{ChildEvent, ChildId, ConnId, Input};
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -33,6 +34,10 @@ impl Resources {
     /// Resources of which nothing is in use.
     pub(crate) const fn idle(cpu_milli: u64, memory_mb: u64) -> Self {
         Self { cpu_milli, memory_mb, cpu_used: 0, memory_used: 0, pressure: 0, has_cgroup: false }
+    }
+
+    pub(crate) const fn size(&self) -> Size {
+        Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
     }
 
     /// What holds the memory of jobs to their limits, in a word.

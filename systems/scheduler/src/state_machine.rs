@@ -16,6 +16,7 @@
 mod apply_result;
 mod entry;
 mod job_store;
+mod queue;
 mod retries;
 mod snapshot;
 mod transitions;
@@ -26,6 +27,7 @@ pub(crate) use job_store::UNFINISHED_BYTES_MAX;
 pub use job_store::{Counts, JobStore};
 pub use retries::{ATTEMPTS_MAX, NODE_STOPPED};
 pub(crate) use snapshot::SnapshotParts;
+pub(crate) use transitions::CANCELLED;
 
 /// Jobs that may wait and run at once; one more is rejected.
 pub const UNFINISHED_MAX: usize = 100_000;

@@ -138,11 +138,10 @@ impl Worker {
         self.by_pipe.insert(conn, id);
     }
 
-    /// What the last attempt of a job that this worker has printed from these positions on, and the positions after that: of
-    /// standard output, then of standard error. None where it has none.
-    pub(crate) fn output_since(&self, id: JobId, positions: [u64; 2]) -> Option<[(Vec<u8>, u64); 2]> {
-        let (_, last) = self.attempts.range((id, 0)..=(id, u32::MAX)).next_back()?;
-        Some(last.output_since(positions))
+    /// What an attempt has printed from these positions on, and the positions after that: of standard output, then of standard
+    /// error. None where it is not here.
+    pub(crate) fn output_since(&self, id: AttemptId, positions: [u64; 2]) -> Option<[(Vec<u8>, u64); 2]> {
+        Some(self.attempts.get(&id)?.output_since(positions))
     }
 
     /// Bytes have arrived on a connection. Whether it is a program's output; then they are consumed.
@@ -218,7 +217,8 @@ impl Worker {
             run.stop(StopReason::TimedOut, cx);
         }
         if !is_own {
-            run.stop(StopReason::Unwanted, cx);
+            let is_cancelled = store.job(id).is_some_and(|job| job.state == JobState::Cancelled);
+            run.stop(if is_cancelled { StopReason::Cancelled } else { StopReason::Unwanted }, cx);
         }
         let is_due = run.reported_at.is_none_or(|at| now.since(at) >= REPEAT_AFTER);
         if let Some(pid) = run.pid() {

@@ -3,7 +3,9 @@
 //! Only the node that runs it has its output before the end, so any other names that node. Afterwards all have the result.
 //! With `stream=stdout` or `stderr` come the bytes themselves, which need not be text.
 
+use super::views::base64_unless_text;
 use super::{Api, Endpoint};
+use crate::job::output::gap_line;
 use crate::job::{Job, JobId};
 use crate::node::Node;
 use machine::{Context, NodeId};
@@ -27,7 +29,11 @@ impl Api {
             return self.server.refuse(request.id, 400, why, cx);
         };
         let positions = [stdout.unwrap_or(0), stderr.unwrap_or(0)];
-        let Some([stdout, stderr]) = parts(job, node, positions) else {
+        let Ok(attempt) = query.parse::<u32>("attempt") else {
+            return self.server.refuse(request.id, 400, "attempt is a number, from 1", cx);
+        };
+        let attempt = attempt.unwrap_or(job.attempt);
+        let Some([stdout, stderr]) = parts(job, attempt, node, positions) else {
             return self.name_worker(request, job, node, cx);
         };
         match query.get("stream").as_deref() {
@@ -40,14 +46,18 @@ impl Api {
             Some(_) => return self.server.refuse(request.id, 400, "stream is stdout or stderr", cx),
             None => {}
         }
-        let (stdout, stderr) = (text(stdout, job.state.is_final()), text(stderr, job.state.is_final()));
+        let has_ended = attempt < job.attempt || !job.state.is_with_worker();
+        let [stdout, stderr] =
+            [stdout, stderr].map(|part| if has_ended { part } else { without_cut_end(part) });
         let answer = json!({
             "id": job.id.to_string(),
             "state": job.state.name(),
             "attempt": job.attempt,
-            "stdout": stdout.0,
+            "stdout": String::from_utf8_lossy(&stdout.0),
+            "stdout_base64": base64_unless_text(&stdout.0),
             "stdout_next": stdout.1,
-            "stderr": stderr.0,
+            "stderr": String::from_utf8_lossy(&stderr.0),
+            "stderr_base64": base64_unless_text(&stderr.0),
             "stderr_next": stderr.1,
         });
         self.server.respond_json(request.id, 200, &answer, cx);
@@ -73,24 +83,24 @@ impl Api {
     }
 }
 
-/// The output from these positions on; `None` if another node has it.
-fn parts(job: &Job, node: &Node, positions: [u64; 2]) -> Option<[Part; 2]> {
-    if let Some(result) = job.result.as_ref().filter(|_| job.state.is_final()) {
+/// The output of that attempt from these positions on; `None` if another node has it.
+fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2]) -> Option<[Part; 2]> {
+    if let Some(result) = job.output_of(attempt) {
         let stdout = part_of_result(&result.stdout_bytes(), result.stdout_left_out, positions[0]);
         return Some([stdout, part_of_result(&result.stderr_bytes(), result.stderr_left_out, positions[1])]);
     }
     let nothing = positions.map(|position| (Vec::new(), position));
-    if !job.state.is_with_worker() {
+    if !job.state.is_with_worker() || attempt != job.attempt {
         return Some(nothing);
     }
-    let live = node.worker().and_then(|worker| worker.output_since(job.id, positions));
+    let live = node.worker().and_then(|worker| worker.output_since((job.id, attempt), positions));
     // Its own worker may be about to start the program.
     live.or_else(|| (job.worker == Some(node.me.node.0)).then_some(nothing))
 }
 
 /// The same of a stored result, which has a line in place of what was left out.
 fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> Part {
-    let note = format!("\n[{left_out} bytes left out]\n");
+    let note = gap_line(left_out);
     let gap = bytes.windows(note.len()).position(|window| left_out > 0 && window == note.as_bytes());
     let note_bytes = if gap.is_some() { note.len() as u64 } else { 0 };
     let start = match gap.map(|at| at as u64) {
@@ -102,13 +112,15 @@ fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> Part {
     (bytes[start..].to_vec(), bytes.len() as u64 - note_bytes + left_out)
 }
 
-/// The same as text. Before the end, the beginning of a character is left for the next time.
-fn text((bytes, next): Part, is_final: bool) -> (String, u64) {
-    let complete = match core::str::from_utf8(&bytes) {
-        Err(error) if error.error_len().is_none() && !is_final => error.valid_up_to(),
-        Ok(_) | Err(_) => bytes.len(),
-    };
-    (String::from_utf8_lossy(&bytes[..complete]).into_owned(), next - (bytes.len() - complete) as u64)
+/// While more may come, the beginning of a character is left for the next time.
+fn without_cut_end((mut bytes, mut next): Part) -> Part {
+    if let Err(error) = core::str::from_utf8(&bytes)
+        && error.error_len().is_none()
+    {
+        next -= (bytes.len() - error.valid_up_to()) as u64;
+        bytes.truncate(error.valid_up_to());
+    }
+    (bytes, next)
 }
 
 #[cfg(test)]
@@ -137,9 +149,8 @@ mod tests {
     #[test]
     fn a_character_comes_whole() {
         let part = |bytes: &[u8]| (bytes.to_vec(), 10);
-        assert_eq!(text(part("aü".as_bytes()), false), ("aü".to_owned(), 10));
-        assert_eq!(text(part(b"a\xc3"), false), ("a".to_owned(), 9));
-        assert_eq!(text(part(b"a\xc3"), true), ("a\u{fffd}".to_owned(), 10));
-        assert_eq!(text(part(b"a\xffb"), false), ("a\u{fffd}b".to_owned(), 10));
+        assert_eq!(without_cut_end(part("aü".as_bytes())), part("aü".as_bytes()));
+        assert_eq!(without_cut_end(part(b"a\xc3")), (b"a".to_vec(), 9));
+        assert_eq!(without_cut_end(part(b"a\xffb")), part(b"a\xffb"));
     }
 }

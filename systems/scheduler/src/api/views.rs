@@ -30,7 +30,7 @@ pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
 /// The same with its program, its history and its result.
 pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
     let history: Vec<Value> = job.history.iter().map(|each| event(each, &node.config)).collect();
-    let late = job.late.iter().map(|late| {
+    let late = job.late_results().map(|late| {
         let worker = worker(Some(late.worker), &node.config);
         json!({"attempt": late.attempt, "worker": worker, "result": job_result(&late.result)})
     });
@@ -66,13 +66,12 @@ fn started_ms(job: &Job) -> Option<u64> {
 /// What a program printed is text, with U+FFFD for what is none; then its bytes come as base64, too.
 pub(super) fn job_result(result: &JobResult) -> Value {
     let (stdout, stderr) = (result.stdout_bytes(), result.stderr_bytes());
-    let bytes = |bytes: &[u8]| core::str::from_utf8(bytes).is_err().then(|| BASE64.encode(bytes));
     json!({
         "exit": result.exit,
         "stdout": String::from_utf8_lossy(&stdout),
         "stderr": String::from_utf8_lossy(&stderr),
-        "stdout_base64": bytes(&stdout),
-        "stderr_base64": bytes(&stderr),
+        "stdout_base64": base64_unless_text(&stdout),
+        "stderr_base64": base64_unless_text(&stderr),
         "signal": result.signal,
         "why": result.why,
         "note": result.note,
@@ -80,6 +79,10 @@ pub(super) fn job_result(result: &JobResult) -> Value {
         "stderr_left_out": result.stderr_left_out,
         "took_ms": result.took_ms,
     })
+}
+
+pub(super) fn base64_unless_text(bytes: &[u8]) -> Option<String> {
+    core::str::from_utf8(bytes).is_err().then(|| BASE64.encode(bytes))
 }
 
 fn event(event: &JobEvent, config: &Config) -> Value {

@@ -95,8 +95,8 @@ impl ClusterView {
         page::client_page(payload, &self.shown_jobs(), &self.nodes, &self.summary())
     }
 
-    pub(super) fn page_update(&self) -> String {
-        page::update(&self.shown_jobs(), &self.nodes, &self.summary(), true)
+    pub(super) fn page_update(&self) -> page::Update {
+        page::Update::new(&self.shown_jobs(), &self.nodes, &self.summary(), true)
     }
 }
 

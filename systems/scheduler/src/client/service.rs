@@ -10,7 +10,7 @@ use super::node_supervisor::NodeSupervisor;
 use super::payload::Payload;
 use crate::config::port;
 use crate::event_log::EventLog;
-use crate::page::{HTML, LogPage};
+use crate::page::{HTML, LogPage, Update};
 use core::time::Duration;
 use machine::{
     ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
@@ -24,6 +24,9 @@ const TICK_EVERY: Duration = Duration::from_millis(100);
 
 /// The least time between two polls of the nodes.
 const POLL_EVERY: Duration = Duration::from_millis(300);
+
+/// The same while no job changes: an open page must not keep an idle cluster busy.
+const QUIET_POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// How long the page waits for the nodes before it shows what was known.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,7 +60,9 @@ pub struct ClientPage {
     refused: Vec<Payload>,
     view: ClusterView,
     /// The last update of open pages.
-    update: String,
+    update: Option<Update>,
+    /// The jobs were the same at the last two polls.
+    is_quiet: bool,
     /// `None` to poll at once.
     polled_at: Option<Instant>,
     /// Responses to a poll that are still to come.
@@ -103,15 +108,16 @@ impl ClientPage {
 
     fn follow_updates(&mut self, id: RequestId, cx: &mut impl Context) {
         self.server.begin_events(id, UPDATES, cx);
-        if !self.update.is_empty() {
-            self.server.send_event(id, "", &self.update, cx);
+        if let Some(update) = &self.update {
+            self.server.send_event(id, "", &update.to_json(None), cx);
         }
         self.polled_at = None;
     }
 
     /// Asks the nodes for what the page shows.
     fn poll(&mut self, cx: &mut impl Context) {
-        if self.polls > 0 || self.polled_at.is_some_and(|at| cx.now().since(at) < POLL_EVERY) {
+        let every = if self.is_quiet { QUIET_POLL_EVERY } else { POLL_EVERY };
+        if self.polls > 0 || self.polled_at.is_some_and(|at| cx.now().since(at) < every) {
             return;
         }
         self.polled_at = Some(cx.now());
@@ -194,9 +200,11 @@ impl ClientPage {
             self.server.respond(request, response.with(&[("Cache-Control", "no-store")]), cx);
         }
         let update = self.view.page_update();
-        if update != self.update {
-            self.server.publish(UPDATES, "", &update, cx);
-            self.update = update;
+        let before = self.update.as_ref();
+        self.is_quiet = before.is_some_and(|before| update.has_same_jobs(before));
+        if before != Some(&update) {
+            self.server.publish(UPDATES, "", &update.to_json(before), cx);
+            self.update = Some(update);
         }
     }
 
@@ -251,7 +259,8 @@ impl Service for ClientPage {
             payload: None,
             refused: Vec::new(),
             view: ClusterView::default(),
-            update: String::new(),
+            update: None,
+            is_quiet: false,
             polled_at: None,
             polls: 0,
             page_requests: Vec::new(),

@@ -14,23 +14,27 @@ const MEMORY_MB_MIN: u64 = 16;
 /// The program's file, hidden from a program that lists what it has written.
 const FILE: &str = ".program";
 
-/// No variable but that file: the supervisor of an isolated process writes it.
-const FILE_VARIABLE: &str = "=.program";
+/// Letters of the longest ending that the file takes from the job's name.
+const ENDING_MAX: usize = 8;
 
 impl JobSpec {
     /// The process that runs this job in a folder of its own within `dir`.
     #[must_use]
     pub fn command(&self, id: &str, attempt: u32, dir: &str) -> Command {
-        let words = self.interpreter.iter().map(String::as_str).chain([FILE]);
-        let mut words = words.chain(self.args.iter().map(String::as_str)).map(Box::<str>::from);
+        let file = self.file_name();
+        let path = format!("./{file}");
+        let words = self.interpreter.iter().chain([&path]).chain(&self.args);
+        let mut words = words.map(|word| Box::<str>::from(word.as_str()));
         let program = words.next().unwrap_or_default();
+        // Python would hold back what it prints to a pipe: nobody could follow it, and a time limit would lose it.
+        let mut env: Vec<(Box<str>, Box<str>)> = vec![("PYTHONUNBUFFERED".into(), "1".into())];
         // What begins with = is an option of the job.
         let variables = self.env.iter().filter(|(name, _)| !name.starts_with('='));
-        let mut env: Vec<(Box<str>, Box<str>)> =
-            variables.map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect();
+        env.extend(variables.map(|(name, value)| (name.as_str().into(), value.as_str().into())));
         env.push(("JOB_ID".into(), id.into()));
         env.push(("ATTEMPT".into(), attempt.to_string().into()));
-        env.push((FILE_VARIABLE.into(), self.program.as_str().into()));
+        // No variable but a file: the supervisor of an isolated process writes it.
+        env.push((format!("={file}").into(), plain_text(&self.program).into()));
         let cpu = Duration::from_millis(self.timeout_ms.saturating_mul(self.cpu_milli.div_ceil(1000)));
         Command {
             program,
@@ -46,6 +50,23 @@ impl JobSpec {
             ],
         }
     }
+
+    /// With the ending of the job's name, by which `node`, `deno` or `java` know the language.
+    fn file_name(&self) -> String {
+        let ending = self.option("name").and_then(|name| name.rsplit_once('.')).map(|(_, ending)| ending);
+        let is_ending = |ending: &&str| {
+            (1..=ENDING_MAX).contains(&ending.len()) && ending.bytes().all(|byte| byte.is_ascii_alphabetic())
+        };
+        ending.filter(is_ending).map_or_else(|| FILE.to_owned(), |ending| format!("{FILE}.{ending}"))
+    }
+}
+
+/// A program without the byte-order mark and the line ends of Windows, which a shell takes for parts of words. Where only some lines
+/// end so, that is meant.
+fn plain_text(program: &str) -> String {
+    let text = program.trim_start_matches('\u{feff}');
+    let is_windows = text.matches("\r\n").count() == text.matches('\n').count();
+    if is_windows { text.replace("\r\n", "\n") } else { text.to_owned() }
 }
 
 #[cfg(test)]
@@ -63,10 +84,27 @@ mod tests {
             let command = spec.command("id", 1, "/");
             assert_eq!(format!("{} {}", command.program, command.args.join(" ")), expected);
             let names: Vec<&str> = command.env.iter().map(|(name, _)| &**name).collect();
-            assert_eq!(names, ["db.url", "JOB_ID", "ATTEMPT", "=.program"]);
+            assert_eq!(names, ["PYTHONUNBUFFERED", "db.url", "JOB_ID", "ATTEMPT", "=.program"]);
         }
-        check("python3", "python3 .program a b");
-        check("bash -e", "bash -e .program a b");
-        check("python3 -m x", "python3 -m x .program a b");
+        check("python3", "python3 ./.program a b");
+        check("bash -e", "bash -e ./.program a b");
+        check("python3 -m x", "python3 -m x ./.program a b");
+    }
+
+    #[test]
+    fn the_file_has_the_ending_of_the_name_and_nothing_else_of_it() {
+        let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+        for (name, expected) in
+            [("sum.mjs", ".program.mjs"), ("v1.2", ".program"), ("a./../b", ".program"), ("a.", ".program")]
+        {
+            spec.env = vec![("=name".into(), name.into())];
+            assert_eq!(spec.file_name(), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_program_that_was_saved_on_windows_is_written_like_any_other() {
+        assert_eq!(plain_text("\u{feff}cd a\r\nls\r\n"), "cd a\nls\n");
+        assert_eq!(plain_text("cat <<END\nHost: a\r\nEND\n"), "cat <<END\nHost: a\r\nEND\n");
     }
 }

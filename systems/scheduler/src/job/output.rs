@@ -22,6 +22,11 @@ impl JobResult {
     }
 }
 
+/// What stands in place of bytes that are not stored.
+pub(crate) fn gap_line(left_out: u64) -> String {
+    format!("\n[{left_out} bytes left out]\n")
+}
+
 /// Bytes as the text that is stored.
 pub(crate) fn to_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());

@@ -13,6 +13,9 @@ pub const COMMAND_BYTES_MAX: usize = 112 * 1024;
 /// Bytes of standard input. Every node stores it, so it is no place for data.
 const STDIN_MAX: usize = 256 * 1024;
 
+/// What runs a program that names nothing else.
+const INTERPRETER: &str = "python3";
+
 /// The longest time limit: a day.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -39,6 +42,19 @@ pub struct JobSpec {
     pub memory_mb: u64,
     /// It is never started twice.
     pub at_most_once: bool,
+}
+
+/// What a job declares, or what a worker has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Size {
+    pub(crate) cpu_milli: u64,
+    pub(crate) memory_mb: u64,
+}
+
+impl Size {
+    pub(crate) fn fits_in(self, room: Self) -> bool {
+        self.cpu_milli <= room.cpu_milli && self.memory_mb <= room.memory_mb
+    }
 }
 
 #[derive(serde::Deserialize, Clone, Debug)]
@@ -92,11 +108,25 @@ impl JobSpec {
         found.map(|(_, value)| value.as_str())
     }
 
+    pub(crate) fn size(&self) -> Size {
+        Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
+    }
+
+    /// Whether `again` is this job, sent once more. The first release did not read `#!` lines, so its jobs have another interpreter.
+    pub(crate) fn is_same(&self, again: &Self) -> bool {
+        let is_line_unread = || {
+            self.interpreter == [INTERPRETER]
+                && first_line(&self.program).as_ref() == Some(&again.interpreter)
+        };
+        self == again
+            || (is_line_unread() && *self == Self { interpreter: self.interpreter.clone(), ..again.clone() })
+    }
+
     fn validate(job: JobJson) -> Result<Self, String> {
         let program = job.program.ok_or("a job needs a \"program\": the text to run")?;
         let interpreter = match &job.interpreter {
             Some(typed) => split_words(typed)?,
-            None => first_line(&program).unwrap_or_else(|| vec!["python3".into()]),
+            None => first_line(&program).unwrap_or_else(|| vec![INTERPRETER.into()]),
         };
         let texts = job.args.iter().chain(job.env.values()).chain(interpreter.iter());
         if texts.chain([&program]).any(|text| text.contains('\0')) {
@@ -139,18 +169,13 @@ impl JobSpec {
     }
 }
 
-/// First lines that name what a program without one gets. They say no more than that: so a key that named such a job before these
-/// lines were read still names the same one.
-const USUAL: [&str; 4] =
-    ["/usr/bin/env python3", "/usr/bin/python3", "/usr/local/bin/python3", "/bin/python3"];
-
 /// What a program's first line names after `#!`: an interpreter, and all that follows as one argument, as the kernel reads it.
 fn first_line(program: &str) -> Option<Vec<String>> {
-    let line = program.strip_prefix("#!")?.lines().next()?.trim();
+    let line = program.trim_start_matches('\u{feff}').strip_prefix("#!")?.lines().next()?.trim();
     let (interpreter, argument) = line.split_once([' ', '\t']).unwrap_or((line, ""));
     let words = [interpreter, argument.trim_start()].into_iter().filter(|word| !word.is_empty());
     let words: Vec<String> = words.map(str::to_owned).collect();
-    (!words.is_empty() && !USUAL.contains(&words.join(" ").as_str())).then_some(words)
+    (!words.is_empty()).then_some(words)
 }
 
 /// Splits a command line at spaces outside of quotes.
@@ -208,10 +233,19 @@ mod tests {
         );
         check("#!/bin/bash\necho", Some("sh -e"), &["sh", "-e"]);
         check("#!\n", None, &["python3"]);
-        check("#!/usr/bin/env python3\nprint(1)", None, &["python3"]);
-        check("#! /usr/bin/python3", None, &["python3"]);
+        check("\u{feff}#!/bin/bash\r\n", None, &["/bin/bash"]);
+        check("#! /usr/bin/python3", None, &["/usr/bin/python3"]);
         check("#!/usr/bin/python3 -u", None, &["/usr/bin/python3", "-u"]);
         check("# !/bin/bash", None, &["python3"]);
+    }
+
+    #[test]
+    fn a_job_from_before_first_lines_were_read_is_the_same_when_it_is_sent_again() {
+        let again = spec(r##"{"program":"#!/usr/bin/python3"}"##);
+        let stored = JobSpec { interpreter: vec!["python3".into()], ..again.clone() };
+        assert!(stored.is_same(&again));
+        assert!(!stored.is_same(&JobSpec { timeout_ms: 1, ..again.clone() }));
+        assert!(!stored.is_same(&JobSpec { interpreter: vec!["sh".into()], ..again }));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! that looked idle. So what a job declares is subtracted as soon as it is assigned, and drawing two of the better half keeps
 //! the same view from leading to the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
 
-use crate::job::JobSpec;
+use crate::job::{JobSpec, Size};
 use crate::resources::Resources;
 use core::fmt::Write as _;
 use machine::Rng;
@@ -41,9 +41,9 @@ impl Candidate {
             && self.assigned_memory_mb + spec.memory_mb <= self.resources.memory_mb
     }
 
-    /// Whether it could take the job if it had no other.
-    pub(super) fn is_large_enough_for(&self, spec: &JobSpec) -> bool {
-        spec.cpu_milli <= self.resources.cpu_milli && spec.memory_mb <= self.resources.memory_mb
+    /// Whether it could take such a job if it had no other.
+    pub(super) fn is_large_enough_for(&self, size: Size) -> bool {
+        size.fits_in(self.resources.size())
     }
 
     /// Whether it has nothing left for any job.
@@ -73,6 +73,26 @@ impl Candidate {
             self.resources.pressure as f64 / 10.0,
         );
     }
+}
+
+/// Takes the leader out of the workers, unless it could take a job that no other can.
+pub(crate) fn spare_leader(workers: &mut Vec<Candidate>, leader: u16) {
+    let Some(own) = workers.iter().find(|each| each.worker == leader).map(|own| own.resources.size()) else {
+        return;
+    };
+    if workers.iter().any(|each| each.worker != leader && each.is_large_enough_for(own)) {
+        workers.retain(|each| each.worker != leader);
+    }
+}
+
+/// The workers that a job of this size may go to: the leader only where no other is large enough.
+pub(super) fn eligible(size: Size, workers: &[Candidate], leader: u16) -> Vec<Candidate> {
+    let mut large: Vec<Candidate> =
+        workers.iter().filter(|each| each.is_large_enough_for(size)).copied().collect();
+    if large.len() > 1 {
+        large.retain(|each| each.worker != leader);
+    }
+    large
 }
 
 /// Chooses a worker, and says in a sentence which figures led to the choice; `None` when none has room.

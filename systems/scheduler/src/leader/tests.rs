@@ -81,3 +81,52 @@ fn a_new_leader_waits_for_the_rest_of_a_back_off() {
         assert_eq!(found, [left_ms > 0, left_ms > 0, false], "at {wall_ms}");
     }
 }
+
+fn submitted(key: &str, fields: &str) -> Change {
+    let spec = JobSpec::parse(format!(r#"{{"program":"",{fields}}}"#).as_bytes());
+    Change::Submitted { key: key.into(), spec: spec.expect("it is valid") }
+}
+
+/// The keys of the jobs that leader 1 assigns, each with its worker, where workers from 1 on have so many processors.
+fn assigned(store: &JobStore, cpus: &[u64], waited_ms: u64) -> Vec<(String, u16)> {
+    let at = Instant::ZERO + LEASE;
+    let mut leader = Leader::new(1, Instant::ZERO, Seed::new(1).stream("leader"));
+    for (worker, cpus) in (1..).zip(cpus) {
+        leader.on_heartbeat(
+            at,
+            worker,
+            Heartbeat { resources: Resources::idle(cpus * 1000, 1024), ..heartbeat() },
+        );
+    }
+    let clocks = Now { at, wall: WallTime::from_millis(50_000 + waited_ms) };
+    let actions = leader.step(clocks, store, |_| true, Duration::MAX).into_iter();
+    let assignments = actions.filter_map(|action| {
+        let Action::Propose(Change::Assigned { id, worker, .. }) = action else { return None };
+        Some((store.job(id)?.key.clone(), worker))
+    });
+    assignments.collect()
+}
+
+#[test]
+fn the_leader_takes_only_what_no_other_could() {
+    let store =
+        store([submitted("a", r#""cpu":2"#), submitted("b", r#""cpu":2"#), submitted("c", r#""cpu":4"#)]);
+    assert_eq!(assigned(&store, &[8, 2], 0), [("a".into(), 2), ("c".into(), 1)]);
+    assert_eq!(assigned(&store, &[2, 2], 0), [("a".into(), 2)]);
+    assert_eq!(assigned(&store, &[2], 0), [("a".into(), 1)]);
+}
+
+#[test]
+fn a_large_job_that_has_waited_is_passed_only_by_those_that_do_not_delay_it() {
+    let id = JobId::from_key("runs");
+    let store = store([
+        submitted("runs", r#""timeout_s":60"#),
+        Change::Assigned { id, attempt: 1, worker: 2, boot_id: 1, why: String::new() },
+        submitted("large", r#""cpu":2"#),
+        submitted("long", r#""timeout_s":60"#),
+        submitted("short", r#""timeout_s":10"#),
+    ]);
+    assert_eq!(assigned(&store, &[2, 2], 1000), [("long".into(), 2)]);
+    assert_eq!(assigned(&store, &[2, 2], 9000), [("short".into(), 2)]);
+    assert_eq!(assigned(&store, &[2, 2], 55_000), []);
+}

@@ -118,7 +118,12 @@ impl Node {
             self.leader = None;
         }
         let last = core::mem::replace(&mut self.last_leader, leader);
-        if last.is_some_and(|last| Some(last) != leader && last != me) && !self.is_stopped {
+        let was_told_to_stop = |node: NodeId| {
+            self.peers.get(&node.0).is_some_and(|peer| peer.stopping_place(node.0, &self.store).is_some())
+        };
+        if last.is_some_and(|last| Some(last) != leader && last != me && !was_told_to_stop(last))
+            && !self.is_stopped
+        {
             self.log("Leader has crashed");
         }
         if leader.is_some() {

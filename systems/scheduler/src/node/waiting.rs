@@ -3,7 +3,7 @@
 use super::Node;
 use crate::config::NodeKind;
 use crate::job::{Job, JobId, JobState};
-use crate::leader::{Candidate, waiting_reason};
+use crate::leader::{Candidate, spare_leader, waiting_reason};
 use core::cell::OnceCell;
 use machine::Instant;
 use std::collections::BTreeMap;
@@ -49,6 +49,16 @@ impl Node {
         WaitingReasons { node: self, now, shared: OnceCell::new() }
     }
 
+    /// Whether a job waits that some worker is large enough for.
+    pub(super) fn has_placeable_job(&self) -> bool {
+        let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
+        let rooms = servers.filter_map(|member| match self.peers.get(&member.node.0) {
+            Some(peer) => peer.heartbeat.as_ref().map(|(_, heartbeat)| heartbeat.resources.size()),
+            None => Some(self.resources.size()),
+        });
+        self.store.waiting_sizes().any(|size| rooms.clone().any(|room| size.fits_in(room)))
+    }
+
     /// The workers that take jobs, with what each has.
     fn workers(&self, now: Instant) -> Vec<Candidate> {
         let alive = self
@@ -61,9 +71,8 @@ impl Node {
             })
             .filter(|each| each.resources.cpu_milli > 0)
             .collect();
-        // The leader works only where nobody else does.
-        if workers.len() > 1 {
-            workers.retain(|each| self.raft.leader().is_none_or(|leader| leader.0 != each.worker));
+        if let Some(leader) = self.raft.leader() {
+            spare_leader(&mut workers, leader.0);
         }
         for job in self.store.with_workers() {
             if let Some(each) = workers.iter_mut().find(|each| Some(each.worker) == job.worker) {

@@ -10,7 +10,7 @@
 
   const rows = (place, html) => {
     const body = find(place);
-    if (!body || body.dataset.shown === html) return;
+    if (!body || html === undefined || body.dataset.shown === html) return;
     const open = new Set([...body.querySelectorAll("details[open]")].map((each) => each.id));
     body.innerHTML = html;
     body.dataset.shown = html;
@@ -76,9 +76,23 @@
   // ---- a program of one's own
 
   /** Words as a shell has them: quotes hold some together. */
-  const words = (text) => [...text.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map((found) => found[1] ?? found[2] ?? found[3]);
+  const WORD = /(?:"[^"]*"|'[^']*'|[^\s"'])+/g;
+  const words = (text) => (text.match(WORD) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
+
+  /** The text of a file in UTF-8 or UTF-16; throws for any other. */
+  const text_of = async (file) => {
+    const bytes = new Uint8Array(await file.arrayBuffer());
+    const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.slice(0, 2).join()] ?? "utf-8";
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  };
 
   let hiding;
+
+  const show_problem = (problem) => {
+    kit.say("problem", problem);
+    clearTimeout(hiding);
+    hiding = setTimeout(() => kit.say("problem", ""), 15000);
+  };
 
   /** Sends a request; a refusal is shown for a while, with the server's own words. */
   const send = async (address, options) => {
@@ -89,13 +103,12 @@
     } catch {
       problem = "The server does not answer.";
     }
-    kit.say("problem", problem);
-    clearTimeout(hiding);
-    hiding = setTimeout(() => kit.say("problem", ""), 15000);
+    show_problem(problem);
   };
 
   const run = async (form) => {
     const value = (name) => form.elements[name].value;
+    if (value("args").replace(WORD, "").trim()) return show_problem("The arguments have a quote that does not end.");
     const job = { program: value("program"), args: words(value("args")) };
     for (const name of ["memory_mb", "timeout_s", "retries"]) job[name] = Number(value(name));
     for (const name of ["interpreter", "name"]) if (value(name)) job[name] = value(name);
@@ -115,12 +128,17 @@
     const [file] = event.target.files;
     if (!file) return;
     const form = find("own");
-    form.elements.program.value = await file.text();
+    try {
+      form.elements.program.value = await text_of(file);
+    } catch {
+      form.elements.program.value = "";
+      return show_problem(`${file.name} is not text in UTF-8 or UTF-16: save it as UTF-8.`);
+    }
     form.elements.name.value = file.name;
-    const interpreters = { js: "node", mjs: "node", pl: "perl", rb: "ruby", sh: "bash" };
+    const interpreters = { awk: "awk -f", bash: "bash", cjs: "node", js: "node", mjs: "node", pl: "perl", rb: "ruby", sh: "bash" };
     // A first line that names an interpreter knows better; and the file before may have had another.
     const has_own = form.elements.program.value.startsWith("#!");
-    form.elements.interpreter.value = (!has_own && interpreters[file.name.split(".").pop()]) || "";
+    form.elements.interpreter.value = (!has_own && interpreters[file.name.split(".").pop().toLowerCase()]) || "";
   });
 
   if (find("jobs")) {

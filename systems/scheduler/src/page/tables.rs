@@ -21,7 +21,10 @@ pub(crate) fn result_text(job: &Value) -> String {
             let why = result["why"]
                 .as_str()
                 .map_or_else(|| format!("exit status {}", result["exit"]), str::to_owned);
-            format!("failed: {why}\n{}{}", text(result, "stdout"), text(result, "stderr"))
+            // What went wrong is what a program says last.
+            let printed = [text(result, "stdout"), text(result, "stderr")].concat();
+            let start = printed.ceil_char_boundary(printed.len().saturating_sub(TEXT_MAX / 2));
+            format!("failed: {why}\n{}{}", if start > 0 { "… " } else { "" }, &printed[start..])
         }
         state @ ("dead" | "cancelled" | "lost") => format!("{state}: {}", last()),
         _ => "executing".to_owned(),
@@ -44,7 +47,7 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
             job["name"].as_str().map(|name| format!("<b>{}</b>", escape(name))).unwrap_or_default(),
             times(job),
             whereabouts(job),
-            if has_buttons { button(&id, &state) } else { String::new() },
+            if has_buttons { button(job, &id) } else { String::new() },
             shortened(text(job, "program")),
             shortened(&result_text(job)),
             history(job, &id),
@@ -103,10 +106,11 @@ pub(super) fn memory_limit(nodes: &[Value]) -> String {
     }
 }
 
-fn button(id: &str, state: &str) -> String {
-    let action = match state {
+fn button(job: &Value, id: &str) -> String {
+    let may_start = job["at_most_once"] != true || job["attempt"] == 0;
+    let action = match text(job, "state") {
         "accepted" | "assigned" | "running" => "cancel",
-        "failed" | "dead" | "cancelled" | "lost" => "retry",
+        "failed" | "dead" | "cancelled" if may_start => "retry",
         _ => return String::new(),
     };
     format!("<form method=\"post\" action=\"/jobs/{id}/{action}\"><button>{action}</button></form>")
@@ -266,5 +270,7 @@ mod tests {
         check(json!({"state": "finished", "result": {"stdout": "42\n"}}), "42");
         check(json!({"state": "failed", "result": {"exit": 3, "stderr": "no"}}), "failed: exit status 3\nno");
         check(json!({"state": "dead", "history": [{"why": "x"}, {"why": "five"}]}), "dead: five");
+        let long = json!({"state": "failed", "result": {"exit": 1, "stdout": "ü\n".repeat(999), "stderr": "no disk"}});
+        assert!(job_rows(&[long], true).contains("ü\nno disk</pre>"));
     }
 }

@@ -1,8 +1,9 @@
 //! All jobs, and the order in which they wait, ended and were accepted.
 
+use super::queue::Queue;
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, Rejection, UNFINISHED_MAX};
-use crate::job::{Job, JobId, JobSpec};
+use crate::job::{Job, JobId, JobSpec, Size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -21,8 +22,7 @@ pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 pub struct JobStore {
     /// Shared with a snapshot that is being written: a job that changes meanwhile is copied.
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
-    /// Jobs that wait for a worker, by when they were accepted: one that lost its worker is not behind all that came since.
-    waiting: BTreeSet<(u64, JobId)>,
+    waiting: Queue,
     with_workers: BTreeSet<JobId>,
     /// Ended jobs, oldest end first.
     ended: BTreeSet<(u64, JobId)>,
@@ -53,7 +53,7 @@ impl JobStore {
         for job in jobs {
             let latest = job.history.iter().map(|event| event.at_ms).max();
             store.now_ms = store.now_ms.max(latest.unwrap_or_default());
-            store.late += job.late.len() as u64;
+            store.late += job.late_results().count() as u64;
             store.insert(job);
         }
         store
@@ -71,7 +71,17 @@ impl JobStore {
 
     /// Jobs that wait for a worker, by when they were accepted.
     pub fn waiting(&self) -> impl Iterator<Item = &Job> {
-        self.waiting.iter().filter_map(|(_, id)| self.job(*id))
+        self.waiting.iter().filter_map(|id| self.job(id))
+    }
+
+    /// The same without those whose size does not fit.
+    pub(crate) fn waiting_that(&self, fits: &dyn Fn(Size) -> bool) -> impl Iterator<Item = &Job> + use<'_> {
+        self.waiting.fitting(fits).filter_map(|id| self.job(id))
+    }
+
+    /// The sizes of waiting jobs, each once.
+    pub(crate) fn waiting_sizes(&self) -> impl Iterator<Item = Size> {
+        self.waiting.sizes()
     }
 
     /// Jobs that workers have.
@@ -175,7 +185,7 @@ impl JobStore {
     fn submit(&mut self, at: AppliedEntry, key: &str, spec: &JobSpec) -> ApplyResult {
         let id = JobId::from_key(key);
         if let Some(job) = self.jobs.get(&id) {
-            return match job.key == key && job.spec == *spec {
+            return match job.key == key && job.spec.is_same(spec) {
                 true => ApplyResult::AlreadyDone(id),
                 false => ApplyResult::Rejected(Rejection::KeyInUse),
             };
@@ -207,7 +217,7 @@ impl JobStore {
         } else if job.state.is_with_worker() {
             self.with_workers.remove(&id);
         } else {
-            self.waiting.remove(&(job.accepted_index, id));
+            self.waiting.remove(&job);
         }
         Some(Arc::unwrap_or_clone(job))
     }
@@ -223,7 +233,7 @@ impl JobStore {
         } else if job.state.is_with_worker() {
             self.with_workers.insert(job.id);
         } else {
-            self.waiting.insert((job.accepted_index, job.id));
+            self.waiting.insert(&job);
         }
         self.jobs.insert(job.id, Arc::new(job));
     }

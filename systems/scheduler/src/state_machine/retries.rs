@@ -87,7 +87,7 @@ impl Job {
         is_left.then(|| first.saturating_mul(1_u64 << failures).min(RETRY_DELAY_MAX_MS))
     }
 
-    /// Its program failed, and is tried again. Of its output only the line is stored that most likely tells what was wrong.
+    /// Its program failed, and is tried again. The history gets the line that most likely tells what was wrong.
     pub(super) fn try_again_later(
         &mut self,
         at: AppliedEntry,

@@ -3,6 +3,9 @@
 use super::{ApplyResult, Rejection};
 use crate::job::{HISTORY_MAX, Job, JobEvent, JobId, JobResult, JobSpec, JobState, LATE_MAX, LateResult};
 
+/// Why a worker ended a program whose job was cancelled. Only the output of such a result counts.
+pub(crate) const CANCELLED: &str = "it was cancelled";
+
 /// The entry that is being applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AppliedEntry {
@@ -75,6 +78,7 @@ impl Job {
             why = format!("{why}; {note}");
         }
         if let Some(delay_ms) = self.retry_delay_ms().filter(|_| !result.is_success()) {
+            self.store_output(by, result);
             return self.try_again_later(at, &why, result, delay_ms);
         }
         self.result = Some(result.clone());
@@ -94,7 +98,11 @@ impl Job {
         if self.has_result_of(by) || attempt == 0 || attempt > self.attempt {
             return ApplyResult::Stale;
         }
-        if self.late.len() < LATE_MAX {
+        if result.why.as_deref() == Some(CANCELLED) {
+            self.store_output(by, result);
+            return ApplyResult::AlreadyDone(self.id);
+        }
+        if self.late_results().count() < LATE_MAX {
             self.late.push(LateResult { attempt, worker, result: result.clone() });
         }
         let why = format!("a result of attempt {attempt}, which was given up: it does not count");

@@ -6,6 +6,7 @@
 
 use super::output::Output;
 use crate::job::JobResult;
+use crate::state_machine::CANCELLED;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal};
 
@@ -73,7 +74,8 @@ impl Stream {
 pub(super) enum StopReason {
     TimedOut,
     LeaseExpired,
-    /// The job was cancelled, or is another worker's.
+    Cancelled,
+    /// The job is another worker's, or nobody's.
     Unwanted,
 }
 
@@ -240,6 +242,7 @@ impl Attempt {
             _ if self.stop_reason == Some(StopReason::TimedOut) => {
                 format!("its time limit of {} s was over", self.timeout.as_secs_f64())
             }
+            _ if self.stop_reason == Some(StopReason::Cancelled) => CANCELLED.into(),
             SIGXCPU => "it used more processor time than it declared".into(),
             _ => format!("signal {signal} ended it"),
         }

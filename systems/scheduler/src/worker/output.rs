@@ -1,7 +1,7 @@
 //! The output of a job's program: its beginning and its end, and how many bytes between them were left out. So it is bounded,
 //! however much a program prints.
 
-use crate::job::output::to_text;
+use crate::job::output::{gap_line, to_text};
 use std::collections::VecDeque;
 
 /// Bytes that are stored of the beginning, and as many of the end.
@@ -37,16 +37,18 @@ impl Output {
         // A character that was cut where bytes are left out is left out, too.
         let (head, tail) = (without_cut_end(&self.head), without_cut_start(&tail));
         let left_out = self.left_out + (2 * PART_BYTES - head.len() - tail.len()) as u64;
-        (format!("{}\n[{left_out} bytes left out]\n{}", to_text(head), to_text(tail)), left_out)
+        ([to_text(head), gap_line(left_out), to_text(tail)].concat(), left_out)
     }
 
-    /// What is here from a position on, and the position after it. What was left out counts.
+    /// What is here from a position on, with a line in place of what is not, and the position after it.
     pub(super) fn since(&self, position: u64) -> (Vec<u8>, u64) {
         let (head, tail) = (self.head.len() as u64, self.tail.len() as u64);
         let after_gap = head + self.left_out;
         let in_head = position.min(head) as usize;
         let in_tail = position.saturating_sub(after_gap).min(tail) as usize;
-        let bytes = self.head[in_head..].iter().chain(self.tail.iter().skip(in_tail));
+        let missed = after_gap.saturating_sub(position.max(head));
+        let gap = if missed > 0 { gap_line(missed) } else { String::new() };
+        let bytes = self.head[in_head..].iter().chain(gap.as_bytes()).chain(self.tail.iter().skip(in_tail));
         (bytes.copied().collect(), after_gap + tail)
     }
 }
@@ -112,7 +114,10 @@ mod tests {
         assert_eq!(output.since(2), (b"c".to_vec(), 3));
         output.add(&vec![b'x'; 3 * PART_BYTES]);
         let (bytes, next) = output.since(3);
-        assert_eq!((bytes.len(), next), (2 * PART_BYTES - 3, 3 * PART_BYTES as u64 + 3));
+        let told = |bytes: Vec<u8>| String::from_utf8(bytes).expect("letters").replace('x', "");
+        assert_eq!(bytes.iter().filter(|byte| **byte == b'x').count(), 2 * PART_BYTES - 3);
+        assert_eq!((told(bytes), next), (gap_line(PART_BYTES as u64 + 3), 3 * PART_BYTES as u64 + 3));
+        assert_eq!(told(output.since(2 * PART_BYTES as u64).0), "\n[3 bytes left out]\n");
         assert_eq!(output.since(next - 1), (b"x".to_vec(), next));
         assert_eq!(output.since(next + 9), (Vec::new(), next));
     }

@@ -11,6 +11,7 @@ pub(super) use submit::{Submit, submit};
 use crate::http::{self, escaped};
 use crate::logs::print;
 use clap::Args;
+use data_encoding::BASE64;
 use reactor::ExitError;
 use serde_json::{Value, json};
 use std::io::{BufReader, ErrorKind, Read as _, Write as _};
@@ -33,7 +34,7 @@ pub(super) struct Server {
     /// A node, or the client page
     #[arg(long, env = "RINGWISE_SERVER", default_value = "127.0.0.1:3001", value_name = "ADDR:PORT")]
     server: String,
-    /// A file of tokens, of which the first is shown
+    /// A file of tokens; the first is sent
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
 }
@@ -62,9 +63,12 @@ pub(super) struct Output {
 pub(super) struct Logs {
     #[command(flatten)]
     server: Server,
-    /// Not the cluster's log, but what this job has printed so far
+    /// Print what this job has printed so far, instead of the cluster's log
     id: Option<String>,
-    /// Go on with what comes
+    /// Print the output of this attempt of the job [default: the last]
+    #[arg(long, value_name = "NUMBER", requires = "id", conflicts_with = "follow")]
+    attempt: Option<u32>,
+    /// Keep printing new output
     #[arg(long)]
     follow: bool,
 }
@@ -145,10 +149,11 @@ fn place(id: &str) -> Result<String, ExitError> {
 }
 
 /// The job, once it has ended. A cluster that changes its leader meanwhile is asked again.
-fn wait(server: &Server, place: &str) -> Result<Value, ExitError> {
+fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
+    let place = place(id)?;
     let (mut misses, mut looks_waiting) = (0, 0);
     loop {
-        match server.get(place) {
+        match server.get(&place) {
             Ok(job) if !matches!(job["state"].as_str(), Some("accepted" | "assigned" | "running")) => {
                 return Ok(job);
             }
@@ -156,7 +161,8 @@ fn wait(server: &Server, place: &str) -> Result<Value, ExitError> {
                 misses = 0;
                 reason_to_tell(&job, &mut looks_waiting).into_iter().for_each(follow::note);
             }
-            Err(why) if misses > 100 || why.sentence.starts_with("404") => return Err(why),
+            Err(why) if why.sentence.starts_with("404") => return Err(why),
+            Err(why) if misses > 100 => return Err(out_of_reach(id, why)),
             Err(_) => misses += 1,
         }
         std::thread::sleep(LOOK);
@@ -170,31 +176,36 @@ fn reason_to_tell<'a>(job: &'a Value, looks_waiting: &mut u32) -> Option<&'a str
     why.filter(|_| *looks_waiting == LOOKS_SILENT)
 }
 
-/// A result as the program said it, with its exit status as ours.
+/// For who has waited for a job and can no longer ask: the job is not gone with its node.
+fn out_of_reach(id: &str, why: ExitError) -> ExitError {
+    let sentence =
+        format!("{}\nThe job is kept. When a node answers again: scheduler result --wait {id}", why.sentence);
+    ExitError { sentence, ..why }
+}
+
+/// What an ended job has printed, with its exit status as ours.
 fn print_result(server: &Server, job: &Value) -> Result<(), ExitError> {
-    if !job["result"].is_null() {
-        // Whoever reads may have had enough.
-        let (mut out, stdout) = (std::io::stdout(), printed(server, job, "stdout")?);
-        let _ = out.write_all(&stdout).and_then(|()| out.flush());
-        let _ = std::io::stderr().write_all(&printed(server, job, "stderr")?);
-    }
+    // Whoever reads may have had enough.
+    let _ = match &job["result"] {
+        Value::Null => {
+            print_output(&server.get(&format!("{}/output", place(job["id"].as_str().unwrap_or_default())?))?)
+        }
+        result => print_output(result),
+    };
     exit_status(job)
 }
 
-/// What a program printed to that stream, byte for byte, which need not be text.
-fn printed(server: &Server, job: &Value, stream: &str) -> Result<Vec<u8>, ExitError> {
-    let result = &job["result"];
-    if result[format!("{stream}_base64")].is_null() {
-        return Ok(result[stream].as_str().unwrap_or_default().as_bytes().to_vec());
-    }
-    let target = format!("{}/output?stream={stream}", place(job["id"].as_str().unwrap_or_default())?);
-    let (at, status, mut answer) = server.answer(&format!("GET {target}"), "", "")?;
-    if status != 200 {
-        return read_json(&at, status, answer).map(|_| Vec::new());
-    }
-    let mut bytes = Vec::new();
-    answer.read_to_end(&mut bytes).map_err(|error| ExitError::machine(format!("{at}: {error}")))?;
-    Ok(bytes)
+/// Prints both streams of an answer byte for byte, which need not be text. Fails when nobody reads standard output.
+fn print_output(answer: &Value) -> std::io::Result<()> {
+    let bytes = |stream: &str| {
+        let encoded = answer[format!("{stream}_base64")].as_str();
+        let decoded = encoded.and_then(|encoded| BASE64.decode(encoded.as_bytes()).ok());
+        decoded.unwrap_or_else(|| answer[stream].as_str().unwrap_or_default().into())
+    };
+    let mut out = std::io::stdout();
+    let written = out.write_all(&bytes("stdout")).and_then(|()| out.flush());
+    let _ = std::io::stderr().write_all(&bytes("stderr"));
+    written
 }
 
 /// The exit status of an ended job as ours.
@@ -228,7 +239,7 @@ pub(super) fn result(asked: &Output) -> Result<(), ExitError> {
     }
     let place = place(id)?;
     if *is_waiting {
-        return wait(server, &place).and_then(|job| print_result(server, &job));
+        return wait(server, id).and_then(|job| print_result(server, &job));
     }
     let job = server.get(&place)?;
     match job["state"].as_str() {
@@ -243,7 +254,7 @@ pub(super) fn result(asked: &Output) -> Result<(), ExitError> {
 
 pub(super) fn show(asked: &Job) -> Result<(), ExitError> {
     let place = place(&asked.id)?;
-    let job = if asked.wait { wait(&asked.server, &place)? } else { asked.server.get(&place)? };
+    let job = if asked.wait { wait(&asked.server, &asked.id)? } else { asked.server.get(&place)? };
     print(&format!("{job:#}\n"));
     Ok(())
 }
@@ -252,7 +263,7 @@ pub(super) fn change(asked: &Job, what: &str) -> Result<(), ExitError> {
     let place = place(&asked.id)?;
     let mut job = asked.server.json(&format!("POST {place}/{what}"), "", "")?;
     if asked.wait {
-        job = wait(&asked.server, &place)?;
+        job = wait(&asked.server, &asked.id)?;
         if what != "cancel" {
             return print_result(&asked.server, &job);
         }
@@ -272,7 +283,9 @@ pub(super) fn logs(asked: &Logs) -> Result<(), ExitError> {
     match &asked.id {
         Some(id) if asked.follow => return follow::follow(&asked.server, id),
         Some(id) => {
-            return follow::print_new(&asked.server, &place(id)?, &mut follow::Position::default()).map(drop);
+            let attempt = asked.attempt.map(|number| format!("?attempt={number}")).unwrap_or_default();
+            let _ = print_output(&asked.server.get(&format!("{}/output{attempt}", place(id)?))?);
+            return Ok(());
         }
         None => {}
     }

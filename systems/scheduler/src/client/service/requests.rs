@@ -136,6 +136,7 @@ impl ClientPage {
         let mut outgoing = OutgoingRequest::new(method, Purpose::Forward(request.id), target);
         outgoing.body = request.body.to_vec();
         outgoing.forward_fields(&request.head.fields);
+        self.is_quiet &= method == "GET";
         let has_key = outgoing.fields.iter().any(|(name, _)| name == "idempotency-key");
         if method == "POST" && !has_key {
             // So that it is one job, whichever node takes it and however often it is sent.

@@ -1,7 +1,6 @@
 //! What a job prints, while it runs: asked for again and again, from where it was known.
 
-use super::{LOOK, Server, exit_status, place};
-use crate::logs::print;
+use super::{LOOK, Server, exit_status, out_of_reach, place, print_output};
 use reactor::ExitError;
 use serde_json::Value;
 use std::io::Write as _;
@@ -10,11 +9,16 @@ use std::io::Write as _;
 const MISSES_MAX: u32 = 100;
 
 /// How much of the output of which attempt was printed.
-#[derive(Default)]
-pub(super) struct Position {
+struct Position {
     attempt: u64,
     stdout: u64,
     stderr: u64,
+}
+
+impl Position {
+    fn start_of(attempt: u64) -> Self {
+        Self { attempt, stdout: 0, stderr: 0 }
+    }
 }
 
 /// Something to know that the job has not printed. Whoever reads may have had enough.
@@ -22,21 +26,23 @@ pub(super) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "[{text}]");
 }
 
-/// Prints what is new, and returns the state of the job.
-pub(super) fn print_new(server: &Server, place: &str, known: &mut Position) -> Result<String, ExitError> {
-    let target = format!("{place}/output?stdout={}&stderr={}", known.stdout, known.stderr);
-    let news = server.get(&target)?;
-    let number = |name: &str| news[name].as_u64().unwrap_or_default();
-    let attempt = number("attempt");
-    if known.attempt != 0 && known.attempt != attempt {
-        note(&format!("attempt {attempt} begins: what follows was printed by it"));
-        *known = Position { attempt, ..Position::default() };
-        return print_new(server, place, known);
+/// Prints what is new, and returns the state of the job; `None` when nobody reads any more.
+fn print_new(server: &Server, place: &str, known: &mut Position) -> Result<Option<String>, ExitError> {
+    loop {
+        let Position { attempt, stdout, stderr } = *known;
+        let news =
+            server.get(&format!("{place}/output?attempt={attempt}&stdout={stdout}&stderr={stderr}"))?;
+        if print_output(&news).is_err() {
+            return Ok(None);
+        }
+        let number = |name: &str| news[name].as_u64().unwrap_or_default();
+        if number("attempt") <= attempt {
+            *known = Position { attempt, stdout: number("stdout_next"), stderr: number("stderr_next") };
+            return Ok(Some(news["state"].as_str().unwrap_or_default().to_owned()));
+        }
+        *known = Position::start_of(attempt + 1);
+        note(&format!("attempt {} begins: what follows was printed by it", known.attempt));
     }
-    print(news["stdout"].as_str().unwrap_or_default());
-    let _ = std::io::stderr().write_all(news["stderr"].as_str().unwrap_or_default().as_bytes());
-    *known = Position { attempt, stdout: number("stdout_next"), stderr: number("stderr_next") };
-    Ok(news["state"].as_str().unwrap_or_default().to_owned())
 }
 
 /// Prints what a job prints until it has ended; its exit status is ours. While it waits, says why.
@@ -44,28 +50,48 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
     let place = place(id)?;
     // A job that does not exist is refused at once.
     let mut job = server.get(&place)?;
-    let (mut known, mut misses, mut waits) = (Position::default(), 0, Value::Null);
+    let mut known = Position::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
+    let (mut misses, mut told) = (0, None);
     loop {
         match print_new(server, &place, &mut known) {
-            Ok(state) if matches!(state.as_str(), "assigned" | "running") => misses = 0,
-            Ok(state) => {
+            Ok(None) => return Ok(()),
+            Ok(Some(state)) if matches!(state.as_str(), "assigned" | "running") => (misses, told) = (0, None),
+            Ok(Some(state)) => {
                 misses = 0;
                 job = server.get(&place).unwrap_or(job);
                 if state != "accepted" && job["state"] == *state {
                     return exit_status(&job);
                 }
-                if let Some(why) = job["waits"].as_str().filter(|why| waits != **why) {
-                    note(why);
-                }
-                waits = job["waits"].clone();
+                new_reason(&job, &mut told).into_iter().for_each(note);
             }
             // A node that was told to stop answers no more while it lets the program end: others know that it still runs.
             Err(why) => match server.get(&place) {
                 Ok(job) if matches!(job["state"].as_str(), Some("assigned" | "running")) => misses = 0,
-                Ok(_) | Err(_) if misses >= MISSES_MAX => return Err(why),
+                Ok(_) | Err(_) if misses >= MISSES_MAX => return Err(out_of_reach(id, why)),
                 Ok(_) | Err(_) => misses += 1,
             },
         }
         std::thread::sleep(LOOK);
+    }
+}
+
+/// Why a job waits, unless that was told already with other numbers.
+fn new_reason<'a>(job: &'a Value, told: &mut Option<String>) -> Option<&'a str> {
+    let why = job["waits"].as_str()?;
+    let words = why.replace(|each: char| each.is_ascii_digit(), "");
+    (told.replace(words.clone()) != Some(words)).then_some(why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_countdown_is_told_once() {
+        let mut told = None;
+        let reasons = ["waits 10 s", "waits 9 s", "waits for room", "waits 4 s"];
+        let is_told = reasons.map(|why| new_reason(&json!({"waits": why}), &mut told).is_some());
+        assert_eq!(is_told, [true, false, true, true]);
     }
 }

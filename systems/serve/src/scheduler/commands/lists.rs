@@ -1,6 +1,7 @@
 //! Jobs and nodes as tables that fit a terminal of 80 columns.
 
 use super::Server;
+use super::follow::note;
 use crate::http::escaped;
 use crate::logs::print;
 use clap::Args;
@@ -73,6 +74,10 @@ pub(in crate::scheduler) fn list(asked: &List) -> Result<(), ExitError> {
     for job in all.get_mut("jobs").and_then(Value::as_array_mut).into_iter().flatten() {
         print(&job_lines(job, now_ms));
     }
+    let shown = all["jobs"].as_array().map_or(0, Vec::len) as u64;
+    if let Some(count) = all["count"].as_u64().filter(|count| asked.state.is_none() && *count > shown) {
+        note(&format!("the newest {shown} of {count} jobs; --limit shows up to 1000, --state some of them"));
+    }
     Ok(())
 }
 
@@ -115,13 +120,28 @@ fn job_lines(job: &mut Value, now_ms: u64) -> String {
     let ran_ms = job["took_ms"].as_u64().or_else(|| Some(now_ms.saturating_sub(since?)));
     job["ran"] = ran_ms.map(duration).into();
     // One that has no name may have a key by which somebody knows it.
-    let name = job["name"].as_str().or(job["key"].as_str()).unwrap_or("-");
-    job["label"] = match name.char_indices().nth(NAME_WIDTH) {
-        Some(_) => name.chars().take(NAME_WIDTH - 1).chain(['…']).collect::<String>().into(),
-        None => name.into(),
-    };
+    let key = job["key"].as_str().filter(|key| !is_generated(key));
+    job["label"] = shortened(job["name"].as_str().or(key).unwrap_or("-")).into();
     let row = line(JOB_COLUMNS, |_, field| cell(&job[field]));
     job["waits"].as_str().map_or_else(|| row.clone(), |why| row.clone() + &wrapped(why))
+}
+
+/// Whether a node or the client page has made this key, for a job that came without.
+fn is_generated(key: &str) -> bool {
+    let is_random = |end: &str| end.len() == 32 && end.bytes().all(|byte| byte.is_ascii_hexdigit());
+    ["client-", "node-", "log-"].iter().any(|maker| key.starts_with(maker))
+        && key.rsplit('-').next().is_some_and(is_random)
+}
+
+/// A long name without its middle: names of one series differ at their ends.
+fn shortened(name: &str) -> String {
+    let letters: Vec<char> = name.chars().collect();
+    if letters.len() <= NAME_WIDTH {
+        return name.to_owned();
+    }
+    let (start, end) =
+        (&letters[..NAME_WIDTH / 3], &letters[letters.len() - (NAME_WIDTH - NAME_WIDTH / 3 - 1)..]);
+    start.iter().chain(&['…']).chain(end).collect()
 }
 
 /// A sentence below a row, in lines that fit.
@@ -159,7 +179,7 @@ mod tests {
             "id": "fc5c9ee6940d4988", "state": "cancelled", "attempt": 100, "worker": "node-12",
             "accepted_at": 1_797_573_055_097_u64, "took_ms": 86_399_999, "name": "orders-by-customer-and-country.py",
         });
-        let row = "fc5c9ee6940d4988  cancelled  100  node-12  12-18 05:50   23h59m  orders-by-cust…\n";
+        let row = "fc5c9ee6940d4988  cancelled  100  node-12  12-18 05:50   23h59m  order…ountry.py\n";
         assert_eq!((job_lines(&mut job, 0).as_str(), row.trim_end().chars().count()), (row, WIDTH));
         let mut waits =
             json!({"id": "fc5c9ee6940d4988", "state": "accepted", "waits": "no worker has room ".repeat(9)});
@@ -168,6 +188,14 @@ mod tests {
             lines.lines().count() > 2 && lines.lines().all(|line| line.chars().count() <= WIDTH),
             "{lines}"
         );
+    }
+
+    #[test]
+    fn a_key_is_shown_only_if_somebody_chose_it() {
+        let label =
+            |key: &str| job_lines(&mut json!({"key": key}), 0).split_whitespace().last().map(str::to_owned);
+        assert_eq!(label("node-1-d3c032947aa75273f53de87b4ed318be").as_deref(), Some("-"));
+        assert_eq!(label("node-backup").as_deref(), Some("node-backup"));
     }
 
     #[test]

@@ -1,19 +1,29 @@
 //! Submits a job: a file, its options, and a key if it is to be the same job however often it is sent.
 
-use super::{Server, place, print_result, wait};
+use super::{Server, print_result, wait};
 use crate::logs::{self, Level, print};
 use clap::Args;
 use reactor::ExitError;
 use serde_json::{Value, json};
-use std::io::ErrorKind;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// Bytes of a name that nodes take.
 const NAME_MAX: usize = 100;
 
 /// Endings of files that are no Python, and what runs them; the client page has the same.
-const INTERPRETERS: [(&str, &str); 5] =
-    [("js", "node"), ("mjs", "node"), ("pl", "perl"), ("rb", "ruby"), ("sh", "bash")];
+const INTERPRETERS: [(&str, &str); 8] = [
+    ("awk", "awk -f"),
+    ("bash", "bash"),
+    ("cjs", "node"),
+    ("js", "node"),
+    ("mjs", "node"),
+    ("pl", "perl"),
+    ("rb", "ruby"),
+    ("sh", "bash"),
+];
 
 #[derive(Args)]
 pub(in crate::scheduler) struct Submit {
@@ -21,7 +31,7 @@ pub(in crate::scheduler) struct Submit {
     server: Server,
     /// The program's text; - for standard input
     file: PathBuf,
-    /// The program's arguments
+    /// The program's arguments: everything from the first word that is not an option of this command, or after --
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
     /// Its name in lists [default: the file's]
@@ -72,26 +82,36 @@ fn check_key(key: &str) -> Result<(), ExitError> {
     Ok(())
 }
 
-fn read(path: &PathBuf) -> Result<String, ExitError> {
+fn read(path: &Path) -> Result<String, ExitError> {
+    let mut bytes = Vec::new();
     let read = match path.as_os_str() == "-" {
-        true => std::io::read_to_string(std::io::stdin()),
-        false => std::fs::read_to_string(path),
+        true => std::io::stdin().read_to_end(&mut bytes),
+        false => File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)),
     };
-    read.map_err(|error| {
-        let why = match error.kind() {
-            ErrorKind::InvalidData => {
-                "is no text in UTF-8: submit a script that starts or fetches it".to_owned()
-            }
-            _ => error.to_string(),
-        };
-        ExitError::misuse(format!("{}: {why}", path.display()))
+    let refused = |why: &dyn Display| ExitError::misuse(format!("{}: {why}", path.display()));
+    read.map_err(|error| refused(&error))?;
+    decode(bytes).ok_or_else(|| {
+        refused(
+            &"is not text in UTF-8 or UTF-16: save it as UTF-8, or have the job read it from a shared folder",
+        )
     })
+}
+
+/// Text in UTF-8, or in UTF-16 with its byte-order mark, as PowerShell writes it.
+fn decode(bytes: Vec<u8>) -> Option<String> {
+    let unit = match bytes[..] {
+        [0xFF, 0xFE, ..] => u16::from_le_bytes,
+        [0xFE, 0xFF, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(bytes).ok(),
+    };
+    let (pairs, []) = bytes[2..].as_chunks() else { return None };
+    char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
 }
 
 /// What runs a program that does not say so itself, if its file's name does.
 fn interpreter(file: &Path, program: &str) -> Option<&'static str> {
-    let ending = file.extension().filter(|_| !program.starts_with("#!"))?;
-    INTERPRETERS.iter().find(|(known, _)| ending == *known).map(|(_, command)| *command)
+    let ending = file.extension().filter(|_| !program.trim_start_matches('\u{feff}').starts_with("#!"))?;
+    INTERPRETERS.iter().find(|(known, _)| ending.eq_ignore_ascii_case(known)).map(|(_, command)| *command)
 }
 
 /// The name that was given, or the file's. A job with a key of its own stays the same whatever its file is called.
@@ -102,7 +122,7 @@ fn name(asked: &Submit) -> Option<String> {
     asked.name.clone().or_else(|| of_file().filter(is_name))
 }
 
-/// An option of ours among the program's arguments: whatever stands behind the file is the program's, which not everybody expects.
+/// An option of ours among the program's arguments: whatever stands behind the first of them is the program's, which not everybody expects.
 fn late_option(args: &[String]) -> Option<&str> {
     let known = Submit::augment_args(clap::Command::new("submit"));
     let is_ours = |word: &&str| {
@@ -118,8 +138,11 @@ pub(in crate::scheduler) fn submit(asked: &Submit) -> Result<(), ExitError> {
     }
     if let Some(option) = late_option(&asked.args) {
         let sentence =
-            format!("{option} stands behind the file, so it goes to the program; ours stand before");
+            format!("{option} goes to the program; to give it to the scheduler, put it before the file");
         logs::say(Level::Warn, &sentence);
+    }
+    if asked.file.as_os_str() == "-" && asked.stdin.as_ref() == Some(&asked.file) {
+        return Err(ExitError::misuse("the program and --stdin cannot both be read from standard input"));
     }
     let mut env = serde_json::Map::new();
     for pair in &asked.env {
@@ -133,7 +156,7 @@ pub(in crate::scheduler) fn submit(asked: &Submit) -> Result<(), ExitError> {
     let mut body = json!({
         "program": program,
         "args": asked.args,
-        "stdin": asked.stdin.as_ref().map(read).transpose()?.unwrap_or_default(),
+        "stdin": asked.stdin.as_deref().map(read).transpose()?.unwrap_or_default(),
         "env": env,
         "timeout_s": asked.timeout,
         "cpu": asked.cpu,
@@ -156,7 +179,7 @@ pub(in crate::scheduler) fn submit(asked: &Submit) -> Result<(), ExitError> {
     let answer = asked.server.json("POST /api/v1/jobs", &fields, &body.to_string())?;
     let id = answer["id"].as_str().unwrap_or_default();
     if asked.wait {
-        return wait(&asked.server, &place(id)?).and_then(|job| print_result(&asked.server, &job));
+        return wait(&asked.server, id).and_then(|job| print_result(&asked.server, &job));
     }
     print(&format!("{id}\n"));
     Ok(())
@@ -182,8 +205,18 @@ mod tests {
         check("night/copy.sh", "cp a b", Some("bash"));
         check("sum.js", "console.log(1)", Some("node"));
         check("sum.js", "#!/usr/bin/env deno", None);
+        check("COPY.SH", "cp a b", Some("bash"));
+        check("sum.sh", "\u{feff}#!/bin/zsh", None);
         check("report.py", "print(1)", None);
         check("-", "print(1)", None);
+    }
+
+    #[test]
+    fn a_file_in_utf_16_is_read_and_one_in_latin_1_is_not() {
+        for bytes in [&b"\xff\xfea\0\xe9\0"[..], b"\xfe\xff\0a\0\xe9", "aé".as_bytes()] {
+            assert_eq!(decode(bytes.to_vec()).as_deref(), Some("aé"));
+        }
+        assert_eq!([&b"a\xe9"[..], b"\xff\xfea"].map(|bytes| decode(bytes.to_vec())), [None, None]);
     }
 
     #[test]

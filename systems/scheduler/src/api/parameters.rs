@@ -1,0 +1,56 @@
+//! What a request to the JSON interface may name besides its path. Anything else is refused by name: whoever sent it expects an
+//! effect.
+
+use super::Endpoint;
+use serde_json::{Map, Value};
+use web::Query;
+
+/// What scripts add to get past caches.
+const CACHE_BUSTER: &str = "_";
+
+/// Why a request with this query and body is refused, if it is.
+pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<String> {
+    let (known, instead): (&[&str], &str) = match to {
+        Endpoint::List => (&["state", "limit", "whole"], ""),
+        Endpoint::Output => (&["stdout", "stderr", "stream", "attempt"], ""),
+        Endpoint::Submit => (&[], ": the options of a job are fields of its JSON"),
+        Endpoint::Cancel | Endpoint::Retry => (&[], ": a job keeps the options it was submitted with"),
+        Endpoint::Job | Endpoint::Result | Endpoint::Nodes => (&[], ""),
+        Endpoint::Page
+        | Endpoint::Log
+        | Endpoint::Stop
+        | Endpoint::Updates
+        | Endpoint::Metrics
+        | Endpoint::Health
+        | Endpoint::Unknown => return None,
+    };
+    let mut names = query.pairs().map(|(name, _)| name.into_owned());
+    let unknown =
+        names.find(|name| !name.is_empty() && name != CACHE_BUSTER && !known.contains(&name.as_str()));
+    let field = || serde_json::from_slice::<Map<String, Value>>(body).ok()?.keys().next().cloned();
+    let name = unknown.or_else(|| matches!(to, Endpoint::Cancel | Endpoint::Retry).then(field)?)?;
+    let takes = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+    Some(format!("there is no parameter {name:?}; this request takes {takes}{instead}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parameter_without_effect_is_refused_by_name() {
+        #[track_caller]
+        fn check(to: Endpoint, query: &str, body: &str, expected: Option<&str>) {
+            let found = refusal(to, Query::new(query), body.as_bytes());
+            assert_eq!(found.as_deref().and_then(|why| why.split('"').nth(1)), expected, "{found:?}");
+        }
+        check(Endpoint::List, "limit=1&status=failed", "", Some("status"));
+        check(Endpoint::List, "limit=1&state=failed&_=17&", "", None);
+        check(Endpoint::Result, "wait", "", Some("wait"));
+        check(Endpoint::Submit, "retries=3", r#"{"program":""}"#, Some("retries"));
+        check(Endpoint::Submit, "", r#"{"program":""}"#, None);
+        check(Endpoint::Retry, "", r#"{"memory_mb":512}"#, Some("memory_mb"));
+        check(Endpoint::Retry, "", "{}", None);
+        check(Endpoint::Page, "from=mail", "", None);
+    }
+}

@@ -1,0 +1,74 @@
+//! What attempts printed that gave the job no result: those that failed and were tried again, and those that were cancelled.
+//!
+//! It is stored among the late results, under a reason that no result has. So jobs of every release stay readable.
+
+use super::{Job, JobResult, LateResult};
+
+/// Attempts of one job whose output is stored: the last ones.
+const OUTPUTS_MAX: usize = 4;
+
+const OUTPUT_ONLY: &str = "=output";
+
+impl LateResult {
+    fn is_output_only(&self) -> bool {
+        self.result.why.as_deref() == Some(OUTPUT_ONLY)
+    }
+}
+
+impl Job {
+    pub(crate) fn store_output(&mut self, (attempt, worker): (u32, u16), result: &JobResult) {
+        if self.late.iter().filter(|each| each.is_output_only()).count() >= OUTPUTS_MAX
+            && let Some(oldest) = self.late.iter().position(LateResult::is_output_only)
+        {
+            self.late.remove(oldest);
+        }
+        let result = JobResult { why: Some(OUTPUT_ONLY.into()), ..result.clone() };
+        self.late.push(LateResult { attempt, worker, result });
+    }
+
+    /// What has the output of that attempt, if it has ended and that is stored.
+    pub(crate) fn output_of(&self, attempt: u32) -> Option<&JobResult> {
+        let earlier = || self.late.iter().find(|each| each.attempt == attempt).map(|each| &each.result);
+        self.result.as_ref().filter(|_| attempt == self.attempt).or_else(earlier)
+    }
+
+    /// Results that came after their attempts were given up.
+    pub(crate) fn late_results(&self) -> impl Iterator<Item = &LateResult> {
+        self.late.iter().filter(|each| !each.is_output_only())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::{JobId, JobSpec, JobState};
+    use crate::state_machine::{CANCELLED, Change, Entry, JobStore, Origin};
+
+    #[test]
+    fn the_last_attempts_that_failed_or_were_cancelled_keep_their_output_and_are_not_late() {
+        let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+        spec.env.push(("=retries".into(), "9".into()));
+        let id = JobId::from_key("key");
+        let mut changes = vec![Change::Submitted { key: "key".into(), spec }];
+        for attempt in 1..=6 {
+            changes.push(Change::Assigned { id, attempt, worker: 2, boot_id: 1, why: String::new() });
+            let mut result = JobResult { exit: 1, stdout: attempt.to_string(), ..JobResult::default() };
+            if attempt == 6 {
+                changes.push(Change::Cancelled { id });
+                result.why = Some(CANCELLED.into());
+            }
+            let ended = Change::Ended { id, attempt, worker: 2, result };
+            changes.extend([ended.clone(), ended]);
+        }
+        let mut store = JobStore::default();
+        for (index, change) in (1..).zip(changes) {
+            let origin = Origin { node: 1, boot_id: 1, number: index };
+            store.apply(index, &Entry { origin, at_ms: 1, change });
+        }
+        let job = store.job(id).expect("it was submitted");
+        let printed = |attempt| job.output_of(attempt).map_or("-", |result| &result.stdout);
+        assert_eq!((1..=7).map(printed).collect::<String>(), "--3456-");
+        assert_eq!((job.state, &job.result), (JobState::Cancelled, &None));
+        assert_eq!((job.late_results().count(), store.late()), (0, 0));
+    }
+}

@@ -1,0 +1,81 @@
+//! The jobs that wait for a worker, by when they were accepted: one that lost its worker is not behind all that came since.
+//!
+//! They are also kept by size. The leader looks at them after every event, and must not pass thousands each time that are too large
+//! for every worker.
+
+use crate::job::{Job, JobId, Size};
+use core::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+/// The entry that accepted a job, and the job.
+type Place = (u64, JobId);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Queue {
+    all: BTreeSet<Place>,
+    by_size: BTreeMap<Size, BTreeSet<Place>>,
+}
+
+impl Queue {
+    pub(super) fn insert(&mut self, job: &Job) {
+        let place = (job.accepted_index, job.id);
+        self.all.insert(place);
+        self.by_size.entry(job.spec.size()).or_default().insert(place);
+    }
+
+    pub(super) fn remove(&mut self, job: &Job) {
+        let (place, size) = ((job.accepted_index, job.id), job.spec.size());
+        self.all.remove(&place);
+        if self.by_size.get_mut(&size).is_some_and(|same| same.remove(&place) && same.is_empty()) {
+            self.by_size.remove(&size);
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = JobId> {
+        self.all.iter().map(|(_, id)| *id)
+    }
+
+    /// Each size once.
+    pub(super) fn sizes(&self) -> impl Iterator<Item = Size> {
+        self.by_size.keys().copied()
+    }
+
+    /// Those whose size fits, in their order.
+    pub(super) fn fitting(&self, fits: &dyn Fn(Size) -> bool) -> impl Iterator<Item = JobId> + use<'_> {
+        let mut lines: Vec<_> =
+            self.by_size.iter().filter(|(size, _)| fits(**size)).map(|(_, same)| same.iter()).collect();
+        let firsts = lines.iter_mut().enumerate().filter_map(|(at, line)| Some(Reverse((*line.next()?, at))));
+        let mut firsts: BinaryHeap<_> = firsts.collect();
+        core::iter::from_fn(move || {
+            let Reverse(((_, id), at)) = firsts.pop()?;
+            firsts.extend(lines[at].next().map(|next| Reverse((*next, at))));
+            Some(id)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::JobSpec;
+    use crate::state_machine::transitions::AppliedEntry;
+
+    #[test]
+    fn jobs_that_fit_come_in_the_order_of_all() {
+        let job = |(index, cpu): (u64, u32)| {
+            let spec = JobSpec::parse(format!(r#"{{"program":"","cpu":{cpu}}}"#).as_bytes());
+            Job::accept(AppliedEntry { index, at_ms: 0 }, JobId(index), "", &spec.expect("it is valid"))
+        };
+        let jobs: Vec<Job> = (1..).zip([2, 9, 1, 2, 3, 1]).map(job).collect();
+        let mut queue = Queue::default();
+        jobs.iter().for_each(|job| queue.insert(job));
+        queue.remove(&jobs[4]);
+        let fitting = queue.fitting(&|size| size.cpu_milli <= 4000);
+        assert_eq!(fitting.map(|id| id.0).collect::<Vec<_>>(), [1, 3, 4, 6]);
+        assert_eq!(queue.sizes().map(|size| size.cpu_milli).collect::<Vec<_>>(), [1000, 2000, 9000]);
+    }
+}
