@@ -399,8 +399,11 @@ fn address_space_is_free() {
 
 fn memory_is_watched() {
     let (_supervisor, mut client) = fork_one();
-    let mut command =
-        isolated_shell(":", "(a=$(head -c 60000000 /dev/zero | tr '\\0' a); sleep 1000; true); true");
+    // In a grandchild, whose name is no UTF-8.
+    let mut command = isolated_shell(
+        ":",
+        "(printf '\\320' > /proc/self/comm; a=$(head -c 60000000 /dev/zero | tr '\\0' a); sleep 1000; true); true",
+    );
     command.limits.push(Limit::ResidentMemory(32 << 20));
     let (mut updates, child, _) = start(&mut client, &command);
     drop(updates.take(child, PipeKind::Input));

@@ -4,7 +4,7 @@
 //! Only what takes room that others need counts: not address space, and not files, which the kernel reads again.
 
 use super::memory_group::{MemoryGroup, MemoryGroups};
-use super::process_table::Families;
+use super::process_table::{Families, read_about};
 use machine::{ChildId, Command, Limit};
 use std::fs::File;
 use std::io;
@@ -70,15 +70,15 @@ impl MemoryLimit {
 
 /// Bytes of a process, each page that it shares as if it were its own.
 fn used(pid: libc::pid_t) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = read_about(pid, "status").unwrap_or_default();
     sum_of(&status, &["RssAnon:", "RssShmem:", "VmSwap:"])
 }
 
 /// Bytes of a process, of each page that it shares its part.
 fn used_alone(pid: libc::pid_t) -> u64 {
-    match std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")) {
-        Ok(text) => sum_of(&text, &["Pss_Anon:", "Pss_Shmem:", "SwapPss:"]),
-        Err(_) => used(pid),
+    match read_about(pid, "smaps_rollup") {
+        Some(text) => sum_of(&text, &["Pss_Anon:", "Pss_Shmem:", "SwapPss:"]),
+        None => used(pid),
     }
 }
 

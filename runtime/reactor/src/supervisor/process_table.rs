@@ -14,23 +14,23 @@ pub(super) const ENDING_MAX: Duration = Duration::from_secs(10);
 pub(super) type Families = BTreeMap<libc::pid_t, Vec<libc::pid_t>>;
 
 pub(super) fn kill_group(group: libc::pid_t, signal: i32) {
-    // SAFETY: kill takes numbers. The group's leader is not yet reaped, so the id is that of its group.
+    // SAFETY: kill takes numbers. One of the group is our child and not yet reaped, so the id is not another's.
     unsafe { libc::kill(-group, signal) };
 }
 
-/// What there is of a child that has ended, not yet reaped; an error when there is no child at all.
-fn peek_exited() -> io::Result<libc::siginfo_t> {
+/// What there is of one of these children that has ended, not yet reaped; an error when there is no such child at all.
+fn peek_exited(kind: libc::idtype_t, id: libc::id_t) -> io::Result<libc::siginfo_t> {
     // SAFETY: a siginfo of zeros is valid, and waitid writes one, into `info`.
     unsafe {
         let mut info: libc::siginfo_t = std::mem::zeroed();
-        check(libc::waitid(libc::P_ALL, 0, &raw mut info, libc::WEXITED | libc::WNOHANG | libc::WNOWAIT))?;
+        check(libc::waitid(kind, id, &raw mut info, libc::WEXITED | libc::WNOHANG | libc::WNOWAIT))?;
         Ok(info)
     }
 }
 
 /// The next child that has ended, not yet reaped, and how.
 pub(super) fn next_exited() -> Option<(libc::pid_t, ChildEvent)> {
-    let info = peek_exited().ok()?;
+    let info = peek_exited(libc::P_ALL, 0).ok()?;
     // SAFETY: waitid has filled in the fields of a child's end, or left the zeros.
     let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
     let has_exited = info.si_code == libc::CLD_EXITED;
@@ -44,7 +44,11 @@ pub(super) fn reap_one(pid: libc::pid_t) {
 }
 
 pub(super) fn has_no_child() -> bool {
-    peek_exited().is_err()
+    peek_exited(libc::P_ALL, 0).is_err()
+}
+
+pub(super) fn has_child_in(group: libc::pid_t) -> bool {
+    peek_exited(libc::P_PGID, group.unsigned_abs()).is_ok()
 }
 
 /// Kills every child. What they leave behind becomes our child, if we are a subreaper: so again and again, until there is none.
@@ -78,7 +82,9 @@ impl ProcessTable {
                 families.entry(parent).or_default().push(*pid);
             }
         }
-        // Only the child of another is surely another: a parent that has just ended may have been ours.
+        // Only the child of another is surely another: a parent that has just ended may have been ours. Such a one shows parent 0,
+        // as do the first two processes, from which all descend.
+        families.entry(0).or_default().retain(|pid| *pid <= 2);
         let own = std::process::id().cast_signed();
         let mut parents: BTreeSet<libc::pid_t> = self.others.keys().copied().chain([0]).collect();
         while let Some(parent) = parents.pop_first() {
@@ -91,8 +97,13 @@ impl ProcessTable {
     }
 }
 
+/// A file of /proc about a process. Its name there may be cut within a character.
+pub(super) fn read_about(pid: libc::pid_t, file: &str) -> Option<String> {
+    Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/{file}")).ok()?).into_owned())
+}
+
 pub(super) fn parent_of(pid: libc::pid_t) -> Option<libc::pid_t> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let stat = read_about(pid, "stat")?;
     // The name, in parentheses, may hold anything; after it come the state and the parent.
     let (_, fields) = stat.rsplit_once(')')?;
     fields.split_whitespace().nth(1)?.parse().ok()

@@ -3,7 +3,9 @@
 //! leaves its tree, and the watcher ends all of it, with the program or when it is told to.
 
 use super::packet_socket::check;
-use super::process_table::{ENDING_MAX, has_no_child, kill_children, kill_group, next_exited, reap_one};
+use super::process_table::{
+    ENDING_MAX, has_child_in, has_no_child, kill_children, kill_group, next_exited, reap_one,
+};
 use machine::ChildEvent;
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -91,8 +93,9 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
     };
     if matches!(end, ChildEvent::Exited(_)) {
         wait_for_rest();
-    } else {
-        // Most are in its group, and end at once. It is not yet reaped, so the id is still that of its group.
+    }
+    // Most are in its group, and end at once.
+    if has_child_in(program) {
         kill_group(program, libc::SIGKILL);
     }
     end_tree();

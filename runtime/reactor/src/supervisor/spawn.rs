@@ -1,6 +1,6 @@
 //! Starting one child, in the supervisor: a group of its own, the processor mask and limits the program began with, default
-//! signals, no descriptor but its three streams. Between fork and exec only calls that are async-signal-safe may be made, so
-//! everything that allocates is done before.
+//! signals, no descriptor but its three streams. Whatever can be is prepared before the fork, where an error can still be a
+//! sentence.
 
 use super::isolation::{Isolation, create_folder, is_file, open_to_everybody, remove_folder, write_files};
 use super::memory::MemoryLimit;
