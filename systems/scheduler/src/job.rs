@@ -107,10 +107,10 @@ pub struct LateResult {
 }
 
 impl Job {
-    /// Roughly the bytes that it takes.
+    /// Roughly the bytes that it takes, without the output of earlier attempts.
     pub(crate) fn approximate_bytes(&self) -> usize {
         const FIXED: usize = 1024;
-        let results = self.result.iter().chain(self.late.iter().map(|late| &late.result));
+        let results = self.result.iter().chain(self.late_results().map(|late| &late.result));
         FIXED
             + self.spec.program.len()
             + self.spec.stdin.len()

@@ -14,20 +14,19 @@ mod tests;
 
 pub(crate) use placement::{Candidate, spare_leader, waiting_reason};
 
-use crate::job::{Job, JobId, JobState};
+use crate::job::{Job, JobId, JobState, Size};
 use crate::lease::{LEASE, WorkerStatus};
 use crate::message::Heartbeat;
 use crate::state_machine::{Change, JobStore, NODE_STOPPED, Origin};
 use core::time::Duration;
 use machine::{DisconnectReason, Instant, Now, Rng};
-use reservation::Reservation;
+use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Assignments that may be proposed and not yet committed: enough for one write of a disk.
 const ASSIGNING_MAX: usize = 1024;
 
-/// Waiting jobs that are skipped because no worker has room now, so that a large one does not stop small ones behind it. Those that
-/// no worker could ever take do not count: they would stop all others for good.
+/// Jobs and sizes that are skipped because no worker takes them now, so that a large job does not stop small ones behind it.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message without effect is repeated after this.
@@ -87,6 +86,8 @@ pub(crate) struct Leader {
     missing: BTreeMap<JobId, Stamp>,
     /// When a job that lost its workers, or failed, may be tried again.
     backing_off: BTreeMap<JobId, Stamp>,
+    /// Since when no worker has room for waiting jobs of a size, though some is not full.
+    passed_since: BTreeMap<Size, Instant>,
     purge_at: Instant,
 }
 
@@ -104,6 +105,7 @@ impl Leader {
             run_sent: BTreeMap::new(),
             missing: BTreeMap::new(),
             backing_off: BTreeMap::new(),
+            passed_since: BTreeMap::new(),
             purge_at: now,
         }
     }
@@ -252,15 +254,18 @@ impl Leader {
             store.job(*id).is_some_and(|job| job.state == JobState::Accepted && job.attempt == until.attempt)
         });
         if store.counts().waiting == self.assigning.len() {
+            self.passed_since.clear();
             return;
         }
         let mut workers = self.candidates(now, store, takes_jobs);
         if workers.iter().all(Candidate::is_full) {
             return;
         }
-        let (mut skipped, mut reservation) = (0, None::<Reservation>);
-        let jobs = store.waiting_that(&|size| workers.iter().any(|each| each.is_large_enough_for(size)));
-        for job in jobs {
+        let (mut skipped, mut reservations) = (0, Reservations::default());
+        let passed_before = core::mem::take(&mut self.passed_since);
+        let mut waiting =
+            store.waiting_that(|size| workers.iter().any(|each| each.is_large_enough_for(size)));
+        while let Some(job) = waiting.next().and_then(|id| store.job(id)) {
             let is_full = workers.iter().all(Candidate::is_full);
             if is_full || self.assigning.len() >= ASSIGNING_MAX || skipped >= SKIPPED_MAX {
                 break;
@@ -268,25 +273,51 @@ impl Leader {
             if self.assigning.contains_key(&job.id) || self.is_backing_off(clocks, job) {
                 continue;
             }
-            let mut eligible = placement::eligible(job.spec.size(), &workers, self.me);
-            eligible.retain(|each| reservation.is_none_or(|held| held.allows(job, each.worker)));
-            let Some((worker, why)) = placement::choose(&job.spec, &eligible, &mut self.rng) else {
-                skipped += 1;
-                reservation =
-                    reservation.or_else(|| Reservation::for_job(job, &eligible, store, clocks.wall.millis()));
-                continue;
-            };
-            let (cpu_milli, memory_mb) = (job.spec.cpu_milli, job.spec.memory_mb);
-            let chosen = workers.iter_mut().find(|each| each.worker == worker);
-            let chosen = chosen.expect("it is one of them");
-            chosen.assigned_cpu_milli += cpu_milli;
-            chosen.assigned_memory_mb += memory_mb;
-            let (id, attempt) = (job.id, job.attempt + 1);
-            let proposed = Stamp { attempt, at: now };
-            self.assigning.insert(id, PendingAssignment { worker, proposed, cpu_milli, memory_mb });
-            let boot_id = self.workers.get(&worker).map_or(0, |worker| worker.heartbeat.boot_id);
-            actions.push(Action::Propose(Change::Assigned { id, attempt, worker, boot_id, why }));
+            let size = job.spec.size();
+            let mut eligible = placement::eligible(size, &workers, self.me);
+            if !eligible.iter().any(|each| each.has_room_for(size)) {
+                let since = passed_before.get(&size).copied().unwrap_or(now);
+                self.passed_since.insert(size, since);
+                if now.since(since) >= RESERVE_AFTER {
+                    reservations.reserve(size, &eligible, self.held_jobs(now, store));
+                }
+                waiting.skip_size();
+            }
+            eligible.retain(|each| reservations.allow(&job.spec, each.worker));
+            match placement::choose(&job.spec, &eligible, &mut self.rng) {
+                Some(choice) => actions.push(self.assign(now, job, choice, &mut workers)),
+                None => skipped += 1,
+            }
         }
+    }
+
+    /// Gives a job to the chosen one of these workers, for that reason.
+    fn assign(
+        &mut self,
+        now: Instant,
+        job: &Job,
+        (worker, why): (u16, String),
+        workers: &mut [Candidate],
+    ) -> Action {
+        let Size { cpu_milli, memory_mb } = job.spec.size();
+        let chosen = workers.iter_mut().find(|each| each.worker == worker).expect("it is one of them");
+        chosen.assigned_cpu_milli += cpu_milli;
+        chosen.assigned_memory_mb += memory_mb;
+        let (id, attempt) = (job.id, job.attempt + 1);
+        let proposed = Stamp { attempt, at: now };
+        self.assigning.insert(id, PendingAssignment { worker, proposed, cpu_milli, memory_mb });
+        let boot_id = self.workers.get(&worker).map_or(0, |worker| worker.heartbeat.boot_id);
+        Action::Propose(Change::Assigned { id, attempt, worker, boot_id, why })
+    }
+
+    /// Those that a leader before this one has started count as just begun.
+    fn held_jobs(&self, now: Instant, store: &JobStore) -> Vec<HeldJob> {
+        let held = store.with_workers().filter_map(|job| {
+            let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
+            let left = Duration::from_millis(job.spec.timeout_ms).saturating_sub(ran);
+            Some(HeldJob { left, worker: job.worker?, size: job.spec.size() })
+        });
+        held.collect()
     }
 
     /// Whether a job that lost its workers, or failed, is not to be tried yet. Wall clocks, which may jump by an hour, tell once how

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A start or a result that was proposed without effect is proposed again after this.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
-/// How often the result of an attempt that was given up is proposed: it has no effect, so not for ever.
+/// How often the result of an attempt that was given up or cancelled is proposed: it does not count, so not for ever.
 const LATE_REPORTS_MAX: u32 = 5;
 
 /// An attempt: its job and its number.

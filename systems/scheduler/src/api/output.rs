@@ -6,9 +6,9 @@
 use super::views::base64_unless_text;
 use super::{Api, Endpoint};
 use crate::job::output::gap_line;
-use crate::job::{Job, JobId};
-use crate::node::Node;
-use machine::{Context, NodeId};
+use crate::job::{Job, JobId, JobState};
+use crate::node::{MemberStatus, Node};
+use machine::{Context, Instant, NodeId};
 use serde_json::json;
 use web::{Request, Response};
 
@@ -33,7 +33,7 @@ impl Api {
             return self.server.refuse(request.id, 400, "attempt is a number, from 1", cx);
         };
         let attempt = attempt.unwrap_or(job.attempt);
-        let Some([stdout, stderr]) = parts(job, attempt, node, positions) else {
+        let Some([stdout, stderr]) = parts(job, attempt, node, positions, cx.now()) else {
             return self.name_worker(request, job, node, cx);
         };
         match query.get("stream").as_deref() {
@@ -84,13 +84,19 @@ impl Api {
 }
 
 /// The output of that attempt from these positions on; `None` if another node has it.
-fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2]) -> Option<[Part; 2]> {
+fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant) -> Option<[Part; 2]> {
     if let Some(result) = job.output_of(attempt) {
         let stdout = part_of_result(&result.stdout_bytes(), result.stdout_left_out, positions[0]);
         return Some([stdout, part_of_result(&result.stderr_bytes(), result.stderr_left_out, positions[1])]);
     }
     let nothing = positions.map(|position| (Vec::new(), position));
-    if !job.state.is_with_worker() || attempt != job.attempt {
+    // The output of a job that was cancelled is stored a moment later, and until then its worker has it.
+    let has_it = |member: MemberStatus<'_>| {
+        member.state == "alive" && member.heartbeat.is_some_and(|it| it.attempts.contains(&(job.id, attempt)))
+    };
+    let is_live =
+        job.state.is_with_worker() || (job.state == JobState::Cancelled && node.members(now).any(has_it));
+    if !is_live || attempt != job.attempt {
         return Some(nothing);
     }
     let live = node.worker().and_then(|worker| worker.output_since((job.id, attempt), positions));

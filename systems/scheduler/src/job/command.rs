@@ -14,8 +14,8 @@ const MEMORY_MB_MIN: u64 = 16;
 /// The program's file, hidden from a program that lists what it has written.
 const FILE: &str = ".program";
 
-/// Letters of the longest ending that the file takes from the job's name.
-const ENDING_MAX: usize = 8;
+/// Endings by which `node`, `deno` and `java` know a language: the file takes them from the job's name.
+const ENDINGS: [&str; 5] = [".cjs", ".java", ".mjs", ".mts", ".ts"];
 
 impl JobSpec {
     /// The process that runs this job in a folder of its own within `dir`.
@@ -51,13 +51,9 @@ impl JobSpec {
         }
     }
 
-    /// With the ending of the job's name, by which `node`, `deno` or `java` know the language.
     fn file_name(&self) -> String {
-        let ending = self.option("name").and_then(|name| name.rsplit_once('.')).map(|(_, ending)| ending);
-        let is_ending = |ending: &&str| {
-            (1..=ENDING_MAX).contains(&ending.len()) && ending.bytes().all(|byte| byte.is_ascii_alphabetic())
-        };
-        ending.filter(is_ending).map_or_else(|| FILE.to_owned(), |ending| format!("{FILE}.{ending}"))
+        let name = self.option("name").unwrap_or_default();
+        [FILE, ENDINGS.into_iter().find(|ending| name.ends_with(ending)).unwrap_or_default()].concat()
     }
 }
 
@@ -92,11 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn the_file_has_the_ending_of_the_name_and_nothing_else_of_it() {
+    fn the_file_has_the_ending_of_the_name_only_if_that_names_a_language() {
         let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
-        for (name, expected) in
-            [("sum.mjs", ".program.mjs"), ("v1.2", ".program"), ("a./../b", ".program"), ("a.", ".program")]
-        {
+        for (name, expected) in [
+            ("sum.mjs", ".program.mjs"),
+            ("export.json", ".program"),
+            ("a./../b", ".program"),
+            ("a.", ".program"),
+        ] {
             spec.env = vec![("=name".into(), name.into())];
             assert_eq!(spec.file_name(), expected, "{name}");
         }

@@ -26,6 +26,15 @@ impl Job {
         self.late.push(LateResult { attempt, worker, result });
     }
 
+    /// Bytes of all such output.
+    pub(crate) fn earlier_output_bytes(&self) -> usize {
+        self.late.iter().filter(|each| each.is_output_only()).map(|each| each.result.text_bytes()).sum()
+    }
+
+    pub(crate) fn drop_earlier_output(&mut self) {
+        self.late.retain(|each| !each.is_output_only());
+    }
+
     /// What has the output of that attempt, if it has ended and that is stored.
     pub(crate) fn output_of(&self, attempt: u32) -> Option<&JobResult> {
         let earlier = || self.late.iter().find(|each| each.attempt == attempt).map(|each| &each.result);

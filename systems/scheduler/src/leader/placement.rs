@@ -36,9 +36,9 @@ impl Candidate {
 
     /// Whether it has what the job declares. Only what its jobs declare counts: the load of the machine lowers the score, because
     /// it changes all the time.
-    fn has_room_for(&self, spec: &JobSpec) -> bool {
-        self.assigned_cpu_milli + spec.cpu_milli <= self.resources.cpu_milli
-            && self.assigned_memory_mb + spec.memory_mb <= self.resources.memory_mb
+    pub(super) fn has_room_for(&self, size: Size) -> bool {
+        self.assigned_cpu_milli + size.cpu_milli <= self.resources.cpu_milli
+            && self.assigned_memory_mb + size.memory_mb <= self.resources.memory_mb
     }
 
     /// Whether it could take such a job if it had no other.
@@ -75,7 +75,7 @@ impl Candidate {
     }
 }
 
-/// Takes the leader out of the workers, unless it could take a job that no other can.
+/// Takes the leader out of the workers, unless it could take a job that no other can: else they would never all be full.
 pub(crate) fn spare_leader(workers: &mut Vec<Candidate>, leader: u16) {
     let Some(own) = workers.iter().find(|each| each.worker == leader).map(|own| own.resources.size()) else {
         return;
@@ -97,7 +97,7 @@ pub(super) fn eligible(size: Size, workers: &[Candidate], leader: u16) -> Vec<Ca
 
 /// Chooses a worker, and says in a sentence which figures led to the choice; `None` when none has room.
 pub(crate) fn choose(spec: &JobSpec, workers: &[Candidate], rng: &mut Rng) -> Option<(u16, String)> {
-    let mut able: Vec<&Candidate> = workers.iter().filter(|each| each.has_room_for(spec)).collect();
+    let mut able: Vec<&Candidate> = workers.iter().filter(|each| each.has_room_for(spec.size())).collect();
     able.sort_by_key(|each| (core::cmp::Reverse(each.score()), each.worker));
     let best = &able[..able.len().div_ceil(2).max(2).min(able.len())];
     let first = *rng.pick(best)?;
@@ -138,7 +138,7 @@ pub(crate) fn waiting_reason(spec: &JobSpec, workers: &[Candidate], ahead: usize
         1 => "1 job is ahead".to_owned(),
         count => format!("{count} jobs are ahead"),
     };
-    if workers.iter().any(|each| each.has_room_for(spec)) {
+    if workers.iter().any(|each| each.has_room_for(spec.size())) {
         return format!("waits for its turn: {ahead}");
     }
     let what = match (workers.iter().any(has_cpu), workers.iter().any(has_memory)) {

@@ -1,44 +1,57 @@
-//! A worker that is held for a large job, which smaller ones would otherwise pass for ever: each takes what becomes free before there
+//! Workers that are held for large jobs, which smaller ones would otherwise pass for ever: each takes what becomes free before there
 //! is enough.
 //!
-//! Later jobs still go to that worker if their time limits end before those of the jobs that it has, for then they delay nothing
+//! Later jobs still go to such a worker if their time limits end before there is room for the large one, for then they do not delay it
 //! (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
 
 use super::Candidate;
-use crate::job::Job;
-use crate::state_machine::JobStore;
+use crate::job::{JobSpec, Size};
+use core::time::Duration;
+use std::collections::BTreeMap;
 
-/// So long a job is passed before a worker is held for it, which leaves processors idle.
-const RESERVE_AFTER_MS: u64 = 5000;
+/// So long jobs of a size are passed before a worker is held for one, which leaves processors idle.
+pub(super) const RESERVE_AFTER: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Reservation {
-    worker: u16,
-    /// How long its jobs may still run.
-    busy_ms: u64,
+/// A job that a worker has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct HeldJob {
+    /// Until its time limit.
+    pub(super) left: Duration,
+    pub(super) worker: u16,
+    pub(super) size: Size,
 }
 
-impl Reservation {
-    /// For a job that none of these workers has room for, the one that is free first; `None` while the job has not waited long.
-    pub(super) fn for_job(job: &Job, workers: &[Candidate], store: &JobStore, wall_ms: u64) -> Option<Self> {
-        if age_ms(job, wall_ms) < RESERVE_AFTER_MS {
-            return None;
+/// By worker: after how long it has room at the latest.
+#[derive(Debug, Default)]
+pub(super) struct Reservations(BTreeMap<u16, Duration>);
+
+impl Reservations {
+    /// Holds the one of these workers that has room for such a job first, of those that are not held yet.
+    pub(super) fn reserve(&mut self, size: Size, workers: &[Candidate], mut held: Vec<HeldJob>) {
+        held.sort_unstable();
+        let others = workers.iter().filter(|each| !self.0.contains_key(&each.worker));
+        if let Some((after, worker)) = others.map(|each| (room_after(size, *each, &held), each.worker)).min()
+        {
+            self.0.insert(worker, after);
         }
-        let reservation = |each: &Candidate| {
-            let held = store.with_workers().filter(|held| held.worker == Some(each.worker));
-            let left_ms = held.map(|held| held.spec.timeout_ms.saturating_sub(age_ms(held, wall_ms)));
-            Self { worker: each.worker, busy_ms: left_ms.max().unwrap_or_default() }
-        };
-        workers.iter().map(reservation).min_by_key(|each| each.busy_ms)
     }
 
     /// Whether a later job may go to that worker.
-    pub(super) fn allows(&self, job: &Job, worker: u16) -> bool {
-        worker != self.worker || job.spec.timeout_ms < self.busy_ms
+    pub(super) fn allow(&self, spec: &JobSpec, worker: u16) -> bool {
+        self.0.get(&worker).is_none_or(|after| Duration::from_millis(spec.timeout_ms) < *after)
     }
 }
 
-/// For how long a job has been in its state.
-fn age_ms(job: &Job, wall_ms: u64) -> u64 {
-    wall_ms.saturating_sub(job.history.last().map_or(wall_ms, |event| event.at_ms))
+/// When enough of a worker's jobs have reached their time limits. `held` is in that order.
+fn room_after(size: Size, mut worker: Candidate, held: &[HeldJob]) -> Duration {
+    let (number, mut after) = (worker.worker, Duration::ZERO);
+    for job in held.iter().filter(|job| job.worker == number) {
+        if worker.has_room_for(size) {
+            break;
+        }
+        worker.assigned_cpu_milli -= job.size.cpu_milli;
+        worker.assigned_memory_mb -= job.size.memory_mb;
+        after = job.left;
+    }
+    after
 }

@@ -87,19 +87,16 @@ fn submitted(key: &str, fields: &str) -> Change {
     Change::Submitted { key: key.into(), spec: spec.expect("it is valid") }
 }
 
-/// The keys of the jobs that leader 1 assigns, each with its worker, where workers from 1 on have so many processors.
-fn assigned(store: &JobStore, cpus: &[u64], waited_ms: u64) -> Vec<(String, u16)> {
-    let at = Instant::ZERO + LEASE;
-    let mut leader = Leader::new(1, Instant::ZERO, Seed::new(1).stream("leader"));
+/// The keys of the jobs that `leader`, node 1, assigns after so many seconds, each with its worker. Workers from 1 on have so many
+/// processors.
+fn assigned(leader: &mut Leader, store: &JobStore, cpus: &[u64], seconds: u64) -> Vec<(String, u16)> {
+    let at = Instant::ZERO + LEASE + Duration::from_secs(seconds);
     for (worker, cpus) in (1..).zip(cpus) {
-        leader.on_heartbeat(
-            at,
-            worker,
-            Heartbeat { resources: Resources::idle(cpus * 1000, 1024), ..heartbeat() },
-        );
+        let attempts = store.with_workers().map(|job| (job.id, job.attempt)).collect();
+        let resources = Resources::idle(cpus * 1000, 1024);
+        leader.on_heartbeat(at, worker, Heartbeat { resources, attempts, ..heartbeat() });
     }
-    let clocks = Now { at, wall: WallTime::from_millis(50_000 + waited_ms) };
-    let actions = leader.step(clocks, store, |_| true, Duration::MAX).into_iter();
+    let actions = leader.step(Now { at, ..Now::default() }, store, |_| true, Duration::MAX).into_iter();
     let assignments = actions.filter_map(|action| {
         let Action::Propose(Change::Assigned { id, worker, .. }) = action else { return None };
         Some((store.job(id)?.key.clone(), worker))
@@ -107,26 +104,37 @@ fn assigned(store: &JobStore, cpus: &[u64], waited_ms: u64) -> Vec<(String, u16)
     assignments.collect()
 }
 
+fn leader() -> Leader {
+    Leader::new(1, Instant::ZERO, Seed::new(1).stream("leader"))
+}
+
 #[test]
 fn the_leader_takes_only_what_no_other_could() {
-    let store =
-        store([submitted("a", r#""cpu":2"#), submitted("b", r#""cpu":2"#), submitted("c", r#""cpu":4"#)]);
-    assert_eq!(assigned(&store, &[8, 2], 0), [("a".into(), 2), ("c".into(), 1)]);
-    assert_eq!(assigned(&store, &[2, 2], 0), [("a".into(), 2)]);
-    assert_eq!(assigned(&store, &[2], 0), [("a".into(), 1)]);
+    let large = (0..2 * SKIPPED_MAX).map(|number| submitted(&number.to_string(), r#""cpu":4"#));
+    let store = store(large.chain([submitted("a", r#""cpu":2"#), submitted("b", r#""cpu":2"#)]));
+    assert_eq!(assigned(&mut leader(), &store, &[6, 2], 0), [("0".into(), 1), ("a".into(), 2)]);
+    assert_eq!(assigned(&mut leader(), &store, &[2, 2], 0), [("a".into(), 2)]);
+    assert_eq!(assigned(&mut leader(), &store, &[2], 0), [("a".into(), 1)]);
 }
 
 #[test]
 fn a_large_job_that_has_waited_is_passed_only_by_those_that_do_not_delay_it() {
-    let id = JobId::from_key("runs");
-    let store = store([
-        submitted("runs", r#""timeout_s":60"#),
-        Change::Assigned { id, attempt: 1, worker: 2, boot_id: 1, why: String::new() },
+    let running = |key: &str, fields| {
+        let id = JobId::from_key(key);
+        [
+            submitted(key, fields),
+            Change::Assigned { id, attempt: 1, worker: 2, boot_id: 1, why: String::new() },
+        ]
+    };
+    let waiting = [
         submitted("large", r#""cpu":2"#),
         submitted("long", r#""timeout_s":60"#),
         submitted("short", r#""timeout_s":10"#),
-    ]);
-    assert_eq!(assigned(&store, &[2, 2], 1000), [("long".into(), 2)]);
-    assert_eq!(assigned(&store, &[2, 2], 9000), [("short".into(), 2)]);
-    assert_eq!(assigned(&store, &[2, 2], 55_000), []);
+    ];
+    let running = [running("minute", r#""timeout_s":60"#), running("day", r#""timeout_s":86400"#)];
+    let (store, mut leader) = (store(running.into_iter().flatten().chain(waiting)), leader());
+    // No assignment is committed, so each step finds the same jobs.
+    assert_eq!(assigned(&mut leader, &store, &[3, 3], 0), [("long".into(), 2)]);
+    assert_eq!(assigned(&mut leader, &store, &[3, 3], 9), [("short".into(), 2)]);
+    assert_eq!(assigned(&mut leader, &store, &[3, 3], 55), []);
 }

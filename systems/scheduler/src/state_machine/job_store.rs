@@ -1,6 +1,6 @@
 //! All jobs, and the order in which they wait, ended and were accepted.
 
-use super::queue::Queue;
+use super::queue::{Fitting, Queue};
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, Rejection, UNFINISHED_MAX};
 use crate::job::{Job, JobId, JobSpec, Size};
@@ -17,6 +17,10 @@ const BYTES_MAX: usize = 512 << 20;
 /// all nodes must apply an old log as they did.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 
+/// Bytes of what earlier attempts printed; beyond it that of the oldest jobs is dropped. It has a bound of its own, so that jobs which
+/// fail again and again take no room from results.
+const EARLIER_OUTPUT_BYTES_MAX: usize = 64 << 20;
+
 /// All jobs. [`apply`](Self::apply) is the only way to change them.
 #[derive(Clone, Debug, Default)]
 pub struct JobStore {
@@ -32,6 +36,9 @@ pub struct JobStore {
     now_ms: u64,
     bytes: usize,
     unfinished_bytes: usize,
+    /// Jobs that have output of earlier attempts, by the entry that accepted them, and its bytes.
+    with_earlier_output: BTreeMap<u64, JobId>,
+    earlier_output_bytes: usize,
     late: u64,
     /// Nodes that were told to stop, with the boot ids that they had, in that order. No change to a job depends on it, so snapshots
     /// do without: the leader learns it again from the next job that such a node gives back.
@@ -74,9 +81,9 @@ impl JobStore {
         self.waiting.iter().filter_map(|id| self.job(id))
     }
 
-    /// The same without those whose size does not fit.
-    pub(crate) fn waiting_that(&self, fits: &dyn Fn(Size) -> bool) -> impl Iterator<Item = &Job> + use<'_> {
-        self.waiting.fitting(fits).filter_map(|id| self.job(id))
+    /// The ids of those among them whose size fits.
+    pub(crate) fn waiting_that(&self, fits: impl Fn(Size) -> bool) -> Fitting<'_> {
+        self.waiting.fitting(fits)
     }
 
     /// The sizes of waiting jobs, each once.
@@ -172,6 +179,7 @@ impl JobStore {
         };
         self.late += u64::from(matches!(result, ApplyResult::LateResult(_)));
         self.purge(0);
+        self.limit_earlier_output();
         result
     }
 
@@ -209,6 +217,8 @@ impl JobStore {
         let job = self.jobs.remove(&id)?;
         self.bytes -= job.approximate_bytes();
         self.accepted.remove(&job.accepted_index);
+        self.earlier_output_bytes -= job.earlier_output_bytes();
+        self.with_earlier_output.remove(&job.accepted_index);
         if !job.state.is_final() {
             self.unfinished_bytes -= job.approximate_bytes();
         }
@@ -225,6 +235,10 @@ impl JobStore {
     fn insert(&mut self, job: Job) {
         self.bytes += job.approximate_bytes();
         self.accepted.insert(job.accepted_index, job.id);
+        if let bytes @ 1.. = job.earlier_output_bytes() {
+            self.earlier_output_bytes += bytes;
+            self.with_earlier_output.insert(job.accepted_index, job.id);
+        }
         if !job.state.is_final() {
             self.unfinished_bytes += job.approximate_bytes();
         }
@@ -236,6 +250,16 @@ impl JobStore {
             self.waiting.insert(&job);
         }
         self.jobs.insert(job.id, Arc::new(job));
+    }
+
+    fn limit_earlier_output(&mut self) {
+        while self.earlier_output_bytes > EARLIER_OUTPUT_BYTES_MAX
+            && let Some((_, &oldest)) = self.with_earlier_output.first_key_value()
+            && let Some(mut job) = self.remove(oldest)
+        {
+            job.drop_earlier_output();
+            self.insert(job);
+        }
     }
 
     /// Removes jobs that ended before that time, and as many others as are too much.
@@ -253,6 +277,7 @@ impl JobStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::job::JobResult;
     use crate::state_machine::Origin;
 
     #[test]
@@ -269,5 +294,29 @@ mod tests {
         assert!(unfinished > 0 && unfinished == all);
         assert_eq!(apply(2, Change::Cancelled { id }), (0, all));
         assert_eq!(apply(3, Change::Retried { id, attempt: 0 }), (all, all));
+    }
+
+    #[test]
+    fn output_of_earlier_attempts_takes_no_room_from_jobs_and_the_oldest_gives_way() {
+        let spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+        let stdout = "x".repeat(EARLIER_OUTPUT_BYTES_MAX / 2 - 100);
+        let result = JobResult { exit: 1, stdout, ..JobResult::default() };
+        let changes = |key: &str| {
+            let id = JobId::from_key(key);
+            [
+                Change::Submitted { key: key.into(), spec: spec.clone() },
+                Change::Assigned { id, attempt: 1, worker: 1, boot_id: 1, why: String::new() },
+                Change::Ended { id, attempt: 1, worker: 1, result: result.clone() },
+                Change::Retried { id, attempt: 1 },
+            ]
+        };
+        let mut store = JobStore::default();
+        for (index, change) in (1..).zip(["a", "b", "c"].into_iter().flat_map(changes)) {
+            store
+                .apply(index, &Entry { origin: Origin { node: 1, boot_id: 1, number: 1 }, at_ms: 1, change });
+        }
+        let has_output: Vec<bool> = store.waiting().map(|job| job.output_of(1).is_some()).collect();
+        assert_eq!(has_output, [false, true, true]);
+        assert!(store.bytes() < 1 << 20, "{}", store.bytes());
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::job::{Job, JobId, Size};
 use core::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
 /// The entry that accepted a job, and the job.
 type Place = (u64, JobId);
@@ -44,17 +44,39 @@ impl Queue {
         self.by_size.keys().copied()
     }
 
-    /// Those whose size fits, in their order.
-    pub(super) fn fitting(&self, fits: &dyn Fn(Size) -> bool) -> impl Iterator<Item = JobId> + use<'_> {
+    pub(super) fn fitting(&self, fits: impl Fn(Size) -> bool) -> Fitting<'_> {
         let mut lines: Vec<_> =
             self.by_size.iter().filter(|(size, _)| fits(**size)).map(|(_, same)| same.iter()).collect();
         let firsts = lines.iter_mut().enumerate().filter_map(|(at, line)| Some(Reverse((*line.next()?, at))));
-        let mut firsts: BinaryHeap<_> = firsts.collect();
-        core::iter::from_fn(move || {
-            let Reverse(((_, id), at)) = firsts.pop()?;
-            firsts.extend(lines[at].next().map(|next| Reverse((*next, at))));
-            Some(id)
-        })
+        Fitting { firsts: firsts.collect(), lines, last_line: None }
+    }
+}
+
+/// The waiting jobs of some sizes, in their order.
+pub(crate) struct Fitting<'a> {
+    /// One for each size.
+    lines: Vec<btree_set::Iter<'a, Place>>,
+    firsts: BinaryHeap<Reverse<(Place, usize)>>,
+    last_line: Option<usize>,
+}
+
+impl Fitting<'_> {
+    /// Leaves out all further jobs of the size that came last.
+    pub(crate) fn skip_size(&mut self) {
+        self.last_line = None;
+    }
+}
+
+impl Iterator for Fitting<'_> {
+    type Item = JobId;
+
+    fn next(&mut self) -> Option<JobId> {
+        if let Some(at) = self.last_line.take() {
+            self.firsts.extend(self.lines[at].next().map(|next| Reverse((*next, at))));
+        }
+        let Reverse(((_, id), at)) = self.firsts.pop()?;
+        self.last_line = Some(at);
+        Some(id)
     }
 }
 
@@ -74,7 +96,7 @@ mod tests {
         let mut queue = Queue::default();
         jobs.iter().for_each(|job| queue.insert(job));
         queue.remove(&jobs[4]);
-        let fitting = queue.fitting(&|size| size.cpu_milli <= 4000);
+        let fitting = queue.fitting(|size| size.cpu_milli <= 4000);
         assert_eq!(fitting.map(|id| id.0).collect::<Vec<_>>(), [1, 3, 4, 6]);
         assert_eq!(queue.sizes().map(|size| size.cpu_milli).collect::<Vec<_>>(), [1000, 2000, 9000]);
     }

@@ -130,7 +130,9 @@ impl Job {
         self.state = JobState::Accepted;
         self.workers_lost = 0;
         self.ended_ms = 0;
-        self.result = None;
+        if let (Some(result), Some(worker)) = (self.result.take(), self.worker) {
+            self.store_output((attempt, worker), &result);
+        }
         self.not_before_ms = at.at_ms;
         self.log(at, "accepted", "somebody asked for another try");
         ApplyResult::Changed(self.id)

@@ -185,13 +185,15 @@ fn out_of_reach(id: &str, why: ExitError) -> ExitError {
 
 /// What an ended job has printed, with its exit status as ours.
 fn print_result(server: &Server, job: &Value) -> Result<(), ExitError> {
-    // Whoever reads may have had enough.
-    let _ = match &job["result"] {
+    let printed = match &job["result"] {
         Value::Null => {
-            print_output(&server.get(&format!("{}/output", place(job["id"].as_str().unwrap_or_default())?))?)
+            let place = place(job["id"].as_str().unwrap_or_default())?;
+            &server.get(&format!("{place}/output")).unwrap_or_default()
         }
-        result => print_output(result),
+        result => result,
     };
+    // Whoever reads may have had enough.
+    let _ = print_output(printed);
     exit_status(job)
 }
 

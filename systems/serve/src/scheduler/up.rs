@@ -31,19 +31,19 @@ const AFTER_NODES: Duration = Duration::from_secs(2);
 pub(super) struct Up {
     #[command(flatten)]
     common: Common,
-    /// How many workers; one more node leads, and any of them may
+    /// Number of workers. One more node starts as the leader; any of them can be elected later
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
     /// The port of the client page; 0 takes free ones for everything, and READY tells them
     #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
     port: u16,
-    /// The port of the first leader; workers have those from two after it on [default: 3002]
+    /// The port of the first leader. Workers use consecutive ports from this one plus 2 [default: 3002]
     #[arg(long, env = "RINGWISE_NODE_PORT", value_name = "PORT")]
     node_port: Option<u16>,
     /// The port of the event log [default: 3003]
     #[arg(long, env = "RINGWISE_LOG_PORT", value_name = "PORT")]
     log_port: Option<u16>,
-    /// Processors and MiB of each node in turn, as CPU:MIB,…, for nodes with different room
+    /// Processors and MiB of each node in turn, as CPU:MIB,…, for nodes of different sizes
     #[arg(long, alias = "rooms", env = "RINGWISE_NODE_RESOURCES", value_delimiter = ',', value_name = "CPU:MIB", value_parser = room)]
     node_resources: Vec<(f64, u64)>,
     /// How long a node that has died stays dead before it is started again
@@ -63,10 +63,10 @@ pub(super) struct ClientOptions {
     /// The port of the page; 0 takes a free one, and READY tells it
     #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
     port: u16,
-    /// The nodes, by their pages, which are asked in turn
+    /// The HTTP addresses of the nodes, which are tried in turn
     #[arg(long, env = "RINGWISE_NODES", value_delimiter = ',', value_name = "HOST:PORT", value_parser = values::socket, default_values = ["127.0.0.1:3002", "127.0.0.1:3004", "127.0.0.1:3005", "127.0.0.1:3006"])]
     nodes: Vec<SocketAddr>,
-    /// A file of tokens, one a line, of which one must be shown: Authorization: Bearer TOKEN
+    /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
 }
@@ -291,6 +291,9 @@ pub(super) fn up(asked: &Up) -> Result<(), ExitError> {
 pub(super) fn client(asked: &ClientOptions) -> Result<(), ExitError> {
     let common = &asked.common;
     logs::want(common.log_level, common.log_format);
+    if asked.nodes.is_empty() {
+        return Err(ExitError::misuse("--nodes is empty: name at least one node as HOST:PORT"));
+    }
     let tokens = auth::tokens(asked.auth_file.as_deref())?;
     doctor::before_start(1, CLIENTS)?;
     let bound = Bound::new(common);
