@@ -264,7 +264,7 @@ const kit = (() => {
     }
     function draw(now) {
       const names = [...new Set(points.flatMap((point) => Object.keys(point.values)))];
-      const top = nice(Math.max(1e-9, ...points.flatMap((point) => Object.values(point.values))));
+      const top = nice(Math.max(0, ...points.flatMap((point) => Object.values(point.values))) || 1);
       const x = (at) => left + ((width - left) * (at - (now - span_ms))) / span_ms;
       const y = (value) => height - bottom - ((height - bottom - (spark ? 2 : 8)) * value) / top;
       grid.forEach((line, index) => {
