@@ -15,17 +15,17 @@ use wire::http::timestamp;
 /// What is worth a line, from little to all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Level {
-    /// What keeps the program from doing its work.
+    /// Failures that keep the program from working.
     #[value(alias = "nothing")]
     Error,
-    /// What somebody should look at.
+    /// Also problems that need attention.
     #[value(alias = "warning")]
     Warn,
-    /// What an operator likes to see.
+    /// Also starts, stops and other rare events.
     #[default]
     #[value(aliases = ["notice", "verbose"])]
     Info,
-    /// What helps to find out why.
+    /// Also details for debugging.
     Debug,
 }
 
@@ -43,10 +43,10 @@ impl Level {
 /// How a line looks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Plain text.
     #[default]
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 

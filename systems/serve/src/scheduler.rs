@@ -44,27 +44,27 @@ enum Action {
     Up(Box<up::Up>),
     /// Run one node that can lead and work
     Node(Box<node::NodeOptions>),
-    /// Run the event log: it votes, keeps everybody's log, and runs nothing
+    /// Run the event log: it votes and collects the logs of all nodes, but runs no jobs
     Log(Box<node::NodeOptions>),
     /// Run the client page
     Client(Box<up::ClientOptions>),
     /// Send a job: a program text in a file, or on standard input with -
     Submit(commands::Submit),
-    /// List jobs, the youngest first
+    /// List jobs, the newest first
     List(commands::List),
     /// Print the result of a job, or follow what it prints
     Result(commands::Output),
     /// Show one job with its whole history
     Show(commands::Job),
-    /// Give up a job
+    /// Cancel a job
     Cancel(commands::Job),
-    /// Try a job again that is failed, dead, cancelled or lost
+    /// Run a failed, dead or cancelled job again
     Retry(commands::Job),
     /// List the nodes
     Nodes(commands::Nodes),
-    /// Print everybody's log, or what one job prints
+    /// Print the logs of all nodes, or what one job prints
     Logs(commands::Logs),
-    /// Say what this machine lacks, each with the line to type
+    /// Check this machine's requirements, and print the command that fixes each problem
     Doctor,
     /// Print the load of this machine, twice a second
     #[command(hide = true)]
@@ -83,7 +83,7 @@ struct Work {
     /// How long the result of a job is kept
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
-    /// After how many entries of the log its state is saved, and the entries before that are dropped
+    /// Write a snapshot after this many log entries, and drop the entries before it
     #[arg(
         long,
         alias = "keep-every",
@@ -92,13 +92,13 @@ struct Work {
         value_name = "COUNT"
     )]
     snapshot_every: u64,
-    /// Kill the first node that comes to this point of a job's way: for tests
+    /// Kill the first node that reaches this step of a job: for tests
     #[arg(long, value_name = "POINT", value_parser = point)]
     crash: Option<CrashPoint>,
-    /// A file of tokens, one a line, of which one must be shown: Authorization: Bearer TOKEN
+    /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// With --auth-file, too, run jobs as the user who starts this, who can read the tokens
+    /// Run jobs as the node's user even with --auth-file. They can then read the tokens
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
 }

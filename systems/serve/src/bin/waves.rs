@@ -58,7 +58,7 @@ enum Action {
     Generate(Drawn),
     /// Run the balancers side by side on one graph and one seed
     Compare(Compare),
-    /// Say what this machine lacks, each with the line to type
+    /// Check this machine's requirements, and print the command that fixes each problem
     Doctor,
 }
 
@@ -71,7 +71,7 @@ struct Drawn {
     /// How many units
     #[arg(long, env = "RINGWISE_UNITS", default_value_t = UNITS, value_parser = clap::value_parser!(u32).range(1..=UNITS_MAX as i64))]
     units: u32,
-    /// Whatever is drawn is drawn from this
+    /// Seed for all random choices
     #[arg(long, env = "RINGWISE_SEED", default_value_t = 1)]
     seed: u64,
     /// Processors of each unit
@@ -104,10 +104,10 @@ enum Balancing {
 struct Up {
     #[command(flatten)]
     common: Common,
-    /// Where the page and the balancer are served; 0 takes free ports for all, and READY tells them
+    /// The main port, for the page and the HTTP interface; 0 takes free ports for all, and READY tells them
     #[arg(long, env = "RINGWISE_PORT", default_value_t = 7999)]
     port: u16,
-    /// Where the page is served besides; 0 for nowhere [default: 3000, or nowhere with --port 0]
+    /// A second port for the page; 0 for none [default: 3000, or none with --port 0]
     #[arg(long, env = "RINGWISE_PAGE_PORT")]
     page_port: Option<u16>,
     /// How many units have a port of their own
@@ -130,10 +130,10 @@ struct Up {
     /// Pages of other origins that may start waves and read answers
     #[arg(long, env = "RINGWISE_ORIGINS", value_delimiter = ',', default_value = "http://localhost:3000")]
     origins: Vec<String>,
-    /// Hosts, by name or address, where programs may wait for the results of waves; this machine always may for who asks from it
+    /// Hosts, by name or address, to which results of waves may be sent; local clients may always name this machine
     #[arg(long, env = "RINGWISE_RECEIVER_HOSTS", value_delimiter = ',', value_name = "HOST,…")]
     receiver_hosts: Vec<String>,
-    /// A file of tokens, one a line, of which one must be shown: Authorization: Bearer TOKEN, or as a browser's password
+    /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN, or as a browser's password
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
     /// How long a neighbour may be silent in a wave before it is given up

@@ -34,8 +34,9 @@ pub struct LimitOptions {
     #[arg(long, alias = "maxmemory-clients", env = "RINGWISE_MAX_MEMORY_CLIENTS", value_name = "BYTES|PERCENT",
           default_value = "256mb", value_parser = share)]
     pub max_memory_clients: MemoryShare,
-    /// Limits on one client's unread replies, by class (normal, replica for other nodes, pubsub). A client is
-    /// disconnected when it exceeds HARD, or stays above SOFT for more than SECONDS; 0 for no limit
+    /// Limits on one client's unread replies, by class (normal, replica for other nodes, pubsub). At HARD a client is
+    /// paused, and disconnected if it reads nothing for 10 s. It is also disconnected if it stays above SOFT for more than
+    /// SECONDS; 0 for no limit
     #[arg(long, env = "RINGWISE_CLIENT_OUTPUT_BUFFER_LIMIT", value_name = "CLASS HARD SOFT SECONDS",
           default_value = "normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60", value_parser = output)]
     pub client_output_buffer_limit: OutputLimits,

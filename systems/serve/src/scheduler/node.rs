@@ -30,7 +30,7 @@ pub(super) struct NodeOptions {
     /// All nodes: `ID=ADDR:PORT[/LINK-PORT][/log],…`
     #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', required = true, value_name = "NODES", value_parser = cluster::one)]
     pub(super) cluster: Vec<One>,
-    /// A file that all nodes of a cluster have and nobody else: who does not know it is no node
+    /// File with the secret key by which the nodes of a cluster authenticate each other
     #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
     #[command(flatten)]
