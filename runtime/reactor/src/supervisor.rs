@@ -12,6 +12,7 @@
 pub(crate) mod children;
 mod client;
 mod core_io;
+mod exec;
 mod isolation;
 mod memory;
 mod memory_group;

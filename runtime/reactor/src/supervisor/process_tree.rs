@@ -2,14 +2,13 @@
 //! Who loses its parent becomes the watcher's child, also in a session of its own: so nothing that the program has started
 //! leaves its tree, and the watcher ends all of it, with the program or when it is told to.
 
+use super::exec::Exec;
 use super::packet_socket::check;
 use super::process_table::{
     ENDING_MAX, has_child_in, has_no_child, kill_children, kill_group, next_exited, reap_one,
 };
 use machine::ChildEvent;
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Tells the watcher to end its tree. No [`machine::Signal`] is this one.
@@ -18,9 +17,6 @@ const END: libc::c_int = libc::SIGQUIT;
 /// How long what a program has left behind may go on. A script that prints through `tee` or a filter ends before these have
 /// written its last lines.
 const GRACE: Duration = Duration::from_secs(1);
-
-/// The stack of a program before exec, where the C library may copy a pointer for each argument.
-const STACK_BYTES: usize = 1 << 20;
 
 /// Between two rounds of killing. A process needs about as long to die.
 const ROUND: Duration = Duration::from_millis(1);
@@ -32,39 +28,24 @@ pub(super) fn end(watcher: libc::pid_t) {
 }
 
 /// Turns the process that the supervisor has forked into the watcher of `program`, and tells `supervisor` that one's id by the pipe.
-/// Returns only if the program cannot be started.
-pub(super) fn become_watcher(
+/// The program calls `before` first, with the id of its parent. Returns only if it cannot be started.
+///
+/// # Safety
+/// As [`Exec::start`].
+pub(super) unsafe fn become_watcher(
     supervisor: libc::pid_t,
-    program: &mut Command,
+    program: &Exec,
+    before: impl Fn(libc::pid_t) -> io::Result<()>,
     mut pipe: &PipeWriter,
 ) -> io::Result<()> {
-    // SAFETY: prctl takes numbers.
-    check(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64) })?;
-    let program = start(program)?;
+    // SAFETY: plain system calls with numbers; the rest is the caller's promise.
+    let program = unsafe {
+        check(libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64))?;
+        let watcher = libc::getpid();
+        program.start(&|| check(libc::setpgid(0, 0)).and_then(|_| before(watcher)))?
+    };
     pipe.write_all(&program.to_ne_bytes())?;
-    // As in the supervisor every signal is blocked, so those that the watcher awaits wait for it.
     watch(supervisor, program)
-}
-
-/// Starts a program as posix_spawn(3) does: until exec the child borrows the memory of this process, which waits. A second fork would
-/// copy page tables only to throw them away, a tenth of all that a short job costs.
-fn start(program: &mut Command) -> io::Result<libc::pid_t> {
-    type Start<'a> = (&'a mut Command, Option<io::Error>);
-    extern "C" fn exec(start: *mut libc::c_void) -> libc::c_int {
-        // SAFETY: it is the `Start` below, whose owner sleeps until this child has called exec or ended.
-        let (program, error) = unsafe { &mut *start.cast::<Start<'_>>() };
-        *error = Some(program.exec());
-        libc::EXIT_FAILURE
-    }
-    let mut start: Start<'_> = (program, None);
-    let mut stack = Vec::<u128>::with_capacity(STACK_BYTES / size_of::<u128>());
-    let top = stack.spare_capacity_mut().as_mut_ptr_range().end;
-    let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
-    // SAFETY: the child has an aligned stack of its own, which outlives its use. There is one thread and it sleeps, so the child may
-    // do what that could; and no handler runs in it, because it unblocks signals only after it has reset all. What `exec` leaves
-    // changed in this process is the environment and its lock, which a watcher does not use.
-    let child = check(unsafe { libc::clone(exec, top.cast(), flags, (&raw mut start).cast()) })?;
-    start.1.map_or(Ok(child), Err)
 }
 
 /// The program's id, once it has begun.

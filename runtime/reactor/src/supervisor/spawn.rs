@@ -1,7 +1,8 @@
 //! Starting one child, in the supervisor: a group of its own, the processor mask and limits the program began with, default
-//! signals, no descriptor but its three streams. Whatever can be is prepared before the fork, where an error can still be a
-//! sentence.
+//! signals, no descriptor but its three streams. Between fork and exec only calls that are async-signal-safe may be made, so
+//! everything that allocates is done before.
 
+use super::exec::Exec;
 use super::isolation::{Isolation, create_folder, is_file, open_to_everybody, remove_folder, write_files};
 use super::memory::MemoryLimit;
 use super::packet_socket::check;
@@ -11,7 +12,7 @@ use machine::{ChildId, Command, Limit, PipeKind};
 use std::ffi::OsString;
 use std::io::{self, PipeReader};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::process::{CommandExt, parent_id};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -128,14 +129,17 @@ fn prepare(
     }
     let variables = command.env.iter().filter(|(name, _)| !is_file(name));
     prepared.envs(variables.map(|(name, value)| (&**name, &**value)));
-    prepared.process_group(0);
+    let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
+    prepared.stdin(stream(PipeKind::Input)).stdout(stream(PipeKind::Output)).stderr(stream(PipeKind::Error));
+    if command.limits.contains(&Limit::StandardError) && !command.pipes.contains(&PipeKind::Error) {
+        // The supervisor has kept it.
+        prepared.stderr(Stdio::inherit());
+    }
     let has_tree = place.isolation.is_some();
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
     let supervisor = std::process::id().cast_signed();
-    let begin = move || {
-        // A watcher waits for this exec: only SIGKILL could end it before.
-        let parent = if has_tree { parent_id().cast_signed() } else { supervisor };
+    let begin = move |parent| {
         if let Some(group) = &group {
             // SAFETY: the kernel reads one byte of a constant: 0 is who writes.
             check(unsafe { libc::write(group.as_raw_fd(), c"0".as_ptr().cast(), 1) } as libc::c_int)?;
@@ -144,29 +148,15 @@ fn prepare(
         place.isolation.as_ref().map_or(Ok(()), |isolation| isolation.enter(place.user))?;
         become_child(parent, &limits)
     };
-    // SAFETY: the closure runs between fork and exec; it makes only plain system calls on values made before.
-    unsafe { prepared.pre_exec(begin) };
-    let (mut first, program_id) =
-        if has_tree { under_watcher(prepared, supervisor)? } else { (prepared, None) };
-    let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
-    first.stdin(stream(PipeKind::Input)).stdout(stream(PipeKind::Output)).stderr(stream(PipeKind::Error));
-    if command.limits.contains(&Limit::StandardError) && !command.pipes.contains(&PipeKind::Error) {
-        // The supervisor has kept it.
-        first.stderr(Stdio::inherit());
+    if !has_tree {
+        // SAFETY: the closure runs between fork and exec; it makes only plain system calls on values made before.
+        unsafe { prepared.process_group(0).pre_exec(move || begin(supervisor)) };
+        return Ok((prepared, None));
     }
-    Ok((first, program_id))
-}
-
-/// What starts the watcher of a program, which hands its streams on; and the pipe that tells the program's id.
-fn under_watcher(
-    mut program: std::process::Command,
-    supervisor: libc::pid_t,
-) -> io::Result<(std::process::Command, Option<PipeReader>)> {
-    let (reader, writer) = io::pipe()?;
-    let mut watcher = std::process::Command::new(program.get_program());
-    // SAFETY: the supervisor has one thread, so no lock is held in its fork. The closure returns only with an error.
-    unsafe { watcher.pre_exec(move || process_tree::become_watcher(supervisor, &mut program, &writer)) };
-    Ok((watcher, Some(reader)))
+    let (program, (reader, writer)) = (Exec::of(&prepared)?, io::pipe()?);
+    // SAFETY: the same. The fork has one thread and, as the supervisor, every signal blocked; `begin` resets all before it unblocks.
+    unsafe { prepared.pre_exec(move || process_tree::become_watcher(supervisor, &program, &begin, &writer)) };
+    Ok((prepared, Some(reader)))
 }
 
 /// What the child does to itself before exec.
