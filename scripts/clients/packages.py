@@ -41,6 +41,11 @@ test "$(redis-cli get apples)" = 5
 dpkg --no-triggers --purge ringwise-dht
 test ! -e /var/lib/ringwise-dht -a ! -e /etc/ringwise/dht.toml
 test -z "$(getent passwd ringwise-dht)"
+# Where systemd does not start it, its command line works all the same.
+printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
+dpkg --no-triggers --install /package.deb
+test "$(systemctl is-active ringwise-dht)" != active
+test "$(stat --format '%U %a' /var/lib/ringwise-dht)" = "ringwise-dht 700"
 echo held
 """
 
