@@ -16,6 +16,7 @@ pub(crate) fn notify_ready() -> io::Result<()> {
 }
 
 /// That this process is the main one from now on. systemd stops a unit whose main process ends.
+#[cfg(feature = "balancer")]
 pub(crate) fn notify_main_process() -> io::Result<()> {
     notify(&format!("MAINPID={}", std::process::id()))
 }
