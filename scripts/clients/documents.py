@@ -17,7 +17,6 @@ import pathlib
 import pty
 import queue
 import re
-import signal
 import subprocess
 import sys
 import tempfile
@@ -122,9 +121,7 @@ class Shell:
 
     def kill(self) -> None:
         """Kills bash, not `unshare`, which then waits until nothing is left of what bash started."""
-        process = self.process.pid
-        for child in pathlib.Path(f"/proc/{process}/task/{process}/children").read_text().split():
-            os.kill(int(child), signal.SIGKILL)
+        subprocess.run(["pkill", "-KILL", "--parent", str(self.process.pid)], check=False)
         self.process.wait()
 
 
