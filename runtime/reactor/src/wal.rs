@@ -222,7 +222,7 @@ impl Log {
     /// Whether something waits for [`retry`](Self::retry).
     #[must_use]
     pub fn wants_retry(&self) -> bool {
-        self.groups.is_full() || self.background.is_waiting
+        self.groups.is_full() || self.background.is_waiting()
     }
 
     /// Whether writes go past the page cache, where the file system can.
@@ -240,7 +240,7 @@ impl Log {
     /// Lets the next operation try a full disk again.
     pub fn retry(&mut self) {
         self.groups.retry();
-        self.background.is_waiting = false;
+        self.background.retry();
     }
 
     /// What the disk shall do next of this queue. None while an operation of it is in flight, while the disk is full, after a
@@ -286,6 +286,14 @@ impl Log {
         self.has_failed = true;
         self.background.fail();
         Some(self.groups.fail(&self.directory))
+    }
+
+    /// Returns the cause if [`next_operation`](Self::next_operation) has aborted a snapshot because its file could not be
+    /// created. The service must then receive [`StorageEvent::SnapshotAborted`].
+    pub fn take_snapshot_error(&mut self) -> Option<String> {
+        let error = self.background.create_error.take()?;
+        let path = self.directory.source.path.join(&self.directory.new_snapshot);
+        Some(format!("cannot create the snapshot {}: {error}", path.display()))
     }
 
     fn background_completed(&mut self, result: i32) -> Option<StorageEvent> {

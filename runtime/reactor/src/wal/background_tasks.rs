@@ -1,6 +1,5 @@
 //! What a log does besides committing groups, one step at a time: spare segments are written with zeros, so that there always is
-//! one when a segment ends, and snapshots are written. Nobody waits for it, so it has a queue of its own and never holds up a
-//! group.
+//! one when a segment ends, and snapshots are written. This work has its own queue, so it never delays a group.
 
 use super::aligned_blocks::AlignedBlocks;
 use super::calls::Call;
@@ -9,6 +8,7 @@ use super::disk_format::FileKind;
 use super::operation::{DiskError, Operation, WRITE_MAX, check_sync, check_write, file_error};
 use super::snapshot::Snapshot;
 use std::collections::VecDeque;
+use std::io;
 use std::os::fd::AsRawFd;
 
 #[derive(Debug, Default)]
@@ -20,8 +20,13 @@ pub(super) struct BackgroundTasks {
     zeros: AlignedBlocks,
     step: Step,
     is_in_flight: bool,
-    /// There was no room at the last try.
-    pub(super) is_waiting: bool,
+    /// There was no room for a spare at the last try. Snapshots continue meanwhile.
+    is_spare_paused: bool,
+    /// The last snapshot's file could not be created. The next one waits for a retry, so that a service that starts
+    /// another at once does not spin.
+    is_snapshot_paused: bool,
+    /// Why a snapshot's file could not be created, until the service has been notified.
+    pub(super) create_error: Option<io::Error>,
     /// A snapshot was given up while the service wrote it: its further parts are dropped, until the service aborts it.
     ignores_parts: bool,
     /// A spare could not be written for another reason: segments grow from then on.
@@ -60,6 +65,16 @@ pub(super) enum Outcome {
 impl BackgroundTasks {
     pub(super) fn waiting_bytes(&self) -> usize {
         self.snapshots.iter().map(Snapshot::waiting_bytes).sum()
+    }
+
+    /// Returns whether anything waits for [`retry`](Self::retry).
+    pub(super) fn is_waiting(&self) -> bool {
+        self.is_spare_paused || self.is_snapshot_paused
+    }
+
+    pub(super) fn retry(&mut self) {
+        self.is_spare_paused = false;
+        self.is_snapshot_paused = false;
     }
 
     /// Whether nothing is to be done for a snapshot, and nothing is in flight.
@@ -114,7 +129,7 @@ impl BackgroundTasks {
         }
     }
 
-    /// There is no room for the first snapshot.
+    /// Aborts the first snapshot, which cannot be written.
     fn give_up_first(&mut self, directory: &LogDirectory) -> Outcome {
         if let Some(first) = self.snapshots.front_mut() {
             first.is_given_up = true;
@@ -139,7 +154,7 @@ impl BackgroundTasks {
         wants_spare: bool,
         directory: &mut LogDirectory,
     ) -> Option<Operation<'_>> {
-        if self.is_in_flight || self.is_waiting || self.has_failed {
+        if self.is_in_flight || self.has_failed {
             return None;
         }
         if self.step == Step::Idle {
@@ -184,7 +199,7 @@ impl BackgroundTasks {
     }
 
     fn choose_step(&mut self, wants_spare: bool, directory: &mut LogDirectory) -> Option<Step> {
-        if wants_spare && !self.has_no_spares {
+        if wants_spare && !self.has_no_spares && !self.is_spare_paused {
             let name = directory.new_name();
             match directory.create_file(&name) {
                 Ok(file) => {
@@ -195,15 +210,18 @@ impl BackgroundTasks {
                 Err(error) => self.handle_spare_error(file_error(&error)),
             }
         }
-        let step = self.snapshot_step()?;
+        let step = self.snapshot_step().filter(|_| !self.is_snapshot_paused)?;
         let snapshot = &mut self.snapshots[0];
         if snapshot.file.is_none() {
-            let Ok(file) = directory.create_snapshot() else {
-                // No descriptor or no inode left: it may pass, and holds nothing up but the snapshot.
-                self.is_waiting = true;
-                return None;
-            };
-            snapshot.file = Some(file);
+            match directory.create_snapshot() {
+                Ok(file) => snapshot.file = Some(file),
+                Err(error) => {
+                    self.create_error = Some(error);
+                    self.is_snapshot_paused = true;
+                    self.give_up_first(directory);
+                    return None;
+                }
+            }
             snapshot.in_flight.extend(directory.header(FileKind::Snapshot, 0, snapshot.salt, 0));
         }
         if step == Step::SnapshotWrite {
@@ -251,7 +269,7 @@ impl BackgroundTasks {
     fn handle_spare_error(&mut self, error: DiskError) {
         self.zeros = AlignedBlocks::default();
         match error {
-            DiskError::Interrupted | DiskError::Full => self.is_waiting = true,
+            DiskError::Interrupted | DiskError::Full => self.is_spare_paused = true,
             DiskError::Failed => self.has_no_spares = true,
         }
     }

@@ -33,9 +33,14 @@ impl<M> CoreContext<M> {
         if let Some(event) = log.fail_without_spare() {
             return self.report_storage(event);
         }
+        let snapshot_error = log.take_snapshot_error();
         if log.wants_retry() && !self.storage.is_retrying {
             self.storage.is_retrying = true;
             self.runtime_timers.set(RuntimeTimer::Disk, self.now.at + RETRY_AFTER);
+        }
+        if let Some(cause) = snapshot_error {
+            self.storage.warn_of_snapshot(self.shard.core, cause);
+            self.pending.push_back(PendingEvent::Storage(StorageEvent::SnapshotAborted));
         }
     }
 

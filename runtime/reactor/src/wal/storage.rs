@@ -24,6 +24,8 @@ pub(crate) struct Storage {
     /// Informed of this core's first snapshot since the start, if there are earlier generations to be removed.
     pub(super) generations: Option<Arc<Generations>>,
     is_full_reported: bool,
+    /// Why the last snapshot failed, if it did.
+    snapshot_failure: Option<String>,
     warn: fn(&str),
 }
 
@@ -37,6 +39,7 @@ impl Storage {
             has_refused: false,
             generations: generations.filter(|generations| generations.has_earlier()),
             is_full_reported: false,
+            snapshot_failure: None,
             warn,
         }
     }
@@ -106,14 +109,27 @@ impl Storage {
             StorageEvent::DiskFull => "the disk is full: what was logged waits until there is room",
             StorageEvent::LogDurable(_) if self.is_full_reported => "the disk has room again",
             StorageEvent::DiskFailed => "the disk failed: nothing more is kept before a restart",
-            StorageEvent::LogDurable(_)
-            | StorageEvent::SnapshotCommitted(_)
-            | StorageEvent::SnapshotAborted => return,
+            StorageEvent::SnapshotAborted => {
+                return self.warn_of_snapshot(core, "the disk has no room for a snapshot".to_owned());
+            }
+            StorageEvent::SnapshotCommitted(_) => {
+                self.snapshot_failure = None;
+                return;
+            }
+            StorageEvent::LogDurable(_) => return,
         };
         if event != StorageEvent::DiskFailed {
             self.is_full_reported = event == StorageEvent::DiskFull;
         }
         (self.warn)(&format!("core {}: {sentence}", core.0));
+    }
+
+    /// Logs why a snapshot was aborted, unless the previous one failed for the same cause.
+    pub(super) fn warn_of_snapshot(&mut self, core: CoreId, cause: String) {
+        if self.snapshot_failure.as_ref() != Some(&cause) {
+            (self.warn)(&format!("core {}: {cause}", core.0));
+        }
+        self.snapshot_failure = Some(cause);
     }
 
     /// Warns the operator at the end when not everything is durable.

@@ -327,3 +327,23 @@ impl Log {
         self.groups.is_idle()
     }
 }
+
+#[test]
+fn a_snapshot_whose_file_cannot_be_created_is_aborted_at_once() {
+    let (directory, mut log) = new_log();
+    run_disk(&mut log);
+    let obstacle = directory.0.join("core-1.snapshot.new");
+    fs::create_dir(&obstacle).unwrap();
+    log.write_snapshot(b"never");
+    assert!(log.next_operation(DiskQueue::Background).is_none());
+    let cause = log.take_snapshot_error().expect("the snapshot was aborted");
+    assert!(cause.contains("core-1.snapshot.new"), "{cause}");
+    assert_eq!(log.waiting_snapshot_bytes(), 0);
+    log.abort_snapshot();
+
+    fs::remove_dir(&obstacle).unwrap();
+    assert!(log.wants_retry());
+    log.retry();
+    assert_eq!(snapshot(&mut log, b"part"), [StorageEvent::SnapshotCommitted(log.end())]);
+    assert_eq!(directory.reopen(log), [Found::Part(b"part".to_vec())]);
+}
