@@ -4,6 +4,7 @@
 mod accept;
 pub(crate) mod addresses;
 mod socket;
+mod unix_socket;
 
 pub use addresses::ListenAddresses;
 use addresses::SharedBy;

@@ -1,6 +1,7 @@
 //! Listening and accepting on one core, and which core gets an accepted connection.
 
-use super::socket::listen_unix;
+use super::addresses::Joined;
+use super::unix_socket::listen_unix;
 use super::{Listener, Listeners};
 use crate::connections::{Kind, disconnect_reason};
 use crate::context::{CoreContext, PendingEvent};
@@ -30,14 +31,11 @@ impl Listeners {
 impl<M> CoreContext<M> {
     pub(crate) fn start_listening(&mut self, at: Address) -> ListenerId {
         let id = ListenerId(self.listeners.all.len() as u32);
-        let (opened, event) = match self.open_listeners(id, &at) {
-            Ok(opened) => {
-                let bound = opened.first().and_then(|listener| listener.at).map_or(at, Address::Ip);
-                (opened, Listening::Bound(bound))
-            }
+        let (opened, events) = match self.open_listeners(id, at) {
+            Ok((opened, bound)) => (opened, bound.into_iter().map(Listening::Bound).collect()),
             Err(sentence) => {
                 let none = Listener { id, fd: None, at: None, shared_by: Arc::default() };
-                (vec![none], Listening::Failed(sentence.into()))
+                (vec![none], vec![Listening::Failed(sentence.into())])
             }
         };
         for listener in opened {
@@ -47,26 +45,28 @@ impl<M> CoreContext<M> {
             }
             self.listeners.all.push(listener);
         }
-        self.pending.push_back(PendingEvent::Listening(id, event));
+        self.pending.extend(events.into_iter().map(|event| PendingEvent::Listening(id, event)));
         id
     }
 
-    fn open_listeners(&self, id: ListenerId, at: &Address) -> Result<Vec<Listener>, String> {
+    /// Opens this core's sockets for an address. Also returns the addresses at which they listen.
+    fn open_listeners(&self, id: ListenerId, at: Address) -> Result<(Vec<Listener>, Vec<Address>), String> {
         match at {
             Address::Ip(at) => {
                 let shard = (self.shard.core, usize::from(self.shard.cores));
-                let joined = self.listeners.addresses.join(*at, shard, self.limits.keepalive);
-                let (sockets, at, shared_by) = joined.map_err(|error| error.sentence)?;
+                let joined = self.listeners.addresses.join(at, shard, self.limits.keepalive);
+                let Joined { sockets, at, bound, shared_by } = joined.map_err(|error| error.sentence)?;
                 let listener = |socket: Socket| {
                     let (fd, shared_by) = (Some(socket.into()), shared_by.clone());
                     Listener { id, fd, at: Some(at), shared_by }
                 };
-                Ok(sockets.into_iter().map(listener).collect())
+                Ok((sockets.into_iter().map(listener).collect(), bound))
             }
-            Address::Unix(path) => {
+            Address::Unix(ref path) => {
                 let socket =
                     listen_unix(path).map_err(|error| format!("cannot listen on {path}: {error}"))?;
-                Ok(vec![Listener { id, fd: Some(socket.into()), at: None, shared_by: Arc::default() }])
+                let listener = Listener { id, fd: Some(socket.into()), at: None, shared_by: Arc::default() };
+                Ok((vec![listener], vec![at]))
             }
             Address::Name(host, port) => {
                 Err(format!("cannot listen on a name ({host}:{port}): give an address"))

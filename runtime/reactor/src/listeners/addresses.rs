@@ -2,8 +2,9 @@
 //! very sockets, so that connections which wait in them are not lost.
 
 use super::socket::{bind_shared, claim, listen_shared, release_claim, set_keepalive};
+use super::unix_socket::UnixSocket;
 use crate::lifecycle::fatal::ExitError;
-use machine::CoreId;
+use machine::{Address, CoreId};
 use socket2::Socket;
 use std::collections::BTreeMap;
 use std::io;
@@ -25,6 +26,18 @@ const CORES_MAX: usize = 1024;
 pub struct ListenAddresses {
     reserved: Arc<Mutex<BTreeMap<SocketAddr, Reserved>>>,
     inherited: Arc<Mutex<Vec<Inherited>>>,
+    /// Unix sockets, by the address whose listener receives their connections.
+    unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
+}
+
+/// One core's sockets for an address that cores share.
+pub(super) struct Joined {
+    pub(super) sockets: Vec<Socket>,
+    /// The address with its port. Cores identify the listener by it when they pass on a connection.
+    pub(super) at: SocketAddr,
+    /// The addresses at which the sockets listen.
+    pub(super) bound: Vec<Address>,
+    pub(super) shared_by: Arc<SharedBy>,
 }
 
 #[derive(Debug)]
@@ -56,6 +69,10 @@ pub(crate) struct Inherited {
 pub(super) struct SharedBy(Vec<AtomicBool>);
 
 impl SharedBy {
+    fn no_cores() -> Arc<Self> {
+        Arc::new(Self((0..CORES_MAX).map(|_| AtomicBool::new(false)).collect()))
+    }
+
     pub(super) fn has(&self, core: usize) -> bool {
         self.0.get(core).is_some_and(|is_member| is_member.load(Ordering::Relaxed))
     }
@@ -85,19 +102,28 @@ impl ListenAddresses {
             reserved.insert(found, Reserved::new(number, at, holder, sockets));
             return Ok(found);
         }
-        let until = Instant::now() + RETRY_FOR;
-        loop {
-            match claim(at) {
-                Ok((found, holder)) => {
-                    reserved.insert(found, Reserved::new(number, at, holder, Vec::new()));
-                    return Ok(found);
-                }
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
-                    std::thread::sleep(RETRY_EVERY);
-                }
-                Err(error) => return Err(refusal(at, &error)),
-            }
-        }
+        let (found, holder) = retry_while_in_use(|| claim(at)).map_err(|error| refusal(at, &error))?;
+        reserved.insert(found, Reserved::new(number, at, holder, Vec::new()));
+        Ok(found)
+    }
+
+    /// Creates a Unix socket at `path` whose connections go to the service's listener for `at`, on every core that
+    /// listens there. The service receives a `Listening::Bound` with the path. If `at` has not been
+    /// [reserved](Self::reserve), the Unix socket replaces it, and no TCP port is opened.
+    ///
+    /// `mode` sets the permissions of the file; without it, the umask does. A stale socket file is replaced. The file is
+    /// removed when the program stops accepting connections. A hot upgrade does not hand the socket over.
+    ///
+    /// # Errors
+    /// Status 4 when another program listens at `path`, the path is not a socket, or the file cannot be created.
+    pub fn reserve_unix(&self, path: &str, mode: Option<u32>, at: SocketAddr) -> Result<(), ExitError> {
+        let socket = retry_while_in_use(|| UnixSocket::listen(path, mode));
+        self.unix().insert(at, (socket.map_err(|error| unix_refusal(path, &error))?, SharedBy::no_cores()));
+        Ok(())
+    }
+
+    fn unix(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>> {
+        self.unix.lock().expect("no panic while it was held")
     }
 
     fn reserved(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Reserved>> {
@@ -110,7 +136,7 @@ impl ListenAddresses {
 
     /// Those of the program before this one: a reservation of the same address gets its sockets.
     pub(crate) fn of_earlier_program(inherited: Vec<Inherited>) -> Self {
-        Self { reserved: Arc::default(), inherited: Arc::new(Mutex::new(inherited)) }
+        Self { inherited: Arc::new(Mutex::new(inherited)), ..Self::default() }
     }
 
     fn take_inherited(&self, at: SocketAddr) -> Option<Inherited> {
@@ -136,16 +162,44 @@ impl ListenAddresses {
     pub(super) fn close_duplicates(&self) {
         self.reserved().values_mut().for_each(|address| address.listening.clear());
         self.inherited().clear();
+        self.unix().clear();
     }
 
-    /// Sockets that listen there for one more core, where that is, and who shares it. Clients silent for as long as `keepalive`
-    /// are probed.
+    /// Opens one more core's sockets for an address. TCP clients that are idle for `keepalive` are probed.
     pub(super) fn join(
         &self,
         at: SocketAddr,
         (core, cores): (CoreId, usize),
         keepalive: Duration,
-    ) -> Result<(Vec<Socket>, SocketAddr, Arc<SharedBy>), ExitError> {
+    ) -> Result<Joined, ExitError> {
+        let Some(unix) = self.join_unix(at, core)? else {
+            return self.join_tcp(at, (core, cores), keepalive);
+        };
+        if !self.reserved().contains_key(&at) {
+            return Ok(unix);
+        }
+        let mut joined = self.join_tcp(at, (core, cores), keepalive)?;
+        joined.sockets.extend(unix.sockets);
+        joined.bound.extend(unix.bound);
+        Ok(joined)
+    }
+
+    /// Unix sockets have no SO_REUSEPORT, so all cores accept from duplicates of one socket.
+    fn join_unix(&self, at: SocketAddr, core: CoreId) -> Result<Option<Joined>, ExitError> {
+        let all = self.unix();
+        let Some((unix, shared_by)) = all.get(&at) else { return Ok(None) };
+        let socket = unix.socket.try_clone().map_err(|error| unix_refusal(&unix.path, &error))?;
+        shared_by.set(core.index(), true);
+        let bound = vec![Address::Unix(unix.path.clone())];
+        Ok(Some(Joined { sockets: vec![socket], at, bound, shared_by: shared_by.clone() }))
+    }
+
+    fn join_tcp(
+        &self,
+        at: SocketAddr,
+        (core, cores): (CoreId, usize),
+        keepalive: Duration,
+    ) -> Result<Joined, ExitError> {
         let at = self.reserve(at)?;
         let mut reserved = self.reserved();
         let address = reserved.get_mut(&at).expect("it was reserved above");
@@ -156,7 +210,7 @@ impl ListenAddresses {
         }
         release_claim(&address.holder).map_err(|error| refusal(at, &error))?;
         address.shared_by.set(core.index(), true);
-        Ok((sockets, at, address.shared_by.clone()))
+        Ok(Joined { sockets, at, bound: vec![Address::Ip(at)], shared_by: address.shared_by.clone() })
     }
 }
 
@@ -166,7 +220,7 @@ impl Reserved {
             number,
             asked,
             holder,
-            shared_by: Arc::new(SharedBy((0..CORES_MAX).map(|_| AtomicBool::new(false)).collect())),
+            shared_by: SharedBy::no_cores(),
             inherited: untaken.len(),
             untaken,
             listening: Vec::new(),
@@ -191,6 +245,28 @@ impl Reserved {
         }
         Ok(vec![listen_shared(at, keepalive)?])
     }
+}
+
+/// Calls `bind` until the address is free, for at most [`RETRY_FOR`].
+fn retry_while_in_use<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let until = Instant::now() + RETRY_FOR;
+    loop {
+        match bind() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
+                std::thread::sleep(RETRY_EVERY);
+            }
+            result => return result,
+        }
+    }
+}
+
+fn unix_refusal(path: &str, error: &io::Error) -> ExitError {
+    let why = match error.kind() {
+        io::ErrorKind::AddrInUse => "another program listens there; choose another path or stop it".into(),
+        io::ErrorKind::NotFound => "its directory does not exist".into(),
+        _ => error.to_string(),
+    };
+    ExitError::taken(format!("cannot listen on {path}: {why}"))
 }
 
 fn refusal(at: SocketAddr, error: &io::Error) -> ExitError {

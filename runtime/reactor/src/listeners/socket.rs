@@ -1,13 +1,13 @@
 //! Sockets to listen with, and what accepted ones inherit from them.
 
 use crate::connections::UNSENT_MAX;
-use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
+use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Connections that may wait to be accepted at one listener of one core (bounded again by somaxconn).
-const BACKLOG: i32 = 4096;
+pub(super) const BACKLOG: i32 = 4096;
 /// Probes without an answer after which a silent client is gone.
 const PROBES: u32 = 3;
 /// The kernel takes no longer silence before the first (Linux, net/tcp.h, MAX_TCP_KEEPIDLE).
@@ -72,21 +72,4 @@ pub(super) fn set_keepalive(socket: &Socket, silence: Duration) -> io::Result<()
     let interval = (time / PROBES).max(Duration::from_secs(1));
     let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval).with_retries(PROBES);
     socket.set_tcp_keepalive(&keepalive)
-}
-
-pub(super) fn listen_unix(path: &str) -> io::Result<Socket> {
-    let address = SockAddr::unix(path)?;
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    if let Err(error) = socket.bind(&address) {
-        // A file left behind by a process that is gone: nobody answers there.
-        let is_stale = error.raw_os_error() == Some(libc::EADDRINUSE)
-            && Socket::new(Domain::UNIX, Type::STREAM, None)?.connect(&address).is_err();
-        if !is_stale {
-            return Err(error);
-        }
-        std::fs::remove_file(path)?;
-        socket.bind(&address)?;
-    }
-    socket.listen(BACKLOG)?;
-    Ok(socket)
 }
