@@ -20,7 +20,8 @@ CLIENT_FIELDS_LEAST = {"id", "addr", "name", "age", "idle", "flags", "db", "cmd"
 INFO_SECTIONS = {"server", "clients", "memory", "persistence", "stats", "cpu", "cluster", "keyspace"}
 # Parameters whose values are the server's own; every other one that both know must be equal.
 OWN_PARAMETERS = {b"port", b"bind", b"dir", b"maxclients", b"pidfile", b"logfile", b"appendonly", b"loglevel"}
-OWN_PARAMETERS |= {b"maxmemory-clients"}
+OWN_PARAMETERS |= {b"maxmemory-clients", b"cluster-enabled", b"cluster-require-full-coverage"}
+OWN_PARAMETERS |= {b"rdbcompression", b"stop-writes-on-bgsave-error"}
 
 
 def both_integers(theirs, ours, _):

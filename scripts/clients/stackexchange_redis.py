@@ -74,7 +74,8 @@ def conclusions(answers):
 def node(line):
     """Where a node is, and its slots."""
     _, place, flags, _, _, _, _, state, *ranges = line.split(" ")
-    assert "master" in flags.split(",") and state == "connected", line
+    # The shared port has no slots. If it were a master, its keys would be counted twice.
+    assert ("master" if ranges else "slave") in flags.split(",") and state == "connected", line
     bounds = [[int(bound) for bound in each.split("-")] for each in ranges]
     return address(place.split("@")[0]), {slot for each in bounds for slot in range(each[0], each[-1] + 1)}
 

@@ -118,6 +118,7 @@ pub(crate) enum LocalCommand<'r> {
         saves: Option<bool>,
     },
     ConfigGet(Words<'r>),
+    ConfigSet(Words<'r>),
     Time,
     Transaction(TransactionCommand),
     /// HELP of a command with subcommands, a line each.

@@ -38,7 +38,8 @@ use core_queries::PendingQuery;
 use machine::id::Key;
 use machine::{
     Address, Archived, Blob, ConnId, Context, DisconnectReason, EventTiming, Input, Instant, ListenerId,
-    Metrics, Opened, Peer, Recovered, Rng, Service, ShardInfo, Slab, StorageEvent, Ticket, TimerId,
+    Listening, Metrics, Opened, Peer, Recovered, Rng, Service, ShardInfo, Slab, StorageEvent, Ticket,
+    TimerId,
 };
 use participant::READY_TIMER;
 use snapshots::LAST_SNAPSHOT_LOST;
@@ -60,6 +61,8 @@ pub struct Dht {
     config: Config,
     started_at: Instant,
     listeners: Listeners,
+    /// The path of the Unix socket that the runtime has added to the RESP listener; empty for none.
+    unix_socket: Box<str>,
     clients: Clients,
     keyspace: Keyspace,
     cluster: Cluster,
@@ -106,6 +109,7 @@ impl Service for Dht {
             shard,
             started_at: Instant::ZERO,
             listeners: Listeners::default(),
+            unix_socket: Box::default(),
             clients: Clients::new(shard, &config),
             keyspace: Keyspace::new(shard, &config, cluster.own_slots.clone(), seed),
             cluster,
@@ -146,6 +150,14 @@ impl Service for Dht {
             core: self.config.core_ports.get(self.shard.core.index()).copied().map(&mut listen),
             metrics: self.config.metrics.map(&mut listen),
         };
+    }
+
+    fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = Message>) {
+        match event {
+            Listening::Bound(Address::Unix(path)) => self.unix_socket = path,
+            Listening::Bound(Address::Ip(_) | Address::Name(..)) => {}
+            Listening::Failed(why) => cx.fail(&why),
+        }
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Message>) {
@@ -332,7 +344,7 @@ impl Service for Dht {
     }
 
     fn metrics(&self, into: &mut Metrics) {
-        metrics::write(&self.core_stats(), into);
+        metrics::write(&self.stats.since_start(self.core_stats()), into);
         self.metrics_server.metrics(into);
     }
 }

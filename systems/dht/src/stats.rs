@@ -28,6 +28,8 @@ use slowlog::{SlowEvent, Slowlog};
 pub(crate) struct Stats {
     /// Without those of the other parts of the core.
     pub(crate) counters: CoreStats,
+    /// The totals at the last CONFIG RESETSTAT.
+    before_reset: CoreStats,
     times: CommandTimes,
     pub(crate) slow_request: SlowRequest,
     pub(crate) slowlog: Slowlog,
@@ -40,6 +42,7 @@ impl Stats {
     pub(crate) fn new(shard: ShardInfo) -> Self {
         Self {
             counters: CoreStats::new(shard.core),
+            before_reset: CoreStats::new(shard.core),
             times: CommandTimes::new(),
             slow_request: SlowRequest::new(),
             slowlog: Slowlog::new(shard),
@@ -53,7 +56,26 @@ impl Stats {
         self.latency.threshold_ms = limits.latency_ms;
     }
 
-    pub(crate) fn reset(&mut self) {
+    /// Adds the counts that CONFIG RESETSTAT has cleared to `stats`, because a Prometheus counter must never decrease.
+    pub(crate) fn since_start(&self, mut stats: CoreStats) -> CoreStats {
+        let before = &self.before_reset;
+        stats.by_command.iter_mut().zip(&before.by_command).for_each(|(count, earlier)| *count += earlier);
+        before.errors.iter().for_each(|(code, count)| stats.count_errors(code, *count));
+        stats.unknown_commands += before.unknown_commands;
+        stats.hits += before.hits;
+        stats.misses += before.misses;
+        stats.expired += before.expired;
+        stats.evicted += before.evicted;
+        stats.idle_closed += before.idle_closed;
+        stats.overfull_closed += before.overfull_closed;
+        stats.forwarded_to_core += before.forwarded_to_core;
+        stats.rejected += before.rejected;
+        stats
+    }
+
+    /// Clears the counters that INFO shows. `current` has the values of all parts of this core.
+    pub(crate) fn reset(&mut self, current: CoreStats) {
+        self.before_reset = self.since_start(current);
         self.counters = CoreStats::new(CoreId(self.counters.core));
         self.bytes_until.0 = 0;
         self.times.reset();
@@ -82,11 +104,7 @@ impl Stats {
     /// An error reply was written.
     #[cold]
     pub(crate) fn error(&mut self, text: &str) {
-        let code = text.split(' ').next().unwrap_or_default();
-        match self.counters.errors.iter_mut().find(|(known, _)| known == code) {
-            Some((_, count)) => *count += 1,
-            None => self.counters.errors.push((code.to_owned(), 1)),
-        }
+        self.counters.count_errors(text.split(' ').next().unwrap_or_default(), 1);
     }
 
     /// Another core's command on one key is about to be carried out.

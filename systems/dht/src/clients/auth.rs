@@ -5,6 +5,7 @@
 
 use core::fmt;
 use core::hint::black_box;
+use sha2::{Digest as _, Sha256};
 use wire::auth::{self, Credential, is_same};
 
 /// The user of a client that gives only a password.
@@ -16,16 +17,22 @@ pub(crate) const WORD_MAX: usize = 1024;
 #[derive(Clone, PartialEq, Eq)]
 struct User {
     name: Box<str>,
+    /// The password, or its SHA-256 hash.
     secret: Box<[u8]>,
+    is_hashed: bool,
 }
 
 /// All users. Without any, every client may use the service.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Users(Vec<User>);
+pub struct Users {
+    all: Vec<User>,
+    /// The default user needs no password, although there are other users.
+    allows_anonymous: bool,
+}
 
 impl fmt::Debug for Users {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} users", self.0.len())
+        write!(f, "{} users", self.all.len())
     }
 }
 
@@ -37,19 +44,46 @@ impl Users {
     /// # Errors
     /// A sentence about a line that is wrong, or when there is no user.
     pub fn read(text: &str) -> Result<Self, String> {
-        let mut users = Vec::new();
+        let mut users = Self::default();
         for Credential { line, whole, name, secret } in auth::read(text)? {
             let is_ambiguous = name.is_none() && whole.contains(':');
             if name.is_some_and(str::is_empty) || secret.is_empty() || is_ambiguous {
                 return Err(format!("line {line} is neither user:password nor a password"));
             }
-            let name = name.unwrap_or(DEFAULT);
-            if name.len() > WORD_MAX || secret.len() > WORD_MAX {
-                return Err(format!("line {line} has a word over {WORD_MAX} bytes"));
-            }
-            users.push(User { name: name.into(), secret: secret.as_bytes().into() });
+            users
+                .add_password(name.unwrap_or(DEFAULT), secret)
+                .map_err(|why| format!("line {line}: {why}"))?;
         }
-        Ok(Self(users))
+        Ok(users)
+    }
+
+    /// Adds a password for a user, who may have several.
+    ///
+    /// # Errors
+    /// When the name or the password is longer than 1,024 bytes.
+    pub fn add_password(&mut self, name: &str, password: &str) -> Result<(), String> {
+        self.add(User { name: name.into(), secret: password.as_bytes().into(), is_hashed: false })
+    }
+
+    /// Adds a password by its SHA-256 hash, as Redis stores it. Nodes cannot authenticate to each other with a hash.
+    ///
+    /// # Errors
+    /// When the name is longer than 1,024 bytes.
+    pub fn add_password_hash(&mut self, name: &str, hash: [u8; 32]) -> Result<(), String> {
+        self.add(User { name: name.into(), secret: hash.into(), is_hashed: true })
+    }
+
+    /// Lets clients use the service as the default user without a password, even if there are other users.
+    pub fn allow_anonymous(&mut self) {
+        self.allows_anonymous = true;
+    }
+
+    fn add(&mut self, user: User) -> Result<(), String> {
+        if user.name.len() > WORD_MAX || user.secret.len() > WORD_MAX {
+            return Err(format!("a name or password is longer than {WORD_MAX} bytes"));
+        }
+        self.all.push(user);
+        Ok(())
     }
 
     /// Checks credentials in the form of a line of that file, as framed text sends them. Returns the user.
@@ -61,23 +95,28 @@ impl Users {
 
     /// The first user as a line: the credentials of this node with others, which have the same file.
     pub(crate) fn first_line(&self) -> Option<Vec<u8>> {
-        self.0.first().map(|user| [user.name.as_bytes(), b":", &user.secret].concat())
+        self.all
+            .iter()
+            .find(|user| !user.is_hashed)
+            .map(|user| [user.name.as_bytes(), b":", &user.secret].concat())
     }
 
-    /// Whether there are no users, and so every client may use the service.
+    /// Returns whether every client may use the service without a password.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty() || self.allows_anonymous
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        (self.is_open() && name == DEFAULT) || self.0.iter().any(|user| &*user.name == name)
+        (self.is_open() && name == DEFAULT) || self.all.iter().any(|user| &*user.name == name)
     }
 
     /// Whether that is a password of that user. It takes as long if not.
     pub(crate) fn check(&self, name: &[u8], secret: &[u8]) -> bool {
-        self.0.iter().fold(false, |found, user| {
-            let is_one = is_same(user.name.as_bytes(), name) & is_same(&user.secret, secret);
+        let hash = Sha256::digest(secret);
+        self.all.iter().fold(false, |found, user| {
+            let shown = if user.is_hashed { &hash[..] } else { secret };
+            let is_one = is_same(user.name.as_bytes(), name) & is_same(&user.secret, shown);
             black_box(found | is_one)
         })
     }

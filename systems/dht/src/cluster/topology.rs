@@ -2,7 +2,10 @@
 //! clients ask the owner of a key directly and no request crosses cores.
 //!
 //! At the shared port every key is served and no client is redirected. It owns no slots; but tools look for the line of
-//! the node that they are connected to. So there, and only there, it is listed as one more master without slots.
+//! the node that they are connected to. So there, and only there, CLUSTER NODES lists it too. It appears as a
+//! replica of the first core, because its keys are those of the cores, and tools add up the keys of all masters.
+//!
+//! Static nodes know only each other's shared ports. There CLUSTER NODES lists whole nodes, so that all of them agree.
 //!
 //! A client is told the address by which it has reached this node, which may have several; so it can reach all cores.
 //!
@@ -160,13 +163,13 @@ impl View<'_> {
     }
 
     /// The address of a core, and its number in ids; None for a node whose port is not known.
-    fn address(&self, (node, core): Member) -> Option<(SocketAddr, u16)> {
+    fn address(&self, (node, core): Member, names_cores: bool) -> Option<(SocketAddr, u16)> {
         if node != self.shard.node {
             let node = self.config.nodes.get(usize::from(node.0))?;
             return node.resp.map(|at| (at, SHARED));
         }
         match self.config.core_ports.get(core.index()) {
-            Some(at) if self.names_cores() => Some((*at, core.0)),
+            Some(at) if names_cores => Some((*at, core.0)),
             Some(_) | None => self.config.resp.map(|at| (at, SHARED)),
         }
     }
@@ -181,12 +184,30 @@ impl View<'_> {
     }
 
     fn owners(&self) -> Vec<Owner> {
+        self.owners_as(self.names_cores())
+    }
+
+    /// Returns the lines of CLUSTER NODES: each node, and the id of its master if it is listed as a replica.
+    fn listed(&self) -> Vec<(Owner, Option<String>)> {
+        let lists_cores = self.names_cores() && (self.is_at_core_port || self.config.nodes.len() <= 1);
+        let owners = self.owners_as(lists_cores);
+        let shared = self.config.resp.filter(|_| !owners.iter().any(|owner| owner.is_self)).map(|at| {
+            let node = self.shard.node.0;
+            let ip = self.ip(node, at);
+            let shared = Owner { id: self.own_id(), ip, port: at.port(), ranges: Vec::new(), is_self: true };
+            (shared, Some(id(node, 0)))
+        });
+        shared.into_iter().chain(owners.into_iter().map(|owner| (owner, None))).collect()
+    }
+
+    /// Returns the owners of slots. This node is one owner, or with `names_cores` one for each core.
+    fn owners_as(&self, names_cores: bool) -> Vec<Owner> {
         let own_id = self.own_id();
         let mut owners: Vec<Owner> = Vec::new();
         // By node and core, so that the owner of a range is found without comparing ids.
         let mut places: Vec<(Member, Option<usize>)> = Vec::new();
         for member in self.placement.members() {
-            let place = self.address(*member).map(|(at, core)| {
+            let place = self.address(*member, names_cores).map(|(at, core)| {
                 let id = id(member.0.0, core);
                 owners.iter().position(|owner| owner.id == id).unwrap_or_else(|| {
                     let (ip, is_self) = (self.ip(member.0.0, at), id == own_id);
@@ -208,16 +229,18 @@ impl View<'_> {
     }
 
     fn info(&self) -> String {
-        let owners = self.owners();
-        let slots = |owner: &Owner| {
+        let listed = self.listed();
+        let slots = |(owner, _): &(Owner, _)| {
             owner.ranges.iter().map(|(first, last)| last.index() - first.index() + 1).sum::<usize>()
         };
-        let assigned: usize = owners.iter().map(slots).sum();
+        let assigned: usize = listed.iter().map(slots).sum();
         let state = if assigned == Slot::COUNT { "ok" } else { "fail" };
-        let (known, epoch) = (owners.len(), self.placement.epoch());
+        let known = listed.len();
+        let size = listed.iter().filter(|(owner, _)| !owner.ranges.is_empty()).count();
+        let epoch = self.placement.epoch();
         format!(
             "cluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{assigned}\r\n\
-             cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{known}\r\n\
+             cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\n\
              cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\n\
              cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"
         )
@@ -270,12 +293,13 @@ impl View<'_> {
     }
 
     fn nodes(&self) -> String {
-        let owners = self.owners();
         let epoch = self.placement.epoch();
         let mut text = String::new();
-        let mut line = |id: &str, ip: &str, port: u16, flags: &str, ranges: &[(Slot, Slot)]| {
+        for (Owner { id, ip, port, ranges, is_self }, master) in self.listed() {
+            let myself = if is_self { "myself," } else { "" };
+            let role = master.map_or_else(|| "master -".to_owned(), |master| format!("slave {master}"));
             let link = port.checked_add(LINK_PORT_OFFSET).unwrap_or(0);
-            let _ = write!(text, "{id} {ip}:{port}@{link} {flags} - 0 0 {epoch} connected");
+            let _ = write!(text, "{id} {ip}:{port}@{link} {myself}{role} 0 0 {epoch} connected");
             for (first, last) in ranges {
                 let _ = match first == last {
                     true => write!(text, " {}", first.number()),
@@ -283,13 +307,6 @@ impl View<'_> {
                 };
             }
             text.push('\n');
-        };
-        if let Some(at) = self.config.resp.filter(|_| !owners.iter().any(|owner| owner.is_self)) {
-            line(&self.own_id(), &self.ip(self.shard.node.0, at), at.port(), "myself,master", &[]);
-        }
-        for owner in &owners {
-            let flags = if owner.is_self { "myself,master" } else { "master" };
-            line(&owner.id, &owner.ip, owner.port, flags, &owner.ranges);
         }
         text
     }

@@ -2,7 +2,6 @@
 //! server that has none.
 
 use super::{Command, FixedReply, LocalCommand, Parsed, Subcommand, Words, help, local, shown, subcommand};
-use crate::config::parameters::parse_changes;
 use crate::keyspace::key_command::{KeyCommand, ObjectField};
 use crate::message::{CoreQuery, Work};
 use crate::multi_core::combined_reply::Combine;
@@ -78,7 +77,7 @@ pub(super) fn config(words: Words<'_>) -> Parsed<'_> {
         ("get", -2, |words| local(LocalCommand::ConfigGet(words))),
         ("set", -3, config_set),
         ("resetstat", 1, |_| Ok(Command::EveryCore(CoreQuery::ResetStats, Combine::Ok))),
-        ("rewrite", 1, |_| Err("ERR The server is running without a config file".into())),
+        ("rewrite", 1, |_| Err("ERR CONFIG REWRITE is not supported: edit the configuration file".into())),
         ("help", 1, |_| local(LocalCommand::Help(help::CONFIG))),
     ];
     subcommand(words, "CONFIG", SUBS)
@@ -89,11 +88,7 @@ fn config_set(words: Words<'_>) -> Parsed<'_> {
     if words.len().is_multiple_of(2) {
         return Err(RequestError::Arity("config|set".into()));
     }
-    let changes = parse_changes(&words.from(1).collect::<Vec<_>>(), words.limits)?;
-    if changes.is_empty() {
-        return local(LocalCommand::Ok);
-    }
-    Ok(Command::EveryCore(CoreQuery::Configure(changes), Combine::Ok))
+    local(LocalCommand::ConfigSet(words))
 }
 
 pub(super) fn memory(words: Words<'_>) -> Parsed<'_> {

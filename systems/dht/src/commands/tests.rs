@@ -144,20 +144,11 @@ fn what_needs_no_key_is_answered_by_this_core_or_by_all() {
     check("FLUSHDB", "all keys Flush(Some(0))");
     check("FLUSHALL NOW", "ERR syntax error");
     check("INFO server", "every core Stats");
-    check("CONFIG SET maxclients 7", "every core Configure([ClientsMax(7)])");
-    check("CONFIG SET save \"\"", "local Ok");
+    check("CONFIG SET maxclients 7", "local ConfigSet");
     check("SLOWLOG GET", "every core Slowlog(10)");
     check("SLOWLOG GET -1", "every core Slowlog(128)");
     check("SLOWLOG GET 1000000", "every core Slowlog(128)");
     check("LATENCY RESET command fork", "every core ResetLatency([\"command\", \"fork\"])");
-    check(
-        "CONFIG SET maxclients 0",
-        "ERR CONFIG SET failed (possibly related to argument 'maxclients') - argument must be between 1 and 4294967295 inclusive",
-    );
-    check(
-        "CONFIG SET databases 16",
-        "ERR CONFIG SET failed (possibly related to argument 'databases') - can't set immutable config",
-    );
     check("SELECT 16", "ERR DB index is out of range");
 }
 

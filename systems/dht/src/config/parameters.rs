@@ -1,9 +1,11 @@
-//! Parameters of CONFIG GET and CONFIG SET. Only some of Redis' can be set here; others have values because tools ask
-//! for them before they do anything else.
+//! Parameters of CONFIG GET and CONFIG SET.
+//!
+//! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. For any other parameter
+//! it succeeds only if the value is already in effect, because applications often set one at start-up to be sure.
 
-use crate::config::Limits;
 use crate::config::memory_amount::MemoryShare;
 use crate::config::output_limits::OutputLimits;
+use crate::config::{Config, Durability, Limits};
 use crate::keyspace::eviction::{EvictionPolicy, SAMPLES};
 use crate::protocol::errors::RequestError;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -39,11 +41,33 @@ impl ConfigChange {
     }
 }
 
-/// All parameters with their values, by name. `port` is that of RESP; `is_logged` if writes are.
-pub(crate) fn all(limits: &Limits, port: u16, is_logged: bool) -> Vec<(&'static str, String)> {
-    vec![
-        ("appendonly", if is_logged { "yes" } else { "no" }.into()),
+/// Parameters that describe how this server always behaves.
+const FIXED: &[(&str, &str)] = &[
+    ("activedefrag", "no"),
+    ("cluster-require-full-coverage", "no"),
+    ("min-replicas-to-write", "0"),
+    ("notify-keyspace-events", ""),
+    ("rdbcompression", "no"),
+    // No snapshot is started by time.
+    ("save", ""),
+    ("stop-writes-on-bgsave-error", "no"),
+];
+
+/// Parameters that CONFIG SET refuses with any value. CONFIG GET does not report all of them.
+const IMMUTABLE: &[&str] =
+    &["bind", "cluster-enabled", "databases", "dir", "port", "protected-mode", "requirepass", "unixsocket"];
+
+/// Returns all parameters with the values in effect. `unix_socket` is the socket's path, or empty.
+pub(crate) fn all(config: &Config, unix_socket: &str) -> Vec<(&'static str, String)> {
+    let limits = &config.limits;
+    let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
+    let tcp = config.resp.filter(|at| at.port() != 0);
+    let mut all = vec![
+        ("appendfsync", if config.durability == Durability::Sync { "always" } else { "everysec" }.into()),
+        ("appendonly", yes_or_no(config.durability != Durability::Memory)),
+        ("bind", tcp.map_or_else(String::new, |at| at.ip().to_string())),
         ("client-output-buffer-limit", limits.output.to_string()),
+        ("cluster-enabled", yes_or_no(limits.cluster_enabled)),
         ("databases", limits.databases.to_string()),
         ("latency-monitor-threshold", limits.latency_ms.to_string()),
         ("maxclients", limits.clients_max.to_string()),
@@ -51,29 +75,31 @@ pub(crate) fn all(limits: &Limits, port: u16, is_logged: bool) -> Vec<(&'static 
         ("maxmemory-clients", limits.clients_memory.to_string()),
         ("maxmemory-policy", limits.policy.name().into()),
         ("maxmemory-samples", SAMPLES.to_string()),
-        ("port", port.to_string()),
+        ("port", tcp.map_or(0, |at| at.port()).to_string()),
         ("proto-max-bulk-len", limits.value_max.to_string()),
-        ("save", String::new()),
         ("slowlog-log-slower-than", limits.slow_us.to_string()),
         ("slowlog-max-len", limits.slow_max.to_string()),
         ("timeout", limits.idle_max_s.to_string()),
-    ]
+        ("unixsocket", unix_socket.to_owned()),
+    ];
+    all.extend(FIXED.iter().map(|(name, value)| (*name, (*value).to_owned())));
+    all
 }
 
 /// Reads the arguments of `CONFIG SET name value …`. One error refuses all of it.
-pub(crate) fn parse_changes(words: &[&[u8]], limits: &Limits) -> Result<Vec<ConfigChange>, RequestError> {
-    let known = all(limits, 0, false);
+pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<ConfigChange>, RequestError> {
+    let known = all(config, "");
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
         // An error about a name shows it as typed; one about a value names the parameter in small letters.
         let shown = String::from_utf8_lossy(&word[..word.len().min(NAME_MAX)]);
+        if IMMUTABLE.iter().any(|name| shown.eq_ignore_ascii_case(name)) {
+            return Err(failed(&shown, "can't set immutable config"));
+        }
         let Some((known, _)) = known.iter().find(|(known, _)| shown.eq_ignore_ascii_case(known)) else {
             let text = format!("ERR Unknown option or number of arguments for CONFIG SET - '{shown}'");
             return Err(text.into());
         };
-        if matches!(*known, "databases" | "port") {
-            return Err(failed(&shown, "can't set immutable config"));
-        }
         if seen.contains(known) {
             return Err(failed(&shown, "duplicate parameter"));
         }
@@ -82,7 +108,7 @@ pub(crate) fn parse_changes(words: &[&[u8]], limits: &Limits) -> Result<Vec<Conf
     let mut changes = Vec::new();
     for (name, value) in seen.into_iter().zip(words.iter().skip(1).step_by(2)) {
         let current = known.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value.as_str());
-        changes.extend(parse_one(name, value, current, limits)?);
+        changes.extend(parse_one(name, value, current, &config.limits)?);
     }
     Ok(changes)
 }
@@ -93,7 +119,7 @@ const SLOW_MAX: u32 = 65_536;
 /// Bytes of a name that are read.
 const NAME_MAX: usize = 128;
 
-/// None for a value that can only be the one that it is.
+/// Returns `None` for a parameter that cannot change, if `value` is already in effect.
 fn parse_one(
     name: &str,
     value: &[u8],
@@ -117,7 +143,8 @@ fn parse_one(
             ConfigChange::Output(limits.output.changed(&text).map_err(|why| failed(name, why))?)
         }
         "maxmemory-policy" => ConfigChange::Policy(EvictionPolicy::named(&text).ok_or_else(unknown_policy)?),
-        _ if current.as_bytes() == value => return Ok(None),
+        "proto-max-bulk-len" if parse_bytes(&text) == Some(limits.value_max as u64) => return Ok(None),
+        _ if current.as_bytes().eq_ignore_ascii_case(value) => return Ok(None),
         "maxmemory-samples" if wire::resp::integer(value).is_none() => {
             return Err(failed(name, "argument couldn't be parsed into an integer"));
         }
@@ -159,7 +186,7 @@ mod tests {
         #[track_caller]
         fn check(line: &str, expected: Result<Vec<ConfigChange>, &str>) {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let found = parse_changes(&words, &Limits::default()).map_err(|error| error.text().into_owned());
+            let found = parse_changes(&words, &Config::default()).map_err(|error| error.text().into_owned());
             assert_eq!(found, expected.map_err(str::to_owned), "{line}");
         }
         #[track_caller]
@@ -176,6 +203,10 @@ mod tests {
         );
         let unknown = "ERR Unknown option or number of arguments for CONFIG SET - 'nosuch'";
         check("timeout 0 nosuch 1", Err(unknown));
+        check("maxclients 7", Ok(vec![ConfigChange::ClientsMax(7)]));
+        check("save  appendonly NO", Ok(Vec::new()));
+        check_failure("maxclients 0", "maxclients", "argument must be between 1 and 4294967295 inclusive");
+        check_failure("databases 16", "databases", "can't set immutable config");
         check_failure("save 1", "save", "can't set immutable config");
         check_failure("timeout 0 timeout 1", "timeout", "duplicate parameter");
         check_failure(

@@ -168,6 +168,8 @@ impl Persistence {
                 snapshots.part = None;
                 return send(SnapshotMessage::Committed { number }, messages, cx);
             }
+            // The snapshot would wait for the log until the disk has room again.
+            StorageEvent::DiskFull if !part.is_durable => ExecutionError::NoSpaceForSnapshot,
             // Of a snapshot that was given up elsewhere.
             StorageEvent::SnapshotCommitted(_) | StorageEvent::DiskFull => return,
             StorageEvent::SnapshotAborted => ExecutionError::NoSpaceForSnapshot,

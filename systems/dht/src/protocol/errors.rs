@@ -42,7 +42,7 @@ pub enum ExecutionError {
     /// The server has no directory for snapshots.
     NoDataDirectory,
     SnapshotInProgress,
-    /// The disk has no space for a snapshot.
+    /// The disk has no space for a snapshot, or its file cannot be created.
     NoSpaceForSnapshot,
     /// All keys were removed again and again while the snapshot was being written.
     SnapshotOutrun,
@@ -81,7 +81,8 @@ impl ExecutionError {
             Self::NoDataDirectory => "ERR there is nowhere to save to: start the server with --data DIR",
             Self::SnapshotInProgress => "ERR Background save already in progress",
             Self::NoSpaceForSnapshot => {
-                "ERR there is no room on the disk for a snapshot: it was given up, and the one before it stands"
+                "ERR there is no room on the disk for a snapshot, or its file cannot be created: the server's log has the \
+                 cause, and the previous snapshot is kept"
             }
             Self::SnapshotOutrun => {
                 "ERR no snapshot was made: everything was removed again and again before it was whole; try again"

@@ -82,8 +82,8 @@ impl Dht {
         match query {
             CoreQuery::Stats => PartialResult::Stats(Box::new(self.core_stats())),
             CoreQuery::ResetStats => {
+                self.stats.reset(self.core_stats());
                 self.keyspace.reset_stats();
-                self.stats.reset();
                 PartialResult::Done
             }
             CoreQuery::Clients(filter) => PartialResult::Text(self.clients.list(&filter, cx.now())),
@@ -127,6 +127,7 @@ impl Dht {
             durability: self.config.durability,
             snapshots: SnapshotInfo { running_seconds, ..snapshots.info },
             is_cluster,
+            core: self.shard.core.0,
             runtime: None,
         }
     }

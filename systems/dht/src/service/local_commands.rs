@@ -7,9 +7,10 @@ use crate::clients::session::{ReplyMode, Session};
 use crate::commands::connection::{ClientCommand, Credentials, Hello};
 use crate::commands::describe::describe;
 use crate::commands::{FixedReply, LocalCommand, TransactionCommand, Words, shown};
-use crate::config::{Durability, REDIS_VERSION, parameters};
+use crate::config::{REDIS_VERSION, parameters};
 use crate::keyspace::glob_pattern;
-use crate::message::DhtContext;
+use crate::message::{CoreQuery, DhtContext};
+use crate::multi_core::combined_reply::Combine;
 use crate::persistence::snapshot::SnapshotRequest;
 use crate::protocol::errors::{RequestError, WRONGPASS};
 use crate::protocol::reply::write_field;
@@ -76,6 +77,7 @@ impl Dht {
             LocalCommand::Transaction(command) => self.transaction(session, command, cx),
             LocalCommand::Describe(words) => self.reply_resp(session, |writer| describe(words, writer), cx),
             LocalCommand::ConfigGet(words) => self.config_get(session, words, cx),
+            LocalCommand::ConfigSet(words) => self.config_set(session, words, cx),
             LocalCommand::Help(lines) => {
                 let write = |writer: &mut Writer<'_>| {
                     writer.array(lines.len());
@@ -117,7 +119,7 @@ impl Dht {
             );
         }
         let is_known =
-            if users.is_open() { name == DEFAULT.as_bytes() } else { users.check(name, credentials.secret) };
+            (users.is_open() && name == DEFAULT.as_bytes()) || users.check(name, credentials.secret);
         if !is_known {
             return Err(WRONGPASS.into());
         }
@@ -211,6 +213,14 @@ impl Dht {
         }
     }
 
+    /// CONFIG SET applies all changes on all cores, or none.
+    fn config_set(&mut self, session: &mut Session, words: Words<'_>, cx: &mut impl DhtContext) {
+        match parameters::parse_changes(&words.from(1).collect::<Vec<_>>(), &self.config) {
+            Ok(changes) => self.query_every_core(session, CoreQuery::Configure(changes), Combine::Ok, cx),
+            Err(error) => self.refuse(session, &error, cx),
+        }
+    }
+
     fn config_get(&mut self, session: &mut Session, words: Words<'_>, cx: &mut impl DhtContext) {
         // A name is shown as it was typed, one that matches a pattern as it is.
         let shown_as = |name: &'static str| {
@@ -220,9 +230,7 @@ impl Dht {
                 matches.then_some(if is_same { pattern } else { name.as_bytes() })
             })
         };
-        let port = self.config.resp.map_or(0, |at| at.port());
-        let is_logged = self.config.durability != Durability::Memory;
-        let wanted: Vec<(&[u8], String)> = parameters::all(&self.config.limits, port, is_logged)
+        let wanted: Vec<(&[u8], String)> = parameters::all(&self.config, &self.unix_socket)
             .into_iter()
             .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
             .collect();

@@ -36,10 +36,12 @@ impl Dht {
         let (format, snapshots) = (session.format(), &mut self.keyspace.store.snapshots);
         let is_urgent = matches!(request, SnapshotRequest::Save | SnapshotRequest::Shutdown);
         if !self.config.has_data {
-            // As in Redis, BGSAVE begins and INFO shows that it failed.
-            snapshots.info.has_last_failed |= !is_urgent;
-            let reply = if is_urgent { ExecutionError::NoDataDirectory.into() } else { success(request) };
-            return self.clients.reply(session, reply, format, cx);
+            let error = ExecutionError::NoDataDirectory;
+            // The client's next request may be INFO, and be read before this core receives its own message.
+            snapshots.info.has_last_failed = true;
+            let ended = SnapshotMessage::Ended { error: Some(error), took_ms: 0, is_last: false };
+            self.send_snapshot_to_all(ended, cx);
+            return self.clients.reply(session, OwnedReply::from(error), format, cx);
         }
         let reply_to = session.reserve_reply(format);
         snapshots.waiters.push(Waiter { reply_to, request, has_begun: false });
@@ -92,6 +94,9 @@ impl Dht {
             SnapshotMessage::Abort { number } => self.keyspace.store.abort_core_snapshot(number, cx),
             SnapshotMessage::Ended { error, took_ms, is_last } => {
                 snapshots.has_ended = is_last;
+                if let (Some(error), Some(warn), COORDINATOR) = (error, self.config.warn, self.shard.core) {
+                    warn(&format!("a snapshot failed: {}", error.text()));
+                }
                 if is_last && error.is_some() {
                     cx.fail(LAST_SNAPSHOT_LOST);
                 }
@@ -191,7 +196,8 @@ impl Dht {
     /// Core 0 has answered the request of a client of this core.
     fn request_answered(&mut self, waiter: ReplyTo, outcome: RequestOutcome, cx: &mut impl DhtContext) {
         use SnapshotRequest::{BgRewriteAof, BgSave, Save, Shutdown};
-        let waiters = &mut self.keyspace.store.snapshots.waiters;
+        let snapshots = &mut self.keyspace.store.snapshots;
+        let waiters = &mut snapshots.waiters;
         let Some(index) = waiters.iter().position(|known| known.reply_to == waiter) else { return };
         let request = waiters[index].request;
         let reply = match (request, outcome) {
@@ -201,7 +207,11 @@ impl Dht {
             }
             // It asks again when the one in progress is over.
             (Shutdown, RequestOutcome::Busy | RequestOutcome::Scheduled) => return,
-            (BgSave { .. } | BgRewriteAof, RequestOutcome::Started) => success(request),
+            (BgSave { .. } | BgRewriteAof, RequestOutcome::Started) => {
+                // A client that polls INFO must see the snapshot in progress before this core's part has begun.
+                snapshots.began_at.get_or_insert(cx.now());
+                success(request)
+            }
             (_, RequestOutcome::Scheduled) => OwnedReply::Status("Background saving scheduled"),
             (_, RequestOutcome::Busy) => ExecutionError::SnapshotInProgress.into(),
         };

@@ -84,6 +84,14 @@ impl CoreStats {
         Self { core: core.0, by_command: zeros.clone(), refused: zeros, ..Self::default() }
     }
 
+    /// Counts error replies whose first word is `code`.
+    pub(crate) fn count_errors(&mut self, code: &str, count: u64) {
+        match self.errors.iter_mut().find(|(known, _)| known == code) {
+            Some((_, total)) => *total += count,
+            None => self.errors.push((code.to_owned(), count)),
+        }
+    }
+
     /// Requests read.
     pub(crate) fn commands(&self) -> u64 {
         self.by_command.iter().sum::<u64>() + self.unknown_commands

@@ -24,6 +24,8 @@ pub(crate) struct ServerInfo {
     pub(crate) snapshots: SnapshotInfo,
     /// The client is connected to a core's own port.
     pub(crate) is_cluster: bool,
+    /// The core that the client is connected to.
+    pub(crate) core: u16,
     /// What the runtime counts, if it was asked.
     pub(crate) runtime: Option<RuntimeStats>,
 }
@@ -162,7 +164,10 @@ fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "rdb_saves", snapshots.finished);
     line(text, "rdb_last_cow_size", sum(cores, |stats| stats.snapshot_memory));
     line(text, "aof_enabled", u8::from(info.durability != Durability::Memory));
-    line(text, "aof_rewrite_in_progress", 0);
+    // BGREWRITEAOF starts a snapshot, as BGSAVE does.
+    line(text, "aof_rewrite_in_progress", u8::from(snapshots.running_seconds.is_some()));
+    line(text, "aof_rewrite_scheduled", 0);
+    line(text, "aof_last_bgrewrite_status", if snapshots.has_last_failed { "err" } else { "ok" });
     line(text, "aof_current_size", sum(cores, |stats| stats.log_bytes));
     let is_refused = cores.iter().any(|stats| stats.is_log_refused);
     line(text, "aof_last_write_status", if is_refused { "err" } else { "ok" });
@@ -308,7 +313,9 @@ fn cluster(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "cluster_enabled", u8::from(info.limits.cluster_enabled));
 }
 
-fn keyspace(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
+/// A core's own port reports only that core's keys, as DBSIZE does, because cluster clients add up all nodes.
+fn keyspace(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
+    let cores: Vec<_> = cores.iter().filter(|stats| !info.is_cluster || stats.core == info.core).collect();
     for database in 0..cores.iter().map(|stats| stats.databases.len()).max().unwrap_or(0) {
         let of_cores = cores.iter().filter_map(|stats| stats.databases.get(database));
         let (keys, expires) = of_cores.fold((0, 0), |sum, core| (sum.0 + core.0, sum.1 + core.1));

@@ -54,10 +54,10 @@ fn every_core_is_a_node_with_its_own_port() {
 }
 
 #[test]
-fn the_shared_port_is_a_master_without_slots() {
+fn the_shared_port_is_not_a_master() {
     let config = config(Announce::Cores);
     let all = lines(&config, false);
-    assert_eq!((&*all[0].1, &*all[0].2, all[0].3), ("127.0.0.1:6379@16379", "myself,master", 0));
+    assert_eq!((&*all[0].1, &*all[0].2, all[0].3), ("127.0.0.1:6379@16379", "myself,slave", 0));
     assert_eq!(all[1..].iter().filter(|line| line.2 == "master").count(), usize::from(SHARD.cores));
     let slots = reply(&config, false, ClusterQuery::Slots);
     assert!(!slots.contains("127.0.0.1\r\n:6379"), "it owns nothing");
