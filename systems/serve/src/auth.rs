@@ -41,14 +41,67 @@ pub fn first_credentials(path: &Path) -> Result<Credentials, ExitError> {
 }
 
 fn read<T>(path: &Path, make: impl FnOnce(&[auth::Credential<'_>]) -> T) -> Result<T, ExitError> {
-    let wrong = |why: &str| ExitError::misuse(format!("--auth-file {}: {why}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error.to_string()))?;
-    auth::read(&text).map(|all| make(&all)).map_err(wrong)
+    read_file(path, |text| Ok(make(&auth::read(text)?)))
+}
+
+/// Decodes an `--auth-file` and passes its text, with LF line ends, to `parse`.
+pub(crate) fn read_file<T>(
+    path: &Path,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<T, ExitError> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string());
+    let parsed = bytes.and_then(|bytes| parse(&decode(&bytes)?));
+    parsed.map_err(|why| ExitError::misuse(format!("--auth-file {}: {why}", path.display())))
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes. No other encoding is guessed,
+/// because a wrong guess would change the passwords.
+fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        String::from_utf16(&units)
+            .ok()
+            .filter(|_| rest.is_empty())
+            .ok_or("it is invalid UTF-16; save it as UTF-8")
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).map_err(|_| "it is not UTF-8; save it as UTF-8")?,
+    };
+    if text.contains('\0') {
+        return Err("it has NUL bytes, as UTF-16 without a byte order mark and UTF-32 do; save it as UTF-8");
+    }
+    // Files that were concatenated have a byte order mark at the start of each part.
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_is_decoded_or_refused_with_the_cause() {
+        let utf16 =
+            |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        for bytes in [
+            "ann:sésame\rother\r".into(),
+            "ann:sésame\r\n\u{feff}other\r\n".into(),
+            utf16("\u{feff}ann:sésame\r\nother\r\n", u16::to_le_bytes),
+            utf16("\u{feff}ann:sésame\rother\r", u16::to_be_bytes),
+        ] {
+            assert_eq!(decode(&bytes).as_deref(), Ok("ann:sésame\nother\n"), "{bytes:?}");
+        }
+        for (bytes, cause) in [
+            (&utf16("sesame", u16::to_le_bytes)[..], "UTF-16 without a byte order mark"),
+            (b"\xff\xfe\0\0s\0\0\0", "UTF-32"),
+            (b"\xff\xfes\0e", "invalid UTF-16"),
+            (b"s\xe9same", "not UTF-8"),
+        ] {
+            assert!(decode(bytes).is_err_and(|why| why.contains(cause)), "{bytes:?}");
+        }
+    }
 
     #[test]
     fn a_named_token_is_good_with_and_without_its_name() {

@@ -4,30 +4,26 @@ pub mod check;
 pub mod client;
 pub mod exchange;
 pub mod limits;
+mod listeners;
 pub mod nodes_file;
+mod redis_options;
 pub mod static_nodes;
 
 use crate::auth;
 use crate::doctor::{self, Start};
 use crate::logs::{self, Level};
 use crate::options::{self, Common};
-use crate::ports::{self, Guard, Ports};
+use crate::ports::{Guard, Ports};
+use ::dht::auth::Users;
 use ::dht::{Announce, Config, Dht, Durability, Limits};
 use clap::{ArgAction, Args, Parser, Subcommand};
 use limits::LimitOptions;
+pub(crate) use listeners::FRAME_PORT;
+use listeners::PortOptions;
 use reactor::log::Keeping;
 use reactor::{ExitError, RecoveryScope};
+use redis_options::RedisOptions;
 use static_nodes::This;
-use std::net::SocketAddr;
-
-/// Where RESP is served when nobody says otherwise.
-const PORT: u16 = 6379;
-/// Where framed text is.
-pub(crate) const FRAME_PORT: u16 = 5050;
-/// The first core's own port.
-const CORE_PORT: u16 = 7000;
-/// Where the page and metrics are.
-const METRICS_PORT: u16 = 9121;
 
 #[derive(Parser)]
 #[command(name = "dht", version = options::VERSION, about = "A distributed hash table: every core owns a part of all keys")]
@@ -56,19 +52,8 @@ enum Action {
 struct Serve {
     #[command(flatten)]
     common: Common,
-    /// Port for Redis clients (RESP); 0 picks a free port, shown in the READY line [default: 6379, or the port in
-    /// --nodes]
-    #[arg(long, env = "RINGWISE_PORT", value_name = "PORT")]
-    port: Option<u16>,
-    /// Port for the framed text protocol [default: 5050, or a free port with --port 0]
-    #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
-    frame_port: Option<u16>,
-    /// First per-core port; further cores use consecutive ports [default: 7000, or free ports with --port 0]
-    #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
-    core_port: Option<u16>,
-    /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0]
-    #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
-    metrics_port: Option<u16>,
+    #[command(flatten)]
+    ports: PortOptions,
     /// Whether the server presents itself as a Redis cluster in which each core is a node. With `no` it answers like a
     /// standalone Redis, for clients that would otherwise switch to cluster mode
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", default_value = "yes", value_name = "yes|no", action = ArgAction::Set,
@@ -78,9 +63,48 @@ struct Serve {
     several: static_nodes::Options,
     #[command(flatten)]
     limits: LimitOptions,
+    #[command(flatten)]
+    redis: RedisOptions,
 }
 
 impl Serve {
+    /// Returns the users of `--auth-file`, or else those of the redis.conf.
+    fn users(&self) -> Result<Users, ExitError> {
+        let mut users = self.limits.users()?;
+        if self.limits.auth_file.is_none() {
+            self.redis.add_users(&mut users)?;
+        } else if self.limits.requirepass.is_some() || self.redis.acl_users.is_some() {
+            logs::say(Level::Warn, "--auth-file replaces the configuration's requirepass and user lines");
+        }
+        Ok(users)
+    }
+
+    /// Refuses options that contradict each other. `is_on_ring` is true if this node shares the keys with others.
+    fn check(&self, has_nodes: bool, is_on_ring: bool) -> Result<(), ExitError> {
+        let conflict = if is_on_ring && !self.cluster_enabled {
+            "--placement ring redirects clients to the node that has a key, and only cluster clients follow: leave \
+             out --cluster-enabled no"
+        } else if is_on_ring && self.redis.acl_users.is_some() && self.limits.auth_file.is_none() {
+            "nodes cannot authenticate to each other with `user` lines: use --auth-file"
+        } else if (has_nodes || self.several.prompt) && !self.ports.has_tcp() {
+            "--nodes and --prompt need TCP, which --port none turns off"
+        } else {
+            return Ok(());
+        };
+        Err(ExitError::misuse(conflict.to_owned()))
+    }
+
+    /// Logs the differences from Redis that could otherwise lose data unnoticed.
+    fn warn_of_unkept_data(&self) {
+        let data = self.common.data.as_deref();
+        self.redis.warn_of_redis_files(data);
+        if self.redis.redis_files.is_some() && data.is_none() && self.limits.durability.is_none() {
+            let warning = "nothing is stored on disk, because the redis.conf has no dir, save or appendonly: add \
+                           `dir` to keep the data, or `save \"\"` for a cache";
+            logs::say(Level::Warn, warning);
+        }
+    }
+
     /// What was asked for, or else `batch` where there is a folder for it.
     ///
     /// # Errors
@@ -121,64 +145,49 @@ pub fn main() -> ! {
 fn serve(asked: &Serve) -> Result<(), ExitError> {
     let common = &asked.common;
     logs::want(common.log_level, common.log_format);
-    let users = asked.limits.users()?;
+    let users = asked.users()?;
     let (ports, guard) = (Ports::new(common), Guard::Token(!users.is_open()));
-    ports.check("--listen", common.listen, guard)?;
-    let durability = asked.durability()?;
-    let this = asked.several.this(common.listen, asked.frame_port.unwrap_or(FRAME_PORT))?;
-    let nodes = this.as_ref().map(This::sharing).unwrap_or_default();
-    if !asked.cluster_enabled && !nodes.is_empty() {
-        return Err(ExitError::misuse(
-            "--placement ring sends clients on to the node that has a key, which only clients of a cluster follow: \
-             leave out --cluster-enabled no"
-                .to_owned(),
-        ));
+    if asked.ports.has_tcp() {
+        ports.check("--listen", common.listen, guard)?;
     }
+    let durability = asked.durability()?;
+    let this = asked.several.this(common.listen, asked.ports.frame_port.unwrap_or(FRAME_PORT))?;
+    let nodes = this.as_ref().map(This::sharing).unwrap_or_default();
+    asked.check(this.is_some(), !nodes.is_empty())?;
     let cores = match &this {
         Some(this) => this.cores(common.cores(), reactor::allowed_cores())?,
         None => common.cores(),
     };
     let count = reactor::core_count(&cores);
     doctor::before_start(count, asked.limits.max_clients as usize)?;
-    let bind = |name, port: u16| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
-    // Who takes a free port for one listener wants to meet nobody at the others either.
-    let or =
-        |port: Option<u16>, default: u16| port.unwrap_or(if asked.port == Some(0) { 0 } else { default });
-    let (resp_port, frame_port) = match &this {
-        Some(this) => (this.resp_port(asked.port)?, asked.frame_port.or(Some(this.node().frame.port()))),
-        None => (asked.port, asked.frame_port),
-    };
-    let resp = bind("resp", resp_port.unwrap_or(PORT))?;
-    let frame = bind("frame", or(frame_port, FRAME_PORT))?;
     let announce = asked.limits.cluster_announce;
-    let core_count = if asked.cluster_enabled && announce == Announce::Cores { count } else { 0 };
-    let core_port = or(asked.core_port, CORE_PORT);
-    let core_ports = ports.bind_each("core", common.listen, core_port, core_count, guard)?;
-    let metrics = bind("metrics", or(asked.metrics_port, METRICS_PORT))?;
+    // Cluster clients address nodes by their TCP ports.
+    let cluster_enabled = asked.cluster_enabled && asked.ports.has_tcp();
+    let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
+    let mut listeners = asked.ports.bind(&ports, common.listen, guard, this.as_ref(), core_count)?;
+    let addresses = ports.into_addresses();
+    listeners.add_unix_socket(&asked.redis, &addresses)?;
+    asked.warn_of_unkept_data();
     let pid = std::process::id();
-    let listed = match &core_ports[..] {
-        [] => String::new(),
-        some => format!(" cores={}", ports::listed(some)),
-    };
-    let ready = format!("READY dht resp={resp}{listed} frame={frame} metrics={metrics} pid={pid}");
+    let ready = format!("READY dht {listeners} pid={pid}");
     let config = Config {
-        resp: Some(resp),
-        frame: Some(frame),
-        metrics: Some(metrics),
+        resp: Some(listeners.resp),
+        frame: listeners.frame,
+        metrics: listeners.metrics,
         host_names: common.host_names(),
-        core_ports,
+        core_ports: listeners.cores,
         nodes,
         announce,
         announce_ip: asked.limits.cluster_announce_ip,
         users,
-        limits: Limits { cluster_enabled: asked.cluster_enabled, ..asked.limits.limits() },
+        limits: Limits { cluster_enabled, ..asked.redis.limits(asked.limits.limits()) },
         durability,
         has_data: common.data.is_some(),
         pid,
         terminate: Some(reactor::terminate),
         warn: Some(|sentence| logs::say(Level::Warn, sentence)),
     };
-    let mut plan = common.runtime("dht", config, ports.into_addresses());
+    let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
     plan.cores = cores;
     plan.data = common.data.clone();
@@ -187,11 +196,11 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
     plan.wal_options =
         Keeping { segment_bytes: asked.limits.log_segment, calls: asked.limits.log_calls.clone() };
     plan.stall_threshold = asked.limits.stall_threshold;
-    let prompts = asked.several.prompt;
+    let prompt_at = listeners.frame.filter(|_| asked.several.prompt);
     let credentials = asked.limits.auth_file.as_deref().map(auth::first_credentials).transpose()?;
     plan.on_ready = Box::new(move || {
         logs::ready(&ready);
-        if prompts {
+        if let Some(frame) = prompt_at {
             client::start_in_server(frame, this, credentials);
         }
     });

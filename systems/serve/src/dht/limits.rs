@@ -123,14 +123,19 @@ impl LimitOptions {
     /// # Errors
     /// Status 2 when the file cannot be read or names nobody.
     pub fn users(&self) -> Result<Users, ExitError> {
-        let Some(file) = &self.auth_file else {
-            let password =
-                self.requirepass.as_ref().map(|password| Users::read(&format!("default:{password}")));
-            return password.unwrap_or_else(|| Ok(Users::default())).map_err(ExitError::misuse);
-        };
-        let wrong = |why: String| ExitError::misuse(format!("--auth-file {}: {why}", file.display()));
-        let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
-        Users::read(&text).map_err(wrong)
+        if let Some(file) = &self.auth_file {
+            return crate::auth::read_file(file, Users::read);
+        }
+        let mut users = Users::default();
+        if let Some(password) = &self.requirepass {
+            let added = if password.is_empty() {
+                Err("it is empty".to_owned())
+            } else {
+                users.add_password("default", password)
+            };
+            added.map_err(|why| ExitError::misuse(format!("requirepass: {why}")))?;
+        }
+        Ok(users)
     }
 }
 

@@ -1,13 +1,14 @@
-//! What a redis.conf says, as options of `dht`: its names are understood in a configuration file, and so is the file
-//! itself in place of one.
+//! Converts Redis's settings, from a redis.conf or a TOML file, into options of `dht`.
 //!
-//! The one hard thing is that such a file has some eighty settings, of which few have a meaning here, while others
-//! must not be passed over, because they keep somebody out. So all of them are known, and what is in no list is a
-//! mistake.
+//! A setting that affects access or persistence takes effect or is refused. All others are ignored and logged, because
+//! every release of Redis and Valkey adds some. Only in a TOML file is an unknown name an error.
+
+mod acl;
+mod file;
 
 use clap::{Arg, Command};
-use wire::Outcome;
-use wire::resp::{Limits, Reader};
+pub(super) use file::{is_one, read};
+use std::net::IpAddr;
 
 /// The program whose users come from Redis.
 const PROGRAM: &str = "dht";
@@ -23,8 +24,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("proto-max-bulk-len", "max-value"),
 ];
 
-/// Settings without an option here, of all versions up to 8. Those before 7 have `slave` for `replica` and `ziplist`
-/// for `listpack`.
+/// Settings of Redis that a TOML file may contain although they have no effect. Versions before 7 have `slave` for
+/// `replica` and `ziplist` for `listpack`.
 const WITHOUT_OPTION: &str = "
     acl-pubsub-default acllog-max-len active-defrag-cycle-max active-defrag-cycle-min active-defrag-ignore-bytes
     active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper active-expire-effort
@@ -40,7 +41,7 @@ const WITHOUT_OPTION: &str = "
     daemonize dbfilename disable-thp dynamic-hz enable-debug-command enable-module-command
     enable-protected-configs gopher-enabled hash-max-listpack-entries hash-max-listpack-value
     hide-user-data-from-log hll-sparse-max-bytes hz ignore-warnings io-threads io-threads-do-reads
-    jemalloc-bg-thread latency-monitor-threshold latency-tracking latency-tracking-info-percentiles
+    jemalloc-bg-thread latency-tracking latency-tracking-info-percentiles
     lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del lazyfree-lazy-user-del
     lazyfree-lazy-user-flush lfu-decay-time lfu-log-factor list-compress-depth list-max-listpack-entries
     list-max-listpack-size list-max-listpack-value loadmodule locale-collate logfile lua-time-limit masterauth
@@ -54,16 +55,23 @@ const WITHOUT_OPTION: &str = "
     replica-ignore-disk-write-errors replica-ignore-maxmemory replica-lazy-flush replica-priority
     replica-read-only replica-serve-stale-data sanitize-dump-payload server-cpulist set-max-intset-entries
     set-max-listpack-entries set-max-listpack-value set-proc-title shutdown-on-sigint shutdown-on-sigterm
-    shutdown-timeout slowlog-log-slower-than slowlog-max-len socket-mark-id stop-writes-on-bgsave-error
+    shutdown-timeout socket-mark-id stop-writes-on-bgsave-error
     stream-node-max-bytes stream-node-max-entries supervised syslog-enabled syslog-facility syslog-ident
     tcp-backlog tls-auth-clients tls-ca-cert-dir tls-ca-cert-file tls-cert-file tls-ciphers tls-ciphersuites
     tls-client-cert-file tls-client-key-file tls-client-key-file-pass tls-cluster tls-dh-params-file tls-key-file
     tls-key-file-pass tls-port tls-prefer-server-ciphers tls-protocols tls-replication tls-session-cache-size
-    tls-session-cache-timeout tls-session-caching tracking-table-max-keys unixsocket unixsocketperm
+    tls-session-cache-timeout tls-session-caching tracking-table-max-keys
     zset-max-listpack-entries zset-max-listpack-value";
 
-/// Settings that stand on several lines, of which none replaces the others.
-const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
+/// Settings whose misspelling is refused, because ignoring it would open the server or lose data.
+const CRITICAL: &[&str] =
+    &["appendfsync", "appendonly", "auth-file", "requirepass", "unixsocket", "unixsocketperm"];
+
+/// The hidden option with the files that Redis would load. [`read`] always sets it, so it also identifies the format.
+const REDIS_FILES: &str = "redis-files";
+
+/// Limits for which Redis allows more than the option does, with the option's maximum. Larger values are reduced to it.
+const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 32 << 20), ("slowlog-max-len", 65_536)];
 
 /// The [plain name](plain_name) of one, and its value.
 pub(super) type Setting = (String, String);
@@ -87,110 +95,160 @@ pub(super) fn with_aliases(command: Command) -> Command {
     command.mut_subcommands(|sub| sub.mut_args(named))
 }
 
-/// Whether a text is of lines `name value`: the first one decides.
-pub(super) fn is_one(text: &str) -> bool {
-    let first = lines(text).next().and_then(|(_, line)| line.split_once(char::is_whitespace));
-    first.is_some_and(|(name, value)| {
-        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-        name.bytes().all(is_name) && !value.trim_start().starts_with('=')
-    })
-}
-
-/// Reads such a text, by Redis' rules of quoting.
-pub(super) fn read(text: &str) -> Result<Vec<Setting>, String> {
-    let mut settings: Vec<Setting> = Vec::new();
-    for (number, line) in lines(text) {
-        let line = format!("{line}\r\n");
-        let Outcome::Done { value: words, .. } = Reader::new(Limits::default()).next(line.as_bytes()) else {
-            return Err(format!("line {number} has a quote that does not end"));
-        };
-        let mut words = words.arguments(0).map(|word| String::from_utf8_lossy(word).into_owned());
-        let name = plain_name(&words.next().unwrap_or_default());
-        let value = words.collect::<Vec<_>>().join(" ");
-        match settings.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, before)) if REPEATED.contains(&&*name) && !value.is_empty() => {
-                *before += &format!(" {value}")
-            }
-            // As in Redis, the last line counts.
-            Some((_, before)) => *before = value,
-            None => settings.push((name, value)),
-        }
-    }
-    // What Redis is where nothing is said.
-    if settings.iter().all(|(name, _)| name != "cluster-enabled") {
-        settings.push(("cluster-enabled".to_owned(), "no".to_owned()));
-    }
-    Ok(settings)
-}
-
-/// Lines that say something, with their numbers.
-fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = (1..).zip(text.lines().map(str::trim));
-    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-}
-
-/// Options in place of Redis' settings, and the names of those for which there is none.
+/// Converts settings into options. Also returns the settings that are ignored.
 ///
 /// # Errors
-/// A sentence about what cannot be had here and must not be passed over.
+/// A message about a setting that affects access or persistence and is not supported.
 pub(super) fn options(
     settings: Vec<Setting>,
     is_option: impl Fn(&str) -> bool,
 ) -> Result<(Vec<Setting>, Vec<String>), String> {
-    let (mut options, mut without) = (Vec::new(), Vec::new());
-    let (mut appends, mut syncs, mut saves) = (None, None, true);
+    let is_redis_conf = value_of(&settings, REDIS_FILES).is_some();
+    let persistence = Persistence::read(&settings, is_redis_conf)?;
+    let (mut options, mut ignored) = (Vec::new(), Vec::new());
     for (name, value) in settings {
         let word = value.to_ascii_lowercase();
         let mut option = |name: &str, value: &str| options.push((name.to_owned(), value.to_owned()));
+        if let Some(why) = refusal(&name, &word) {
+            return Err(format!("{name}: {why}"));
+        }
         match &*name {
-            "bind" => option("listen", address(&value)?),
+            "bind" => {
+                let (first, has_more) = address(&value)?;
+                option("listen", first);
+                ignored.extend(has_more.then(|| "bind after its first address".to_owned()));
+            }
             "loglevel" => option("log-level", &word),
             "protected-mode" => option("insecure-open", if is_yes(&name, &word)? { "false" } else { "true" }),
-            "requirepass" if value.is_empty() => {}
-            "appendonly" => appends = Some(is_yes(&name, &word)?),
-            "appendfsync" => {
-                syncs = Some(match &*word {
-                    "always" => "sync",
-                    "everysec" | "no" => "batch",
-                    _ => return Err("appendfsync is always, everysec or no".to_owned()),
-                });
-            }
-            "save" => saves = !value.is_empty(),
-            _ if is_option(&name) => option(&name, &value),
-            "databases" if value.parse().is_ok_and(|count: u8| count <= 16) => {}
-            _ => match refusal(&name, &value) {
-                Some(why) => return Err(format!("{name}: {why}")),
-                None if is_without_option(&name) => without.push(name),
+            "requirepass" | "cluster-announce-ip" if value.is_empty() => {}
+            "appendonly" | "appendfsync" | "save" => {}
+            "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
+            // Valkey has a setting of this name, with other values.
+            "log-format" if matches!(&*word, "legacy" | "logfmt") => ignored.push(name),
+            _ if is_option(&name) => match exceeded_maximum(&name, &value) {
+                Some(maximum) => {
+                    option(&name, &maximum.to_string());
+                    ignored.push(format!("{name} above {maximum}"));
+                }
                 None => option(&name, &value),
             },
+            REDIS_FILES => {}
+            _ if is_without_option(&name) => ignored.push(name),
+            _ if is_redis_conf => match CRITICAL.iter().find(|known| is_misspelling(&name, known)) {
+                Some(known) => return Err(format!("there is no setting {name}; did you mean {known}?")),
+                None => ignored.push(name),
+            },
+            // The caller reports it as an unknown option.
+            _ => option(&name, &value),
         }
     }
-    if appends.unwrap_or(syncs.is_some()) {
-        options.push(("durability".to_owned(), syncs.unwrap_or("batch").to_owned()));
-    } else if !saves {
-        options.retain(|(name, _)| name != "dir");
-        options.push(("durability".to_owned(), "memory".to_owned()));
-    }
-    Ok((options, without))
+    persistence.apply(&mut options);
+    Ok((options, ignored))
 }
 
-/// Why a setting must not be passed over.
-fn refusal(name: &str, value: &str) -> Option<&'static str> {
-    match name {
-        "aclfile" | "user" => {
-            Some("who may come in stands in the file that auth-file names, as user:password")
+/// What the settings ask Redis to store.
+enum Persistence {
+    /// `appendonly yes`, with the corresponding `--durability`.
+    Log(&'static str),
+    /// `save` with intervals. The default durability, `batch`, loses less than they would.
+    Snapshots,
+    /// `save ""` with `shutdown-on-sigterm save`.
+    AtShutdown,
+    Nothing,
+    Unspecified,
+}
+
+impl Persistence {
+    fn read(settings: &[Setting], is_redis_conf: bool) -> Result<Self, String> {
+        let get = |name| value_of(settings, name).map(str::to_ascii_lowercase);
+        let durability = match get("appendfsync").as_deref() {
+            Some("always") => Some("sync"),
+            Some("everysec" | "no") => Some("batch"),
+            Some(_) => return Err("appendfsync is always, everysec or no".to_owned()),
+            None => None,
+        };
+        let save = get("save");
+        let numbers: Vec<&str> =
+            save.iter().flat_map(|save| save.split([' ', ','])).filter(|word| !word.is_empty()).collect();
+        if !numbers.len().is_multiple_of(2) || numbers.iter().any(|number| number.parse::<u64>().is_err()) {
+            return Err("save takes pairs of seconds and changes, or \"\"".to_owned());
         }
-        "databases" => Some("there are 16"),
-        "include" => Some("other files are not read, so put here what stands there"),
-        "rename-command" => Some("commands keep their names here, so whoever may come in could use this one"),
-        "replicaof" | "slaveof" => {
-            Some("no other server is followed; dht export and dht import copy its keys")
-        }
-        "tls-port" if value != "0" => {
-            Some("there is no TLS here; put a proxy that has it before this server")
-        }
-        _ => None,
+        let appends = match get("appendonly") {
+            Some(word) => is_yes("appendonly", &word)?,
+            None => durability.is_some() && (!is_redis_conf || get("dir").is_some()),
+        };
+        let mut at_shutdown = ["shutdown-on-sigterm", "shutdown-on-sigint"].into_iter().filter_map(get);
+        Ok(match save {
+            _ if appends => Self::Log(durability.unwrap_or("batch")),
+            _ if !numbers.is_empty() => Self::Snapshots,
+            Some(_) if at_shutdown.any(|flags| forces_save(&flags)) => Self::AtShutdown,
+            Some(_) => Self::Nothing,
+            None => Self::Unspecified,
+        })
     }
+
+    fn apply(self, options: &mut Vec<Setting>) {
+        let has_directory = options.iter().any(|(name, _)| name == "dir" || name == "data");
+        match self {
+            // As in Redis, the default is the working directory.
+            Self::Log(_) | Self::Snapshots | Self::AtShutdown if !has_directory => {
+                options.push(("dir".to_owned(), ".".to_owned()));
+            }
+            Self::Nothing => options.retain(|(name, _)| name != "dir"),
+            Self::Log(_) | Self::Snapshots | Self::AtShutdown | Self::Unspecified => {}
+        }
+        let durability = match self {
+            Self::Log(durability) => durability,
+            Self::AtShutdown | Self::Nothing => "memory",
+            Self::Snapshots | Self::Unspecified => return,
+        };
+        options.push(("durability".to_owned(), durability.to_owned()));
+    }
+}
+
+fn exceeded_maximum(name: &str, value: &str) -> Option<u64> {
+    let (_, maximum) = MAXIMA.iter().find(|(known, _)| *known == name)?;
+    (wire::parse_bytes(value)? > *maximum).then_some(*maximum)
+}
+
+fn forces_save(flags: &str) -> bool {
+    flags.split(' ').any(|flag| flag == "save")
+}
+
+fn value_of<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str> {
+    settings.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+}
+
+/// Returns why a setting with this value, in lower case, can neither be applied nor ignored.
+fn refusal(name: &str, value: &str) -> Option<&'static str> {
+    Some(match name {
+        "aclfile" if !value.is_empty() => {
+            "ACL files are not read; copy the `user` lines into the redis.conf, or use auth-file"
+        }
+        "import-mode" if value == "yes" => "expiry and eviction cannot be suspended",
+        "include" | "user" => "only a redis.conf can have this setting; for users, see auth-file",
+        "min-replicas-to-write" | "min-slaves-to-write" if value != "0" => {
+            "dht has no replicas, so it would acknowledge writes that have only one copy"
+        }
+        "rdma-port" if value != "0" => "RDMA is not supported",
+        "rename-command" => "commands cannot be renamed or disabled, so every client could use this one",
+        "replicaof" | "slaveof" if !matches!(value, "" | "no one") => {
+            "replication is not supported; copy the keys with dht export and dht import"
+        }
+        "sentinel" => "dht cannot run as a Sentinel",
+        "tls-port" if value != "0" => "TLS is not supported; put a TLS proxy in front of this server",
+        "unixsocketgroup" if !value.is_empty() => {
+            "the socket's group cannot be set; put the socket in a setgid directory of that group"
+        }
+        _ => return None,
+    })
+}
+
+/// Returns whether two names differ in at most two adjacent characters.
+fn is_misspelling(name: &str, known: &str) -> bool {
+    let prefix = name.bytes().zip(known.bytes()).take_while(|(a, b)| a == b).count();
+    let suffix = name.bytes().rev().zip(known.bytes().rev()).take_while(|(a, b)| a == b).count();
+    name.len().abs_diff(known.len()) <= 2 && prefix + suffix + 2 >= name.len().max(known.len())
 }
 
 fn is_without_option(name: &str) -> bool {
@@ -206,94 +264,22 @@ fn is_yes(name: &str, word: &str) -> Result<bool, String> {
     }
 }
 
-/// The address to listen at. There is only one, so of several all must be this machine's own. What follows a `-` need
-/// not be there.
-fn address(value: &str) -> Result<&str, String> {
-    let needed = value.split([' ', ',']).filter(|one| !one.is_empty() && !one.starts_with('-'));
-    match needed.collect::<Vec<_>>()[..] {
-        ["*"] => Ok("0.0.0.0"),
-        [one] => Ok(one),
-        [first, ..] if value.split([' ', ',']).all(|one| one.ends_with("::1") || one.starts_with("127.")) => {
-            Ok(first)
-        }
-        _ => Err(format!("bind: there is one address to listen at, and not {value}; 0.0.0.0 is for all")),
+/// Returns the address to listen on, and whether `bind` requires further ones. Only further loopback addresses, and
+/// those that a `-` marks as optional, may be left out.
+fn address(value: &str) -> Result<(&str, bool), String> {
+    let required = value.split([' ', ',']).filter(|one| !one.is_empty() && !one.starts_with('-'));
+    let is_loopback =
+        |one: &&str| *one == "localhost" || one.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    match &required.collect::<Vec<_>>()[..] {
+        ["*"] => Ok(("0.0.0.0", false)),
+        ["::*"] => Ok(("::", false)),
+        [one] => Ok((one, false)),
+        all @ [first, ..] if all.iter().all(is_loopback) => Ok((first, true)),
+        _ => Err(format!(
+            "bind {value}: dht listens on one address; name only one, or 0.0.0.0 for all interfaces"
+        )),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const OPTIONS: &[&str] = &["cluster-enabled", "data", "maxmemory", "dir", "port", "requirepass"];
-
-    /// What a redis.conf comes to: options, and after a bar what there is none for.
-    fn meant(text: &str) -> Result<String, String> {
-        let (options, without) = options(read(text)?, |name| OPTIONS.contains(&name))?;
-        let options: Vec<String> = options.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        Ok(format!("{} | {}", options.join(" "), without.join(" ")))
-    }
-
-    #[test]
-    fn settings_become_options() {
-        #[track_caller]
-        fn check(text: &str, expected: &str) {
-            let text = format!("cluster-enabled yes\n{text}");
-            assert_eq!(meant(&text), Ok(format!("cluster-enabled=yes {expected}")));
-        }
-        check("# all\r\n\r\nPort 7\r\nMAXMEMORY  1gb", "port=7 maxmemory=1gb | ");
-        check("port 7\nport 8", "port=8 | ");
-        check("dir \"/a b\"\nlogfile \"\"\nslave-priority 1", "dir=/a b | logfile slave-priority");
-        check("bind 127.0.0.1 -::1", "listen=127.0.0.1 | ");
-        check("bind 127.0.0.1 ::1", "listen=127.0.0.1 | ");
-        check("bind * -::*\nprotected-mode no", "listen=0.0.0.0 insecure-open=true | ");
-        check("requirepass a:b", "requirepass=a:b | ");
-        check("loglevel NOTICE\ndatabases 16\ntls-port 0\nrequirepass \"\"", "log-level=notice | tls-port");
-    }
-
-    #[test]
-    fn what_is_kept_is_at_least_what_redis_keeps() {
-        #[track_caller]
-        fn check(text: &str, expected: &str) {
-            let all = meant(&format!("cluster-enabled yes\ndir /d\n{text}")).expect("it is right");
-            assert_eq!(all, format!("cluster-enabled=yes {expected} | "));
-        }
-        check("appendonly no\nappendfsync always\nsave 900 1\nsave 300 10", "dir=/d");
-        check("appendonly no\nsave \"\"", "durability=memory");
-        check("appendonly yes", "dir=/d durability=batch");
-        check("appendonly yes\nappendfsync everysec\nsave \"\"", "dir=/d durability=batch");
-        check("appendfsync always", "dir=/d durability=sync");
-    }
-
-    #[test]
-    fn what_keeps_somebody_out_is_not_passed_over() {
-        #[track_caller]
-        fn check(line: &str, words: &str) {
-            let said = meant(line).expect_err(line);
-            assert!(said.contains(words), "{line}: {said}");
-        }
-        check("include /etc/redis/more.conf", "not read");
-        check("user ann on >sesame ~* +@all", "auth-file");
-        check("rename-command FLUSHALL \"\"", "keep their names");
-        check("tls-port 6380", "no TLS");
-        check("replicaof 10.0.0.1 6379", "dht import");
-        check("databases 32", "there are 16");
-        check("bind 10.0.0.1 127.0.0.1", "one address");
-        check("appendonly perhaps", "yes or no");
-        check("port 7\ndir \"/a", "line 2");
-    }
-
-    #[test]
-    fn a_file_is_known_by_its_first_line() {
-        for (text, expected) in [
-            ("# all\n\nport 6379\n", true),
-            ("save \"\"", true),
-            ("port = 6379", false),
-            ("port =", false),
-            ("port=6379", false),
-            ("[dht]\nport 6379", false),
-            ("", false),
-        ] {
-            assert_eq!(is_one(text), expected, "{text:?}");
-        }
-    }
-}
+mod tests;

@@ -1,0 +1,138 @@
+//! The ports and the Unix socket of `dht serve`.
+
+use super::redis_options::RedisOptions;
+use super::static_nodes::This;
+use crate::ports::{self, Guard, Ports};
+use clap::Args;
+use reactor::{ExitError, ListenAddresses};
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+/// The default port for RESP.
+const PORT: u16 = 6379;
+/// The default port for framed text.
+pub(crate) const FRAME_PORT: u16 = 5050;
+/// The default for the first core's own port.
+const CORE_PORT: u16 = 7000;
+/// The default port for the status page and metrics.
+const METRICS_PORT: u16 = 9121;
+
+/// The value of `--port`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RespPort {
+    Number(u16),
+    None,
+}
+
+#[derive(Args)]
+pub(super) struct PortOptions {
+    /// Port for Redis clients (RESP); 0 picks a free port, shown in the READY line. `none` requires --unixsocket, and
+    /// opens no TCP port except a given --frame-port or --metrics-port [default: 6379, or the port in --nodes]
+    #[arg(long, env = "RINGWISE_PORT", value_name = "PORT", value_parser = resp_port)]
+    port: Option<RespPort>,
+    /// Port for the framed text protocol [default: 5050, or a free port with --port 0]
+    #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
+    pub(super) frame_port: Option<u16>,
+    /// First per-core port; further cores use consecutive ports [default: 7000, or free ports with --port 0]
+    #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
+    core_port: Option<u16>,
+    /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0]
+    #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
+    metrics_port: Option<u16>,
+}
+
+/// The addresses that were bound. `Display` writes them as in the READY line.
+pub(super) struct Listeners {
+    /// Has port 0 if RESP is served only on the Unix socket.
+    pub(super) resp: SocketAddr,
+    pub(super) cores: Vec<SocketAddr>,
+    pub(super) frame: Option<SocketAddr>,
+    pub(super) metrics: Option<SocketAddr>,
+    unix: Option<String>,
+}
+
+impl PortOptions {
+    /// Returns whether RESP is served over TCP.
+    pub(super) fn has_tcp(&self) -> bool {
+        self.port != Some(RespPort::None)
+    }
+
+    /// Binds the TCP ports, of which `core_count` are the cores' own.
+    pub(super) fn bind(
+        &self,
+        ports: &Ports,
+        listen: IpAddr,
+        guard: Guard,
+        this: Option<&This>,
+        core_count: usize,
+    ) -> Result<Listeners, ExitError> {
+        let bind = |name, port: u16| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
+        let bind_if = |name, port: Option<u16>| port.map(|port| bind(name, port)).transpose();
+        let given = match self.port {
+            Some(RespPort::None) => {
+                let frame = bind_if("frame", self.frame_port)?;
+                let metrics = bind_if("metrics", self.metrics_port)?;
+                return Ok(Listeners {
+                    resp: (listen, 0).into(),
+                    cores: Vec::new(),
+                    frame,
+                    metrics,
+                    unix: None,
+                });
+            }
+            Some(RespPort::Number(port)) => Some(port),
+            None => None,
+        };
+        let default = |port: u16| if given == Some(0) { 0 } else { port };
+        let resp = bind("resp", this.map_or(Ok(given), |this| this.resp_port(given))?.unwrap_or(PORT))?;
+        let listed_frame_port = this.map(|this| this.node().frame.port());
+        let frame = bind("frame", self.frame_port.or(listed_frame_port).unwrap_or(default(FRAME_PORT)))?;
+        // The nodes of a Redis cluster are often configured with ports from 7000 on.
+        let overlaps = resp.port().checked_sub(CORE_PORT).is_some_and(|core| usize::from(core) < core_count);
+        let core_port = self.core_port.unwrap_or(if overlaps { 0 } else { default(CORE_PORT) });
+        let cores = ports.bind_each("core", listen, core_port, core_count, guard)?;
+        let metrics = bind("metrics", self.metrics_port.unwrap_or(default(METRICS_PORT)))?;
+        Ok(Listeners { resp, cores, frame: Some(frame), metrics: Some(metrics), unix: None })
+    }
+}
+
+impl Listeners {
+    /// Creates the Unix socket, if the options name one. Its clients are served like those of the RESP port.
+    pub(super) fn add_unix_socket(
+        &mut self,
+        options: &RedisOptions,
+        addresses: &ListenAddresses,
+    ) -> Result<(), ExitError> {
+        self.unix = options.unixsocket.clone().filter(|path| !path.is_empty());
+        let mode = (options.unixsocketperm != 0).then_some(options.unixsocketperm);
+        match &self.unix {
+            Some(path) => addresses.reserve_unix(path, mode, self.resp),
+            None if self.resp.port() == 0 => Err(ExitError::misuse(
+                "--port none (`port 0` in a redis.conf) turns TCP off, so it requires a unixsocket"
+                    .to_owned(),
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for Listeners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fields = [
+            ("resp", (self.resp.port() != 0).then(|| self.resp.to_string())),
+            ("cores", (!self.cores.is_empty()).then(|| ports::listed(&self.cores))),
+            ("frame", self.frame.map(|at| at.to_string())),
+            ("metrics", self.metrics.map(|at| at.to_string())),
+            ("unixsocket", self.unix.clone()),
+        ];
+        let fields = fields.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
+        f.write_str(&fields.collect::<Vec<_>>().join(" "))
+    }
+}
+
+fn resp_port(text: &str) -> Result<RespPort, String> {
+    if text == "none" {
+        return Ok(RespPort::None);
+    }
+    text.parse().map(RespPort::Number).map_err(|_| "expected a port from 0 to 65535, or none".to_owned())
+}

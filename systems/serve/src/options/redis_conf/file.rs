@@ -1,0 +1,171 @@
+//! The syntax of a redis.conf: lines of quoted words, repeated settings and `include`.
+
+use super::acl::Acl;
+use super::{REDIS_FILES, Setting, plain_name};
+use std::path::{Path, PathBuf};
+use wire::Outcome;
+use wire::resp::{Limits, Reader};
+
+/// How deeply includes may be nested. The limit also ends a cycle.
+const INCLUDE_DEPTH_MAX: usize = 8;
+
+/// Settings whose lines add up. For all others, the last line counts.
+const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
+
+/// Settings with one argument, in which a trailing comment would change a password or a path.
+const SINGLE_ARGUMENT: &[&str] = &["dir", "include", "requirepass", "unixsocket"];
+
+/// Returns whether a text consists of `name value` lines, judging by the first one.
+pub(in crate::options) fn is_one(text: &str) -> bool {
+    let first = lines(text).next().and_then(|(_, line)| line.split_once(char::is_whitespace));
+    first.is_some_and(|(name, value)| is_name(name) && !value.trim_start().starts_with('='))
+}
+
+/// Reads a redis.conf and the files that it includes. Where Redis has another default than `dht`, or gives a value
+/// another meaning, the result has the value that `dht` needs.
+///
+/// # Errors
+/// The number of the line that is wrong, and the cause.
+pub(in crate::options) fn read(text: &str) -> Result<Vec<Setting>, String> {
+    let mut file = File::default();
+    file.read(text)?;
+    file.finish()
+}
+
+#[derive(Default)]
+struct File {
+    settings: Vec<Setting>,
+    acl: Acl,
+    include_depth: usize,
+}
+
+impl File {
+    fn read(&mut self, text: &str) -> Result<(), String> {
+        lines(text)
+            .try_for_each(|(number, line)| self.add(line).map_err(|why| format!("line {number}: {why}")))
+    }
+
+    fn add(&mut self, line: &str) -> Result<(), String> {
+        let (name, arguments) = split(line)?;
+        let value = arguments.join(" ");
+        match &*name {
+            _ if arguments.is_empty() => return Err(format!("{name} has no value")),
+            _ if arguments.len() > 1 && SINGLE_ARGUMENT.contains(&&*name) => {
+                return Err(format!("{name} takes one value; put it in quotes if it contains spaces"));
+            }
+            "requirepass" | "user" | "dir" | "unixsocket" if value.contains(char::REPLACEMENT_CHARACTER) => {
+                return Err(format!("the value of {name} is not UTF-8"));
+            }
+            "include" => return self.include(&self.path(&value)),
+            "user" => return self.acl.add(&arguments[0], &arguments[1..]),
+            "dir" => self.set(&name, self.path(&value).display().to_string()),
+            _ => match self.get(&name) {
+                Some(before) if REPEATED.contains(&&*name) && !before.is_empty() && !value.is_empty() => {
+                    self.set(&name, format!("{before} {value}"));
+                }
+                _ => self.set(&name, value),
+            },
+        }
+        Ok(())
+    }
+
+    fn include(&mut self, pattern: &Path) -> Result<(), String> {
+        if self.include_depth == INCLUDE_DEPTH_MAX {
+            return Err("includes are nested too deeply; does a file include itself?".to_owned());
+        }
+        self.include_depth += 1;
+        let failed = |path: &Path, why: String| format!("include {}: {why}", path.display());
+        for path in matching_files(pattern).map_err(|why| failed(pattern, why))? {
+            let bytes = std::fs::read(&path).map_err(|error| failed(&path, error.to_string()))?;
+            let text = String::from_utf8_lossy(&bytes);
+            self.read(text.trim_start_matches('\u{feff}')).map_err(|why| failed(&path, why))?;
+        }
+        self.include_depth -= 1;
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Vec<Setting>, String> {
+        if self.get("cluster-enabled").is_none() {
+            self.set("cluster-enabled", "no".to_owned());
+        }
+        if self.get("port").is_some_and(|port| port.parse() == Ok(0_u16)) {
+            self.set("port", "none".to_owned());
+        }
+        if let Some(socket) = self.get("unixsocket").filter(|path| !path.is_empty()) {
+            self.set("unixsocket", self.path(socket).display().to_string());
+        }
+        let stored = [
+            ("dbfilename", "dump.rdb"),
+            ("appenddirname", "appendonlydir"),
+            ("appendfilename", "appendonly.aof"),
+        ];
+        let stored =
+            stored.map(|(name, default)| self.path(self.get(name).unwrap_or(default)).display().to_string());
+        self.set(REDIS_FILES, stored.join("\n"));
+        let acl = std::mem::take(&mut self.acl);
+        acl.apply(&mut self.settings)?;
+        Ok(self.settings)
+    }
+
+    /// Resolves a relative path as Redis does, which changes its working directory when it reads `dir`.
+    fn path(&self, path: &str) -> PathBuf {
+        Path::new(self.get("dir").unwrap_or_default()).join(path)
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        super::value_of(&self.settings, name)
+    }
+
+    fn set(&mut self, name: &str, value: String) {
+        match self.settings.iter_mut().find(|(known, _)| known == name) {
+            Some((_, before)) => *before = value,
+            None => self.settings.push((name.to_owned(), value)),
+        }
+    }
+}
+
+/// Returns the lines that are neither empty nor comments, with their numbers. LF, CRLF and CR all end a line.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = (1..).zip(text.lines().flat_map(|line| line.split('\r')).map(str::trim));
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// The settings of a module have a dot in their names.
+fn is_name(word: &str) -> bool {
+    word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// Splits a line into a name and its arguments, by Redis's rules of quoting.
+fn split(line: &str) -> Result<(String, Vec<String>), String> {
+    let line = format!("{line}\r\n");
+    let Outcome::Done { value: words, .. } = Reader::new(Limits::default()).next(line.as_bytes()) else {
+        return Err("the quotes are unbalanced".to_owned());
+    };
+    let mut words = words.arguments(0).map(|word| String::from_utf8_lossy(word).into_owned());
+    let name = words.next().filter(|name| is_name(name)).ok_or("expected a name, a space and a value")?;
+    Ok((plain_name(&name), words.collect()))
+}
+
+/// Returns the files that `include` names, in alphabetical order. The file name may contain one `*`.
+fn matching_files(pattern: &Path) -> Result<Vec<PathBuf>, String> {
+    let name = pattern.file_name().unwrap_or_default().to_string_lossy();
+    match (pattern.to_string_lossy().matches(['*', '?', '[']).count(), name.split_once('*')) {
+        (0, _) => Ok(vec![pattern.to_owned()]),
+        (1, Some((prefix, suffix))) => {
+            let directory = Path::new(".").join(pattern).with_file_name("");
+            let entries = match std::fs::read_dir(directory) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+                entries => entries.map_err(|error| error.to_string())?,
+            };
+            let matches = |name: &str| {
+                let is_hidden = prefix.is_empty() && name.starts_with('.');
+                !is_hidden && name.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix))
+            };
+            let entries = entries.flatten().filter(|entry| matches(&entry.file_name().to_string_lossy()));
+            let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+            files.sort();
+            Ok(files)
+        }
+        _ => Err("the only supported wildcard is one * in the file name".to_owned()),
+    }
+}
