@@ -357,7 +357,7 @@ def test_a_fork_bomb_is_bounded_and_ends_with_its_slot():
         slot, other = zygote.slot(), zygote.slot()
         before = descendants(zygote.process.pid)
         report = slot.run(code(bomb))
-        failed(report, RAISED, "BlockingIOError")
+        failed(report, RAISED, "BlockingIOError", "--slot-processes 32")
         assert report.retires
         slot.end()
         assert set(descendants(zygote.process.pid)) < set(before)
@@ -762,6 +762,8 @@ def test_only_what_cannot_be_written_by_name_is_given_to_the_slow_pickler():
 
 def test_every_python_knows_its_own_code():
     text = "def swap(a, b, c):\n    a, b = b, a\n    a, b, c = c, a, b\n    return a, b, c\n"
+    text += "def defaults():\n    def inner(a=1,\n              b=2):\n        pass\n"
+    text += "def unreachable():\n    return\n    yield\n"
     program = f"""if True:
         import sys
         names = {{"__name__": "versions"}}
@@ -771,8 +773,14 @@ def test_every_python_knows_its_own_code():
         fields = "argcount posonlyargcount kwonlyargcount nlocals stacksize flags code consts names varnames filename name"
         fields += " qualname firstlineno linetable exceptiontable" if more else " firstlineno "
         fields += "" if more else "linetable" if sys.version_info >= (3, 10) else "lnotab"
-        fields = [getattr(code, "co_" + name) for name in (fields + " freevars cellvars").split()]
-        assert names["other_maker"](fields) is None, names["other_maker"](fields)
+        fields_of = lambda code, all=fields + " freevars cellvars": [getattr(code, "co_" + name) for name in all.split()]
+        import contextlib, dataclasses
+        todo = [compile(open(module.__file__).read(), "", "exec") for module in (contextlib, dataclasses)]
+        todo += [code, names["defaults"].__code__, names["unreachable"].__code__]
+        for each in todo:
+            assert names["other_maker"](fields_of(each)) is None, each
+            todo += [inner for inner in each.co_consts if type(inner) is type(code)]
+        fields = fields_of(code)
         fields[6] = bytes(len(fields[6]))
         assert names["OURS"] not in (names["other_maker"](fields) or "nothing").split(" or ")
         print("known")"""
@@ -829,7 +837,8 @@ def test_each_task_finds_an_event_loop():
 
     with Zygote() as zygote:
         slot = zygote.slot()
-        for function in (own_loop, own_loop, later, own_loop):
+        # From 3.14 on, get_event_loop() makes no loop.
+        for function in (own_loop, own_loop, later, own_loop) if sys.version_info < (3, 14) else (later, later):
             report = slot.run(code(function))
             assert (report.value(), report.retires) == (5, 0), function
 
@@ -908,6 +917,21 @@ def test_a_pool_of_processes_finds_what_the_program_defines():
         slot = zygote.slot()
         report = slot.run(code(pools))
         assert report.value() == ([0, 1, 4, 9], [0, 1, 4, 9]) and not report.retires
+
+
+def test_each_task_may_use_a_fork_server_and_a_manager():
+    def task():
+        import multiprocessing
+
+        context = multiprocessing.get_context("forkserver")
+        with context.Manager() as manager, context.Pool(1) as pool:
+            return pool.apply(sum, (manager.list([1, 2]),))
+
+    with Zygote() as zygote:
+        slot = zygote.slot()
+        for _ in range(2):
+            report = slot.run(code(task))
+            assert (report.value(), report.retires) == (3, 0), report.printed
 
 
 def test_processes_that_are_spawned_get_queues_and_an_initializer():

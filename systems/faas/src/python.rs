@@ -14,6 +14,7 @@ pub const SOURCE: &str = concat!(
     module!("processes"),
     module!("records"),
     module!("versions"),
+    module!("limits"),
     module!("pickling"),
     module!("output"),
     module!("data"),

@@ -19,6 +19,7 @@ mod service;
 mod service_connection;
 mod slot;
 mod slot_protocol;
+pub mod trial;
 pub mod zygote;
 
 pub use config::{Config, SlotLimits};

@@ -2,6 +2,7 @@
 
 pub mod restrictions;
 pub mod serve;
+mod trial;
 pub mod worker;
 
 /// Clients for which `doctor` asks whether the machine can.

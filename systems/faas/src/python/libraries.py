@@ -10,7 +10,7 @@ import time
 import types
 from typing import Any
 
-TRACKER_SECONDS_MAX = 5.0
+HELPER_SECONDS_MAX = 5.0
 events: Any = asyncio.events
 logs: Any = logging
 
@@ -48,8 +48,16 @@ class Libraries:
             methods, tracker = start_methods(), resource_tracker()
             if methods is not None:
                 methods._actual_context = self.start_method
+            # The fork server, the default from Python 3.14 on, keeps the tracker alive, so it must end first.
+            server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
+            if server is not None and server._forkserver_pid is not None:
+                end_helper(server._forkserver_alive_fd, server._forkserver_pid)
+                server.__init__()
+            # The directory for its sockets is removed with the task's other files.
+            sys.modules["multiprocessing"].current_process()._config.pop("tempdir", None)
             if tracker is not None and tracker._fd is not None:
-                end_tracker(tracker)
+                end_helper(tracker._fd, tracker._pid)
+                tracker._fd = tracker._pid = None
         if logs._handlerList != self.references:
             self.remove_handlers()
 
@@ -84,11 +92,10 @@ def resource_tracker() -> Any:
     return getattr(sys.modules.get("multiprocessing.resource_tracker"), "_resource_tracker", None)
 
 
-def end_tracker(tracker: Any) -> None:
-    """Python's own process for shared memory. It ends when nobody is left who could tell it anything."""
-    os.close(tracker._fd)
-    pid, tracker._fd, tracker._pid = tracker._pid, None, None
-    until = time.monotonic() + TRACKER_SECONDS_MAX
+def end_helper(pipe: int, pid: int) -> None:
+    """Waits for a helper process of `multiprocessing`, which ends when every process has closed its pipe."""
+    os.close(pipe)
+    until = time.monotonic() + HELPER_SECONDS_MAX
     try:
         while os.waitpid(pid, os.WNOHANG)[0] == 0 and time.monotonic() < until:
             time.sleep(0.001)

@@ -11,9 +11,11 @@ import traceback
 import types
 
 from .pickling import missing_words
+from .restrictions import call
 
 PRINTED = 501  # Out of the way of descriptors that user code counts on.
 NOTHING = 499
+MFD_CLOEXEC = 1
 HEAD = TAIL = 8 * 1024
 TRACEBACK_MAX = 16 * 1024
 OURS = "<ringwise_slot/"
@@ -39,8 +41,9 @@ class Output:
     """What is written to a slot's standard output and standard error, also by programs that it starts."""
 
     def __init__(self, most: int) -> None:
-        self.most = most
-        printed = os.memfd_create("printed", os.MFD_CLOEXEC)
+        self.most = most or sys.maxsize  # 0 means no limit.
+        # A Python built against an old C library, such as conda's, has no `os.memfd_create`.
+        printed = call("memfd_create", b"printed", MFD_CLOEXEC)
         fcntl.fcntl(printed, fcntl.F_SETFL, os.O_RDWR | os.O_APPEND)
         os.dup2(printed, PRINTED, inheritable=False)
         os.dup2(os.open("/dev/null", os.O_RDWR), NOTHING, inheritable=False)

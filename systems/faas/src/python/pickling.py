@@ -15,6 +15,7 @@ from .versions import OURS, other_maker
 PROTOCOL = 4  # The newest that every Python 3 in use reads: clients may be older than we are.
 WORDS_MAX = 4096
 MEMBER = types.MemberDescriptorType
+GLOBAL_GENERATORS = ("random", "_inst"), ("numpy.random.mtrand", "_rand")
 
 dill: Any = None
 cloudpickle: Any = None
@@ -54,6 +55,13 @@ def share_by_value() -> None:
     reduction: Any = multiprocessing.reduction
     forking = reduction.ForkingPickler
 
+    def reducer_override(pickler: Any, value: Any) -> Any:
+        # A copy of a global generator would give every call the same numbers.
+        for name, attribute in GLOBAL_GENERATORS:
+            if name in sys.modules and value is getattr(sys.modules[name], attribute, pickler):
+                return getattr, (sys.modules[name], attribute)
+        return cloudpickle.Pickler.reducer_override(pickler, value)
+
     def dumps(value: Any, protocol: int | None = None) -> Any:
         # What a process that is being started inherits. It must be there once, also when all is pickled twice.
         inherited = getattr(multiprocessing.context.get_spawning_popen(), "_fds", [])
@@ -70,8 +78,9 @@ def share_by_value() -> None:
 
         # A table of the class, for that of an object is not looked at.
         table = ChainMap(forking._extra_reducers, cloudpickle.Pickler.dispatch_table)
+        members = {"dispatch_table": table, "reducer_override": reducer_override}
         file = io.BytesIO()
-        type("Pickler", (cloudpickle.Pickler,), {"dispatch_table": table})(file, protocol).dump(value)
+        type("Pickler", (cloudpickle.Pickler,), members)(file, protocol).dump(value)
         return file.getbuffer()
 
     def dump(value: Any, file: Any, protocol: int | None = None) -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import builtins
+import contextlib
 import decimal
+import math
 import os
 import pickle
 import resource
@@ -16,18 +18,20 @@ import types
 from contextvars import copy_context
 from typing import Any, Callable
 
-from . import data, records
+from . import data, limits, records
 from .libraries import Main
 from .output import Output, traceback_of
 from .pickling import PROTOCOL, Unloadable, dumps, load_arguments, load_function, loads, pickled_error, words_of
 from .processes import PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, become, drop_capabilities, show_name
 from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, OUTPUT, RAISED, RESULT, Ended, Task
 from .restrictions import call, confine, isolate, landlock_version
-from .state import UMASK, State
+from .state import FORKS, UMASK, State
 
 CONN = 500  # The way to the worker, beside those in output.py.
+LOG = 504  # The worker's log, for errors until the slot is ready. Standard error belongs to tasks.
 LOST = 113  # The exit status of a slot whose way to the worker was closed by user code.
 MAPPED_TIMES = 8  # Address space for each byte of memory: numpy and its threads map far more than they use.
+CPU_SLACK_SECONDS = 0.25  # The CPU limit is renewed only when tasks have used this much.
 LATER = types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType
 
 
@@ -73,6 +77,7 @@ class Slot:
         # Only where a preloaded module has set it: else each task makes its own.
         is_set = any(each.name == "decimal_context" for each in copy_context())
         self.decimal = decimal.getcontext().copy() if is_set else None
+        os.close(LOG)
         self.conn.sendall(records.hello(launch, secret))
         for record in records.received(self.conn):
             try:
@@ -91,7 +96,8 @@ class Slot:
         conn.detach()
         self.output = Output(self.config["output"])
         os.closerange(3, 499)
-        os.closerange(502, 1024)
+        os.closerange(502, LOG)
+        os.closerange(LOG + 1, 1024)
         self.conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, fileno=CONN)
 
     def go_to_jail(self) -> None:
@@ -104,7 +110,7 @@ class Slot:
             ("cpu", resource.RLIMIT_CPU, 1),
             ("processes", resource.RLIMIT_NPROC, 1),
         ):
-            bound = self.config[name] * times
+            bound = math.ceil(self.config[name] * times)
             if bound and name.replace("_", "-") in self.jails:
                 most = resource.getrlimit(which)[1]
                 bound = bound if most == resource.RLIM_INFINITY else min(bound, most)
@@ -141,9 +147,8 @@ class Slot:
             self.give_cpu()
         try:
             ended = copy_context().run(self.call, task)
-        except MemoryError:
-            self.retires = True
-            ended = Ended(FAILED, RAISED, "MemoryError", pickle.dumps(MemoryError(self.memory_words()), PROTOCOL))
+        except MemoryError as error:
+            ended = self.raised(error, None, 0)
         if self.is_child:
             os._exit(0)
         printed, written = b"", ended.data
@@ -151,10 +156,11 @@ class Slot:
         size = self.output.flush()
         if size:
             printed = self.output.take()
-            if size > self.config["output"]:
-                ended = failure(OUTPUT, f"the function printed more than {self.config['output']} bytes")
+            if size > self.output.most:
+                option = f"--slot-output-kib {self.output.most >> 10}"
+                ended = failure(OUTPUT, f"the function printed more than {self.output.most} bytes ({option})")
         if len(ended.value) > self.config["result"]:
-            words = f"the result has {len(ended.value)} bytes; {self.config['result']} are allowed"
+            words = f"the result has {len(ended.value)} bytes; {self.config['result']} are allowed, which is fixed"
             ended = failure(RESULT, words, error=ValueError)
         if written and not ended.data:
             self.writer.remove(written)
@@ -177,7 +183,8 @@ class Slot:
                 function, pickler = load_function(task.code)
                 known = self.functions[task.function] = function, pickler, Main(function)
         except Unloadable as error:
-            return failure(FUNCTION, f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}")
+            words = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
+            return failure(FUNCTION, self.with_limit(words, error))
         function, pickler, main = known
         try:
             if task.flags & records.HAS_DATA:
@@ -185,7 +192,7 @@ class Slot:
             else:
                 args, kwargs = load_arguments(task.payload, loads)
         except Unloadable as error:
-            return failure(ARGUMENTS, f"the arguments cannot be loaded: {error}")
+            return failure(ARGUMENTS, self.with_limit(f"the arguments cannot be loaded: {error}", error))
         name = task.id.hex()
         self.state.environment.tell(f"{name[:8]}-{name[8:12]}-{name[12:16]}-{name[16:20]}-{name[20:]}", task.attempt)
         names = {"__name__": "__main__", "__builtins__": builtins}
@@ -216,18 +223,27 @@ class Slot:
         except BaseException as error:
             self.retires = isinstance(error, MemoryError)
             words = f"the result, of type {type(value).__name__}, cannot be pickled: {words_of(error)}"
-            return failure(RESULT, words, ran)
+            return failure(RESULT, self.with_limit(words, error), ran)
 
     def raised(self, error: BaseException, pickler: Any, ran: int) -> Ended:
-        words = words_of(error)
-        if isinstance(error, MemoryError):
-            self.retires = True
-            words = f"{words} ({self.memory_words()})"
-        return Ended(FAILED, RAISED, words, pickled_error(error, pickler), ran, traceback_of(error))
+        self.retires |= isinstance(error, MemoryError)
+        words, traceback = words_of(error), traceback_of(error)
+        limit = self.exceeded_limit(error)
+        if limit:
+            words, traceback = f"{words} ({limit})", traceback + f"({limit})\n".encode()
+            with contextlib.suppress(Exception):  # The class may be user code.
+                error = limits.annotated(error, limit)
+        return Ended(FAILED, RAISED, words, pickled_error(error, pickler), ran, traceback)
 
-    def memory_words(self) -> str:
-        bound = self.config["memory"] >> 20
-        return f"a task may use {bound:,} MiB: --slot-memory-mib of its worker" if bound else "the machine has no more"
+    def exceeded_limit(self, error: BaseException) -> str:
+        try:
+            return limits.exceeded(error, self.config, self.jails, not self.state.noted.isdisjoint(FORKS))
+        except Exception:  # The attributes of the error may be user code.
+            return ""
+
+    def with_limit(self, words: str, error: BaseException) -> str:
+        limit = self.exceeded_limit(error)
+        return f"{words} ({limit})" if limit else words
 
     def give_cpu(self) -> None:
         now = time.monotonic()
@@ -235,7 +251,7 @@ class Slot:
             return  # It cannot have used up so much yet, on all cores together.
         used = time.process_time()
         if used + self.cpu > self.cpu_until:
-            self.cpu_until = used + 2 * self.cpu
+            self.cpu_until = used + self.cpu + CPU_SLACK_SECONDS
             most = resource.getrlimit(resource.RLIMIT_CPU)[1]
             resource.setrlimit(resource.RLIMIT_CPU, (int(self.cpu_until) + 1, most))
         self.cpu_looks_at = now + (self.cpu_until - used - self.cpu) / self.cores

@@ -17,6 +17,8 @@ GENERATORS = 0x20 | 0x80 | 0x200
 LEAVES = {"RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE", "INTERPRETER_EXIT"}
 HAS_DEPTHS = sys.version_info >= (3, 9)  # 3.8 runs `finally` as a subroutine, whose operands are not known so simply.
 GOES = {"JUMP_ABSOLUTE", "JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT"}
+# The optimizer turns other instructions into these, which take no argument, and leaves the old argument in place.
+REWRITTEN = {"NOP", "ROT_TWO", "ROT_THREE", "ROT_FOUR"}
 
 KNOWN_MAX = 1000
 known: set[tuple[Any, ...]] = set()  # Code of ours: a function that is sent with each of many tasks is looked at once.
@@ -87,9 +89,15 @@ def maker(fields: Sequence[Any]) -> str:
 
 
 def is_of_310(fields: Sequence[Any]) -> bool:
-    """Its table of lines covers the whole code."""
+    """Whether the line table has the format of 3.10, which covers the whole code.
+
+    The table of 3.8 and 3.9 does so too if the function ends with unreachable code, but it begins with an empty range.
+    In 3.10 a range is empty only if it skips 127 lines.
+    """
     lines = fields[13]
-    return isinstance(lines, bytes) and sum(lines[::2]) == len(fields[CODE])
+    if not isinstance(lines, bytes) or sum(lines[::2]) != len(fields[CODE]):
+        return False
+    return lines[:1] != b"\0" or lines[1:2] == b"\x7f"
 
 
 def fits(fields: Sequence[Any], numbers: Numbers) -> bool:
@@ -135,7 +143,7 @@ def can_run(code: CodeType) -> bool:
                 continue
             depths[at] = depth
             step = by_offset[at]
-            if step.opname[0] == "<" or (step.arg is None and code.co_code[at + 1] and step.opname[:4] != "ROT_"):
+            if step.opname[0] == "<" or (step.arg is None and code.co_code[at + 1] and step.opname not in REWRITTEN):
                 return False
             if HAS_DEPTHS and step.opname == "RETURN_VALUE" and depth < 1:
                 return False

@@ -22,7 +22,7 @@ from .pickling import words_of
 from .processes import CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_PDEATHSIG, end_group, status_words
 from .restrictions import call
 from .sandbox import Sandbox
-from .slot import Slot
+from .slot import LOG, Slot
 from .state import empty
 
 LINE_MAX = 4000  # One whole write to a pipe.
@@ -98,7 +98,7 @@ class Zygote:
                 processes.be_first(lambda status: say(f"ended {launch} {status_words(status)}"))
             Slot(self.config, self.jails, self.sandbox.open_places, place, user).live(launch, secret)
         except BaseException as error:
-            os.write(2, f"slot {launch}: {words_of(error)}\n".encode(errors="replace"))
+            os.write(LOG, f"slot {launch}: {words_of(error)}\n".encode(errors="replace"))
         finally:
             os._exit(1)
 
@@ -172,6 +172,7 @@ def main() -> None:
     for std, ours, instead in ((0, HEARD, nothing), (1, SAID, 2)):
         os.dup2(std, ours, inheritable=False)
         os.dup2(instead, std)
+    os.dup2(2, LOG, inheritable=False)
     config = first_line()
     processes.show_name("zygote")
     sandbox = Sandbox(config)

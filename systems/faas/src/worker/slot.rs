@@ -3,6 +3,7 @@
 //! Its process can end at any time: by itself, by the worker, or by something unknown. What became of the task that it ran is
 //! clear only when the process is gone and its last output was read.
 
+use super::config::SlotLimits;
 use super::zygote::ExitStatus;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason, Session};
@@ -14,6 +15,10 @@ use std::sync::Arc;
 
 /// The exit status of a slot whose connection was closed by a function.
 const CONNECTION_CLOSED: i32 = 113;
+
+/// The signals with which the kernel enforces the limits on CPU time and file size.
+const SIGXCPU: i32 = 24;
+const SIGXFSZ: i32 = 25;
 
 /// How long a process may take from its fork to its first record.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -219,15 +224,16 @@ impl Slot {
     }
 
     /// What becomes of its first task, now that it is over. None when it has none, or has not begun it.
-    pub(super) fn task_end(&self) -> Option<TaskEnd> {
+    pub(super) fn task_end(&self, limits: &SlotLimits) -> Option<TaskEnd> {
         let task = self.sent.front().filter(|_| !self.is_retired)?;
         let died = |why: String| TaskEnd::Failed(FailureKind::Died, "RuntimeError", why);
         let timed_out = |why: String| TaskEnd::Failed(FailureKind::TimedOut, "TimeoutError", why);
         let lost = |why: &str| TaskEnd::Returned(ReturnReason::SlotLost, why.into());
         Some(match (self.kill_reason, self.exit) {
-            (Some(KillReason::TimedOut), _) => {
-                timed_out(format!("the function ran longer than its limit of {:?}", task.timeout))
-            }
+            (Some(KillReason::TimedOut), _) => timed_out(format!(
+                "the function ran longer than its limit of {:?} (the task's timeout, or else --task-timeout)",
+                task.timeout
+            )),
             (Some(KillReason::Cancelled), _) => {
                 TaskEnd::Failed(FailureKind::Cancelled, "RuntimeError", "the task was cancelled".into())
             }
@@ -242,16 +248,18 @@ impl Slot {
             (_, Some(ExitStatus::Exit(status))) => {
                 died(format!("the function ended its process, with exit status {status}"))
             }
-            (_, Some(ExitStatus::Signal(24))) => {
-                timed_out("the function used more processor time than it may".into())
-            }
+            (_, Some(ExitStatus::Signal(SIGXCPU))) if !limits.cpu.is_zero() => timed_out(format!(
+                "the function used more CPU time than its worker allows (--slot-cpu {:?})",
+                limits.cpu
+            )),
+            (_, Some(ExitStatus::Signal(SIGXFSZ))) if limits.file_size > 0 => died(format!(
+                "the function wrote a larger file than its worker allows (--slot-file-mib {})",
+                limits.file_size >> 20
+            )),
             (_, Some(ExitStatus::Signal(9 | 15)) | None) => {
                 lost("the process that ran the function was killed")
             }
-            (_, Some(ExitStatus::Signal(signal))) => died(format!(
-                "the function crashed its process: {} (a function pickled by value by another Python can do that)",
-                signal_name(signal)
-            )),
+            (_, Some(ExitStatus::Signal(signal))) => died(crash_message(signal, limits)),
         })
     }
 
@@ -268,6 +276,18 @@ impl Slot {
     }
 }
 
+/// Native code often aborts or crashes when an allocation fails, so the message names the memory limit.
+fn crash_message(signal: i32, limits: &SlotLimits) -> String {
+    let memory = match limits.memory >> 20 {
+        0 => String::new(),
+        mib => format!("native code that exceeds --slot-memory-mib {mib}, or "),
+    };
+    format!(
+        "the function crashed its process: {} ({memory}a function pickled by value by another Python can do that)",
+        signal_name(signal)
+    )
+}
+
 fn signal_name(signal: i32) -> String {
     match signal {
         4 => "SIGILL".into(),
@@ -276,7 +296,7 @@ fn signal_name(signal: i32) -> String {
         8 => "SIGFPE".into(),
         11 => "SIGSEGV".into(),
         14 => "SIGALRM".into(),
-        25 => "SIGXFSZ".into(),
+        SIGXFSZ => "SIGXFSZ".into(),
         31 => "SIGSYS".into(),
         other => format!("signal {other}"),
     }
@@ -339,13 +359,15 @@ mod tests {
             if let Some(exit) = exit {
                 slot.on_exit(exit);
             }
-            let found = format!("{:?}", over(slot).task_end().expect("it ran a task"));
+            let found = format!("{:?}", over(slot).task_end(&SlotLimits::default()).expect("it ran a task"));
             assert!(found.contains(expected), "{kill:?} {exit:?}: {found}");
         };
         check(None, Some(ExitStatus::Exit(3)), "exit status 3");
         check(None, Some(ExitStatus::Exit(CONNECTION_CLOSED)), "closed the descriptors");
         check(None, Some(ExitStatus::Signal(11)), "SIGSEGV");
-        check(None, Some(ExitStatus::Signal(24)), "processor time");
+        check(None, Some(ExitStatus::Signal(SIGXCPU)), "--slot-cpu 300s");
+        check(None, Some(ExitStatus::Signal(SIGXFSZ)), "--slot-file-mib 1024");
+        check(None, Some(ExitStatus::Signal(6)), "--slot-memory-mib 2048");
         check(None, Some(ExitStatus::Signal(9)), "SlotLost");
         check(None, None, "SlotLost");
         check(Some(KillReason::TimedOut), None, "longer than its limit of 2s");
@@ -363,7 +385,7 @@ mod tests {
         slot.retire();
         slot.on_exit(ExitStatus::Exit(0));
         let slot = over(slot);
-        assert_eq!((slot.task_end(), slot.sent.len()), (None, 2));
+        assert_eq!((slot.task_end(&SlotLimits::default()), slot.sent.len()), (None, 2));
     }
 
     #[test]

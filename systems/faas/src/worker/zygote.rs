@@ -133,8 +133,7 @@ impl Zygote {
 
     pub(super) fn start_slot(&self, launch: u64, secret: &[u8; 16], cx: &mut impl Context) {
         if let Some(conn) = self.input {
-            let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
-            cx.write(conn, format!("start {launch} {secret}\n").as_bytes());
+            cx.write(conn, start_line(launch, secret).as_bytes());
         }
     }
 
@@ -217,7 +216,7 @@ pub fn settings(config: &Config) -> String {
         "pythonpath": texts(&config.pythonpath),
         "memory": limits.memory,
         "file_size": limits.file_size,
-        "cpu": limits.cpu.as_secs(),
+        "cpu": limits.cpu.as_secs_f64(),
         "processes": limits.processes,
         "output": limits.output,
         "result": PAYLOAD_MAX,
@@ -229,6 +228,12 @@ pub fn settings(config: &Config) -> String {
         "user_base": config.user_base,
     });
     format!("{all}\n")
+}
+
+/// The line that makes it fork a slot.
+pub(super) fn start_line(launch: u64, secret: &[u8; 16]) -> String {
+    let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("start {launch} {secret}\n")
 }
 
 /// The path of the socket to which slots connect.

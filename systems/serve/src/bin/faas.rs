@@ -3,7 +3,7 @@
 use clap::{Parser, Subcommand};
 use serve::doctor::{self, Start};
 use serve::faas::serve::Serve;
-use serve::faas::worker::Worker;
+use serve::faas::worker::{Python, Worker};
 use serve::{faas, options};
 
 #[global_allocator]
@@ -22,18 +22,21 @@ enum Action {
     Serve(Box<Serve>),
     /// Run functions for a service until SIGTERM
     Worker(Box<Worker>),
-    /// Check this machine's requirements, and print the command that fixes each problem
-    Doctor,
+    /// Check this machine's requirements, run a trial task, and print the command that fixes each problem
+    Doctor(Python),
 }
 
 fn main() -> ! {
     options::run("faas", |typed: Cli| match typed.what {
         Action::Serve(asked) => faas::serve::serve(&asked),
         Action::Worker(asked) => faas::worker::work(&asked),
-        Action::Doctor => {
+        Action::Doctor(python) => {
             let start = Start::on_all_cores(faas::CLIENTS);
             // Each core has a worker of its own.
-            doctor::show_with(Start { children: start.cores, ..start }, vec![faas::restrictions::finding()])
+            doctor::show_with(
+                Start { children: start.cores, ..start },
+                vec![faas::restrictions::finding_for(python)],
+            )
         }
     })
 }

@@ -1,67 +1,64 @@
-//! What keeps functions from the rest of this machine, found out as a worker does: by the Python that would run them.
+//! The finding of `doctor` about functions: whether a task runs, and which sandbox restrictions are available.
 
-use super::worker::{Worker, look_at_python};
+use super::trial;
+use super::worker::{Python, Worker, look_at_python};
 use crate::temporary::TemporaryFolder;
 use clap::Parser;
 use faas::dispatch::restrictions_of;
-use faas::python;
 use faas::worker::Config;
-use faas::worker::zygote::{self, PythonInfo, ZygoteEvent};
+use faas::worker::trial::Passed;
+use faas::worker::zygote::PythonInfo;
 use reactor::ExitError;
 use reactor::doctor::Finding;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Command, Stdio};
 
-/// A worker that is told nothing but what the environment says.
+/// The options of a worker that is configured by the environment alone.
 #[derive(Parser)]
-struct Untold {
+struct Defaults {
     #[command(flatten)]
     worker: Worker,
 }
 
-/// What `doctor` says of it. Functions that are one's own need none of it, so only a Python that cannot run any is amiss.
+/// Runs a trial task with the default Python. Missing restrictions are listed, but only a failed task is a problem.
 #[must_use]
 pub fn finding() -> Finding {
-    let (ok, found) = match try_out() {
-        Ok(facts) => (true, sentence(&facts)),
+    describe(try_out(None))
+}
+
+/// Like [`finding`], with the given Python.
+#[must_use]
+pub fn finding_for(python: Python) -> Finding {
+    describe(try_out(Some(python)))
+}
+
+fn describe(outcome: Result<(PythonInfo, Passed), ExitError>) -> Finding {
+    let (ok, found) = match outcome {
+        Ok((facts, passed)) => (true, sentence(&facts, passed)),
         Err(why) => (false, why.sentence),
     };
-    let mend = "install Python 3.8 or newer, or name one: faas serve --python PROGRAM".to_owned();
+    let mend = "install Python 3.8 or newer, or choose another with --python PROGRAM".to_owned();
     Finding { name: "functions", ok, found, mend: Some(mend) }
 }
 
-fn sentence(facts: &PythonInfo) -> String {
-    let held = restrictions_of(facts.restrictions);
+fn sentence(facts: &PythonInfo, passed: Passed) -> String {
+    let held = restrictions_of(facts.restrictions).join(", ");
     let others = if facts.remarks.is_empty() { String::new() } else { format!("; not: {}", facts.remarks) };
-    format!("Python {}, with {}{others}", facts.python, held.join(", "))
+    let pickler = if passed.has_cloudpickle {
+        ""
+    } else {
+        "; the Python client also needs `pip install cloudpickle` there"
+    };
+    format!("Python {} ran a trial task, with {held}{others}{pickler}", facts.python)
 }
 
-fn try_out() -> Result<PythonInfo, ExitError> {
+fn try_out(python: Option<Python>) -> Result<(PythonInfo, Passed), ExitError> {
     let folder = TemporaryFolder::new("ringwise-worker-", 0o711)?;
-    let worker =
-        Untold::try_parse_from(["worker"]).map_err(|error| ExitError::misuse(error.to_string()))?.worker;
+    let mut worker =
+        Defaults::try_parse_from(["worker"]).map_err(|error| ExitError::misuse(error.to_string()))?.worker;
+    if let Some(python) = python {
+        worker.python = python;
+    }
     let config = Config { is_unrestricted: true, ..worker.config(folder.path())? };
     look_at_python(&config)?;
-    let cannot = |error: std::io::Error| ExitError::machine(format!("cannot run {}: {error}", config.python));
-    let mut child = Command::new(&*config.python)
-        .args(["-c", python::BOOTSTRAP])
-        .env(python::SOURCE_VARIABLE, python::SOURCE)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .map_err(cannot)?;
-    let (mut input, output) = (child.stdin.take(), child.stdout.take());
-    let mut line = String::new();
-    if let (Some(input), Some(output)) = (&mut input, output) {
-        input.write_all(zygote::settings(&config).as_bytes()).map_err(cannot)?;
-        BufReader::new(output).read_line(&mut line).map_err(cannot)?;
-    }
-    // It ends with its input.
-    drop(input);
-    child.wait().map_err(cannot)?;
-    match zygote::parse_event(line.trim_end()) {
-        Some(ZygoteEvent::Ready(facts)) => Ok(facts),
-        Some(ZygoteEvent::Failed(why)) => Err(ExitError::machine(why)),
-        _ => Err(ExitError::machine(format!("{} ends without a word", config.python))),
-    }
+    trial::run(&config)
+        .map_err(|why| ExitError::machine(format!("--python {} cannot run tasks: {why}", config.python)))
 }

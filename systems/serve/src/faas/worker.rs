@@ -40,7 +40,7 @@ pub struct Worker {
     #[arg(default_value = "tcp://127.0.0.1:5555", value_parser = address)]
     service: Address,
     #[command(flatten)]
-    python: Python,
+    pub(super) python: Python,
     #[command(flatten)]
     jail: SandboxLimits,
     /// CPU for the worker process, as the kernel numbers it; slots run on any CPU
@@ -66,9 +66,9 @@ pub struct Worker {
     spin_us: u64,
 }
 
-/// Which Python, and what it finds.
+/// The options that choose a worker's Python and its modules.
 #[derive(Args)]
-struct Python {
+pub struct Python {
     /// Python interpreter that runs functions, 3.8 or newer. Functions pickled by value need the version that pickled
     /// them
     #[arg(long, env = "RINGWISE_PYTHON", default_value = "python3", value_name = "PROGRAM")]

@@ -171,7 +171,7 @@ impl SlotPool {
     /// A slot is over: its first task is reported, and the others, which were not begun, wait again.
     fn end_slot(&mut self, at: usize, cx: &mut impl Context) {
         let (now, slot) = (cx.now(), &mut self.slots[at]);
-        let end = slot.task_end();
+        let end = slot.task_end(&self.config.slot_limits);
         let run_us = now.nanos_since(slot.since) / 1000;
         let mut left = core::mem::take(&mut slot.sent);
         slot.restart(now);

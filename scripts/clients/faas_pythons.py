@@ -1,0 +1,95 @@
+"""Real workers and `faas doctor` with each Python from 3.8 on that this machine has.
+
+faas_pythons.py PROGRAM [PYTHON...]     further interpreters, such as conda's, can be named
+"""
+
+import base64
+import os
+import pathlib
+import pickle
+import shutil
+import subprocess
+import sys
+import tempfile
+
+import cloudpickle
+from _faas import Faas
+from _server import run
+
+PICKLE_BY_VALUE = """
+import sys, cloudpickle
+def task(n):
+    def inner(a=1,
+              b=2):
+        return
+        yield
+    print("printed")
+    return n + len(list(inner()))
+sys.stdout.buffer.write(cloudpickle.dumps(task))
+"""
+
+
+def pythons():
+    """The named interpreters, this one, and those on the PATH."""
+    found = {os.path.realpath(sys.executable)}
+    for minor in range(8, 15):
+        program = shutil.which(f"python3.{minor}")
+        if program:
+            env = {**os.environ, "PYENV_VERSION": f"3.{minor}"}
+            words = [program, "-c", "import sys; print(sys.executable)"]
+            path = subprocess.run(words, env=env, capture_output=True, text=True, check=False).stdout.strip()
+            found |= {os.path.realpath(path)} if path else set()
+    return sorted(found) + sys.argv[2:]
+
+
+def doctor(*words):
+    """The line about functions."""
+    done = subprocess.run([sys.argv[1], "doctor", *words], capture_output=True, text=True, timeout=180, check=False)
+    line = next(line for line in done.stdout.splitlines() if " functions: " in line)
+    assert done.returncode != 0 or line.startswith("ok"), done
+    return line
+
+
+def text(content):
+    return base64.b64encode(content).decode()
+
+
+def test_each_python_runs_its_own_functions():
+    with tempfile.TemporaryDirectory() as home:
+        os.chmod(home, 0o755)
+        shutil.copytree(os.path.dirname(cloudpickle.__file__), f"{home}/cloudpickle")
+        for python in pythons():
+            code = subprocess.run([python, "-B", "-c", PICKLE_BY_VALUE], cwd=home, capture_output=True, check=True)
+            with Faas("--workers", "1", "--python", python, "--pythonpath", home, mode="local") as faas:
+                function = {"name": "task", "payload": text(code.stdout)}
+                call = faas.http.post(f"{faas.base}/register_function", json=function, timeout=60).json()
+                call["payload"] = text(pickle.dumps(((7,), {}), 4))
+                result = faas.http.post(f"{faas.base}/execute_function?wait=50", json=call, timeout=60).json()
+            assert (result["status"], result.get("output")) == ("COMPLETED", "printed\n"), (python, result)
+            assert pickle.loads(base64.b64decode(result["result"])) == 7
+            print("    ran with", python)
+
+
+def test_doctor_runs_a_task():
+    with tempfile.TemporaryDirectory() as home:
+        os.chmod(home, 0o755)
+
+        def with_module(source):
+            pathlib.Path(home, "change.py").write_text(source)
+            return doctor("--python", sys.executable, "--pythonpath", home, "--preload", "change")
+
+        # Like conda's Python.
+        line = with_module("import os\nvars(os).pop('memfd_create', None)\nvars(os).pop('MFD_CLOEXEC', None)\n")
+        assert line.startswith("ok") and "ran a trial task" in line and "cloudpickle" not in line, line
+        assert "pip install cloudpickle" in with_module("import sys\nsys.modules.pop('cloudpickle', None)\n")
+        for source, words in (
+            ("import os\ndel os.closerange\n", "no attribute 'closerange'"),
+            ("import socket\ndel socket.AF_UNIX\n", "no attribute 'AF_UNIX'"),
+            ("import pathlib\npathlib.Path.write_text = None\n", "TypeError"),
+        ):
+            line = with_module(source)
+            assert line.startswith("lacks") and "cannot run tasks" in line and words in line, line
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

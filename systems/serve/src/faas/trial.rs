@@ -1,0 +1,111 @@
+//! Runs one task in a real slot for `doctor`: starts the zygote as a worker does, and plays the worker's side.
+
+use faas::python;
+use faas::worker::Config;
+use faas::worker::trial::{self, Passed};
+use faas::worker::zygote::{self, PythonInfo, ZygoteEvent};
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::Duration;
+
+/// How long each step may take: the start of Python, which imports `--preload`, and the task.
+const STEP_MAX: Duration = Duration::from_secs(60);
+
+/// The most bytes that are read from the slot.
+const RECEIVED_MAX: u64 = 1024 * 1024;
+
+enum Event {
+    Zygote(ZygoteEvent),
+    /// The zygote closed its output.
+    ZygoteEnded,
+    /// A slot has connected, so `SlotEnded` follows.
+    SlotConnected,
+    /// The slot closed its connection after it had sent these bytes.
+    SlotEnded(Vec<u8>),
+}
+
+/// Runs the trial task. An error ends with the last line that Python wrote to standard error.
+pub(super) fn run(config: &Config) -> Result<(PythonInfo, Passed), String> {
+    let errors = Path::new(&*config.directory).join("errors");
+    let (mut child, events) = start(config, &errors).map_err(|error| error.to_string())?;
+    let outcome = converse(config, &mut child, &events);
+    // The kernel ends a slot with its zygote.
+    let _ = child.kill();
+    let _ = child.wait();
+    let errors = std::fs::read_to_string(errors).unwrap_or_default();
+    outcome.map_err(|why| errors.lines().last().map_or_else(|| why.clone(), |last| format!("{why} ({last})")))
+}
+
+/// Starts the zygote, a thread that reads its output, and a thread that serves the slot.
+fn start(config: &Config, errors: &Path) -> io::Result<(Child, Receiver<Event>)> {
+    let listener = UnixListener::bind(trial::launch(config).0)?;
+    let mut child = Command::new(&*config.python)
+        .args(["-c", python::BOOTSTRAP])
+        .env(python::SOURCE_VARIABLE, python::SOURCE)
+        .current_dir(&*config.directory)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(File::create(errors)?)
+        .spawn()?;
+    let output = BufReader::new(child.stdout.take().expect("standard output is piped"));
+    let (from_zygote, events) = mpsc::channel();
+    let from_slot = from_zygote.clone();
+    thread::spawn(move || {
+        let parsed = output.lines().map_while(Result::ok).filter_map(|line| zygote::parse_event(&line));
+        parsed
+            .map(Event::Zygote)
+            .chain([Event::ZygoteEnded])
+            .try_for_each(|event| from_zygote.send(event))
+            .ok()
+    });
+    thread::spawn(move || {
+        let (mut slot, _) = listener.accept().ok()?;
+        from_slot.send(Event::SlotConnected).ok()?;
+        // A slot ends with its input. After an I/O error, `trial::check` reports what is missing.
+        let _ = slot.write_all(&trial::request()).and_then(|()| slot.shutdown(Shutdown::Write));
+        let mut received = Vec::new();
+        let _ = slot.take(RECEIVED_MAX).read_to_end(&mut received);
+        from_slot.send(Event::SlotEnded(received)).ok()
+    });
+    Ok((child, events))
+}
+
+fn converse(
+    config: &Config,
+    child: &mut Child,
+    events: &Receiver<Event>,
+) -> Result<(PythonInfo, Passed), String> {
+    let input = child.stdin.as_mut().expect("standard input is piped");
+    let mut send =
+        |line: String| input.write_all(line.as_bytes()).map_err(|_| "Python ended early".to_owned());
+    send(zygote::settings(config))?;
+    let mut facts = PythonInfo::default();
+    let mut is_connected = false;
+    loop {
+        match events
+            .recv_timeout(STEP_MAX)
+            .map_err(|_| format!("Python did not respond within {STEP_MAX:?}"))?
+        {
+            Event::Zygote(ZygoteEvent::Ready(ready)) => {
+                facts = ready;
+                send(trial::launch(config).1)?;
+            }
+            Event::Zygote(ZygoteEvent::Failed(why) | ZygoteEvent::Unstarted(_, why)) => {
+                return Err(why.into());
+            }
+            Event::Zygote(ZygoteEvent::Gone(_)) if !is_connected => {
+                return Err("the slot did not start".into());
+            }
+            Event::Zygote(ZygoteEvent::Gone(_) | ZygoteEvent::Ended(..)) => {}
+            Event::ZygoteEnded => return Err("Python ended early".into()),
+            Event::SlotConnected => is_connected = true,
+            Event::SlotEnded(received) => return trial::check(&received).map(|passed| (facts, passed)),
+        }
+    }
+}
