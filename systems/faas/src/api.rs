@@ -138,7 +138,9 @@ impl Api {
                 self.task_request(request, TaskRequest::Result(wait_ms), dispatcher, cx)?;
             }
             Endpoint::ManyResults => self.many_results(request, &dispatcher.store, cx)?,
-            Endpoint::CancelTasks => self.cancel_tasks(request, &dispatcher.store, cx)?,
+            Endpoint::CancelTasks | Endpoint::CancelQueued => {
+                self.cancel_tasks(request, &dispatcher.store, cx)?
+            }
             Endpoint::CancelTask => self.task_request(request, TaskRequest::Cancel, dispatcher, cx)?,
             Endpoint::RetryTask => self.task_request(request, TaskRequest::Retry, dispatcher, cx)?,
             Endpoint::PutData => self.put_data(request, &mut dispatcher.store, cx)?,
@@ -163,8 +165,8 @@ impl Api {
                 }
                 AfterCommit::FunctionStored(id) => self.on_function_added(id, cx),
                 AfterCommit::DataStored(id, core) => self.on_data_stored(id, core, cx),
-                AfterCommit::Cancelled { core, query: number, count } => {
-                    cx.send_to_core(core, Message::QueryPart { number, count, text: String::new() });
+                AfterCommit::Cancelled { core, query: number, count, ids } => {
+                    cx.send_to_core(core, Message::QueryPart { number, count, text: ids });
                 }
                 AfterCommit::TaskEnded(id) => {
                     self.answer_questions_about(id);
@@ -204,7 +206,7 @@ impl Api {
                     self.respond(requester, refusal(503, DISK_FULL), cx);
                 }
             }
-            AfterCommit::Cancelled { core, query: number, count } => {
+            AfterCommit::Cancelled { core, query: number, count, .. } => {
                 cx.send_to_core(core, Message::QueryPart { number, count, text: DISK_FULL.to_owned() });
             }
             AfterCommit::TaskEnded(id) => {

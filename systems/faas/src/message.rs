@@ -92,8 +92,8 @@ pub enum Message {
     ResultsPart { number: u64, is_stalled: bool, results: Vec<u8> },
     /// That question is over; the client has the receiver's part, or has not.
     ResultsEnd { number: u64, is_used: bool },
-    /// To cancel these tasks, which the receiver owns. It answers with a `QueryPart`.
-    CancelTasks { number: u64, tasks: Vec<u128> },
+    /// Cancels these tasks, which the receiver owns, or only those that are queued. It answers with a `QueryPart`.
+    CancelTasks { number: u64, only_queued: bool, tasks: Vec<u128> },
     /// A question to all cores: see `api/broadcast_query.rs`.
     Query { number: u64, topic: u8, limit: u32 },
     /// The sender's part of the answer: JSON without brackets, and how many items there are.

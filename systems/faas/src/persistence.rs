@@ -132,6 +132,7 @@ impl Store {
                 tasks.recover_end(id, result, Times { accepted, ..times }, attempts);
             }
             Record::Sent { id, attempt } => tasks.recover_attempt(id, attempt, None),
+            Record::Returned { id, attempt } => tasks.release_number(Attempt { task: id, number: attempt }),
             Record::Lost { id, attempts } => tasks.recover_attempt(id, attempts, Some(attempts)),
             Record::Retried { id } => drop(tasks.retry(id)),
             Record::Removed { id } => {
@@ -280,6 +281,13 @@ impl Store {
         Some(task)
     }
 
+    /// Puts a task that its holder has not started back into the queue.
+    pub(crate) fn give_back(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) {
+        if self.tasks.give_back(attempt, holder) {
+            self.log.append(&Record::Returned { id: attempt.task, attempt: attempt.number }, None, cx);
+        }
+    }
+
     /// Ends a task with the result of an attempt, or has it run again where it raised and its client wants that. A result that
     /// is late changes nothing.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, cx: &mut impl Context) {
@@ -308,7 +316,10 @@ impl Store {
             None | Some((Lost::Late, _)) => {}
             Some((Lost::Again(_), attempts)) => self.log.append(&Record::Lost { id, attempts }, None, cx),
             Some((Lost::Dead, attempts)) => {
-                let message = format!("given up after {attempts} attempts; of the last: {reason}");
+                let limit = self.config.limits.retries.attempts_max;
+                let message = format!(
+                    "given up after {attempts} attempts (--max-attempts {limit}); in the last one, {reason}"
+                );
                 self.end(id, Outcome::Dead, "RuntimeError", &message, cx);
             }
         }

@@ -271,7 +271,7 @@ impl Faas {
             }
             ArchivedMessage::LendTask { .. } => dispatcher.on_lent_task(from, message, blob),
             ArchivedMessage::ReturnTask { task, attempt: number } => {
-                dispatcher.on_returned_task(from, attempt(task, number));
+                dispatcher.on_returned_task(from, attempt(task, number), cx);
             }
             ArchivedMessage::AttemptResult { .. } => {
                 let Some(result) = AttemptResult::unpack(message, blob) else { return };
@@ -295,8 +295,9 @@ impl Faas {
             ArchivedMessage::ResultsEnd { number, is_used } => {
                 api.on_results_end(from, number.to_native(), *is_used, &mut dispatcher.store);
             }
-            ArchivedMessage::CancelTasks { number, tasks } => {
-                api.on_cancel_tasks(from, number.to_native(), tasks.iter().map(uuid), dispatcher, cx);
+            ArchivedMessage::CancelTasks { number, only_queued, tasks } => {
+                let query = (from, number.to_native());
+                api.on_cancel_tasks(query, tasks.iter().map(uuid), *only_queued, dispatcher, cx);
             }
             ArchivedMessage::AddData { id } => dispatcher.store.on_data(from, DataId(*id), blob, cx),
             ArchivedMessage::DataAdded { id } => {

@@ -24,7 +24,7 @@ use machine::Slab;
 use machine::id::Key;
 use state::queue::{Counts as QueueCounts, Queue, State};
 
-/// What has happened to tasks since the start.
+/// Counts of events in the lives of tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub accepted: u64,
@@ -85,7 +85,10 @@ pub(crate) struct Tasks {
     groups: UuidMap<u32>,
     ended: EndedTasks,
     bytes: Bytes,
+    /// The counts since this process started.
     counts: Counts,
+    /// The counts from replaying the log. They can be lower than the last process reported, so metrics leave them out.
+    recovered: Counts,
     /// Which large arguments and results tasks refer to.
     pub data_uses: DataUses,
 }
@@ -113,6 +116,11 @@ impl Tasks {
 
     pub(crate) fn counts(&self) -> Counts {
         self.counts
+    }
+
+    /// The counts of the tasks that were recovered from the log.
+    pub(crate) fn recovered_counts(&self) -> Counts {
+        self.recovered
     }
 
     /// How many tasks there are, with those that have ended.

@@ -6,7 +6,7 @@ use super::{Api, responses, validation};
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, Message, Response};
 use crate::persistence::Store;
-use crate::tasks::{Outcome, TaskState};
+use crate::tasks::{Counts, Outcome, TaskState};
 use core::cmp::Reverse;
 use core::fmt::Write as _;
 use machine::{Context, CoreId};
@@ -39,6 +39,8 @@ pub(super) const SUMMARY: u8 = 100;
 pub(super) const WORKERS: u8 = 101;
 /// No query, but counted like one: how many of a list of tasks each core has cancelled.
 pub(super) const CANCELLED: u8 = 102;
+/// Like `CANCELLED`, for queued tasks only. Each part lists the IDs of the cancelled tasks.
+pub(super) const CANCELLED_QUEUED: u8 = 103;
 
 /// Stands between a core's workers and why one is missing there; JSON has none within a line.
 const SEPARATOR: char = '\n';
@@ -159,12 +161,15 @@ impl Api {
             return;
         }
         let Some(query) = self.queries.remove(&number) else { return };
-        if let (CANCELLED, Some(why)) = (query.topic, query.parts.first()) {
-            let Response { status, body } = responses::refusal(503, why);
+        if query.parts.iter().any(|part| part == responses::DISK_FULL) {
+            let Response { status, body } = responses::refusal(503, responses::DISK_FULL);
             return self.respond_here(query.request, status, body, cx);
         }
         let text = match query.topic {
             CANCELLED => format!("{{\"cancelled\":{}}}", query.count),
+            CANCELLED_QUEUED => {
+                format!("{{\"cancelled\":{},\"task_ids\":[{}]}}", query.count, query.parts.join(","))
+            }
             SUMMARY => self.joined_summary(&query.parts, store, cx),
             WORKERS => joined_workers(&query.parts),
             _ => joined_tasks(&query),
@@ -197,14 +202,16 @@ impl Api {
 /// The numbers of one core that the summary adds up.
 fn summary(dispatcher: &Dispatcher) -> String {
     let store = &dispatcher.store;
-    let (queued, counts) = (store.tasks.queued(), store.tasks.counts());
+    let queued = store.tasks.queued();
+    let total =
+        |count: fn(Counts) -> u64| count(store.tasks.recovered_counts()) + count(store.tasks.counts());
     format!(
         "{} {} {} {} {} {} {} {} {}",
-        counts.accepted,
+        total(|counts| counts.accepted),
         queued.ready + queued.delayed,
         queued.leased,
-        counts.completed,
-        counts.failed + counts.cancelled + counts.dead,
+        total(|counts| counts.completed),
+        total(|counts| counts.failed + counts.cancelled + counts.dead),
         dispatcher.workers().count(),
         dispatcher.workers().map(|(_, info)| info.slots).sum::<u32>(),
         store.tasks.bytes().open,

@@ -53,10 +53,11 @@ impl Api {
         // Core 0 makes room as soon as there is little: what is over the limit now is needed by tasks, or has just come.
         let others = store.data.bytes() - store.data.file_length(&id).unwrap_or(0);
         if others + self.uploads.bytes() + announced > self.config.limits.data_bytes_max {
-            return Err(refusal(
-                429,
-                "the data of tasks and results fills --data-bytes-max; try again later",
-            ));
+            let limit = self.config.limits.data_bytes_max;
+            let sentence = format!(
+                "the data of tasks and results fills --data-bytes-max ({limit} bytes); try again later"
+            );
+            return Err(refusal(429, &sentence));
         }
         self.uploads.incoming.insert(request.id, (IncomingData::new(id), announced));
         if request.head.framing == Framing::None {

@@ -81,13 +81,16 @@ impl Api {
                 format!("{bytes} bytes are over --bytes-max, of which each core has {}", limits.bytes_max);
             return Err(refusal(413, &sentence));
         }
-        let (what, option) = match store.tasks.is_full(count, bytes, limits) {
+        let (what, option, share) = match store.tasks.is_full(count, bytes, limits) {
             None => return Ok(()),
-            Some(Full::Tasks) => ("too many tasks wait", "--tasks-max"),
-            Some(Full::Bytes) => ("the arguments of tasks that wait take too much memory", "--bytes-max"),
+            Some(Full::Tasks) => ("too many tasks wait", "--tasks-max", limits.tasks_max),
+            Some(Full::Bytes) => {
+                ("the arguments of tasks that wait take too much memory", "--bytes-max", limits.bytes_max)
+            }
         };
         let sentence = format!(
-            "{what}: try again when some have ended, add workers, or start the service with a larger {option}"
+            "{what}: try again when some have ended, add workers, or start the service with a larger {option} \
+             (now {share} for each core)"
         );
         Err(refusal(429, &sentence))
     }

@@ -45,8 +45,11 @@ impl Api {
         }
         self.check_room(0, code.len(), store)?;
         if !store.has_room_for_function(cx) {
-            let sentence = "too many functions are in use: try again, or start the service with a larger --functions-max";
-            return Err(refusal(429, sentence));
+            let sentence = format!(
+                "too many functions are in use: try again, or start the service with a larger --functions-max (now {})",
+                self.config.limits.functions_max
+            );
+            return Err(refusal(429, &sentence));
         }
         let (id, code) = (store.new_id(), Blob::from(code));
         let (packed, blob) = pack(&code);

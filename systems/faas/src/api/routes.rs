@@ -14,6 +14,7 @@ pub(crate) enum Endpoint {
     TaskResult,
     ManyResults,
     CancelTasks,
+    CancelQueued,
     PutData,
     GetData,
     CancelTask,
@@ -45,6 +46,7 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
         Route::get("/result/{id}", Endpoint::TaskResult).read_only(),
         Route::post("/results", Endpoint::ManyResults).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::post("/cancel", Endpoint::CancelTasks).body(BodyRule::Whole(TASK_IDS_BODY)),
+        Route::post("/cancel/queued", Endpoint::CancelQueued).body(BodyRule::Whole(TASK_IDS_BODY)),
         Route::new(Method::Put, "/data/{id}", Endpoint::PutData)
             .body(BodyRule::Parts(config.limits.data_length_max() as u64)),
         Route::get("/data/{id}", Endpoint::GetData).read_only(),
@@ -70,6 +72,9 @@ fn refusal(status: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str {
     let detail = match status {
         404 => "Not Found",
         405 => "Method Not Allowed",
+        413 => &format!(
+            "{sentence}; the limit is --data-max for PUT /data, and --body-max for functions and calls"
+        ),
         _ => sentence,
     };
     into.extend_from_slice(&responses::refusal(status, detail).body);

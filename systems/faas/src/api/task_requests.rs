@@ -72,7 +72,7 @@ impl Api {
         self.respond(requester, response, cx);
     }
 
-    /// `POST /cancel`.
+    /// `POST /cancel`, and `POST /cancel/queued`, which leaves running tasks alone.
     pub(super) fn cancel_tasks(
         &mut self,
         request: &Request<'_, Endpoint>,
@@ -84,28 +84,38 @@ impl Api {
             .iter()
             .flat_map(|(owner, tasks)| tasks.chunks(CANCEL_STEP).map(move |step| (*owner, step.to_vec())))
             .collect();
+        let only_queued = request.to == Endpoint::CancelQueued;
+        let topic = if only_queued { broadcast_query::CANCELLED_QUEUED } else { broadcast_query::CANCELLED };
+        let number = self.begin_query(request.id, topic, 0, steps.len().max(1) as u16);
         if steps.is_empty() {
-            self.respond_here(request.id, 200, b"{\"cancelled\":0}".to_vec(), cx);
-            return Ok(());
+            self.on_query_part(number, 0, "", store, cx);
         }
-        let number = self.begin_query(request.id, broadcast_query::CANCELLED, 0, steps.len() as u16);
         for (owner, tasks) in steps {
-            cx.send_to_core(owner, Message::CancelTasks { number, tasks });
+            cx.send_to_core(owner, Message::CancelTasks { number, only_queued, tasks });
         }
         Ok(())
     }
 
-    /// Cancels tasks that this core owns. The core that has the request hears how many had not ended.
+    /// Cancels tasks that this core owns. Reports the outcome to the core that has the request.
     pub(crate) fn on_cancel_tasks(
         &self,
-        core: CoreId,
-        query: u64,
+        (core, query): (CoreId, u64),
         tasks: impl Iterator<Item = Uuid>,
+        only_queued: bool,
         dispatcher: &mut Dispatcher,
         cx: &mut impl Cx,
     ) {
-        let count = tasks.filter(|id| dispatcher.cancel_task(*id, cx)).count() as u64;
-        dispatcher.store.log.after_all(AfterCommit::Cancelled { core, query, count });
+        let mut cancelled = Vec::new();
+        for id in tasks {
+            let is_running = matches!(dispatcher.store.tasks.find(id), Some((_, TaskState::Running)));
+            let is_spared = only_queued && is_running;
+            if !is_spared && dispatcher.cancel_task(id, cx) {
+                cancelled.push(format!("\"{id}\""));
+            }
+        }
+        let count = cancelled.len() as u64;
+        let ids = if only_queued { cancelled.join(",") } else { String::new() };
+        dispatcher.store.log.after_all(AfterCommit::Cancelled { core, query, count, ids });
     }
 
     /// Responds with the result of a task, or has the client wait for it.

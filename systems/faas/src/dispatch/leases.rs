@@ -89,7 +89,7 @@ impl Dispatcher {
     /// A worker has not started a task, and will not.
     pub(super) fn return_attempt(&mut self, attempt: Attempt, owner: CoreId, conn: ConnId, cx: &mut impl Cx) {
         if owner == cx.core() {
-            self.store.tasks.give_back(attempt, LeaseHolder::Worker(conn));
+            self.store.give_back(attempt, LeaseHolder::Worker(conn), cx);
         } else {
             self.lending.return_task(attempt, owner, cx);
         }
@@ -147,7 +147,11 @@ impl Dispatcher {
         }
         for conn in silent {
             cx.abort(conn);
-            self.lose_worker(conn, "the worker fell silent", cx);
+            self.lose_worker(
+                conn,
+                &format!("the worker was silent for {timeout:?} (--heartbeat-timeout)"),
+                cx,
+            );
         }
         self.check_at = Some(cx.now() + (timeout / 2).max(Duration::from_millis(1)));
         self.check_at

@@ -90,9 +90,9 @@ impl Dispatcher {
     }
 
     /// A core returns a task of this one.
-    pub(crate) fn on_returned_task(&mut self, core: CoreId, attempt: Attempt) {
+    pub(crate) fn on_returned_task(&mut self, core: CoreId, attempt: Attempt, cx: &mut impl Cx) {
         self.lending.room[core.index()] = 0;
-        self.store.tasks.give_back(attempt, LeaseHolder::Core(core));
+        self.store.give_back(attempt, LeaseHolder::Core(core), cx);
     }
 
     /// Lends tasks for which there is no room here, and where none wait, tells the other cores how much room there is.

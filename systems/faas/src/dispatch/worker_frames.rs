@@ -194,9 +194,11 @@ impl Dispatcher {
 
     /// A result names data that was not taken.
     fn fail_incomplete(&mut self, conn: ConnId, report: &Report<'_>, cx: &mut impl Cx) {
-        let length_max = self.config.limits.data_length_max();
+        let limits = &self.config.limits;
+        let length_max = limits.data_length_max();
+        let option = if length_max == limits.data_max { "--data-max" } else { "half of --data-bytes-max" };
         let sentence =
-            format!("a part of the result has more than {length_max} bytes (--data-max), or was lost");
+            format!("a part of the result has more than {length_max} bytes ({option}), or was lost");
         let (message, exception) =
             (&*format!("ValueError: {sentence}"), &*pickle::exception("ValueError", &sentence));
         let end = AttemptEnd::Failed { kind: FailureKind::Result, message, exception };

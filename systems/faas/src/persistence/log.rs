@@ -23,8 +23,8 @@ pub(crate) enum AfterCommit {
     FunctionStored(Uuid),
     /// Data is stored that came to that core.
     DataStored(DataId, CoreId),
-    /// So many tasks of a list were cancelled, which that core's query is about.
-    Cancelled { core: CoreId, query: u64, count: u64 },
+    /// `count` tasks were cancelled for a query of `core`. `ids` lists them as JSON strings if the response needs them.
+    Cancelled { core: CoreId, query: u64, count: u64, ids: String },
 }
 
 impl AfterCommit {

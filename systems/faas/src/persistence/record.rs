@@ -17,6 +17,8 @@ pub(crate) enum Record<'a> {
     /// An attempt at a task was sent to a worker, so that the next has another number. Nobody waits until this is durable:
     /// where a power cut takes it back, only the sessions of workers tell two attempts apart.
     Sent { id: Uuid, attempt: u32 },
+    /// An attempt was returned before it started, so the next attempt has the same number.
+    Returned { id: Uuid, attempt: u32 },
     /// An attempt at a task was lost: so many count against it now.
     Lost { id: Uuid, attempts: u32 },
     /// A dead task is tried again.
@@ -85,6 +87,7 @@ impl<'a> Record<'a> {
             }
             Self::Lost { id, attempts } => put(4, &uuid(id), &[&attempts.to_le_bytes()]),
             Self::Sent { id, attempt } => put(8, &uuid(id), &[&attempt.to_le_bytes()]),
+            Self::Returned { id, attempt } => put(16, &uuid(id), &[&attempt.to_le_bytes()]),
             Self::Retried { id } => put(5, &uuid(id), &[]),
             Self::Removed { id } => put(6, &uuid(id), &[]),
             Self::Key { id, at, key } => put(7, &uuid(id), &[&at.to_le_bytes(), key]),
@@ -182,6 +185,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
         }
         11 => Record::RetryLater { id, retried: rest.u16()?, not_before: rest.u64()? },
         12 => Record::Python { id, python: text(rest.0)? },
+        16 => Record::Returned { id, attempt: rest.u32()? },
         _ => return Err("a record of no known kind"),
     })
 }
@@ -200,6 +204,7 @@ mod tests {
             Record::Task { id, function, timeout_ms: 3, accepted: 4, key: b"key", payload: b"payload" },
             Record::Ended { id, outcome: Outcome::Dead, at: 8, times, attempts: 2, value: b"result" },
             Record::Sent { id, attempt: 2 },
+            Record::Returned { id, attempt: 2 },
             Record::Lost { id, attempts: 1 },
             Record::Retried { id },
             Record::Removed { id },

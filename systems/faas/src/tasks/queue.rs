@@ -98,10 +98,26 @@ impl Tasks {
         self.counts.late += 1;
     }
 
-    /// Takes back a task that its holder has not started. The attempt does not count.
-    pub(crate) fn give_back(&mut self, attempt: Attempt, holder: LeaseHolder) {
-        if let Some(item) = self.queue_key(attempt.task) {
-            self.queue.give_back(item, attempt.number, holder);
+    /// Takes back a task that its holder has not started. Returns false if the lease had already ended.
+    pub(crate) fn give_back(&mut self, attempt: Attempt, holder: LeaseHolder) -> bool {
+        let item = self.queue_key(attempt.task);
+        let was_held = item.is_some_and(|item| self.queue.give_back(item, attempt.number, holder));
+        if was_held {
+            self.release_number(attempt);
         }
+        was_held
+    }
+
+    /// Frees the number of a task's latest attempt, which never started, so that attempt numbers count starts.
+    ///
+    /// Reusing the number is safe: a worker reports once on each lease, and reports of an ended session are ignored.
+    pub(crate) fn release_number(&mut self, attempt: Attempt) {
+        let Some(item) = self.queue_key(attempt.task) else { return };
+        let Some(task) = self.get_mut(attempt.task).filter(|task| task.attempts == attempt.number) else {
+            return;
+        };
+        let starts = attempt.number.saturating_sub(1);
+        task.attempts = starts;
+        self.queue.resume(item, starts, self.queue.tried(item));
     }
 }

@@ -114,6 +114,7 @@ impl Tasks {
     /// The service starts: nobody could ask for results while it did not run, so each is kept as if it were new. Tasks wait
     /// for their time.
     pub(crate) fn start(&mut self, now: Now) {
+        self.recovered = core::mem::take(&mut self.counts);
         self.ended.tasks.values_mut().for_each(|(_, since)| *since = now.at);
         let early = self.tasks.iter().filter(|(_, task)| task.not_before > now.wall.micros());
         for id in early.map(|(_, task)| task.id).collect::<Vec<_>>() {

@@ -45,7 +45,7 @@ impl Call {
 pub(crate) struct Task {
     pub id: Uuid,
     pub call: Call,
-    /// Attempts begun.
+    /// How often it was started, including the attempt that a worker holds now.
     pub attempts: u32,
     /// How often it was to be run again because it had raised.
     pub retried: u16,

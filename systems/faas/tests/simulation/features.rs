@@ -283,3 +283,71 @@ fn clients_hear_within_a_second_that_the_disk_is_full() {
     played.simulation.run_for(SECOND);
     assert_eq!(played.result(&ids[at])["status"], "COMPLETED");
 }
+
+#[test]
+fn attempt_numbers_count_starts() {
+    for cores in [1, 3] {
+        let mut played = Played::new(13, cores, Limits::default());
+        let (function, worker) = (played.register(None), played.worker("3.11.7"));
+        let id = played.call(&function, Value::Null);
+        let first = played.task(worker);
+        played.return_task(worker, first);
+        // The worker is unavailable until it requests tasks again, so the task waits.
+        restart(&mut played);
+        assert_eq!(played.ask("GET", &format!("/status/{id}"), Value::Null).1["attempts"], 0);
+        let worker = played.worker("3.11.7");
+        assert_eq!(played.task(worker), first, "a returned task keeps its number");
+        played.lose(worker);
+        let worker = played.worker("3.11.7");
+        assert_eq!(played.task(worker).1, 2, "a lost attempt may have started");
+    }
+}
+
+#[test]
+fn only_queued_tasks_are_cancelled_on_request() {
+    let mut played = Played::new(14, 3, Limits::default());
+    let (function, worker) = (played.register(None), played.worker("3.11.7"));
+    let mut ids: Vec<String> = (0..6).map(|_| played.call(&function, Value::Null)).collect();
+    let task = played.task(worker);
+    let (status, answer) = played.ask("POST", "/cancel/queued", json!({"task_ids": ids}));
+    let mut cancelled: Vec<String> =
+        serde_json::from_value(answer["task_ids"].clone()).expect("a list of IDs");
+    ids.retain(|id| *id != task.0.to_string());
+    ids.sort();
+    cancelled.sort();
+    assert_eq!((status, &answer["cancelled"], cancelled), (200, &json!(5), ids));
+    played.complete(worker, task, b"value");
+    assert_eq!(played.result(&task.0.to_string())["status"], "COMPLETED");
+    let nothing = json!({"cancelled": 0, "task_ids": []});
+    assert_eq!(played.ask("POST", "/cancel/queued", json!({"task_ids": []})), (200, nothing));
+}
+
+/// Prometheus takes a lower value for a reset to zero, so it would count recovered tasks twice.
+#[test]
+fn counters_leave_out_recovered_tasks() {
+    let mut played = Played::new(15, 2, Limits { results_max: 1, ..Limits::default() });
+    let (function, worker) = (played.register(None), played.worker("3.11.7"));
+    for _ in 0..5 {
+        let id = played.call(&function, Value::Null);
+        let task = played.task(worker);
+        played.complete(worker, task, b"value");
+        played.result(&id);
+    }
+    let names = [
+        "faas_tasks_accepted_total",
+        "faas_tasks_ended_total{how=\"completed\"}",
+        "faas_tasks_forgotten_total",
+    ];
+    let counters = |played: &Played| names.map(|name| played.simulation.metrics(NODE).number(name));
+    assert!(matches!(counters(&played), [5, 5, 3..=4]), "{:?}", counters(&played));
+    restart(&mut played);
+    assert_eq!(played.ask("GET", "/", Value::Null).1["tasks"]["accepted"], 5);
+    assert_eq!(counters(&played), [0, 0, 0]);
+}
+
+fn restart(played: &mut Played) {
+    played.simulation.run_for(SECOND);
+    played.simulation.kill(NODE);
+    played.simulation.run_for(SECOND);
+    played.simulation.restart(NODE);
+}

@@ -91,7 +91,8 @@ fn broken_guarantees_are_found() {
         BrokenGuarantees { unchecked: 1000, ..BrokenGuarantees::none() },
         BrokenGuarantees { lose_tell: 20, ..BrokenGuarantees::none() },
     ] {
-        assert!((0..30).any(|seed| run(seed, lies).is_err()), "{lies:?} was not found");
+        // A torn record shows with about one seed in twenty. The search ends at the first failure.
+        assert!((0..200).any(|seed| run(seed, lies).is_err()), "{lies:?} was not found");
     }
 }
 

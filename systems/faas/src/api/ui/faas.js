@@ -62,11 +62,11 @@ function heard(event) {
   };
   plot.push(event.at_ms, per);
   kit.say("rate", kit.number(per.completed + per.failed));
-  kit.say("rate-more", `${kit.whole(completed)} completed in all`);
+  kit.say("rate-more", `${kit.whole(completed)} completed since the start`);
   kit.say("queued", kit.whole(sum("faas_tasks_ready") + sum("faas_tasks_delayed")));
   kit.say("queued-more", `${kit.whole(sum("faas_tasks_delayed"))} wait for their time`);
   kit.say("running", kit.whole(sum("faas_tasks_running")));
-  kit.say("running-more", `${kit.whole(sum("faas_attempts_lost_total"))} attempts lost in all`);
+  kit.say("running-more", `${kit.whole(sum("faas_attempts_lost_total"))} attempts lost since the start`);
   kit.say("failed", kit.whole(failed + cancelled + dead));
   kit.say("failed-more", `${kit.whole(dead)} given up, ${kit.whole(cancelled)} cancelled`);
   kit.say("workers-count", kit.whole(sum("faas_workers")));
