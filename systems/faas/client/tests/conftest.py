@@ -3,6 +3,8 @@
 import os
 import subprocess
 import sys
+import tempfile
+import textwrap
 
 import older_service
 import pytest
@@ -14,8 +16,9 @@ PROGRAM = os.environ.get("RINGWISE_FAAS")
 class Service:
     """A running `faas serve` with a free port."""
 
-    def __init__(self, *options, port=0):
-        command = [PROGRAM, "serve", "--port", str(port), "--workers", "2", "--python", sys.executable, *options]
+    def __init__(self, *options, port=0, workers=2):
+        command = [PROGRAM, "serve", "--port", str(port), "--workers", str(workers)]
+        command += ["--python", sys.executable, *options]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         line = self.process.stdout.readline()
         assert line.startswith("READY"), line
@@ -71,3 +74,27 @@ def url(request, service):
 def client(url):
     with ringwise.Client(url) as client:
         yield client
+
+
+@pytest.fixture
+def gate():
+    """A file that tasks can see. Those that wait for it continue when it is closed."""
+    with tempfile.NamedTemporaryFile(prefix="ringwise-gate-") as file:
+        yield file
+
+
+@pytest.fixture
+def run_script(tmp_path):
+    """Runs a program whose `client` is connected to the URL, and returns its standard output."""
+
+    def run(url, text):
+        script = tmp_path / "script.py"
+        script.write_text(f"import ringwise\nclient = ringwise.Client({url!r})\n{textwrap.dedent(text)}")
+        env = {**os.environ, "PYTHONPATH": os.path.dirname(os.path.dirname(ringwise.__file__))}
+        done = subprocess.run(
+            [sys.executable, script], env=env, capture_output=True, text=True, timeout=120, check=False
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    return run

@@ -12,6 +12,7 @@ class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     wbufsize = -1
+    hidden_routes = NEW_ROUTES
 
     def setup(self):
         super().setup()
@@ -21,16 +22,17 @@ class Handler(BaseHTTPRequestHandler):
         super().finish()
         self.upstream.close()
 
+    def relay(self, body):
+        if self.path.startswith(self.hidden_routes):
+            return 404, json.dumps({"detail": "Not Found"}).encode()
+        body = body.replace(b',"data":[]', b"")  # It does not know the field either.
+        headers = {name: value for name, value in self.headers.items() if name != "Content-Length"}
+        self.upstream.request(self.command, self.path, body, headers)
+        response = self.upstream.getresponse()
+        return response.status, response.read()
+
     def do_GET(self):
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        if self.path.startswith(NEW_ROUTES):
-            status, answer = 404, json.dumps({"detail": "Not Found"}).encode()
-        else:
-            body = body.replace(b',"data":[]', b"")  # It does not know the field either.
-            headers = {name: value for name, value in self.headers.items() if name != "Content-Length"}
-            self.upstream.request(self.command, self.path, body, headers)
-            response = self.upstream.getresponse()
-            status, answer = response.status, response.read()
+        status, answer = self.relay(self.rfile.read(int(self.headers.get("Content-Length", 0))))
         self.send_response(status)
         self.send_header("Content-Length", str(len(answer)))
         self.end_headers()

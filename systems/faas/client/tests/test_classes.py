@@ -5,6 +5,7 @@ import dataclasses
 import enum
 import functools
 import subprocess
+import sys
 import typing
 
 import pytest
@@ -111,3 +112,60 @@ def test_caches_travel_empty(client):
     assert client.submit(fibonacci, 60).result(30) == 1548008755920
     assert client.submit(lambda: (fibonacci(9), fibonacci.cache_info().currsize)).result(30) == (34, 10)
     assert client.submit(lambda cached: cached.twice, Cached(4)).result(30) == 8
+
+
+def test_decorated_methods_are_bound(client):
+    class Model:
+        factor = 2
+
+        @client.function(retries=1)
+        def scale(self, x):
+            return self.factor * x
+
+        @client.function
+        def copy(self):
+            return type(self)()
+
+        @client.function
+        @classmethod
+        def outer_class(cls, x):
+            return cls.factor * x
+
+        @classmethod
+        @client.function
+        def inner_class(cls, x):
+            return cls.factor * x
+
+        @client.function
+        @staticmethod
+        def outer_static(x):
+            return 3 * x
+
+        @staticmethod
+        @client.function
+        def inner_static(x):
+            return 3 * x
+
+    class Larger(Model):
+        factor = 3
+
+    model = Larger()
+    assert type(model.copy.submit().result(30)) is Larger  # The classes come back, and stay decorated.
+    for method in (model.scale, Larger.outer_class, model.outer_class, Larger.outer_static, model.inner_static):
+        assert method(5) == method.submit(5).result(30) == method.options(priority=1).submit(x=5).result(30) == 15
+        assert list(method.map([1, 2], chunksize=2)) == [3, 6]
+    assert model.scale.task_options.retries == 1 and Model.scale.submit(model, 5).result(30) == 15
+    assert Larger.inner_class(5) == client.submit(Larger.inner_class, 5).result(30) == 15
+    if (3, 9) <= sys.version_info < (3, 13):
+        assert Larger.inner_class.submit(5).result(30) == 15
+    else:
+        with pytest.raises(TypeError, match="above @classmethod"):
+            Larger.inner_class.submit(5)
+
+
+def test_a_builtin_method_is_sent_with_the_current_state_of_its_object(client):
+    prices = {}
+    lookup = prices.get
+    for price in (1, 2):
+        prices["tea"] = price
+        assert client.submit(lookup, "tea").result(30) == price

@@ -7,6 +7,7 @@ behind. They are daemons: the end of the interpreter does not wait for them.
 from __future__ import annotations
 
 import collections
+import contextlib
 import threading
 import time
 from collections.abc import Iterable
@@ -17,6 +18,15 @@ from .connection import Connection, Service
 Item = TypeVar("Item")
 
 IDLE_SECONDS_MAX = 10.0
+# How often a waiting thread checks its deadline, and whether it has to `help_out`.
+RECHECK_SECONDS = 0.05
+
+_current = threading.local()
+
+
+def current_queue() -> object | None:
+    """The queue that the calling thread works for. Callbacks of futures run there, and must not wait for it."""
+    return getattr(_current, "queue", None)
 
 
 class BackgroundQueue(Generic[Item]):
@@ -38,18 +48,28 @@ class BackgroundQueue(Generic[Item]):
         """Handles them. Errors belong to items, so none may escape."""
         raise NotImplementedError
 
-    def put(self, items: Iterable[Item]) -> None:
-        """Adds items, and sees to it that a thread comes for them."""
+    def put(self, items: Iterable[Item], *, first: bool = False) -> None:
+        """Adds items at the end of the queue, or at its front, and makes sure that a thread handles them."""
         with self.changed:
-            self.waiting.extend(items)
+            if first:
+                self.waiting.extendleft(reversed(list(items)))
+            else:
+                self.waiting.extend(items)
             if self.idle:
                 self.changed.notify()
             elif self.waiting and self.threads < self.threads_max:
                 self.threads += 1
                 try:
                     threading.Thread(target=self._run, name=f"ringwise {type(self).__name__}", daemon=True).start()
-                except RuntimeError:  # The interpreter is ending; `flush` handles them.
+                except RuntimeError:  # The interpreter is ending; `help_out` handles them.
                     self.threads -= 1
+
+    def drain(self) -> list[Item]:
+        """Removes and returns all waiting items."""
+        with self.changed:
+            items = list(self.waiting)
+            self.waiting.clear()
+            return items
 
     def flush(self, seconds_max: float) -> bool:
         """Waits until nothing waits or is being handled; whether that was reached."""
@@ -58,16 +78,21 @@ class BackgroundQueue(Generic[Item]):
             with self.changed:
                 if not self.waiting and self.idle == self.threads:
                     return True
-                items = self.take() if self.waiting and not self.threads else []
-            if items:
-                connection = Connection(self.service)
-                self.handle(items, connection)
-                connection.close()
+            self.help_out()
             if time.monotonic() > until:
                 return False
             time.sleep(0.002)
 
+    def help_out(self) -> None:
+        """Handles a batch in the calling thread if no thread could be started for it."""
+        with self.changed:
+            items = self.take() if self.waiting and not self.threads else []
+        if items:
+            with contextlib.closing(Connection(self.service)) as connection:
+                self.handle(items, connection)
+
     def _run(self) -> None:
+        _current.queue = self
         connection = Connection(self.service)
         try:
             while True:

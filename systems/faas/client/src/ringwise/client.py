@@ -4,29 +4,36 @@ from __future__ import annotations
 
 import atexit
 import concurrent.futures
+import math
 import os
 import sys
 import threading
+import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
-from .connection import Connection, Service
+from . import children
+from .background import RECHECK_SECONDS, current_queue
+from .connection import LOG, Connection, Service
 from .data import DataStore
 from .errors import ServiceError
-from .function import Function, TaskOptions
+from .function import Function, TaskOptions, unwrapped
 from .futures import Owner, TaskFuture
-from .mapping import AHEAD_MAX, Calls, in_chunks
+from .mapping import Calls, in_chunks, tasks_ahead
 from .progress import Progress
 from .registration import Functions, Prepared
+from .states import States
 from .tasks import Call, Cancellations, Results, Submissions
 
 T = TypeVar("T")
 
 URL = "http://127.0.0.1:8000"
 
-# How long the end of the program, and Ctrl-C, wait for what the service must still hear.
+# How long cancelling waits until the service knows.
 LAST_WORDS_SECONDS_MAX = 3.0
+# How long `service()` retries when a proxy cannot reach the service.
+FIRST_CONTACT_SECONDS_MAX = 5.0
 
 _clients: weakref.WeakSet[Client] = weakref.WeakSet()
 
@@ -44,10 +51,14 @@ class Client(concurrent.futures.Executor, Owner):
         self._start()
 
     def _start(self) -> None:
-        self._process = os.getpid()
-        self._lock = threading.Lock()
-        self._is_shut = self._has_answered = False
-        self._unfinished: set[TaskFuture[Any]] = set()
+        """Also runs in a forked child, which has none of the parent's threads and must not use its locks or futures."""
+        self._all_finished = threading.Condition()
+        self._is_shut = self._has_answered = self._is_child = False
+        # A dict keeps the order of submission.
+        self._unfinished: dict[TaskFuture[Any], None] = {}
+        # Maps that have items left to submit, and whose results have not been asked for.
+        self._unread: set[Calls] = set()
+        self._states = States(self._service)
         self._results = Results(self._service, self._resubmit)
         self._submissions = Submissions(self._service, self._on_accepted)
         self._data = DataStore(self._service)
@@ -78,8 +89,12 @@ class Client(concurrent.futures.Executor, Owner):
         return lambda function: Function(self, function, options)
 
     def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> TaskFuture[T]:
-        """Runs `function(*args, **kwargs)` on a worker."""
-        return self._submit(*self._prepare(function), args, kwargs)
+        """Runs `function(*args, **kwargs)` on a worker. In a child process, returns once the service has the call."""
+        plain, options = unwrapped(function)
+        future = self._submit(self._prepare(plain), options, args, kwargs)
+        if self._is_child:
+            self._submissions.wait_until_sent(future)
+        return future
 
     def map(
         self,
@@ -90,55 +105,82 @@ class Client(concurrent.futures.Executor, Owner):
         buffersize: int | None = None,
         progress: bool = False,
     ) -> Iterator[T]:
-        """The results for each item, in order, as `map` gives them.
+        """Submits a call for each item, and returns an iterator over the results in the order of the items.
 
-        Only some thousand tasks (`buffersize`) are ahead of who takes the results, so the iterables may be long or endless.
-        `timeout` is in seconds from now, as in `concurrent.futures`. With `chunksize` so many calls make one task, which pays
-        where a call takes less than a millisecond. `progress` shows a line on standard error.
+        With `buffersize`, only so many tasks are ahead of the results that have been read. Without it, all items are
+        submitted at once, except that an iterable without a length, which may be endless, is read 100,000 items ahead.
+        `timeout` is in seconds from this call. `chunksize` calls make one task, which pays where a call takes less than a
+        millisecond. `progress` shows a line on standard error.
         """
-        if chunksize < 1:
-            raise ValueError("chunksize is at least 1")
-        prepared, options = self._prepare(in_chunks(function) if chunksize > 1 else function)
-        if isinstance(function, Function):
-            options = function.task_options
+        until = None if timeout is None else time.monotonic() + timeout
+        ahead = tasks_ahead(iterables, chunksize, buffersize)
+        plain, options = unwrapped(function)
+        prepared = self._prepare(in_chunks(plain) if chunksize > 1 else plain)
 
-        def submit(*args: Any) -> TaskFuture[Any]:
+        def submit(*args: Any) -> TaskFuture[Any] | None:
             try:
-                self._submissions.wait_for_room()
-                return self._submit(prepared, options, args, {})
+                has_room = self._submissions.wait_for_room(until)
+                return self._submit(prepared, options, args, {}) if has_room else None
             except KeyboardInterrupt:
                 self.cancel_all()
                 raise
 
         line = Progress.of(getattr(function, "__name__", "map"), iterables) if progress else None
-        calls = Calls(submit, iterables, chunksize, line)
+        calls = Calls(submit, iterables, chunksize, line, until)
         try:
-            calls.submit_next(buffersize or AHEAD_MAX)
+            calls.submit_next(ahead)
+            if self._is_child:
+                for future in calls.futures:
+                    self._submissions.wait_until_sent(future, until)
         except BaseException:
             calls.cancel()
             raise
-        return calls.results(timeout)
+        if buffersize is None and len(calls.futures) == ahead:
+            self._unread.add(calls)
+        return calls.results(self._unread.discard)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        """Takes no more calls; waits for the results of all others, or cancels them, also those that run."""
-        with self._lock:
-            self._is_shut = True
-        if cancel_futures:
+        """Refuses further calls. `cancel_futures` cancels the tasks that have not started.
+
+        With `wait`, returns when all futures are done and their callbacks have run. Otherwise the program's exit waits
+        for that.
+        """
+        self._is_shut = True
+        try:
+            if cancel_futures:
+                self._cancel_pending()
+            self._submit_unread()
+            if wait:
+                self._wait_for(list(self._unfinished))
+        except KeyboardInterrupt:
             self.cancel_all()
-        if wait:
-            for future in list(self._unfinished):
-                if not future.cancelled():
-                    future.exception()
+            raise
+        self._states.close()
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
         # After Ctrl-C nobody wants to wait for the rest.
-        self.shutdown(wait=True, cancel_futures=kind is not None and issubclass(kind, KeyboardInterrupt))
+        if kind is not None and issubclass(kind, KeyboardInterrupt):
+            self.cancel_all()
+        self.shutdown(wait=True)
 
     def cancel_all(self) -> None:
-        """Cancels every task whose result has not come, and returns when the service knows."""
-        for future in list(self._unfinished):
+        """Cancels every task whose result has not come, including running ones, and returns when the service knows."""
+        self._unread.clear()
+        for future in reversed(list(self._unfinished)):
             future.cancel()
-        self._flush()
+        self._submissions.flush(LAST_WORDS_SECONDS_MAX)
+        self._cancellations.flush(LAST_WORDS_SECONDS_MAX)
+
+    def is_task_running(self, future: TaskFuture[Any]) -> bool:
+        """Whether a worker has the task of a future. False if the service does not answer."""
+        return self._states.is_running(future)
+
+    def on_finished(self, future: TaskFuture[Any]) -> None:
+        """Called by a future when it is done and its callbacks have returned."""
+        with self._all_finished:
+            self._unfinished.pop(future, None)
+            if not self._unfinished:
+                self._all_finished.notify_all()
 
     def cancel_task(self, future: TaskFuture[Any]) -> None:
         """Has the service end the task of a cancelled future."""
@@ -148,34 +190,31 @@ class Client(concurrent.futures.Executor, Owner):
     def service(self) -> dict[str, Any]:
         """What the service says of itself: version, counts of tasks and workers. Raises ServiceError if none answers."""
         connection = Connection(self._service)
+        seconds = FIRST_CONTACT_SECONDS_MAX
         try:
-            status, answer = connection.ask("GET", "/", away_max=0.0)
+            status, answer = connection.ask("GET", "/", away_max=seconds, room_max=seconds, reconnects=False)
         finally:
             connection.close()
         if status != 200 or not isinstance(answer, dict) or answer.get("name") != "faas":
-            raise ServiceError(f"what answers at {self.url} is no faas service")
+            raise ServiceError(f"what answers at {self.url} is no faas service (status {status})")
         return answer
 
-    def _prepare(self, function: Callable[..., Any]) -> tuple[Prepared, TaskOptions]:
-        if self._process != os.getpid():
-            self._start()  # A fork has none of our threads.
+    def _prepare(self, function: Callable[..., Any]) -> Prepared:
         if self._is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
         if not self._has_answered:
             self.service()
+            self._is_child = children.is_child()
+            children.at_multiprocessing_exit(_at_exit)
             self._has_answered = True
-        options = TaskOptions()
-        if isinstance(function, Function):
-            options, function = function.task_options, function.function
-        return self._functions.prepare(function), options
+        return self._functions.prepare(function)
 
     def _submit(
         self, function: Prepared, options: TaskOptions, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> TaskFuture[Any]:
         future: TaskFuture[Any] = TaskFuture(self)
         call = Call(future, function.registered, function.call(args, kwargs, self._data), options)
-        self._unfinished.add(future)
-        future.add_done_callback(self._unfinished.discard)
+        self._unfinished[future] = None
         self._submissions.submit(call)
         return future
 
@@ -190,18 +229,67 @@ class Client(concurrent.futures.Executor, Owner):
         for call in calls:
             self._submissions.submit(call)
 
-    def _flush(self) -> None:
+    def _submit_unread(self) -> None:
+        """Every call of a `map` runs, even if its results are never read."""
+        while self._unread:
+            self._unread.pop().submit_next(sys.maxsize)
+
+    def _cancel_pending(self) -> None:
+        self._unread.clear()
+        for call in self._submissions.drain():
+            call.future.cancel()
+        # The batch that is being sent gets its IDs, so that the service can tell which of its tasks have started.
         self._submissions.flush(LAST_WORDS_SECONDS_MAX)
+        accepted = []
+        for future in reversed(list(self._unfinished)):
+            if future.task_id is None:
+                future.cancel()
+            else:
+                accepted.append(future)
+        try:
+            self._states.cancel_queued(accepted)
+        except ServiceError as error:
+            LOG.warning("%d tasks could not be cancelled: %s", len(accepted), error)
+
+    def _wait_for(self, futures: list[TaskFuture[Any]]) -> None:
+        """Waits until the futures are done and their callbacks have returned."""
+        if current_queue() is not None:
+            return  # A callback would wait for itself.
+        for future in futures:
+            while future in self._unfinished:
+                self._submissions.help_out()
+                self._results.help_out()
+                with self._all_finished:
+                    self._all_finished.wait_for(lambda: not self._unfinished, RECHECK_SECONDS)
+
+    def _finish(self) -> None:
+        """At exit: sends all calls. Waits for results only after `shutdown`, or where a callback expects them."""
+        self._submit_unread()
+        # Callbacks may submit further calls.
+        while awaited := [each for each in list(self._unfinished) if self._is_shut or each._has_callbacks]:
+            self._wait_for(awaited)
+        self._submissions.flush(math.inf)
         self._cancellations.flush(LAST_WORDS_SECONDS_MAX)
 
 
 @atexit.register
-def _send_the_rest() -> None:
+def _at_exit() -> None:
     """A program that submits and ends without waiting has submitted all the same, but not one that Ctrl-C has ended."""
     is_interrupted = getattr(sys, "last_type", None) is KeyboardInterrupt and not hasattr(sys, "ps1")
     for client in list(_clients):
-        if client._process == os.getpid():
-            if is_interrupted:
-                client.cancel_all()
-            else:
-                client._flush()
+        try:
+            if not is_interrupted:
+                client._finish()
+        except KeyboardInterrupt:
+            is_interrupted = True
+        if is_interrupted:
+            client.cancel_all()
+
+
+def _after_fork() -> None:
+    for client in list(_clients):
+        client._start()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -20,16 +20,16 @@ from .errors import NoServiceError, ServiceError, TokenError
 
 LOG = logging.getLogger("ringwise")
 
-# How long a service that has answered before may be away: a restart with a large log takes some seconds.
+# How long a service that has answered before may be unavailable: a restart with a large log takes some seconds.
 AWAY_SECONDS_MAX = 60.0
-# Of a single answer, beside the time that the service was asked to wait.
-ANSWER_SECONDS_MAX = 60.0
+# One attempt may take what is left of that, but at least this long, in addition to the wait that was requested.
+ANSWER_SECONDS_MIN = 10.0
 # A connection that was idle longer may be closed at the other end by now, which a request would notice too late.
 IDLE_SECONDS_MAX = 5.0
 PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.02, 1.0
 
-# The service has no room or is shutting down, or a proxy finds it away: all pass.
-PASSING = {429, 502, 503, 504}
+# The service is shutting down or its disk is full, or a proxy cannot reach it.
+UNAVAILABLE = {502, 503, 504}
 
 
 class Service:
@@ -50,7 +50,7 @@ class Service:
     def connect(self) -> http.client.HTTPConnection:
         """A connection that is opened by its first request."""
         kind = http.client.HTTPSConnection if self.is_encrypted else http.client.HTTPConnection
-        return kind(self.host, self.port, timeout=ANSWER_SECONDS_MAX)
+        return kind(self.host, self.port, timeout=AWAY_SECONDS_MAX)
 
 
 class Connection:
@@ -82,32 +82,46 @@ class Connection:
         *,
         key: str | None = None,
         wait: float = 0.0,
-        away_max: float = AWAY_SECONDS_MAX,
+        away_max: float | None = None,
+        answer_min: float | None = None,
+        reconnects: bool = True,
         is_wanted: Callable[[], bool] = lambda: True,
         room_max: float = math.inf,
     ) -> tuple[int, bytes]:
-        """Status and body of the answer, whatever passes having passed.
+        """Sends a request, retries it after transient failures, and returns the status and body. Times are in seconds.
 
-        `wait` is how long the service was asked to wait, `away_max` how long it may be away, and `room_max` without room,
-        in seconds: then a 429 is an answer as others are. Who no longer wants the answer ends the attempts by `is_wanted`.
+        `wait` is how long the service was asked to wait. Raises NoServiceError when the service has been unreachable,
+        silent or `UNAVAILABLE` for `away_max`, or at the first network error without `reconnects`. Each attempt gets at
+        least `answer_min`. Status 429 is retried for `room_max`, and then returned. Retries end when `is_wanted` is false.
         """
+        away_max = AWAY_SECONDS_MAX if away_max is None else away_max
+        answer_min = ANSWER_SECONDS_MIN if answer_min is None else answer_min
         headers = dict(self.service.headers, **({"Idempotency-Key": key} if key else {}))
         pause, is_reported = PAUSE_SECONDS_FIRST, False
-        began_at = away_since = time.monotonic()
+        began_at = time.monotonic()
+        give_up_at = began_at + away_max
         while True:
             try:
-                status, answer = self._once(method, path, body, headers, wait)
+                timeout = wait + max(answer_min, give_up_at - time.monotonic())
+                status, answer = self._once(method, path, body, headers, timeout)
             except (OSError, http.client.HTTPException) as error:
                 self.close()
-                if time.monotonic() - away_since >= away_max:
+                if not reconnects or time.monotonic() >= give_up_at:
                     raise self._no_service(error) from None
             else:
-                away_since = time.monotonic()
-                if status not in PASSING or (status == 429 and away_since - began_at >= room_max):
+                now = time.monotonic()
+                if status in UNAVAILABLE:
+                    if now >= give_up_at:
+                        why = f"status {status}: {sentence(status, answer)}"
+                        raise NoServiceError(f"the faas service at {self.service.url} is unavailable ({why})")
+                elif status == 429 and now - began_at < room_max:
+                    give_up_at = now + away_max
+                else:
                     self._check_token(status)
                     return status, answer
                 if not is_reported:
-                    LOG.warning("%s: %s; waiting until it has room", self.service.url, sentence(status, answer))
+                    plan = "waiting until it has room" if status == 429 else f"retrying for {away_max:.0f} s"
+                    LOG.warning("%s: %s; %s", self.service.url, sentence(status, answer), plan)
                     is_reported = True
             if not is_wanted():
                 raise ServiceError("it was not sent, for nobody wants it any more")
@@ -115,11 +129,11 @@ class Connection:
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
 
     def _once(
-        self, method: str, path: str, body: bytes | None, headers: dict[str, str], wait: float
+        self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float
     ) -> tuple[int, bytes]:
         if time.monotonic() - self.used_at > IDLE_SECONDS_MAX:
             self.close()
-        self.http.timeout = ANSWER_SECONDS_MAX + wait
+        self.http.timeout = timeout
         if self.http.sock:
             self.http.sock.settimeout(self.http.timeout)
         try:

@@ -12,19 +12,19 @@ import hashlib
 import io
 import pickle
 import threading
-import types
 import weakref
 from collections.abc import Iterable
 from typing import Any
 
 from .connection import Connection, Service, sentence
 from .errors import RemoteError, ServiceError
-from .pickler import Pickler
+from .pickler import SENT_CLASSES, Pickler
 
 DATA_BYTES_MIN = 1 << 20
 # The service takes no longer pickles within a call.
 PAYLOAD_BYTES_MAX = 30 << 20
 PERSISTENT_ID = "ringwise.data"
+SET_CLASS_STATE = "_class_setstate"
 
 
 class Data:
@@ -108,12 +108,12 @@ class _BytesPickler(_Pickler):
         return PERSISTENT_ID, self.numbers[id(value)]
 
 
-def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], list[types.FunctionType]]:
-    """A value as a pickle, its long buffers, and the functions that went by value."""
+def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
+    """A value as a pickle, its long buffers, and the pickler, which lists what went by value."""
     file = io.BytesIO()
     pickler = _Pickler(file)
     pickler.dump(value)
-    return file.getvalue(), list(pickler.buffers), pickler.functions
+    return file.getvalue(), list(pickler.buffers), pickler
 
 
 class _Pickled:
@@ -145,6 +145,16 @@ class _Unpickler(pickle.Unpickler):
         super().__init__(io.BytesIO(payload), buffers=contents)
         self.contents = contents
 
+    def find_class(self, module: str, name: str) -> Any:
+        """Keeps cloudpickle from overwriting a class of this process with the copy in a result.
+
+        The methods of the copy have other globals, and they are no longer decorated with `Client.function`.
+        """
+        found = super().find_class(module, name)
+        if name == SET_CLASS_STATE and module.startswith("cloudpickle"):
+            return lambda kind, state: kind if kind in SENT_CLASSES else found(kind, state)
+        return found
+
     def persistent_load(self, pid: Any) -> Any:
         """Pickle's question for an object that stands elsewhere."""
         name, number = pid
@@ -155,7 +165,8 @@ class _Unpickler(pickle.Unpickler):
 
 def loads(payload: bytes, contents: list[bytearray]) -> Any:
     """The value of a pickle and what belongs beside it."""
-    return _Unpickler(payload, contents).load() if contents else pickle.loads(payload)
+    is_plain = not contents and SET_CLASS_STATE.encode() not in payload
+    return pickle.loads(payload) if is_plain else _Unpickler(payload, contents).load()
 
 
 def upload(missing: Iterable[str], data: dict[str, Data], connection: Connection) -> None:

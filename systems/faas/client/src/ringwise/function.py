@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import math
 import operator
+import types
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
@@ -51,9 +53,16 @@ class Function(Generic[T]):
         self.function = function
         self.task_options = options
         self._client = client
+        self._is_member = False
 
-    def __call__(self, *args: Any, **kwargs: Any) -> T:
+    def __call__(self, /, *args: Any, **kwargs: Any) -> T:
         return self.function(*args, **kwargs)
+
+    def __get__(self, instance: object, owner: type | None = None) -> Function[T]:
+        """Binds a decorated method as Python binds the plain one."""
+        bind = getattr(type(self.function), "__get__", None)
+        bound = self.function if bind is None else bind(self.function, instance, owner)
+        return self if bound is self.function else Function(self._client, bound, self.task_options)
 
     def __repr__(self) -> str:
         return f"<ringwise function {getattr(self.function, '__qualname__', self.function)}>"
@@ -62,15 +71,24 @@ class Function(Generic[T]):
         # On a worker it is the plain function, for ringwise need not be there.
         return operator.getitem, ((self.function,), 0)
 
-    def submit(self, *args: Any, **kwargs: Any) -> TaskFuture[T]:
+    def submit(self, /, *args: Any, **kwargs: Any) -> TaskFuture[T]:
         """Runs it on a worker."""
+        self._check_bound()
         return self._client.submit(self, *args, **kwargs)
 
     def map(
-        self, *iterables: Iterable[Any], timeout: float | None = None, chunksize: int = 1, progress: bool = False
+        self,
+        *iterables: Iterable[Any],
+        timeout: float | None = None,
+        chunksize: int = 1,
+        buffersize: int | None = None,
+        progress: bool = False,
     ) -> Iterator[T]:
         """Runs it on workers for each item, as `Client.map` does."""
-        return self._client.map(self, *iterables, timeout=timeout, chunksize=chunksize, progress=progress)
+        self._check_bound()
+        return self._client.map(
+            self, *iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize, progress=progress
+        )
 
     def options(
         self,
@@ -82,5 +100,26 @@ class Function(Generic[T]):
         priority: int | None = None,
     ) -> Function[T]:
         """The same function with other options: `area.options(priority=5).submit(3)`."""
+        self._check_bound()
         options = TaskOptions(retries, retry_delay, timeout, delay, priority)
         return Function(self._client, self.function, self.task_options.changed_by(options))
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._is_member = True
+
+    def _check_bound(self) -> None:
+        """Outside Python 3.9 to 3.12, `classmethod` does not call `__get__`, so `Class.method.submit` has no class."""
+        if self._is_member or not inspect.isfunction(self.function):
+            return
+        code, (scope, _, name) = self.function.__code__, self.function.__qualname__.rpartition(".")
+        if code.co_varnames[: code.co_argcount][:1] == ("cls",) and scope and not scope.endswith("<locals>"):
+            raise TypeError(f"put @client.function above @classmethod, or call client.submit({scope}.{name}, ...)")
+
+
+def unwrapped(function: Callable[..., T]) -> tuple[Callable[..., T], TaskOptions]:
+    """The plain function, and the options with which it was decorated."""
+    if isinstance(function, Function):
+        return function.function, function.task_options
+    if isinstance(function, types.MethodType) and isinstance(function.__func__, Function):
+        return types.MethodType(function.__func__.function, function.__self__), function.__func__.task_options
+    return function, TaskOptions()

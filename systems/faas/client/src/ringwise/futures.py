@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import concurrent.futures
+import os
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -32,6 +33,13 @@ class Owner:
         """Ends all tasks whose results have not come, and returns when the service knows."""
         raise NotImplementedError
 
+    def is_task_running(self, future: TaskFuture[Any]) -> bool:
+        """Whether a worker has the task."""
+        return False
+
+    def on_finished(self, future: TaskFuture[Any]) -> None:
+        """Called when the future is done and its callbacks have returned."""
+
 
 class TaskFuture(_Future[T]):
     """The result of a task, as soon as there is one."""
@@ -39,6 +47,8 @@ class TaskFuture(_Future[T]):
     def __init__(self, owner: Owner) -> None:
         super().__init__()
         self._owner = owner
+        self._process = os.getpid()
+        self._has_callbacks = False
         self._told = threading.Lock()  # Taken for good by the one call of `cancel` that tells the service.
         self.task_id: str | None = None
         """The task's id in the service, once it is accepted there."""
@@ -47,14 +57,26 @@ class TaskFuture(_Future[T]):
         self.traceback_text = ""
         """The traceback on the worker, if the task failed."""
 
+    def running(self) -> bool:
+        """Whether a worker has the task now. This asks the service."""
+        return self.task_id is not None and not self.done() and self._owner.is_task_running(self) and not self.done()
+
+    def add_done_callback(self, fn: Callable[[concurrent.futures.Future[T]], object]) -> None:
+        """Calls `fn` with the future when it is done. The program does not exit before that."""
+        self._has_callbacks = True
+        super().add_done_callback(fn)
+
     def cancel(self) -> bool:
-        """Cancels the task, also one that runs already. False when it has ended."""
+        """Cancels the task, even if it is running. Returns False if it has ended, or belongs to a parent process."""
+        if self._process != os.getpid():
+            return self.cancelled()
         # This calls callbacks, which may cancel other futures and this one again.
         if not super().cancel():
             return False
         if self._told.acquire(blocking=False):
             self.set_running_or_notify_cancel()  # `wait` and `as_completed` learn of it only so.
             self._owner.cancel_task(self)
+        self._owner.on_finished(self)
         return True
 
     def result(self, timeout: float | None = None) -> T:
@@ -67,6 +89,8 @@ class TaskFuture(_Future[T]):
 
     def _interruptible(self, wait: Callable[[float | None], R], timeout: float | None) -> R:
         was_done = self.done()
+        if not was_done and self._process != os.getpid():
+            raise RuntimeError("this future was submitted before the fork, and only the parent process gets its result")
         try:
             return wait(timeout)
         except KeyboardInterrupt as error:

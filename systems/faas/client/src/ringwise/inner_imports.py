@@ -87,7 +87,12 @@ def _files(name: str) -> Iterator[tuple[str, Path]]:
 
 
 def with_sources(function: Callable[..., Any], sources: dict[str, tuple[str, str]]) -> Callable[..., Any]:
-    """The function, which finds these modules when it imports them. The worker puts `sys.meta_path` back."""
+    """The function, which finds these modules when it imports them. The worker puts `sys.meta_path` back.
+
+    The worker also removes the modules after each task. They are kept with the function, so that a slot runs their top level
+    once, and their state lasts as it does in a process pool.
+    """
+    imported: dict[str, types.ModuleType] = {}
 
     def call(*args: Any, **kwargs: Any) -> Any:
         import importlib.abc
@@ -110,7 +115,11 @@ def with_sources(function: Callable[..., Any], sources: dict[str, tuple[str, str
                 return sources[name][1]
 
         sys.meta_path.insert(0, Finder())
-        return function(*args, **kwargs)
+        sys.modules.update(imported)
+        try:
+            return function(*args, **kwargs)
+        finally:
+            imported.update({name: sys.modules[name] for name in sources if name in sys.modules})
 
     call.__code__ = call.__code__.replace(co_filename=UNSHOWN)
     return call

@@ -1,4 +1,4 @@
-"""`Client.map`: results in the order of the items, with a bounded number of tasks ahead."""
+"""`Client.map`: submits the calls, and yields their results in the order of the items."""
 
 from __future__ import annotations
 
@@ -7,83 +7,111 @@ import concurrent.futures
 import contextlib
 import functools
 import itertools
+import math
+import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sized
 from typing import Any
 
 from .futures import TaskFuture
 from .progress import DRAW_SECONDS, Progress
 
-# Enough to keep some hundred workers busy while the service is asked for results.
-AHEAD_MAX = 4096
+# Items that are collected at once from iterables without a length, which may be endless. More follow as results are read.
+AHEAD_MAX = 100_000
+# With large chunks, there must still be enough tasks to keep some hundred slots busy.
+CHUNKS_AHEAD_MIN = 4096
 
 
 def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
     """A function for several calls. It is pickled by value, as every inner one, so a worker needs no ringwise."""
-    plain = getattr(function, "function", function)
 
     def call_each(*calls: tuple[Any, ...]) -> list[Any]:
-        return [plain(*args) for args in calls]
+        return [function(*args) for args in calls]
 
     call_each.__name__ = str(getattr(function, "__name__", "function"))
     return call_each
 
 
+def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize: int | None) -> int:
+    """Checks the arguments of `map`, and returns how many tasks it submits before it returns."""
+    if chunksize < 1:
+        raise ValueError("chunksize is at least 1")
+    if buffersize is None:
+        is_finite = any(isinstance(iterable, Sized) for iterable in iterables)
+        return sys.maxsize if is_finite else max(AHEAD_MAX // chunksize, CHUNKS_AHEAD_MIN)
+    if not isinstance(buffersize, int):
+        raise TypeError("buffersize is an integer or None")
+    if buffersize < 1:
+        raise ValueError("buffersize is at least 1, or None")
+    return buffersize
+
+
 class Calls:
-    """The calls of a `map` on their way."""
+    """The calls of a `map` on their way. `submit` returns None if the deadline `until` passed before there was room."""
 
     def __init__(
         self,
-        submit: Callable[..., TaskFuture[Any]],
+        submit: Callable[..., TaskFuture[Any] | None],
         iterables: tuple[Iterable[Any], ...],
         chunksize: int,
         progress: Progress | None,
+        until: float | None = None,
     ) -> None:
-        self.submit, self.progress, self.size = submit, progress, chunksize
+        self.submit, self.progress, self.size, self.until = submit, progress, chunksize, until
         self.futures: collections.deque[TaskFuture[Any]] = collections.deque()
         self.items: Iterator[tuple[Any, ...]] = zip(*iterables)
+        self.is_late = False
         if chunksize > 1:
             self.items = _chunks(self.items, chunksize)
 
     def submit_next(self, count: int) -> None:
-        """Submits so many more, if there are."""
-        for args in itertools.islice(self.items, count):
+        """Submits up to `count` more tasks."""
+        for args in itertools.islice(self.items, 0 if self.is_late else count):
             future = self.submit(*args)
+            if future is None:
+                self.is_late = True
+                return
             self.futures.append(future)
             if self.progress:
                 size = len(args) if self.size > 1 else 1
                 future.add_done_callback(functools.partial(self.progress.add, size))
                 self.progress.draw()
 
-    def results(self, timeout: float | None) -> Iterator[Any]:
+    def results(self, on_first_read: Callable[[Calls], None]) -> Iterator[Any]:
         """The results in order; one more call is submitted for each."""
-        until = None if timeout is None else time.monotonic() + timeout
+        on_first_read(self)
         try:
             while self.futures:
-                result = self._first_result(until)
+                result = self._first_result()
                 self.futures.popleft()
                 self.submit_next(1)
                 if self.size > 1:
                     yield from result
                 else:
                     yield result
+            if self.is_late:
+                raise concurrent.futures.TimeoutError()
         finally:
             self.cancel()
 
     def cancel(self) -> None:
         """After an error, a timeout, or a `break` in the caller's loop nobody takes the others."""
-        for future in self.futures:
+        # The last come first, so that a slot that becomes free does not start the next task.
+        for future in reversed(self.futures):
             future.cancel()
         if self.progress:
             self.progress.finish()
 
-    def _first_result(self, until: float | None) -> Any:
+    def _first_result(self) -> Any:
         future = self.futures[0]
-        while self.progress and not future.done() and (until is None or time.monotonic() < until):
+        while self.progress and not future.done() and self._seconds_left() > 0:
             self.progress.draw()
             with contextlib.suppress(concurrent.futures.TimeoutError, concurrent.futures.CancelledError):
-                future.exception(DRAW_SECONDS)
-        return future.result(None if until is None else max(0.0, until - time.monotonic()))
+                future.exception(min(DRAW_SECONDS, self._seconds_left()))
+        return future.result(None if self.until is None else self._seconds_left())
+
+    def _seconds_left(self) -> float:
+        return math.inf if self.until is None else max(0.0, self.until - time.monotonic())
 
 
 def _chunks(items: Iterator[tuple[Any, ...]], size: int) -> Iterator[tuple[Any, ...]]:

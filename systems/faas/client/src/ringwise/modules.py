@@ -20,6 +20,8 @@ cloudpickle: Any = importlib.import_module("cloudpickle")
 
 # What is registered is cloudpickle's for the whole process.
 _LOCK = threading.RLock()
+if hasattr(os, "register_at_fork"):  # A child must not inherit the lock from a thread that it does not have.
+    os.register_at_fork(before=_LOCK.acquire, after_in_parent=_LOCK.release, after_in_child=_LOCK.release)
 _OURS = {"__main__", "cloudpickle", "ringwise"}
 _STANDARD_LIBRARY = os.path.dirname(os.path.realpath(os.__file__))
 

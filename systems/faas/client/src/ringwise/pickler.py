@@ -5,23 +5,36 @@ from __future__ import annotations
 import functools
 import io
 import types
+import weakref
 from typing import Any
 
+from . import generators
 from .modules import cloudpickle, is_installed
 
 _CACHED = type(functools.lru_cache()(len))
 
+# The classes of this process that were pickled, so that results do not replace their attributes with copies.
+SENT_CLASSES: weakref.WeakSet[type] = weakref.WeakSet()
+
 
 class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
-    """Its pickles need nothing of ours where they are read. `functions` are those that went by value."""
+    """Its pickles need nothing of ours where they are read.
+
+    `functions` and `generators` are the functions and random number generators that were pickled by value.
+    """
 
     def __init__(self, file: io.BytesIO, **how: Any) -> None:
         super().__init__(file, **how)
         self.functions: list[types.FunctionType] = []
+        self.generators: list[Any] = []
 
     def reducer_override(self, value: Any) -> Any:
         """Pickle's question how an object is taken apart."""
         kind = type(value)
+        if generators.is_generator(value):
+            if named := generators.by_name(value):
+                return named
+            self.generators.append(value)
         if kind is types.CodeType:
             # Tracebacks need the names of source files. cloudpickle omits them, so that notebooks pickle alike each day.
             make, parts = self.dispatch_table[kind](value)
@@ -35,6 +48,8 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
         reduced = super().reducer_override(value)
         if kind is types.FunctionType and reduced is not NotImplemented:
             self.functions.append(value)
+        if isinstance(value, type) and reduced is not NotImplemented:
+            SENT_CLASSES.add(value)
         slots = value.__dict__.get("__slots__") if isinstance(value, type) else None
         if slots and type(reduced) is tuple and reduced[1][0] is kind:
             # Set later, as cloudpickle does, they would be no slots, and the class not the one that its objects have here.

@@ -18,17 +18,36 @@ from .pickling import PickledCall, PickledFunction, guarded
 from .unchanged import is_same, used_by
 
 REGISTERED_MAX = 100
+# The number of travelling functions whose generator states a slot keeps.
+GENERATOR_STATES_MAX = 100
 
 
 def _caller() -> Callable[..., Any]:
     """What is registered in place of a function that travels. An inner one is pickled by value: workers have no ringwise."""
 
+    # The function is unpickled for each call, so the slot keeps the states of its random number generators here.
+    states: dict[bytes, list[Any]] = {}
+
     def call(parts: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        import hashlib
         import pickle
 
         # Long parts are views that cannot be written to, of memory that can.
         code, *buffers = (getattr(part, "obj", part) for part in parts)
-        return pickle.loads(code, buffers=buffers)(*args, **kwargs)
+        function = pickle.loads(code, buffers=buffers)
+        if type(function) is not tuple:
+            return function(*args, **kwargs)
+        function, generators = function
+        generators = [getattr(each, "bit_generator", each) for each in generators]
+        key = hashlib.sha256(code).digest()
+        for each, state in zip(generators, states.pop(key, ())):
+            each.__setstate__(state)
+        try:
+            return function(*args, **kwargs)
+        finally:
+            states[key] = [each.__getstate__() for each in generators]
+            if len(states) > GENERATOR_STATES_MAX:
+                del states[next(iter(states))]
 
     call.__code__ = call.__code__.replace(co_filename=UNSHOWN)
     return call
@@ -64,14 +83,16 @@ class Functions:
         if used and last and is_same(used, last_used):
             return last
         name = str(getattr(function, "__name__", type(function).__name__))
-        code, buffers, functions = guarded(dumps_with_buffers, function, f"the function {name}")
-        sources = sources_of(functions)
+        code, buffers, pickler = guarded(dumps_with_buffers, function, f"the function {name}")
+        sources = sources_of(pickler.functions)
         if sources:
             function = with_sources(function, sources)
             code, buffers, _ = guarded(dumps_with_buffers, function, f"the function {name}")
         pickled = PickledFunction(name, code)
         is_one_too_many = len(self.registered) >= REGISTERED_MAX and pickled.digest not in self.registered
         if (buffers or len(code) >= DATA_BYTES_MIN or is_one_too_many) and self.store.is_supported():
+            if pickler.generators:
+                code, buffers, _ = guarded(dumps_with_buffers, (function, pickler.generators), f"the function {name}")
             parts = tuple(self.store.add(part)[0] for part in (code, *buffers))
             pickled = PickledFunction(name, dumps(_caller()))
         else:

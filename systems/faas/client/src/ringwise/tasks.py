@@ -5,15 +5,17 @@ from __future__ import annotations
 
 import concurrent.futures
 import sys
+import threading
 import time
 import uuid
 from collections.abc import Callable
 from typing import Any
 
-from .background import BackgroundQueue
+from . import connection as transport
+from .background import RECHECK_SECONDS, BackgroundQueue, current_queue
 from .connection import LOG, Connection, Service, sentence
 from .data import download, upload
-from .errors import RemoteError, ServiceError
+from .errors import NoServiceError, RemoteError, ServiceError
 from .function import TaskOptions
 from .futures import TaskFuture
 from .pickling import PickledCall, PickledFunction, loaded, remote_exception, text, with_source
@@ -31,6 +33,7 @@ SENDS_MAX = 4
 # The service removes data that nothing needs, perhaps before the call comes that does.
 UPLOADS_MAX = 5
 
+CANCELLED = "the task was cancelled"
 ENDED = {"COMPLETED", "COMPLETE", "FAILED", "UNKNOWN"}
 
 
@@ -74,6 +77,8 @@ def settle(future: TaskFuture[Any], value: Any = None, error: BaseException | No
     except concurrent.futures.InvalidStateError as late:
         if not future.cancelled():
             LOG.error("a future could not be given its result: %s", late)
+    finally:
+        future._owner.on_finished(future)
 
 
 class Submissions(BackgroundQueue[Call]):
@@ -83,18 +88,36 @@ class Submissions(BackgroundQueue[Call]):
         super().__init__(service)
         self.on_accepted = on_accepted
         self.bytes_waiting = 0
+        self.batch_ended = threading.Condition()
         self.calls_max = BATCH_CALLS_MAX
 
     def submit(self, call: Call) -> None:
         """Sends a call."""
         with self.changed:
             self.bytes_waiting += call.size
-        self.put([call])
+            self.put([call])
 
-    def wait_for_room(self) -> None:
-        """Waits while more is to be sent than should lie in memory."""
-        while self.bytes_waiting > WAITING_BYTES_MAX:
-            time.sleep(0.005)
+    def wait_for_room(self, until: float | None) -> bool:
+        """Waits while more is to be sent than should lie in memory. Returns False if the deadline passes first."""
+        return self._wait_for(lambda: self.bytes_waiting <= WAITING_BYTES_MAX, until)
+
+    def wait_until_sent(self, future: TaskFuture[Any], until: float | None = None) -> bool:
+        """Waits until the service has accepted the call, or the future has failed."""
+        return self._wait_for(lambda: future.task_id is not None or future.done(), until)
+
+    def _wait_for(self, condition: Callable[[], bool], until: float | None) -> bool:
+        while not condition() and current_queue() is not self:
+            if until is not None and time.monotonic() >= until:
+                return False
+            self.help_out()
+            with self.batch_ended:
+                self.batch_ended.wait_for(condition, RECHECK_SECONDS)
+        return True
+
+    def drain(self) -> list[Call]:
+        with self.changed:
+            self.bytes_waiting = 0
+            return super().drain()
 
     def take(self) -> list[Call]:
         calls: list[Call] = []
@@ -108,6 +131,19 @@ class Submissions(BackgroundQueue[Call]):
         return calls
 
     def handle(self, items: list[Call], connection: Connection) -> None:
+        try:
+            self._send(items, connection)
+        except NoServiceError as error:
+            # The waiting calls fail too. Otherwise each further batch would wait for the service as long again.
+            unsent = [call for call in items if call.future.task_id is None] + self.drain()
+            LOG.error("%d calls could not be sent: %s", len(unsent), error)
+            for call in unsent:
+                call.fail(error)
+        finally:
+            with self.batch_ended:
+                self.batch_ended.notify_all()
+
+    def _send(self, items: list[Call], connection: Connection) -> None:
         calls = [call for call in items if not call.future.done()]
         try:
             for function in dict.fromkeys(call.function for call in calls):
@@ -118,6 +154,8 @@ class Submissions(BackgroundQueue[Call]):
             calls = [call for call in calls if call.function.function_id]
             if calls:
                 self._execute(calls, connection)
+        except NoServiceError:
+            raise
         except Exception as error:  # noqa: BLE001 (it belongs to the futures)
             for call in calls:
                 call.fail(error)
@@ -168,15 +206,15 @@ class Submissions(BackgroundQueue[Call]):
             # A batch is accepted whole or not at all: there may be room for a smaller one, and a single call waits for it.
             self.calls_max = len(calls) // 2
             for half in (calls[: self.calls_max], calls[self.calls_max :]):
-                self.handle(half, connection)
+                self._send(half, connection)
         elif len(calls) > 1:  # Refused as a whole; only some are at fault.
             for call in calls:
-                self.handle([call], connection)
+                self._send([call], connection)
         elif status == 404 and calls[0].sends < SENDS_MAX:
             # The service has lost the function in a restart.
             calls[0].sends += 1
             calls[0].function.function_id = None
-            self.handle(calls, connection)
+            self._send(calls, connection)
         else:
             raise ServiceError(f"the service refuses the call: {sentence(status, answer)}")
 
@@ -216,24 +254,43 @@ class Results(BackgroundQueue[Call]):
             if calls:
                 ended = self._ended(calls, connection)
         except Exception as error:  # noqa: BLE001 (it belongs to the futures)
-            for call in calls.values():
-                call.fail(error)
+            self._fail(list(calls.values()), error)
             calls = {}
         finally:
             with self.changed:
                 self.polls -= 1
         found = [(calls.pop(result["task_id"]), result) for result in ended if result["task_id"] in calls]
         if calls:
-            self.put(calls.values())
-        for call, result in found:
-            self._settle(call, result, connection)
+            # Tasks end roughly in their order, so the neighbours of those that have just ended are the next.
+            self.put(calls.values(), first=bool(found) and self.has_batches)
+        try:
+            for call, result in found:
+                self._settle(call, result, connection)
+        except NoServiceError as error:
+            self._fail([call for call, _ in found], error)
+
+    def _fail(self, calls: list[Call], error: Exception) -> None:
+        """When the service is unavailable the waiting tasks fail too, instead of waiting for it batch after batch."""
+        for call in calls + (self.drain() if isinstance(error, NoServiceError) else []):
+            call.fail(error)
 
     def _ended(self, calls: dict[str, Call], connection: Connection) -> list[dict[str, Any]]:
         """The results that are there, after waiting for the first."""
+        began_at = time.monotonic()
         wait = self.wait_seconds_max if self.polls < self.threads_max else self.wait_seconds_last
+        try:
+            return self._poll(calls, connection, wait, away_max=0.0)
+        except NoServiceError:
+            # A proxy may end a long poll with 504. Only a request without a wait shows whether the service is unavailable.
+            away_max = max(0.0, began_at + transport.AWAY_SECONDS_MAX - time.monotonic())
+            return self._poll(calls, connection, 0.0, away_max)
+
+    def _poll(
+        self, calls: dict[str, Call], connection: Connection, wait: float, away_max: float
+    ) -> list[dict[str, Any]]:
         if self.has_batches:
-            document = {"task_ids": list(calls), "wait_s": 0.5 if self.waiting else wait}
-            status, answer = connection.ask("POST", "/results", document, wait=wait)
+            document = {"task_ids": list(calls), "wait_s": min(wait, 0.5) if self.waiting else wait}
+            status, answer = connection.ask("POST", "/results", document, wait=wait, away_max=away_max)
             if status == 200:
                 return list(answer["results"])
             if status not in (404, 405, 422):
@@ -241,8 +298,8 @@ class Results(BackgroundQueue[Call]):
             self.has_batches = False  # An older service: one at a time.
         results = []
         for task_id in calls:
-            wait = 0.02 if self.waiting or len(calls) > 1 else min(wait, 1.0)
-            status, answer = connection.ask("GET", f"/result/{task_id}?wait={wait}", wait=wait)
+            wait = min(wait, 0.02 if self.waiting or len(calls) > 1 else 1.0)
+            status, answer = connection.ask("GET", f"/result/{task_id}?wait={wait}", wait=wait, away_max=away_max)
             if not isinstance(answer, dict) or "status" not in answer:
                 answer = {"status": "UNKNOWN"}
             if answer["status"] in ENDED:
@@ -253,8 +310,12 @@ class Results(BackgroundQueue[Call]):
         future = call.future
         if result["status"] == "UNKNOWN":
             if call.pickled is not None and call.sends < SENDS_MAX:
+                future.task_id = None
                 return self.on_forgotten([call])
-            return call.fail(RemoteError(f"the service has forgotten the task {future.task_id}"))
+            why = result.get("error") or "it was restarted, or exceeded --result-ttl, --results-max or --bytes-max"
+            return call.fail(RemoteError(f"the service has forgotten the task {future.task_id}: {why}"))
+        if result.get("error") == CANCELLED and not result.get("traceback"):
+            future.cancel()  # By `shutdown`, or by another client.
         if future.done():
             return
         future.output = result.get("output") or ""
@@ -266,6 +327,8 @@ class Results(BackgroundQueue[Call]):
                 settle(future, error=remote_exception(result["result"], contents, words, future.traceback_text))
             else:
                 settle(future, loaded(result["result"], contents))
+        except NoServiceError:
+            raise
         except BaseException as error:  # noqa: BLE001 (of code that comes with the value, too)
             call.fail(error)
 

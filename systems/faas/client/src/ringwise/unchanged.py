@@ -10,9 +10,10 @@ import sys
 import types
 from typing import Any
 
+from .generators import by_name
 from .modules import is_installed
 
-_CONSTANT = (int, float, complex, str, bytes, bool, type(None), types.BuiltinFunctionType)
+_CONSTANT = (int, float, complex, str, bytes, bool, type(None))
 _MISSING = object()
 
 
@@ -37,6 +38,10 @@ def _add(value: Any, used: list[Any], seen: set[int]) -> bool:
     used.append(value)
     if value is _MISSING or type(value) in _CONSTANT:
         return True
+    if type(value) is types.BuiltinFunctionType:
+        # A method such as `table.get` is pickled with its object.
+        owner = value.__self__
+        return owner is None or type(owner) is types.ModuleType or by_name(owner) is not None
     if type(value) is types.ModuleType:
         return is_installed(value.__name__)
     if type(value) is not types.FunctionType:

@@ -1,0 +1,69 @@
+"""Requests that depend on whether a task has started: `Future.running` and `shutdown(cancel_futures=True)`."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from typing import Any
+
+from .connection import Connection, Service
+from .errors import ServiceError
+from .futures import TaskFuture
+from .tasks import Cancellations
+
+# `running()` waits this long for the service. After a failure it returns False without asking for the second time span.
+STATUS_SECONDS_MAX, STATUS_PAUSE_SECONDS = 3.0, 3.0
+# How long `shutdown` retries a service that is unavailable.
+CANCEL_AWAY_SECONDS_MAX = 3.0
+
+
+class States:
+    """Asks the service in the calling thread."""
+
+    def __init__(self, service: Service) -> None:
+        self.service = service
+        self.lock = threading.Lock()
+        self.connection = Connection(service)
+        self.paused_until = 0.0
+
+    def close(self) -> None:
+        """Closes the connection; the next request opens it again."""
+        with self.lock:
+            self.connection.close()
+
+    def is_running(self, future: TaskFuture[Any]) -> bool:
+        """Whether the task has left the queue. Its future is running until the result has arrived."""
+        with self.lock:
+            if time.monotonic() < self.paused_until:
+                return False
+            try:
+                path = f"/status/{future.task_id}"
+                status, answer = self.connection.ask(
+                    "GET", path, away_max=0.0, answer_min=STATUS_SECONDS_MAX, room_max=0.0
+                )
+            except ServiceError:
+                self.paused_until = time.monotonic() + STATUS_PAUSE_SECONDS
+                return False
+            except BaseException:  # Ctrl-C leaves a response unread.
+                self.connection.close()
+                raise
+        return status == 200 and answer["status"] != "QUEUED"
+
+    def cancel_queued(self, futures: list[TaskFuture[Any]]) -> None:
+        """Cancels the accepted tasks that have not started. The service decides, so no task is ended halfway."""
+        step = Cancellations.ids_max
+        with contextlib.closing(Connection(self.service)) as connection:
+            for start in range(0, len(futures), step):
+                by_id = {future.task_id: future for future in futures[start : start + step]}
+                document = {"task_ids": list(by_id)}
+                away_max = CANCEL_AWAY_SECONDS_MAX
+                status, answer = connection.ask(
+                    "POST", "/cancel/queued", document, away_max=away_max, room_max=away_max
+                )
+                if status == 200:
+                    queued = [by_id[task_id] for task_id in answer["task_ids"]]
+                else:  # An older service.
+                    queued = [future for future in by_id.values() if not future.running()]
+                for future in queued:
+                    future.cancel()

@@ -1,0 +1,181 @@
+"""The documented contract of `concurrent.futures`. Where it can, each test also runs on a ProcessPoolExecutor."""
+
+import concurrent.futures
+import itertools
+import os
+import sys
+import time
+import types
+
+import pytest
+import ringwise
+from ringwise import mapping, tasks
+
+
+def wait_for(path):
+    while os.path.exists(path):
+        time.sleep(0.01)
+    return "ended"
+
+
+def eventually(holds):
+    until = time.monotonic() + 60
+    while not holds():
+        assert time.monotonic() < until
+        time.sleep(0.01)
+
+
+@pytest.fixture(params=["faas", "processes"])
+def executor(request, service):
+    is_ours = request.param == "faas"
+    with ringwise.Client(service.url) if is_ours else concurrent.futures.ProcessPoolExecutor(2) as executor:
+        yield executor
+
+
+@pytest.fixture
+def ours(service):
+    with ringwise.Client(service.url) as client:
+        yield client
+
+
+def test_map_collects_its_items_at_once(executor):
+    count = 4200 if isinstance(executor, ringwise.Client) else 50
+    items = (number for number in range(-count, 0))
+    results = executor.map(abs, items)
+    assert next(items, None) is None
+    executor.shutdown()
+    assert list(results) == list(range(count, 0, -1))
+
+
+@pytest.mark.parametrize("kind", [list, iter])
+def test_map_runs_every_call_even_if_nobody_reads_it(ours, monkeypatch, kind):
+    monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
+    monkeypatch.setattr(mapping, "CHUNKS_AHEAD_MIN", 1)
+    before = ours.service()["tasks"]["completed"]
+    ours.map(abs, kind(range(50)))
+    ours.shutdown()
+    assert ours.service()["tasks"]["completed"] - before == 50
+
+
+def test_map_takes_an_endless_iterable(ours, monkeypatch):
+    monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
+    monkeypatch.setattr(mapping, "CHUNKS_AHEAD_MIN", 1)
+    results = ours.map(abs, itertools.count())
+    assert list(itertools.islice(results, 30)) == list(range(30))
+
+
+def test_buffersize_counts_chunks_and_is_checked(ours):
+    items = iter(range(100))
+    results = ours.function(abs).map(items, chunksize=5, buffersize=2)
+    assert next(items) == 10
+    assert list(results) == [number for number in range(100) if number != 10]
+    for error, options in [
+        (ValueError, {"buffersize": 0}),
+        (TypeError, {"buffersize": 2.0}),
+        (ValueError, {"chunksize": 0}),
+    ]:
+        with pytest.raises(error):
+            ours.map(abs, [1], **options)
+
+
+def test_chunks_call_an_object_that_has_a_function_attribute(ours):
+    class Twice:
+        function = abs
+
+        def __call__(self, x):
+            return 2 * self.function(x)
+
+    assert list(ours.map(Twice(), [-1, -2], chunksize=2)) == [2, 4]
+
+
+def test_the_timeout_of_map_counts_from_its_call(ours, monkeypatch):
+    results = ours.function(abs, delay=30).map([1], timeout=3600)
+    monkeypatch.setattr(mapping, "time", types.SimpleNamespace(monotonic=lambda: time.monotonic() + 3600))
+    with pytest.raises(concurrent.futures.TimeoutError):
+        next(results)
+
+
+def test_the_timeout_of_map_bounds_the_wait_for_room(ours, monkeypatch):
+    monkeypatch.setattr(tasks, "WAITING_BYTES_MAX", -1)
+    results = ours.map(abs, [1], timeout=0.1)
+    with pytest.raises(concurrent.futures.TimeoutError):
+        next(results)
+
+
+def test_a_future_runs_times_out_and_ends(executor, gate):
+    future = executor.submit(wait_for, gate.name)
+    eventually(future.running)
+    for wait in (
+        future.result,
+        future.exception,
+        lambda seconds: next(concurrent.futures.as_completed([future], seconds)),
+    ):
+        with pytest.raises(concurrent.futures.TimeoutError):
+            wait(0.01)
+    assert concurrent.futures.wait([future], 0).not_done == {future} and future.running()
+    failed = executor.submit(divmod, 1, 0)
+    assert concurrent.futures.wait([future, failed], 60, concurrent.futures.FIRST_EXCEPTION).done == {failed}
+    gate.close()
+    assert future.result(60) == "ended" and not future.running() and not future.cancel()
+
+
+@pytest.mark.skipif(sys.version_info < (3, 9), reason="ProcessPoolExecutor has no cancel_futures")
+def test_cancel_futures_spares_running_calls(executor, gate):
+    futures = []
+    for _ in range(2):
+        futures.append(executor.submit(wait_for, gate.name))
+        eventually(futures[-1].running)
+    futures += [executor.submit(wait_for, gate.name) for _ in range(10)]
+    assert not futures[-1].running()
+    futures[-1].add_done_callback(lambda _: gate.close())
+    executor.shutdown(cancel_futures=True)
+    assert [future.result(0) for future in futures[:2]] == ["ended", "ended"]
+    assert futures[-1].cancelled() and all(future.done() for future in futures)
+
+
+def test_cancel_futures_cancels_accepted_tasks_in_the_service(client, gate):
+    running = client.submit(wait_for, gate.name)
+    eventually(running.running)
+    delayed = client.function(abs, delay=3600).submit(1)
+    eventually(lambda: delayed.task_id)
+    assert not delayed.running()
+    client.shutdown(wait=False, cancel_futures=True)
+    assert delayed.cancelled() and not running.done()
+    eventually(lambda: client.service()["tasks"]["queued"] == 0)
+    gate.close()
+    assert running.result(60) == "ended"
+
+
+def test_shutdown_waits_for_callbacks_and_refuses_calls(executor, gate):
+    seen = []
+    future = executor.submit(wait_for, gate.name)
+    for callback in (lambda _: 1 / 0, lambda _: time.sleep(0.2), seen.append):
+        future.add_done_callback(callback)
+    gate.close()
+    executor.shutdown()
+    assert seen == [future]
+    executor.shutdown()
+    for call in (executor.submit, executor.map):
+        with pytest.raises(RuntimeError):
+            call(abs, [1])
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "future.add_done_callback(lambda future: print(future.result()))",
+        "client.shutdown(wait=False); check = lambda: print(future.result(0))",
+    ],
+)
+def test_exit_waits_for_callbacks_and_after_shutdown(service, run_script, text):
+    program = f"""
+        import atexit
+        check = lambda: None
+        # Exit handlers run in reverse order.
+        atexit.unregister(ringwise.client._at_exit)
+        atexit.register(lambda: check())
+        atexit.register(ringwise.client._at_exit)
+        future = client.function(abs, delay=0.3).submit(-7)
+        {text}
+    """
+    assert run_script(service.url, program) == "7\n"
