@@ -7,6 +7,7 @@
 use crate::http::{self, escaped};
 use reactor::ExitError;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -21,8 +22,8 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// A container that was being created when its balancer was killed appears a moment later: looked for again after this.
 const LATECOMERS: Duration = Duration::from_millis(200);
 
-/// So often; who creates them meanwhile is alive.
-const ROUNDS_MAX: usize = 10;
+/// How often containers and networks are listed before the sweep gives up on those that remain.
+const ROUNDS_MAX: usize = 25;
 
 /// Bytes of an answer.
 const ANSWER_MAX: u64 = 4 << 20;
@@ -37,29 +38,40 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Removes every container and every network that carries the label; says how many.
+    /// Removes every container and every network that has the label, and returns their numbers. A failure does not keep the
+    /// others from being removed.
     ///
     /// # Errors
-    /// Status 3 when there is no engine, status 1 when it refused.
+    /// Status 3 when there is no engine, or when a container or network remains.
     pub fn run(&self) -> Result<(usize, usize), ExitError> {
         let filter = escaped(&json!({ "label": [format!("{LABEL}={}", self.network)] }).to_string());
-        let mut removed = 0;
+        let list = format!("/containers/json?all=true&filters={filter}");
+        let containers = self.remove_all(&list, |id| format!("/containers/{id}?force=true&v=true"));
+        let networks =
+            self.remove_all(&format!("/networks?filters={filter}"), |id| format!("/networks/{id}"));
+        Ok((containers?, networks?))
+    }
+
+    /// Deletes the objects in `list` until the list is empty, and returns their number.
+    ///
+    /// The engine answers 409 while a container is already being removed, and refuses to remove a network that such a container
+    /// is still attached to. A refusal therefore counts only if the object is still there in the last round.
+    fn remove_all(&self, list: &str, path_of: impl Fn(&str) -> String) -> Result<usize, ExitError> {
+        let mut seen = BTreeSet::new();
+        let mut failure = None;
         for round in 0..ROUNDS_MAX {
-            let containers = self.ids(&format!("/containers/json?all=true&filters={filter}"))?;
-            if containers.is_empty() && round > 0 {
-                break;
+            let ids = self.ids(list)?;
+            if ids.is_empty() && round > 0 {
+                return Ok(seen.len());
             }
-            for id in &containers {
-                self.done("DELETE", &format!("/containers/{id}?force=true&v=true"))?;
+            failure = None;
+            for id in ids {
+                failure = failure.or(self.done("DELETE", &path_of(&id)).err());
+                seen.insert(id);
             }
-            removed += containers.len();
             std::thread::sleep(LATECOMERS);
         }
-        let networks = self.ids(&format!("/networks?filters={filter}"))?;
-        for id in &networks {
-            self.done("DELETE", &format!("/networks/{id}"))?;
-        }
-        Ok((removed, networks.len()))
+        failure.map_or(Ok(seen.len()), Err)
     }
 
     fn ids(&self, path: &str) -> Result<Vec<String>, ExitError> {
@@ -107,5 +119,65 @@ impl Sweep {
         let mut body = Vec::new();
         answer.take(ANSWER_MAX).read_to_end(&mut body)?;
         Ok((status, serde_json::from_slice(&body).unwrap_or(Value::Null)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::os::unix::net::UnixListener;
+
+    /// Sweeps a mock engine with the containers `a1`, `a2` and the network `b1`. Each object is refused with 409 as many times
+    /// as `refusals` says. Returns the outcome and the objects that remain.
+    fn sweep(refusals: [usize; 3]) -> (Result<(usize, usize), ExitError>, Vec<&'static str>) {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let engine = std::thread::spawn(move || {
+            let mut objects: Vec<_> = ["a1", "a2", "b1"].into_iter().zip(refusals).collect();
+            for stream in listener.incoming() {
+                let stream = stream.unwrap();
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                let Some(request) = head.first() else { break };
+                let (status, body) = respond(request, &mut objects);
+                write!(&stream, "HTTP/1.0 {status} X\r\n\r\n{body}").unwrap();
+            }
+            objects.into_iter().map(|(id, _)| id).collect()
+        });
+        let sweep = Sweep { socket, network: "net".into() };
+        let outcome = sweep.run();
+        // A connection without a request ends the engine.
+        sweep.find_engine().unwrap();
+        (outcome, engine.join().unwrap())
+    }
+
+    fn respond(request: &str, objects: &mut Vec<(&str, usize)>) -> (u16, Value) {
+        if request.starts_with("GET") {
+            let prefix = if request.contains("/networks") { 'b' } else { 'a' };
+            let listed = objects.iter().filter(|(id, _)| id.starts_with(prefix));
+            return (200, listed.map(|(id, _)| json!({ "Id": id })).collect());
+        }
+        let index = objects.iter().position(|(id, _)| request.contains(&format!("/{id}"))).unwrap();
+        if objects[index].1 > 0 {
+            objects[index].1 -= 1;
+            return (409, json!({ "message": "in progress" }));
+        }
+        objects.remove(index);
+        (200, Value::Null)
+    }
+
+    #[test]
+    fn refusals_are_retried_and_each_object_is_counted_once() {
+        let (outcome, left) = sweep([2, 0, 1]);
+        assert_eq!((outcome.ok(), left), (Some((2, 1)), vec![]));
+    }
+
+    #[test]
+    fn a_container_that_stays_is_reported_after_the_others_are_removed() {
+        let (outcome, left) = sweep([usize::MAX, 0, 0]);
+        assert!(outcome.is_err_and(|error| error.sentence.contains("409: in progress")));
+        assert_eq!(left, ["a1"]);
     }
 }
