@@ -170,10 +170,21 @@ def test_containers_killed_under_load_cost_no_request():
 def test_a_container_that_hangs_is_replaced():
     with beside("--replicas", "2", "--heartbeat-interval", "200ms") as balancer:
         balancer.settled(2)
-        before = process_of("Server-1")
+        before, container = process_of("Server-1"), engine.ask("GET", "/containers/Server-1/json")[1]["Id"]
         os.kill(before, signal.SIGSTOP)
         until(lambda: process_of("Server-1") not in (0, before), "another container has the name")
         balancer.settled(2)
+        kills = ["--filter", "event=kill", "--filter", f"container={container}", "--format", "{{.Actor.Attributes.signal}}"]
+        signals = engine.docker("events", "--since", "1", "--until", str(time.time()), *kills)[1].split()
+        assert signals[:2] == ["2", "9"], signals
+
+
+def test_the_output_of_containers_is_logged():
+    log = pathlib.Path(engine.folder, "balancer.log")
+    balancer = beside("--replicas", "1", "--docker-image", "ringwise-balancer")
+    balancer.under = ["sh", "-c", f'exec "$@" 2>{log}', "sh"]
+    with balancer:
+        until(lambda: "Server-1: READY balancer http=" in log.read_text(), log.read_text)
 
 
 def test_an_engine_that_ends_and_comes_back():

@@ -72,7 +72,7 @@ TABLE = [
     (b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03" + b"\0" * 50, 400, "9110 9.1 TLS to a plain port"),
     (GET + b"X: " + b"a" * 70000 + b"\r\n\r\n", 431, "6585 5 a long head"),
     (GET + b"X: a\r\n" * 200 + b"\r\n", 431, "6585 5 many headers"),
-    (b"GET /" + b"a" * 9000 + b" HTTP/1.1\r\nHost: a\r\n\r\n", 414, "9112 3 a long target"),
+    (b"GET /" + b"a" * 17000 + b" HTTP/1.1\r\nHost: a\r\n\r\n", 414, "9112 3 a long target"),
     (b"GET /home HTTP/2.0\r\nHost: a\r\n\r\n", 505, "9110 15.6.6 an unknown version"),
     (b"GET /home HTTP/1.2\r\nHost: a\r\n\r\n", 505, "9110 15.6.6 a later version"),
     (b"GET /home HTTP/0.9\r\nHost: a\r\n\r\n", 505, "9110 15.6.6 an earlier version"),

@@ -7,7 +7,6 @@ mod algorithm_shares;
 mod explain;
 mod reports;
 
-use crate::config::Config;
 use crate::control::{JSON, error_body};
 use crate::message::Context;
 use crate::proxy::Proxy;
@@ -149,14 +148,14 @@ impl AdminPort {
         proxy.respond(conn, status, content_type, text.as_bytes(), cx);
     }
 
-    /// The configuration was read again, or could not be and stays as it was. What only a restart can change is listed.
+    /// Responds to the requests for a reload, with the settings that are not in effect or with the reason for its failure.
     pub(crate) fn on_reload(
         &mut self,
-        outcome: Result<&Config, &str>,
+        outcome: Result<Vec<Box<str>>, &str>,
         proxy: &mut Proxy,
         cx: &mut impl Context,
     ) {
-        let (status, text) = match outcome.map(|config| &config.needs_restart) {
+        let (status, text) = match outcome {
             Ok(held) => {
                 (200, format!("{}\n", json!({ "message": { "held_back": held }, "status": "successful" })))
             }

@@ -1,11 +1,19 @@
 //! The configuration: every limit and timeout of the balancer, with how to choose it and what it costs.
 
-use crate::access_log::AccessLogConfig;
+use crate::access_log::{AccessLogConfig, LogSink};
 use crate::balancing::Algorithm;
 use machine::{Address, Signal};
 use std::time::Duration;
 pub use web::Network;
 use wire::http;
+
+/// The shortest default of [`Settings::restart_after`].
+const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
+
+/// The limits for responses of replicas: the largest heads that the parser supports.
+pub(crate) fn response_limits() -> http::Limits {
+    http::Limits { head_max: http::HEAD_CEILING, fields_max: http::FIELDS_CEILING, ..http::Limits::default() }
+}
 
 /// From what the key of a request is made: requests with the same key go to the same replica.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -19,6 +27,14 @@ pub enum KeyFrom {
     Header(Box<str>),
     /// The client's address.
     ClientIp,
+}
+
+impl KeyFrom {
+    /// Whether the key identifies a client, whose session may exist on only one replica.
+    #[must_use]
+    pub const fn identifies_client(&self) -> bool {
+        matches!(self, Self::Header(_) | Self::ClientIp)
+    }
 }
 
 /// Who runs the replicas.
@@ -92,7 +108,7 @@ pub struct Timeouts {
     pub start: Duration,
     /// From the stop signal to SIGKILL.
     pub stop: Duration,
-    /// For requests in flight to a replica that is removed.
+    /// The time that requests in flight get to finish when their replica is removed or restarted.
     pub drain: Duration,
     /// How long a new replica takes less than its share.
     pub slow_start: Duration,
@@ -146,9 +162,9 @@ impl HealthCheck {
 pub struct HealthConfig {
     /// What is checked.
     pub check: HealthCheck,
-    /// Between two checks, and how long one may take.
+    /// The time between two checks.
     pub interval: Duration,
-    /// After so many failed checks in a row a replica is dead.
+    /// After this many consecutive failed checks, a replica gets no new requests.
     pub max_fail: u32,
     /// After so many failed connections in a row on one core a replica is ejected. 0: never.
     pub eject_after: u32,
@@ -198,7 +214,7 @@ pub struct Config {
     pub driver: Driver,
     /// The environment of replicas that are processes, besides `PORT` and `HOST`.
     pub replica_env: Vec<(Box<str>, Box<str>)>,
-    /// Whether the standard error of replicas that are processes is the program's own; else nobody sees it.
+    /// Whether replica processes write their output to the program's standard error. Otherwise the output is discarded.
     pub shows_output: bool,
     /// How often the names of static replicas are looked up again.
     pub resolve_interval: Duration,
@@ -210,7 +226,7 @@ pub struct Config {
     pub timeouts: Timeouts,
     /// Headers about the client and the proxy.
     pub forwarded_headers: ForwardedHeaders,
-    /// Limits of heads and bodies.
+    /// Limits of request heads and bodies.
     pub limits: http::Limits,
     /// Where each request gets a line, if anywhere.
     pub access_log: Option<AccessLogConfig>,
@@ -252,6 +268,38 @@ impl Config {
             warn: None,
             inform: None,
             needs_restart: Vec::new(),
+        }
+    }
+}
+
+/// A [`Config`] with further settings. `Balancer<Settings>` takes it in place of a `Config`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The basic configuration.
+    pub config: Config,
+    /// The timeout of one health check. The default is the interval between checks.
+    pub health_timeout: Duration,
+    /// How long a process or container may stay unhealthy before it is drained and restarted; `None` for never.
+    ///
+    /// A replica that serves one request at a time cannot answer checks while it works. The default is therefore the response
+    /// timeout, and at least a minute.
+    pub restart_after: Option<Duration>,
+    /// The time that requests get in a shutdown, before their clients are disconnected and the replicas are stopped. By default
+    /// they get the whole shutdown, and the replicas are stopped in its last second.
+    pub shutdown_drain: Option<Duration>,
+    /// Receives the lines that containers print. By default they are not read.
+    pub container_output: Option<LogSink>,
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        Self {
+            health_timeout: config.health.interval,
+            restart_after: Some(config.timeouts.response.max(RESTART_AFTER_MIN)),
+            shutdown_drain: None,
+            container_output: None,
+            config,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The control plane, on core 0: it carries out what the [`ReplicaRegistry`] decides, and reports back what came of it.
 
-use crate::config::{Config, Driver};
+use crate::config::{Config, Driver, Settings};
 use crate::control::after_upgrade::Forwarding;
 use crate::control::{ControlRequest, Requester};
 use crate::docker::{ContainerEvent, Engine};
@@ -30,15 +30,19 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(crate) fn new(shard: ShardInfo, config: &Config, seed: &Seed) -> Self {
+    pub(crate) fn new(shard: ShardInfo, settings: &Settings, seed: &Seed) -> Self {
+        let config = &settings.config;
         let engine = match &config.driver {
-            Driver::Docker(docker) => Some(Engine::new(docker, config.timeouts.stop, config.stop_signal)),
+            Driver::Docker(docker) => {
+                let engine = Engine::new(docker, config.timeouts.stop, config.stop_signal);
+                Some(engine.with_output(settings.container_output.clone()))
+            }
             Driver::Process { .. } | Driver::Static(_) => None,
         };
         Self {
             shard,
             config: config.clone(),
-            registry: ReplicaRegistry::new(config, shard.cores, seed),
+            registry: ReplicaRegistry::new(settings, shard.cores, seed),
             probes: Probes::default(),
             engine,
             forwarding: Forwarding::default(),
@@ -59,14 +63,20 @@ impl Controller {
         self.registry.begin(cx.now());
     }
 
-    pub(crate) fn reload(&mut self, config: &Config, now: Instant) {
-        self.config = config.clone();
-        self.registry.reload(config, now);
+    pub(crate) fn reload(&mut self, settings: &Settings, now: Instant) {
+        self.config = settings.config.clone();
+        if let Some(engine) = &mut self.engine {
+            engine.set_stop_timeout(self.config.timeouts.stop);
+        }
+        self.registry.reload(settings, now);
     }
 
-    /// The program ends. After a hot upgrade the next process answers control requests.
-    pub(crate) fn shut_down(&mut self) {
+    /// Begins the shutdown. After a hot upgrade, the next process answers control requests and logs the output of containers.
+    pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
         self.has_successor = self.registry.has_exported();
+        if let Some(engine) = self.engine.as_mut().filter(|_| self.has_successor) {
+            engine.stop_following_output(cx);
+        }
     }
 
     pub(crate) fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) {
@@ -111,7 +121,8 @@ impl Controller {
     pub(crate) fn on_message(&mut self, core: CoreId, message: &ArchivedMessage, cx: &mut impl Context) {
         match message {
             ArchivedMessage::ReplicaIdle { index, id } => {
-                self.registry.on_idle(ReplicaInstance::new(index.to_native(), id.to_native()), cx.now());
+                let instance = ReplicaInstance::new(index.to_native(), id.to_native());
+                self.registry.on_idle(instance, core, cx.now());
             }
             ArchivedMessage::ReplicaFailing { index, id } => {
                 self.registry.on_failing(ReplicaInstance::new(index.to_native(), id.to_native()), cx.now());
@@ -205,9 +216,8 @@ impl Controller {
                     engine.remove(replica, &id, mode, cx);
                 }
             }
-            Action::CheckHealth(replica, at) => {
+            Action::CheckHealth(replica, at, by) => {
                 let check = self.registry.health_check_of(replica);
-                let by = cx.now() + self.config.health.interval;
                 self.probes.check_health(replica, at, &check, by, cx);
             }
             Action::CancelProbes(replica) => self.probes.cancel(replica, cx),

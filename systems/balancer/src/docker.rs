@@ -11,13 +11,16 @@
 mod api_call;
 mod container_spec;
 mod lifecycle;
+mod output;
 
+use crate::access_log::LogSink;
 use crate::config::Docker;
 use crate::message::Context;
 use crate::replica_id::ReplicaInstance;
 use api_call::{ApiVersion, Call, request};
 use container_spec::{label_filter, labels};
 use machine::{Address, ConnId, Dial, Input, Instant, Now, Signal};
+use output::OutputLines;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,11 +69,13 @@ enum Step {
     WatchEvents,
     /// Reads the log of a container that died early; its id, and how it ended.
     ReadLog(Box<str>, String),
+    /// The stream of a container's standard output and standard error.
+    FollowOutput(OutputLines),
     Create(NewContainer),
     /// Finds out whose container has the name.
     InspectNamesake(NewContainer),
     RemoveNamesake(NewContainer),
-    Start(ReplicaInstance, Box<str>),
+    Start(NewContainer, Box<str>),
     Inspect(ReplicaInstance, Box<str>),
     /// Reads the log of a new container that does not run; its id, and how it ended.
     ReadStartLog(ReplicaInstance, Box<str>, String),
@@ -105,6 +110,7 @@ pub struct Engine {
     /// From the stop signal to SIGKILL, in whole seconds.
     grace: Duration,
     stop_signal: Signal,
+    output: Option<LogSink>,
     version: Option<ApiVersion>,
     calls: BTreeMap<ConnId, Call<Step>>,
     setup: Setup,
@@ -127,8 +133,9 @@ impl Engine {
     pub fn new(config: &Docker, grace: Duration, stop_signal: Signal) -> Self {
         Self {
             config: config.clone(),
-            grace: Duration::from_secs(grace.as_secs().max(1)),
+            grace: whole_seconds(grace),
             stop_signal,
+            output: None,
             version: None,
             calls: BTreeMap::new(),
             setup: Setup::NotBegun,
@@ -140,6 +147,11 @@ impl Engine {
             events_missed_since: None,
             events: Vec::new(),
         }
+    }
+
+    /// Applies a reloaded stop timeout.
+    pub(crate) fn set_stop_timeout(&mut self, timeout: Duration) {
+        self.grace = whole_seconds(timeout);
     }
 
     /// Containers of the previous process that go on serving.
@@ -235,7 +247,7 @@ impl Engine {
             _ => self.version.or(Some(ApiVersion::to_use(&Value::Null))),
         };
         let deadline = match step {
-            Step::WatchEvents => None,
+            Step::WatchEvents | Step::FollowOutput(_) => None,
             Step::Stop(..) => Some(cx.now() + self.grace + RESPONSE_TIMEOUT),
             _ => Some(cx.now() + RESPONSE_TIMEOUT),
         };
@@ -252,6 +264,9 @@ impl Engine {
         if call.step == Step::WatchEvents && call.is_success() {
             let events = call.take_lines();
             self.on_deaths(&events, cx);
+        }
+        if let Some(call) = self.calls.get_mut(&conn) {
+            output::forward(call, self.output.as_ref());
         }
         match is_whole {
             Ok(false) => {}
@@ -331,6 +346,11 @@ impl Engine {
             }
         }
     }
+}
+
+/// Rounds a stop timeout up to the whole seconds that the engine takes.
+fn whole_seconds(timeout: Duration) -> Duration {
+    Duration::from_secs(timeout.as_secs().saturating_add(u64::from(timeout.subsec_nanos() > 0)))
 }
 
 /// With percent-encoding for all but what may stand in a query as it is.

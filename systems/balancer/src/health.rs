@@ -42,8 +42,9 @@ impl FailureCounts {
 
 /// Counts one more, and begins anew at the limit.
 fn count(failures: &mut u32, limit: u32) -> bool {
-    *failures += 1;
-    let is_reached = *failures == limit;
+    *failures = failures.saturating_add(1);
+    // A reload may have lowered the limit below the count.
+    let is_reached = limit > 0 && *failures >= limit;
     if is_reached {
         *failures = 0;
     }
@@ -58,7 +59,7 @@ pub(crate) fn can_eject(ejected: usize, replicas: usize) -> bool {
 /// Counts one more ejection of a replica, and gives its time.
 pub(crate) fn ejection_time(ejections: &mut u32, config: &HealthConfig) -> Duration {
     *ejections = (*ejections + 1).min(EJECTIONS_COUNTED_MAX);
-    config.eject_for * *ejections
+    config.eject_for.saturating_mul(*ejections)
 }
 
 /// When the health of one replica is checked.
@@ -66,42 +67,52 @@ pub(crate) fn ejection_time(ejections: &mut u32, config: &HealthConfig) -> Durat
 pub(crate) struct CheckSchedule {
     /// When the next check is due; or until when the one under way may take.
     pub(crate) next_tick: Instant,
-    is_under_way: bool,
+    /// When the check that is under way began.
+    begun_at: Option<Instant>,
     /// Failed in a row.
     pub(crate) misses: u32,
 }
 
 impl CheckSchedule {
     pub(crate) fn new(first: Instant) -> Self {
-        Self { next_tick: first, is_under_way: false, misses: 0 }
+        Self { next_tick: first, begun_at: None, misses: 0 }
     }
 
-    /// The next is due then.
+    /// Ends the check that is under way, if any, and schedules the next one.
     pub(crate) fn schedule(&mut self, at: Instant) {
-        (self.next_tick, self.is_under_way) = (at, false);
+        (self.next_tick, self.begun_at) = (at, None);
     }
 
-    /// One is under way, and has failed by then.
-    pub(crate) fn begun(&mut self, deadline: Instant) {
-        (self.next_tick, self.is_under_way) = (deadline, true);
+    /// Brings the next check forward to `at`, unless it is under way or due earlier.
+    pub(crate) fn schedule_by(&mut self, at: Instant) {
+        if self.begun_at.is_none() {
+            self.next_tick = self.next_tick.min(at);
+        }
+    }
+
+    /// Records the start of a check that fails at `deadline`.
+    pub(crate) fn begin(&mut self, now: Instant, deadline: Instant) {
+        (self.next_tick, self.begun_at) = (deadline, Some(now));
+    }
+
+    /// How long the current check has been under way; zero if there is none.
+    pub(crate) fn elapsed(&self, now: Instant) -> Duration {
+        self.begun_at.map_or(Duration::ZERO, |at| now.since(at))
     }
 
     pub(crate) fn is_due(&self, now: Instant) -> bool {
-        !self.is_under_way && self.next_tick <= now
+        self.begun_at.is_none() && self.next_tick <= now
     }
 
-    /// Whether one is under way for too long.
+    /// Whether the current check has timed out.
     pub(crate) fn is_overdue(&self, now: Instant) -> bool {
-        self.is_under_way && self.next_tick <= now
+        self.begun_at.is_some() && self.next_tick <= now
     }
 
-    /// Counts a check that failed. True when there were too many: the replica is dead.
+    /// Counts a failed check and schedules the next one. Returns whether the replica is unhealthy.
     pub(crate) fn fail(&mut self, now: Instant, config: &HealthConfig) -> bool {
-        self.misses += 1;
-        // A replica that refuses at once is checked again when the interval is over.
-        if core::mem::take(&mut self.is_under_way) {
-            self.next_tick = self.next_tick.max(now);
-        }
+        self.misses = self.misses.saturating_add(1);
+        self.schedule(now + config.interval.saturating_sub(self.elapsed(now)));
         self.misses >= config.max_fail
     }
 }

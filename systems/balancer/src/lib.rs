@@ -7,6 +7,7 @@
 //!
 //! What holds always:
 //! - a request goes to a replica that has passed a health check, and never to one that is being removed;
+//! - a failed health check only stops new requests, and a replica gets its stop signal before SIGKILL;
 //! - at most `replica_max` requests are in flight to a replica, over all cores; the rest wait in their order;
 //! - a request is retried only if that cannot do harm (by its method, and with all of its body);
 //! - memory is bounded by connections: a side is paused when the other cannot take its bytes;
@@ -43,6 +44,6 @@ pub mod replicas;
 pub mod service;
 mod whole_response;
 
-pub use config::Config;
+pub use config::{Config, Settings};
 pub use replica_id::{ReplicaIndex, ReplicaInstance};
 pub use service::Balancer;

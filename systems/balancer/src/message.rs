@@ -47,7 +47,7 @@ pub enum ReplicaChange {
     },
     /// It gets no requests for a while, unless every other is ejected too.
     Eject,
-    /// It gets requests again.
+    /// It gets requests again, after [`ReplicaChange::Eject`] or [`ReplicaChange::Drain`].
     Readmit,
     /// It gets no new requests; core 0 waits for [`Message::ReplicaIdle`].
     Drain,

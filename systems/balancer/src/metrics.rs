@@ -3,6 +3,7 @@
 use crate::replica_id::ReplicaIndex;
 use hdrhistogram::Histogram;
 use machine::Metrics;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// How many replicas serve.
@@ -30,7 +31,13 @@ pub(crate) fn errors_of(status: u16) -> String {
 /// Longer times are counted as this: five minutes, in microseconds.
 const LONGEST_US: u64 = 300_000_000;
 
-/// What one core counted of its requests.
+/// How many former replicas keep a counter of their own. The counts of older ones are added to [`FORGOTTEN`].
+const FORMER_MAX: usize = 1024;
+
+/// A label that is not a valid replica name.
+const FORGOTTEN: &str = "(removed)";
+
+/// The counters of one core. Requests to the balancer itself are not counted.
 #[derive(Debug)]
 pub(crate) struct RequestMetrics {
     pub(crate) requests: u64,
@@ -41,6 +48,10 @@ pub(crate) struct RequestMetrics {
     errors: [u64; 3],
     /// By replica index: the name of the last replica there, and its responses. They go on when it is replaced.
     responses: Vec<(Box<str>, u64)>,
+    /// The counters of replicas whose index was reused, oldest first. A replica of the same name continues its counter.
+    former: VecDeque<(Box<str>, u64)>,
+    /// Responses of the replicas that were evicted from `former`.
+    forgotten: u64,
     /// Times of all requests but the last seconds'.
     times: Histogram<u64>,
     /// Those since the last [`RequestMetrics::rotate`], and between the two before: each is recorded once.
@@ -57,20 +68,48 @@ impl RequestMetrics {
             rejected: 0,
             errors: [0; 3],
             responses: Vec::new(),
+            former: VecDeque::new(),
+            forgotten: 0,
             times: empty(),
             recent_times: [empty(), empty()],
         }
     }
 
-    /// A replica has joined: counts of another one at that index are dropped.
+    /// Counts the responses at `index` under `name` from now on. The counter of a name never decreases.
     pub(crate) fn add_replica(&mut self, index: ReplicaIndex, name: &str) {
         if self.responses.len() <= index.as_usize() {
             self.responses.resize(index.as_usize() + 1, (Box::default(), 0));
         }
-        let entry = &mut self.responses[index.as_usize()];
-        if &*entry.0 != name {
-            *entry = (name.into(), 0);
+        if &*self.responses[index.as_usize()].0 == name {
+            return;
         }
+        let found = self.former.iter().position(|(former, _)| &**former == name);
+        let entry =
+            found.and_then(|position| self.former.remove(position)).unwrap_or_else(|| (name.into(), 0));
+        let previous = core::mem::replace(&mut self.responses[index.as_usize()], entry);
+        if !previous.0.is_empty() {
+            self.retire(previous);
+        }
+    }
+
+    fn retire(&mut self, (name, count): (Box<str>, u64)) {
+        match self.former.iter_mut().find(|(former, _)| *former == name) {
+            Some((_, sum)) => *sum += count,
+            None => self.former.push_back((name, count)),
+        }
+        if self.former.len() > FORMER_MAX {
+            self.forgotten += self.former.pop_front().map_or(0, |(_, count)| count);
+        }
+    }
+
+    /// Sums the responses by name. A name is at two indices if it was added again while its namesake was draining.
+    fn responses_by_name(&self) -> BTreeMap<&str, u64> {
+        let mut sums = BTreeMap::new();
+        for (name, count) in self.responses.iter().chain(&self.former).filter(|(name, _)| !name.is_empty()) {
+            *sums.entry(&**name).or_default() += count;
+        }
+        sums.extend((self.forgotten > 0).then_some((FORGOTTEN, self.forgotten)));
+        sums
     }
 
     pub(crate) fn count_response(&mut self, index: ReplicaIndex, took: Duration) {
@@ -104,7 +143,7 @@ impl RequestMetrics {
         replicas: Option<(usize, usize)>,
         into: &mut Metrics,
     ) {
-        into.counter("balancer_requests_total", "requests read", self.requests);
+        into.counter("balancer_requests_total", "requests received for the replicas", self.requests);
         into.counter("balancer_retries_total", "requests sent to a second replica", self.retries);
         into.counter(
             "balancer_refused_total",
@@ -122,8 +161,8 @@ impl RequestMetrics {
         for (name, help, value) in gauges {
             into.gauge(*name, help, *value as i64);
         }
-        for (name, count) in self.responses.iter().filter(|(name, _)| !name.is_empty()) {
-            into.counter(responses_of(name), "requests answered by a replica", *count);
+        for (name, count) in self.responses_by_name() {
+            into.counter(responses_of(name), "requests answered by a replica", count);
         }
         if let Some((healthy, listed)) = replicas {
             into.gauge(REPLICAS_HEALTHY, "replicas that serve", healthy as i64);
@@ -139,5 +178,37 @@ impl RequestMetrics {
             &recent,
         );
         into.histogram(REQUEST_TIME, "from a request's head to its answer's end, in microseconds", &all);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::Seed;
+
+    #[test]
+    fn counters_survive_the_reuse_of_names_and_indices() {
+        let mut rng = Seed::new(1).stream("joins");
+        let mut metrics = RequestMetrics::new();
+        let mut expected: BTreeMap<&str, u64> = BTreeMap::new();
+        for _ in 0..1000 {
+            let name = ["a", "b", "c", "d", "e"][rng.below(5) as usize];
+            let index = ReplicaIndex(rng.below(3) as u16);
+            metrics.add_replica(index, name);
+            metrics.count_response(index, Duration::ZERO);
+            *expected.entry(name).or_default() += 1;
+            assert_eq!(metrics.responses_by_name(), expected);
+        }
+    }
+
+    #[test]
+    fn the_number_of_counters_is_bounded_and_their_sum_is_kept() {
+        let mut metrics = RequestMetrics::new();
+        for number in 0..2000 {
+            metrics.add_replica(ReplicaIndex(0), &number.to_string());
+            metrics.count_response(ReplicaIndex(0), Duration::ZERO);
+        }
+        let sums = metrics.responses_by_name();
+        assert_eq!((sums.len(), sums.values().sum()), (FORMER_MAX + 2, 2000));
     }
 }

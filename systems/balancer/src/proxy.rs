@@ -121,13 +121,19 @@ impl Proxy {
     /// Writes the metrics of this core; core 0 adds how many replicas serve and how many there should be.
     pub(crate) fn write_metrics(&self, replicas: Option<(usize, usize)>, into: &mut Metrics) {
         let waiting = self.clients.iter().filter(|(_, client)| client.phase == Phase::Queued).count();
+        let clients = self.clients.iter().filter(|(_, client)| client.port == ClientPort::Traffic).count();
         let gauges = [
-            ("balancer_clients", "open connections of clients", self.clients.len()),
+            ("balancer_clients", "open connections on the traffic port", clients),
             ("balancer_waiting", "requests that wait for a replica", waiting),
             ("balancer_upstreams", "open connections to replicas", self.upstreams.len()),
             ("balancer_in_flight", "requests in flight to replicas", self.view.in_flight() as usize),
-            ("balancer_changes", "changes of replicas seen", self.view.changes() as usize),
+            (
+                "balancer_changes",
+                "the same as balancer_changes_total, as a gauge",
+                self.view.changes() as usize,
+            ),
         ];
+        into.counter("balancer_changes_total", "changes to the table of replicas", self.view.changes());
         self.metrics.write(&gauges, replicas, into);
     }
 
@@ -144,6 +150,18 @@ impl Proxy {
                 self.set_deadline(conn, cx.now() + LINGER, cx);
             } else {
                 self.close_client(conn, cx);
+            }
+        }
+    }
+
+    /// Ends all client connections at the drain timeout. A request whose response has not begun gets status 503.
+    pub(crate) fn disconnect_clients(&mut self, cx: &mut impl Context) {
+        let clients: Vec<(ConnId, Phase)> =
+            self.clients.iter().map(|(conn, client)| (conn, client.phase)).collect();
+        for (conn, phase) in clients {
+            match phase {
+                Phase::Queued | Phase::Sent => self.reject(conn, 503, "The balancer is shutting down", cx),
+                _ => self.abort_client(conn, cx),
             }
         }
     }

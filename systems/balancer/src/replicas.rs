@@ -13,6 +13,7 @@ mod hot_upgrade;
 mod removal;
 mod replacement;
 mod replica;
+mod rollout;
 mod start;
 mod static_addresses;
 mod watched_names;
@@ -21,7 +22,7 @@ pub use replica::Replica;
 pub(crate) use replica::ReplicaState;
 
 use crate::balancing::{Algorithm, hash_ring};
-use crate::config::{Config, Driver};
+use crate::config::{Config, Driver, Settings};
 use crate::control::{self, ControlError, ControlRequest, Requester, replica_names};
 use crate::docker::StopMode;
 use crate::message::{ControlAction, ReplicaChange};
@@ -29,7 +30,9 @@ use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use health_reports::Reported;
 use hot_upgrade::UpgradePhase;
 use machine::{Address, ChildId, Instant, Now, Rng, Seed, Signal, Ticket};
+use rollout::Rollout;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use watched_names::WatchedName;
 
 /// What is to be done, by the [`Controller`](crate::controller::Controller).
@@ -42,8 +45,8 @@ pub(crate) enum Action {
     StartContainer(ReplicaInstance, Box<str>),
     /// Stop and remove a container; [`ReplicaRegistry::on_container_removed`] follows.
     RemoveContainer(ReplicaInstance, Box<str>, StopMode),
-    /// Find out whether the replica there is healthy; [`ReplicaRegistry::on_checked`] follows.
-    CheckHealth(ReplicaInstance, Address),
+    /// Check the replica at this address, until this deadline; [`ReplicaRegistry::on_checked`] follows.
+    CheckHealth(ReplicaInstance, Address, Instant),
     CancelProbes(ReplicaInstance),
     Signal(ChildId, Signal),
     /// Take over a process that the program started before an upgrade.
@@ -65,6 +68,9 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub struct ReplicaRegistry {
     config: Config,
+    health_timeout: Duration,
+    restart_after: Option<Duration>,
+    rollout: Rollout,
     cores: u16,
     /// In the order in which they were added.
     replicas: Vec<Replica>,
@@ -90,7 +96,8 @@ pub struct ReplicaRegistry {
 }
 
 impl ReplicaRegistry {
-    pub(crate) fn new(config: &Config, cores: u16, seed: &Seed) -> Self {
+    pub(crate) fn new(settings: &Settings, cores: u16, seed: &Seed) -> Self {
+        let config = &settings.config;
         let mut ports = seed.stream("ports");
         let next_port = match &config.driver {
             Driver::Process { ports: (first, last), .. } => {
@@ -100,6 +107,9 @@ impl ReplicaRegistry {
         };
         Self {
             config: config.clone(),
+            health_timeout: settings.health_timeout,
+            restart_after: settings.restart_after,
+            rollout: Rollout::new(config),
             cores,
             replicas: Vec::new(),
             additions: BTreeMap::new(),
@@ -144,6 +154,7 @@ impl ReplicaRegistry {
     pub(crate) fn begin(&mut self, now: Instant) {
         if self.has_imported {
             self.take_over(now);
+            self.report_held_back();
             return self.tick(now);
         }
         if let Driver::Static(addresses) = self.config.driver.clone() {
@@ -158,7 +169,17 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    pub(crate) fn reload(&mut self, config: &Config, now: Instant) {
+    pub(crate) fn reload(&mut self, settings: &Settings, now: Instant) {
+        let config = &settings.config;
+        self.health_timeout = settings.health_timeout;
+        self.restart_after = settings.restart_after;
+        // A shorter interval must not wait for the end of the longer one.
+        for replica in &mut self.replicas {
+            replica.checks.schedule_by(now + config.health.interval);
+        }
+        for name in &mut self.watched_names {
+            name.look_up_by(now + config.resolve_interval);
+        }
         let old = core::mem::replace(&mut self.config, config.clone());
         if self.has_exported() {
             // The next process has the replicas, and its own configuration.
@@ -167,6 +188,7 @@ impl ReplicaRegistry {
             self.drop_old_addresses(before, after);
             self.add_new_addresses(before, after, now);
         }
+        self.report_held_back();
         self.tick(now);
     }
 
@@ -228,6 +250,8 @@ impl ReplicaRegistry {
         }
         self.join_in_order(now);
         self.drain_obsolete(now);
+        self.restart_next_outdated(now);
+        self.stop_drained(now);
         self.replicas.retain(|replica| !(replica.is_leaving && matches!(replica.state, ReplicaState::Dead)));
         let mut room = self.room();
         for index in 0..self.replicas.len() {
@@ -250,14 +274,14 @@ impl ReplicaRegistry {
         let is_late = replica.state.deadline().is_some_and(|until| until <= now);
         match replica.state {
             ReplicaState::Starting { .. } if is_late => {
-                let why = self.why_late(index);
+                let why = self.why_late(index, now);
                 self.on_start_failed(index, &why, now);
             }
             ReplicaState::Ejected { .. } if is_late => {
                 replica.enter(ReplicaState::Healthy, now);
                 self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Readmit));
             }
-            ReplicaState::Draining { busy, .. } if is_late || busy == 0 => self.stop(index, now),
+            ReplicaState::Unhealthy { .. } => self.check_unhealthy(index, now),
             ReplicaState::Stopping { .. } if is_late => self.kill_process(index, now),
             _ => {}
         }
@@ -265,10 +289,20 @@ impl ReplicaRegistry {
 
     /// When [`ReplicaRegistry::tick`] is wanted next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
-        // Without room a replica waits until another has started or stopped, and that is an event of its own.
-        let has_room = self.room() > 0;
-        let of_replicas = self.replicas.iter().filter_map(|replica| next_tick_of(replica, has_room));
-        of_replicas.chain(self.next_lookup()).min()
+        // A replica that waits for room needs no timer: the start or stop of another replica is an event of its own.
+        let (can_start, can_stop) = (self.room() > 0, self.room_to_stop() > 0);
+        let of_replicas = self.replicas.iter().filter_map(|replica| {
+            let check = replica.state.is_checked().then_some(replica.checks.next_tick);
+            let deadline = match replica.state {
+                ReplicaState::Waiting { at } => can_start.then_some(at),
+                ReplicaState::Draining { until } => can_stop.then_some(until),
+                ReplicaState::Unhealthy { .. } => self.restart_due(replica),
+                ReplicaState::Ready if replica.joins_in_order => Some(addition::order_deadline(replica)),
+                state => state.deadline(),
+            };
+            check.into_iter().chain(deadline).min()
+        });
+        of_replicas.chain(self.next_lookup()).chain(self.rollout.begins_at).min()
     }
 
     /// How many more replicas may begin to start. Those that somebody else runs cost this machine nothing.
@@ -284,14 +318,4 @@ impl ReplicaRegistry {
 /// The names of all that do not leave, also of those that are being added.
 fn taken_names(replicas: &[Replica]) -> Vec<&str> {
     replicas.iter().filter(|replica| !replica.is_leaving).map(|replica| &*replica.name).collect()
-}
-
-fn next_tick_of(replica: &Replica, has_room: bool) -> Option<Instant> {
-    let check = replica.state.is_checked().then_some(replica.checks.next_tick);
-    let deadline = match replica.state {
-        ReplicaState::Waiting { at } => has_room.then_some(at),
-        ReplicaState::Ready if replica.joins_in_order => Some(addition::order_deadline(replica)),
-        state => state.deadline(),
-    };
-    check.into_iter().chain(deadline).min()
 }

@@ -5,7 +5,7 @@
 
 use crate::admin::AdminPort;
 use crate::balancing::{CoreView, Rotation};
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_address};
@@ -16,6 +16,7 @@ use machine::{
     ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
     Opened, Peer, Service, Ticket, TimerId,
 };
+use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ const CONTROL_CORE: CoreId = CoreId(0);
 const CONTROLLER: TimerId = TimerId(1);
 const CLEANUP: TimerId = TimerId(2);
 const SLOW_START: TimerId = TimerId(3);
-const STOP_REPLICAS: TimerId = TimerId(4);
+const DRAIN_OVER: TimerId = TimerId(4);
 const UNPLACED: TimerId = TimerId(5);
 const ACCESS_LOG: TimerId = TimerId(6);
 
@@ -37,12 +38,12 @@ const SLOW_START_INTERVAL: Duration = Duration::from_millis(20);
 const UNPLACED_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a line of the access log may wait for others.
 const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
-/// Replicas are stopped so long before the shutdown must be complete, whether clients are done or not.
+/// The least part of a shutdown that is left for stopping replicas, even if the drain timeout is not over.
 const STOP_TIME: Duration = Duration::from_secs(1);
 
-/// One core's share of the load balancer.
+/// One core's share of the load balancer. `C` is the type of its configuration: [`Config`] or [`Settings`].
 #[derive(Debug)]
-pub struct Balancer {
+pub struct Balancer<C = Config> {
     proxy: Proxy,
     controller: Option<Controller>,
     admin: AdminPort,
@@ -59,17 +60,20 @@ pub struct Balancer {
     /// Core 0 knows that the last client is gone.
     has_reported: bool,
     is_complete: bool,
+    shutdown_drain: Option<Duration>,
+    config_type: PhantomData<fn(C)>,
 }
 
-impl Service for Balancer {
-    type Config = Config;
+impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
+    type Config = C;
     type Message = Message;
 
-    fn start(config: &Config, cx: &mut impl Context) -> Self {
+    fn start(config: &C, cx: &mut impl Context) -> Self {
+        let settings: Settings = config.clone().into();
         let (shard, seed) = (cx.shard(), cx.seed());
         Self {
-            proxy: Proxy::new(shard, config, &seed),
-            controller: (shard.core == CONTROL_CORE).then(|| Controller::new(shard, config, &seed)),
+            proxy: Proxy::new(shard, &settings.config, &seed),
+            controller: (shard.core == CONTROL_CORE).then(|| Controller::new(shard, &settings, &seed)),
             admin: AdminPort::new(&seed),
             traffic: None,
             next_tick: None,
@@ -79,6 +83,8 @@ impl Service for Balancer {
             is_shutting_down: false,
             has_reported: false,
             is_complete: false,
+            shutdown_drain: settings.shutdown_drain,
+            config_type: PhantomData,
         }
     }
 
@@ -202,7 +208,10 @@ impl Service for Balancer {
                 self.is_logging = false;
                 self.proxy.access_log.flush();
             }
-            STOP_REPLICAS => {
+            DRAIN_OVER => {
+                if self.drain_timeout().is_some() {
+                    self.proxy.disconnect_clients(cx);
+                }
                 if let Some(controller) = &mut self.controller {
                     controller.registry.stop_all(cx.now());
                 }
@@ -233,12 +242,14 @@ impl Service for Balancer {
         self.after_event(cx);
     }
 
-    fn on_reload(&mut self, config: &Config, cx: &mut impl Context) {
-        self.proxy.reload(config, cx.shard());
+    fn on_reload(&mut self, config: &C, cx: &mut impl Context) {
+        let settings: Settings = config.clone().into();
+        self.shutdown_drain = settings.shutdown_drain;
+        self.proxy.reload(&settings.config, cx.shard());
         if let Some(controller) = &mut self.controller {
-            controller.reload(config, cx.now());
+            controller.reload(&settings, cx.now());
+            self.admin.on_reload(Ok(controller.registry.held_back()), &mut self.proxy, cx);
         }
-        self.admin.on_reload(Ok(config), &mut self.proxy, cx);
         self.after_event(cx);
     }
 
@@ -251,10 +262,11 @@ impl Service for Balancer {
         self.is_shutting_down = true;
         self.proxy.shut_down(self.has_exported, cx);
         if let Some(controller) = &mut self.controller {
-            controller.shut_down();
-            let span = by.since(cx.now());
-            cx.set_timer(STOP_REPLICAS, span.saturating_sub(STOP_TIME.min(span / 2)));
+            controller.shut_down(cx);
         }
+        let span = by.since(cx.now());
+        let latest = span.saturating_sub(STOP_TIME.min(span / 2));
+        cx.set_timer(DRAIN_OVER, self.drain_timeout().map_or(latest, |drain| drain.min(latest)));
         self.after_event(cx);
     }
 
@@ -292,7 +304,7 @@ impl Service for Balancer {
     }
 }
 
-impl Balancer {
+impl<C> Balancer<C> {
     /// After every event: hands on what the parts left to be done.
     fn after_event(&mut self, cx: &mut impl Context) {
         self.proxy.send_queued(cx);
@@ -375,6 +387,11 @@ impl Balancer {
             ArchivedReplicaChange::Leave => self.proxy.remove_replica(index, cx),
         }
         self.proxy.place_unplaced(cx);
+    }
+
+    /// The time that clients get in this shutdown. After a hot upgrade, they keep their connections until the process exits.
+    fn drain_timeout(&self) -> Option<Duration> {
+        self.shutdown_drain.filter(|_| !self.has_exported)
     }
 
     fn continue_slow_starts(&self, cx: &mut impl Context) {

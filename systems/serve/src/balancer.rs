@@ -14,10 +14,11 @@ use crate::ports::{Guard, Ports};
 use crate::service_manager;
 use balancer::config::HealthCheck;
 use balancer::demo_replica::{self, DemoReplica};
-use balancer::{Balancer, metrics};
+use balancer::{Balancer, Settings, metrics};
 use machine::Metrics;
 use options::{Action, BeReplica, Cli, DriverName, REPLICAS, Serve};
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig, UpgradeHandover};
+use reload::Reloader;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -74,16 +75,18 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
     let traffic = ports.bind("--listen", "http", SocketAddr::new(common.listen, asked.port), guard)?;
     let operators = SocketAddr::new(asked.admin_listen, asked.admin_port);
     let operators = ports.bind("--admin-listen", "admin", operators, guard)?;
-    let mut config = asked.config(traffic, operators, count)?;
-    config.access_log = asked.access_log()?;
-    let are_only_connected_to = config.health.check == HealthCheck::Connect;
-    let has_own_paths = config.control_on_traffic_port;
-    let mut plan = common.runtime("balancer", config, ports.into_addresses());
+    let mut settings = asked.settings(traffic, operators, count)?;
+    settings.config.access_log = asked.access_log()?;
+    settings.container_output = asked.container_output()?;
+    let are_only_connected_to = settings.config.health.check == HealthCheck::Connect;
+    let has_own_paths = settings.config.control_on_traffic_port;
+    let mut reloader = Reloader::new(asked, &settings, traffic, operators, count);
+    let mut plan = common.runtime("balancer", settings, ports.into_addresses());
+    plan.shutdown_timeout = asked.shutdown_timeout();
     plan.handover = handover;
     plan.upgrade_timeout = Some(asked.websocket_drain());
     plan.hot_upgrade = true;
-    let mut first = asked.clone();
-    plan.reload = Some(Box::new(move || reload::again(&mut first, traffic, operators, count)));
+    plan.reload = Some(Box::new(move || reloader.reload()));
     plan.supervisor = Some(keeper);
     let gatherer = plan.metrics.clone();
     let ready = move || {
@@ -116,7 +119,7 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
         let _ = std::thread::Builder::new().name("ready".into()).spawn(wait);
     });
     // Cores hand over their last lines when they are dropped.
-    let ended = reactor::run::<Balancer>(plan).map(drop);
+    let ended = reactor::run::<Balancer<Settings>>(plan).map(drop);
     access_log::finish();
     ended
 }

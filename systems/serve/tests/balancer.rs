@@ -54,6 +54,18 @@ fn what_cannot_be_is_said_with_a_status() {
         ("--health-path health", "no path such as /health"),
         ("--health-path / --health-status 2xx", "no range such as 200-399"),
         ("--access-log /nowhere/log", "--access-log /nowhere/log"),
+        ("--head-max 65kb", "between 64 bytes and 64kb"),
+        ("--head-max 0", "between 64 bytes and 64kb"),
+        ("--headers-max 0", "from 1 to 1024"),
+        ("--headers-max 1025", "from 1 to 1024"),
+        ("--health-interval 0", "at least 10ms"),
+        ("--health-timeout 0", "at least 10ms"),
+        ("--resolve-interval 0", "at least 10ms"),
+        ("--start-timeout 0", "at least 10ms"),
+        ("--eject-time 0", "at least 10ms"),
+        ("--replicas 1025", "room for 1024 replicas"),
+        ("--replica-ports 20000-20001", "ports for 2 replicas, and --replicas asks for 3"),
+        ("--key header:a:b", "header:NAME"),
         // The earlier name of an option.
         ("--heartbeat-interval soon", "--health-interval"),
     ] {

@@ -66,7 +66,8 @@ pub(super) fn replicas(
         entry["misses"] = json!(replica.checks.misses);
         entry["id"] = json!(replica.instance.id);
         entry["at"] = json!(replica.reached_at().map(|address| address.to_string()));
-        entry["trouble"] = json!(replica.last_error);
+        entry["trouble"] = json!(replica.problem());
+        entry["failed_starts"] = json!(replica.failed_starts);
     }
     let (recent, all) = (merged(cores, RECENT_REQUEST_TIME), merged(cores, REQUEST_TIME));
     let quantile = |times: &Option<Histogram<u64>>, part| {
@@ -92,7 +93,7 @@ pub(super) fn replicas(
         "p50_us": quantile(&recent, 0.5),
         "p99_us": quantile(&recent, 0.99),
         "p99_ever_us": quantile(&all, 0.99),
-        "held_back": config.needs_restart,
+        "held_back": registry.held_back(),
         "rings": algorithms,
     }))
 }

@@ -25,7 +25,7 @@ pub(crate) enum Rotation {
     In,
     /// Not for a while, because requests to it failed.
     Ejected,
-    /// Never again: core 0 learns when nothing is in flight to it.
+    /// It is unhealthy or about to be stopped. Core 0 is notified when nothing is in flight to it.
     Draining,
 }
 

@@ -89,7 +89,7 @@ impl<S> Call<S> {
 const LINE_SHOWN_MAX: usize = 300;
 
 /// Bytes before each piece of a log: the stream, three zeros, and the length, big-endian.
-const PIECE_HEAD: usize = 8;
+pub(super) const PIECE_HEAD: usize = 8;
 
 /// The last line that is not empty of a log, as the engine sends it.
 pub(super) fn last_log_line(log: &[u8]) -> Option<String> {

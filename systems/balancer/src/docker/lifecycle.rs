@@ -19,11 +19,12 @@ impl Engine {
             }
             Step::RemoveLeftover => self.end_setup_call(cx),
             Step::WatchEvents => self.on_events_ended(cx.clocks()),
+            Step::FollowOutput(lines) => lines.finish(self.output.as_ref()),
             Step::ReadLog(id, how) => self.events.push(ContainerEvent::Died(id, how)),
             Step::Create(NewContainer { replica, .. })
             | Step::InspectNamesake(NewContainer { replica, .. })
             | Step::RemoveNamesake(NewContainer { replica, .. }) => self.report_failed_start(replica, why),
-            Step::Start(replica, id) | Step::Inspect(replica, id) => {
+            Step::Start(NewContainer { replica, .. }, id) | Step::Inspect(replica, id) => {
                 self.remove_failed(replica, &id, why, cx);
             }
             Step::ReadStartLog(replica, id, how) => self.remove_failed(replica, &id, &how, cx),
@@ -49,6 +50,7 @@ impl Engine {
             Step::CreateNetwork | Step::RemoveLeftover => self.end_setup_call(cx),
             Step::ListLeftovers => self.remove_leftovers(&call.json(), cx),
             Step::WatchEvents => self.on_events_ended(cx.clocks()),
+            Step::FollowOutput(lines) => lines.finish(self.output.as_ref()),
             Step::ReadLog(id, how) => {
                 let how = with_last_log_line(how, &call.response.text);
                 self.events.push(ContainerEvent::Died(id.clone(), how));
@@ -59,12 +61,13 @@ impl Engine {
             Step::RemoveNamesake(container) => {
                 self.create(NewContainer { is_name_cleared: true, ..container.clone() }, cx);
             }
-            Step::Start(replica, id) if is_success => {
+            Step::Start(NewContainer { replica, name, .. }, id) if is_success => {
+                self.follow_output(name, id, "all", cx);
                 self.started.insert(id.clone(), cx.now());
                 let path = format!("/containers/{id}/json");
                 self.call(Step::Inspect(*replica, id.clone()), "GET", &path, None, cx);
             }
-            Step::Start(replica, id) => {
+            Step::Start(NewContainer { replica, .. }, id) => {
                 let why = format!("could not be started: {}", call.error());
                 self.remove_failed(*replica, id, &why, cx);
             }
@@ -79,9 +82,17 @@ impl Engine {
     }
 
     fn remove_leftovers(&mut self, response: &Value, cx: &mut impl Context) {
-        let ids = response.as_array().into_iter().flatten().filter_map(|container| container["Id"].as_str());
-        let ids: Vec<&str> =
-            ids.filter(|id| is_id(id) && self.adopted.iter().all(|adopted| **adopted != **id)).collect();
+        let mut ids = Vec::new();
+        for container in response.as_array().into_iter().flatten() {
+            let Some(id) = container["Id"].as_str().filter(|id| is_id(id)) else { continue };
+            if self.adopted.iter().any(|adopted| **adopted == *id) {
+                let name = container["Names"][0].as_str().unwrap_or(id).trim_start_matches('/');
+                // The previous process has logged the earlier lines.
+                self.follow_output(name, id, "0", cx);
+            } else {
+                ids.push(id);
+            }
+        }
         if let Setup::Pending(calls) = &mut self.setup {
             *calls += ids.len();
         }
@@ -99,7 +110,7 @@ impl Engine {
         match call.json()["Id"].as_str().filter(|id| call.is_success() && is_id(id)) {
             Some(id) => {
                 let path = format!("/containers/{id}/start");
-                self.call(Step::Start(container.replica, id.into()), "POST", &path, None, cx);
+                self.call(Step::Start(container.clone(), id.into()), "POST", &path, None, cx);
             }
             None => {
                 self.report_failed_start(container.replica, &format!("has no container: {}", call.error()));

@@ -3,7 +3,7 @@
 //! Each probe makes a new connection: a replica that answers on an old one and accepts no new ones is of no use. Each has one
 //! result, unless it is cancelled.
 
-use crate::config::HealthCheck;
+use crate::config::{HealthCheck, response_limits};
 use crate::message::Context;
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, ConnId, Dial, Input, Instant};
@@ -12,7 +12,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use wire::Outcome;
-use wire::http::{Asked, Limits, ResponseReader};
+use wire::http::{Asked, ResponseReader};
 
 /// How long this machine may take to refuse a connection.
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -155,7 +155,7 @@ impl Probes {
                 let host = host.as_deref().map_or_else(|| at.to_string(), str::to_owned);
                 let head = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
                 cx.write(conn, head.as_bytes());
-                let (path, reader) = (path.clone(), ResponseReader::new(Limits::default()));
+                let (path, reader) = (path.clone(), ResponseReader::new(response_limits()));
                 ProbeKind::Http(Box::new(HttpProbe {
                     at,
                     path,

@@ -57,6 +57,8 @@ pub(super) struct Client {
     pub(super) address: ClientAddress,
     pub(super) reader: RequestReader,
     pub(super) phase: Phase,
+    /// Whether the current request is for the replicas. Only such requests appear in the metrics.
+    pub(super) is_traffic: bool,
     /// The head that is sent to the replica, stored for a retry; the body of a request to the balancer itself.
     pub(super) buffer: Vec<u8>,
     pub(super) own_request: Option<OwnRequest>,
@@ -110,6 +112,7 @@ impl Client {
             address,
             reader: RequestReader::new(limits),
             phase: Phase::Idle,
+            is_traffic: port == ClientPort::Traffic,
             buffer: Vec::new(),
             own_request: None,
             allowed_methods: "",

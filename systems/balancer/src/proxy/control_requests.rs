@@ -77,6 +77,7 @@ impl Proxy {
                     input.consume(input.bytes().len());
                     return self.reject(conn, 413, "The body is too long", cx);
                 }
+                self.set_deadline(conn, cx.now() + self.config.timeouts.body, cx);
                 self.finish_own_request(conn);
             }
             Err(fault) => {

@@ -37,7 +37,9 @@ impl Proxy {
     /// Sends an error and closes the connection, since it is not known where another request would begin.
     pub(super) fn reject(&mut self, conn: ConnId, status: u16, sentence: &str, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
-        self.metrics.count_error(status);
+        if client.is_traffic {
+            self.metrics.count_error(status);
+        }
         if matches!(client.phase, Phase::Responding | Phase::Tunnel) {
             return self.abort_client(conn, cx);
         }

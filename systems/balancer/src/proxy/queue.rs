@@ -34,10 +34,11 @@ impl Proxy {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         let Some(client) = self.clients.get_mut(conn) else { return ticket };
-        client.phase = Phase::Queued;
+        // A request that moves to another queue keeps its deadline. Time spent at a replica before a retry does not count.
+        let is_moving = core::mem::replace(&mut client.phase, Phase::Queued) == Phase::Queued;
         client.queued_for = queued_for;
         client.ticket = ticket;
-        let until = client.received_at + self.config.timeouts.queue;
+        let until = if is_moving { client.deadline } else { cx.now() + self.config.timeouts.queue };
         self.set_deadline(conn, until.max(cx.now()), cx);
         ticket
     }

@@ -13,7 +13,7 @@ use crate::message::Context;
 use crate::replica_id::ReplicaIndex;
 use machine::{Address, ConnId, Dial, Input};
 use wire::Outcome;
-use wire::http::{Body, Framing, HEAD_CEILING, RequestHead, Target};
+use wire::http::{Body, Framing, HEAD_CEILING, RequestHead, RequestReader, Target};
 
 impl Proxy {
     pub(crate) fn on_client_open(
@@ -74,10 +74,14 @@ impl Proxy {
     fn read_head(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) -> bool {
         let Some(client) = self.clients.get_mut(conn) else { return false };
         let had_begun = client.reader.has_begun();
+        if !had_begun {
+            // A reload may have changed the limits since the previous request.
+            client.reader = RequestReader::new(self.config.limits);
+            client.is_traffic = client.port == ClientPort::Traffic;
+        }
         match client.reader.next(input.bytes()) {
             Outcome::Done { value: head, used } => {
                 client.received_at = input.received_at;
-                self.metrics.requests += 1;
                 if self.config.access_log.is_some() {
                     self.begin_entry(conn, &head);
                 }
@@ -112,9 +116,11 @@ impl Proxy {
         (client.attempts, client.attempts_forgiven) = (0, 0);
         client.buffer.clear();
         let is_control = self.config.control_on_traffic_port && is_control_path(head.path());
-        if client.port == ClientPort::Admin || is_control {
+        client.is_traffic &= !is_control;
+        if !client.is_traffic {
             return self.begin_own_request(conn, head, cx);
         }
+        self.metrics.requests += 1;
         if matches!(head.form(), Target::Authority(_)) {
             return self.reject(conn, 405, "CONNECT is not served here", cx);
         }
@@ -146,6 +152,7 @@ impl Proxy {
             Some(to) => {
                 if let Some(upstream) = self.upstreams.get_mut(to) {
                     upstream.client = Some(conn);
+                    upstream.is_reused = true;
                 }
                 to
             }
@@ -155,7 +162,7 @@ impl Proxy {
                 };
                 let by = cx.now() + self.config.timeouts.connect;
                 let to = cx.dial(Dial { to: replica.address.clone(), from: None, tls: None, by });
-                let upstream = Upstream::new(replica.instance, conn, self.config.limits, cx.now());
+                let upstream = Upstream::new(replica.instance, conn, cx.now());
                 self.upstreams.insert(to, upstream);
                 to
             }

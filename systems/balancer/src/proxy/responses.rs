@@ -4,6 +4,7 @@ use super::client::{Phase, redeliver_input};
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::write_body_piece;
 use super::{Proxy, headers};
+use crate::config::response_limits;
 use crate::message::Context;
 use machine::{ConnId, Input};
 use std::time::Duration;
@@ -57,7 +58,7 @@ impl Proxy {
         // A first chunk that is broken is found out while the client has nothing of the response.
         if head.framing == Framing::Chunked {
             let behind = &input.bytes()[used..];
-            if let Err(fault) = Body::new(head.framing, self.config.limits).next(behind) {
+            if let Err(fault) = Body::new(head.framing, response_limits()).next(behind) {
                 return self.refuse_response(conn, input, fault, cx);
             }
             if !behind.contains(&b'\n') {
@@ -91,7 +92,7 @@ impl Proxy {
             entry.status = head.status;
             entry.responded_at = Some(cx.now());
         }
-        upstream.body = Some(Body::new(head.framing, self.config.limits));
+        upstream.body = Some(Body::new(head.framing, response_limits()));
         upstream.keep_alive = head.persistent;
         upstream.is_chunked = framing == Framing::Chunked && client.asked != Asked::Head;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);

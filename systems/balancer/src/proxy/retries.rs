@@ -48,6 +48,7 @@ impl Proxy {
     pub(super) fn fail_upstream(&mut self, conn: ConnId, why: &str, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         let (to, was_connected) = (upstream.client, upstream.is_connected);
+        let keeps_replica = upstream.is_reused && self.config.key.identifies_client();
         self.end_upstream(conn, cx);
         let Some(to) = to else { return };
         let Some(client) = self.clients.get_mut(to) else { return };
@@ -55,6 +56,10 @@ impl Proxy {
         match client.phase {
             Phase::Sent if can_retry(client, was_connected) && self.retry_budget.spend() => {
                 self.metrics.retries += 1;
+                // A replica that closes an idle connection still has the client's session, so it gets a second attempt.
+                if keeps_replica && client.attempts == 1 {
+                    client.attempts_forgiven = 1;
+                }
                 self.place(to, cx);
             }
             Phase::Sent => self.send_error_response(to, 502, why, cx),

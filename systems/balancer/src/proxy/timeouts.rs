@@ -77,7 +77,7 @@ impl Proxy {
 
     fn on_timeout(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        self.metrics.timeouts += 1;
+        self.metrics.timeouts += u64::from(client.is_traffic);
         match client.phase {
             Phase::Idle if client.reader.has_begun() => {
                 self.reject_unread(conn, 408, "The request's head took too long", cx);

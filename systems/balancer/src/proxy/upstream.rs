@@ -3,11 +3,12 @@
 use super::Proxy;
 use super::client::Phase;
 use crate::balancing::Rotation;
+use crate::config::response_limits;
 use crate::message::Context;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use machine::{ConnId, Instant};
 use std::time::Duration;
-use wire::http::{Body, Limits, ResponseReader, chunk, trailers};
+use wire::http::{Body, ResponseReader, chunk, trailers};
 
 /// A connection that was used so recently is not being ended by its replica: gunicorn waits for two seconds, Node for five.
 const FRESH: Duration = Duration::from_secs(1);
@@ -29,22 +30,25 @@ pub(super) struct Upstream {
     /// Whether another request may follow on the connection.
     pub(super) keep_alive: bool,
     pub(super) is_connected: bool,
+    /// The connection was taken from the pool, so the replica may have been closing it already.
+    pub(super) is_reused: bool,
     pub(super) is_paused: bool,
     idle_since: Instant,
 }
 
 impl Upstream {
-    pub(super) fn new(replica: ReplicaInstance, client: ConnId, limits: Limits, now: Instant) -> Self {
+    pub(super) fn new(replica: ReplicaInstance, client: ConnId, now: Instant) -> Self {
         Self {
             replica,
             client: Some(client),
-            reader: ResponseReader::new(limits),
+            reader: ResponseReader::new(response_limits()),
             body: None,
             is_chunked: false,
             trailers: Vec::new(),
             first_chunk_by: None,
             keep_alive: false,
             is_connected: false,
+            is_reused: false,
             is_paused: false,
             idle_since: now,
         }
@@ -160,7 +164,8 @@ impl Proxy {
     ) -> Option<ConnId> {
         let conn = self.view.replica_mut(index)?.idle.pop()?;
         let upstream = self.upstreams.get(conn)?;
-        if can_repeat || cx.now().since(upstream.idle_since) < FRESH {
+        let idle = cx.now().since(upstream.idle_since);
+        if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) {
             return Some(conn);
         }
         // The new one takes its place, so that there are no more than before.

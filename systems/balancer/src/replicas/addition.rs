@@ -138,7 +138,7 @@ impl ReplicaRegistry {
                 self.drain(index, now);
             } else if is_new {
                 // A reload has its address too, so it stays, and is checked until it is healthy.
-                self.terminate(index, now);
+                self.stop(index, now);
             }
         }
         if let Some(requester) = self.additions.remove(&number) {

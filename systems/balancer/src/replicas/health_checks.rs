@@ -1,10 +1,12 @@
 //! What the registry does upon health checks, and requests that fail. The rules are in [`crate::health`].
 //!
-//! The kernel reports the end of a process at once; checks find those that hang.
+//! The kernel reports the exit of a process at once; checks find replicas that hang. A check cannot tell a replica that hangs
+//! from one that is busy with a slow request, so failed checks only stop new requests. A restart follows much later.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
 use crate::config::HealthCheck;
+use crate::docker::StopMode;
 use crate::health::{CheckFailure, can_eject, ejection_time, start_interval};
 use crate::message::ReplicaChange;
 use crate::replica_id::ReplicaInstance;
@@ -27,8 +29,10 @@ impl ReplicaRegistry {
             self.actions.push(Action::CancelProbes(replica.instance));
             self.on_check_failed(index, failure, now);
         } else if replica.checks.is_due(now) {
-            self.actions.push(Action::CheckHealth(replica.instance, address));
-            replica.checks.begun(now + config.interval);
+            let deadline = now + self.health_timeout;
+            // The dial outlasts the check, so that a timeout is always detected here.
+            self.actions.push(Action::CheckHealth(replica.instance, address, deadline + config.interval));
+            replica.checks.begin(now, deadline);
         }
     }
 
@@ -68,6 +72,11 @@ impl ReplicaRegistry {
         match replica.state {
             ReplicaState::Starting { .. } => self.on_started(index, now),
             ReplicaState::Suspect => replica.enter(ReplicaState::Healthy, now),
+            ReplicaState::Unhealthy { .. } => {
+                replica.enter(ReplicaState::Healthy, now);
+                self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Readmit));
+                self.actions.push(Action::Inform(format!("{} is healthy again", replica.name)));
+            }
             ReplicaState::Dead => {
                 self.last_id += 1;
                 replica.instance.id = self.last_id;
@@ -88,6 +97,7 @@ impl ReplicaRegistry {
         let is_static = self.is_static();
         let config = &self.config.health;
         let replica = &mut self.replicas[index];
+        let has_timed_out = replica.checks.is_overdue(now);
         let Some(failure) = check_rest_of_localhost(replica, failure, now) else { return };
         match replica.state {
             // Nobody knows whether somebody is about to start it; only who has just added it is.
@@ -102,9 +112,11 @@ impl ReplicaRegistry {
             ReplicaState::Ready
             | ReplicaState::Healthy
             | ReplicaState::Suspect
-            | ReplicaState::Ejected { .. } => {
-                if replica.checks.fail(now, config) {
-                    self.mark_dead(index, &failure.to_string(), now);
+            | ReplicaState::Ejected { .. }
+            | ReplicaState::Unhealthy { .. } => {
+                if replica.checks.fail(now, config) || matches!(replica.state, ReplicaState::Unhealthy { .. })
+                {
+                    self.mark_unhealthy(index, &failure, has_timed_out, now);
                 } else if replica.state == ReplicaState::Healthy {
                     replica.enter(ReplicaState::Suspect, now);
                 }
@@ -117,10 +129,55 @@ impl ReplicaRegistry {
         }
     }
 
+    /// Stops new requests to a replica that has failed too many checks.
+    fn mark_unhealthy(&mut self, index: usize, failure: &CheckFailure, has_timed_out: bool, now: Instant) {
+        let mut why = failure.to_string();
+        if has_timed_out {
+            why = format!("{why} within {} s (--health-timeout)", self.health_timeout.as_secs_f64());
+        }
+        let state = ReplicaState::Unhealthy { is_busy: has_timed_out && !self.is_idle(index) };
+        let replica = &mut self.replicas[index];
+        match replica.state {
+            ReplicaState::Ready => return self.mark_dead(index, &why, StopMode::Graceful, now),
+            // `since` stays, because the time until the restart counts from it.
+            ReplicaState::Unhealthy { .. } => replica.state = state,
+            _ => {
+                replica.enter(state, now);
+                self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Drain));
+                self.report_death(index, &why);
+            }
+        }
+        self.replicas[index].last_error = Some(why);
+    }
+
+    /// When an unhealthy replica is restarted, if ever.
+    pub(super) fn restart_due(&self, replica: &Replica) -> Option<Instant> {
+        self.restart_after.filter(|_| !self.is_static()).map(|after| replica.since + after)
+    }
+
+    /// Restarts a replica that has been unhealthy for too long. A static replica cannot be restarted, and leaves the tables of
+    /// the cores when its requests have finished.
+    pub(super) fn check_unhealthy(&mut self, index: usize, now: Instant) {
+        let replica = &self.replicas[index];
+        if self.restart_due(replica).is_some_and(|due| due <= now) {
+            let seconds = self.restart_after.unwrap_or_default().as_secs_f64();
+            let name = &replica.name;
+            let sentence =
+                format!("restarting {name}, which has been unhealthy for {seconds} s (--restart-after)");
+            self.actions.push(Action::Warn(sentence));
+            self.drain_and_stop(index, now);
+        } else if self.is_static()
+            && replica.state == (ReplicaState::Unhealthy { is_busy: false })
+            && self.is_idle(index)
+        {
+            self.stop(index, now);
+        }
+    }
+
     /// Requests to a replica fail on one core, one after another.
     pub(crate) fn on_failing(&mut self, instance: ReplicaInstance, now: Instant) {
         let Some(index) = self.find(instance) else { return };
-        let joined = self.replicas.iter().filter(|replica| replica.state.has_joined()).count();
+        let joined = self.replicas.iter().filter(|replica| replica.state.is_available()).count();
         let is_ejected = |state| matches!(state, ReplicaState::Ejected { .. });
         let ejected = self.replicas.iter().filter(|replica| is_ejected(replica.state)).count();
         let replica = &mut self.replicas[index];

@@ -71,7 +71,7 @@ impl ReplicaRegistry {
         Some(format!("no replica is healthy: {}", reasons.join("; ")))
     }
 
-    /// A replica that had served is dead.
+    /// Logs that a replica which had served has exited or become unhealthy.
     pub(super) fn report_death(&mut self, index: usize, why: &str) {
         let sentence = format!("{} is not healthy any more: it {why}", self.replicas[index].name);
         self.actions.push(Action::Warn(sentence));

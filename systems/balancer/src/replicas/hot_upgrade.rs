@@ -37,6 +37,8 @@ struct ExportedState {
     /// Where replicas are static.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     addresses: Option<ExportedAddresses>,
+    #[serde(default)]
+    initial_replicas: Option<usize>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,6 +60,9 @@ struct ExportedReplica {
     child: Option<u64>,
     container: Option<String>,
     ejections: u32,
+    /// Earlier versions do not export this. Their replicas are assumed to have the current settings.
+    #[serde(default)]
+    started_with: Option<u64>,
 }
 
 /// The part of [`ReplicaState`] that outlives the process.
@@ -97,7 +102,9 @@ impl ReplicaRegistry {
         let replicas = exported.iter().map(ExportedReplica::new).collect();
         (self.replicas, self.exported) = (leaving, exported);
         let addresses = self.export_addresses();
-        serde_json::to_string(&ExportedState { last_id: self.last_id, replicas, addresses }).ok()
+        let initial_replicas = (!self.is_static()).then_some(self.rollout.initial_replicas);
+        serde_json::to_string(&ExportedState { last_id: self.last_id, replicas, addresses, initial_replicas })
+            .ok()
     }
 
     /// The other process did not come to serve: all replicas are this one's again.
@@ -144,11 +151,22 @@ impl ReplicaRegistry {
     pub(crate) fn import_state(&mut self, state: &[u8]) {
         let Ok(state) = serde_json::from_slice::<ExportedState>(state) else { return };
         self.last_id = self.last_id.max(state.last_id);
+        self.rollout.initial_replicas = state.initial_replicas.unwrap_or(self.config.replicas);
+        let children: Vec<u64> = state.replicas.iter().filter_map(|replica| replica.child).collect();
         for (index, replica) in (0..).zip(state.replicas) {
             let replica = self.imported(replica, ReplicaIndex(index));
             self.replicas.push(replica);
         }
         self.import_addresses(state.addresses);
+        // After a change of the driver, the processes are adopted only so that they get their stop signal.
+        if !matches!(self.config.driver, Driver::Process { .. }) {
+            for child in children {
+                let replica = self.insert("a replica of the previous driver", None, Instant::ZERO);
+                replica.child = Some(ChildId(child));
+                replica.is_leaving = true;
+                replica.state = ReplicaState::Draining { until: Instant::ZERO };
+            }
+        }
         self.has_imported = true;
     }
 
@@ -173,6 +191,7 @@ impl ReplicaRegistry {
             return replica;
         }
         replica.instance.id = exported.id;
+        replica.started_with = exported.started_with;
         (replica.address, replica.container) = (address, exported.container.map(Into::into));
         replica.child = exported.child.map(ChildId);
         replica.state = match exported.phase {
@@ -186,6 +205,8 @@ impl ReplicaRegistry {
     /// Continues with the imported replicas.
     pub(super) fn take_over(&mut self, now: Instant) {
         let start = self.config.timeouts.start;
+        let drained_at = now + self.config.timeouts.drain;
+        self.rollout.begins_at = Some(drained_at);
         for index in 0..self.replicas.len() {
             let replica = &mut self.replicas[index];
             replica.since = now;
@@ -194,6 +215,7 @@ impl ReplicaRegistry {
             match &mut replica.state {
                 ReplicaState::Waiting { at } => *at = now,
                 ReplicaState::Starting { until } => *until = now + start,
+                ReplicaState::Draining { until } => *until = drained_at,
                 _ => self.send_join(index, true),
             }
         }
@@ -203,13 +225,16 @@ impl ReplicaRegistry {
 impl ExportedReplica {
     fn new(replica: &Replica) -> Self {
         let phase = match replica.state {
-            ReplicaState::Starting { .. } | ReplicaState::Ready => ExportedPhase::Starting,
+            // The next process sends these no requests until they pass a check, and otherwise stops them.
+            ReplicaState::Starting { .. }
+            | ReplicaState::Ready
+            | ReplicaState::Unhealthy { .. }
+            | ReplicaState::Draining { .. } => ExportedPhase::Starting,
             ReplicaState::Healthy | ReplicaState::Suspect | ReplicaState::Ejected { .. } => {
                 ExportedPhase::Serving
             }
             ReplicaState::Waiting { .. }
             | ReplicaState::CheckingPort { .. }
-            | ReplicaState::Draining { .. }
             | ReplicaState::Stopping { .. }
             | ReplicaState::Killed
             | ReplicaState::Dead => ExportedPhase::Waiting,
@@ -226,173 +251,10 @@ impl ExportedReplica {
             child: replica.child.filter(|_| runs).map(|child| child.0),
             container: replica.container.as_deref().filter(|_| runs).map(str::to_owned),
             ejections: replica.ejections,
+            started_with: replica.started_with,
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::Config;
-    use crate::control::Requester;
-    use crate::message::ControlAction;
-    use crate::replica_id::ReplicaInstance;
-    use machine::{ChildEvent, ConnId, CoreId, Seed, WallTime};
-    use std::time::Duration;
-
-    fn at(ms: u64) -> Instant {
-        Instant::ZERO + Duration::from_millis(ms)
-    }
-
-    fn now(ms: u64) -> Now {
-        Now { at: at(ms), wall: WallTime::from_millis(ms) }
-    }
-
-    fn config() -> Config {
-        let here: std::net::SocketAddr = "127.0.0.1:1".parse().unwrap();
-        let driver = Driver::Process { command: vec!["replica".into()], ports: (20_000, 20_100) };
-        Config { replicas: 2, ..Config::new(here.into(), here.into(), driver) }
-    }
-
-    fn registry() -> ReplicaRegistry {
-        ReplicaRegistry::new(&config(), 1, &Seed::new(1))
-    }
-
-    /// Carries out all actions, successfully, until there are no more; gives the changes that were sent.
-    fn carry_out(registry: &mut ReplicaRegistry, ms: u64) -> Vec<(ReplicaInstance, ReplicaChange)> {
-        let mut sent = Vec::new();
-        loop {
-            registry.tick(at(ms));
-            let actions = registry.take_actions();
-            if actions.is_empty() {
-                return sent;
-            }
-            for action in actions {
-                match action {
-                    Action::CheckPort(replica, _) => registry.on_port_checked(replica, true, at(ms)),
-                    Action::Spawn(replica, _) => {
-                        registry.on_spawned(replica, ChildId(u64::from(replica.id)));
-                    }
-                    Action::CheckHealth(replica, _) => registry.on_checked(replica, Ok(()), at(ms)),
-                    Action::SendChange(replica, change) => sent.push((replica, change)),
-                    _ => {}
-                }
-            }
-        }
-    }
-
-    fn request(action: ControlAction, body: &str) -> ControlRequest {
-        let requester = Requester { core: CoreId(0), conn: ConnId::from_bits(1 << 32) };
-        ControlRequest { requester, action, is_json: true, body: body.into() }
-    }
-
-    fn serving() -> ReplicaRegistry {
-        let mut registry = registry();
-        registry.begin(at(0));
-        carry_out(&mut registry, 0);
-        carry_out(&mut registry, 100);
-        assert!(registry.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
-        registry
-    }
-
-    #[test]
-    fn the_exported_state_has_the_fields_that_other_versions_read() {
-        let mut old = serving();
-        let ports: Vec<String> =
-            old.replicas().iter().map(|replica| replica.address.as_ref().unwrap().to_string()).collect();
-        old.begin_upgrade();
-        let replica = |id: usize| {
-            format!(
-                "{{\"name\":\"Server-{id}\",\"life\":{id},\"standing\":\"Serving\",\"at\":\"{}\",\"child\":{id},\
-                 \"container\":null,\"ejections\":0}}",
-                ports[id - 1]
-            )
-        };
-        let expected = format!("{{\"lives\":2,\"replicas\":[{},{}]}}", replica(1), replica(2));
-        assert_eq!(old.export_state(), Some(expected));
-    }
-
-    #[test]
-    fn the_next_process_has_the_same_replicas_and_their_children() {
-        let mut old = serving();
-        assert_eq!(old.export_state(), None, "there is no upgrade");
-        old.begin_upgrade();
-        let state = old.export_state().expect("nothing is half done");
-        assert_eq!(old.export_state(), None, "it is exported once");
-        let mut new = registry();
-        new.import_state(state.as_bytes());
-        new.begin(at(200));
-        let actions = new.take_actions();
-        let adopted: Vec<u64> = actions
-            .iter()
-            .filter_map(|action| if let Action::Adopt(child) = action { Some(child.0) } else { None })
-            .collect();
-        assert_eq!(adopted, [1, 2]);
-        let joined = actions.iter().filter(|action| {
-            matches!(action, Action::SendChange(_, ReplicaChange::Join { is_warm: true, .. }))
-        });
-        assert_eq!(joined.count(), 2);
-        assert_eq!(new.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
-        // A replacement gets an id that none had before.
-        new.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
-        carry_out(&mut new, 2000);
-        assert_eq!(new.replicas().iter().map(|replica| replica.instance.id).max(), Some(3));
-    }
-
-    #[test]
-    fn one_that_could_not_be_adopted_is_replaced() {
-        let mut old = serving();
-        old.begin_upgrade();
-        let state = old.export_state().unwrap();
-        let mut new = registry();
-        new.import_state(state.as_bytes());
-        new.begin(at(200));
-        new.on_child(ChildId(2), &ChildEvent::Unstarted("it is gone".into()), at(201));
-        let sent = carry_out(&mut new, 5000);
-        assert!(sent.iter().any(|(replica, change)| replica.id == 2 && *change == ReplicaChange::Leave));
-        carry_out(&mut new, 5100);
-        assert!(new.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
-    }
-
-    #[test]
-    fn the_old_process_receives_ends_and_owns_all_again_if_the_upgrade_is_aborted() {
-        let mut old = serving();
-        old.begin_upgrade();
-        assert!(old.export_state().is_some());
-        old.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
-        let sent = carry_out(&mut old, 300);
-        assert_eq!(sent.iter().map(|(replica, _)| replica.id).collect::<Vec<_>>(), [1], "it left");
-        assert_eq!(sent[0].1, ReplicaChange::Leave);
-        old.abort_upgrade(now(400));
-        carry_out(&mut old, 400);
-        carry_out(&mut old, 500);
-        assert_eq!(old.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
-        assert!(old.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
-        assert_eq!(old.replicas()[0].instance.id, 3, "it was started again");
-    }
-
-    #[test]
-    fn an_addition_is_waited_for_and_requests_during_the_upgrade_wait() {
-        let mut old = serving();
-        old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S5"]}"#), now(150));
-        old.begin_upgrade();
-        assert_eq!(old.export_state(), None, "an addition is under way");
-        old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S6"]}"#), now(151));
-        carry_out(&mut old, 200);
-        carry_out(&mut old, 300);
-        let state = old.export_state().expect("the addition is complete");
-        assert!(state.contains("S5") && !state.contains("S6"));
-        old.on_control_request(request(ControlAction::List, ""), now(301));
-        let deferred = old.take_deferred();
-        let actions: Vec<ControlAction> = deferred.iter().map(|request| request.action).collect();
-        assert_eq!(actions, [ControlAction::Add, ControlAction::List]);
-    }
-
-    #[test]
-    fn malformed_state_is_ignored() {
-        let mut new = registry();
-        new.import_state(b"nonsense");
-        new.begin(at(0));
-        assert_eq!(new.names().count(), 2);
-    }
-}
+mod tests;

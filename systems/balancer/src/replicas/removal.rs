@@ -3,9 +3,10 @@
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
 use crate::control::{self, ControlError, ReplicaSelection, Requester};
+use crate::docker::StopMode;
 use crate::message::ReplicaChange;
 use crate::replica_id::ReplicaInstance;
-use machine::{Address, Instant, Signal};
+use machine::{Address, CoreId, Instant, Signal};
 
 impl ReplicaRegistry {
     pub(super) fn remove(
@@ -58,23 +59,53 @@ impl ReplicaRegistry {
 
     /// Removes a replica once nothing is in flight to it.
     pub(super) fn drain(&mut self, index: usize, now: Instant) {
+        self.replicas[index].is_leaving = true;
+        self.drain_and_stop(index, now);
+    }
+
+    /// Stops a replica after its requests have finished, or after the drain timeout. It is started again unless it is leaving.
+    pub(super) fn drain_and_stop(&mut self, index: usize, now: Instant) {
         let until = now + self.config.timeouts.drain;
         let replica = &mut self.replicas[index];
-        replica.is_leaving = true;
         if replica.state.has_joined() {
+            self.actions.push(Action::CancelProbes(replica.instance));
             self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Drain));
-            replica.enter(ReplicaState::Draining { until, busy: self.cores }, now);
+            replica.enter(ReplicaState::Draining { until }, now);
         } else {
             self.stop(index, now);
         }
     }
 
-    pub(crate) fn on_idle(&mut self, instance: ReplicaInstance, now: Instant) {
+    /// Records that `core` has no more requests in flight to a replica that gets no new ones.
+    pub(crate) fn on_idle(&mut self, instance: ReplicaInstance, core: CoreId, now: Instant) {
         let Some(index) = self.find(instance) else { return };
-        if let ReplicaState::Draining { until, busy } = self.replicas[index].state {
-            self.replicas[index].state = ReplicaState::Draining { until, busy: busy.saturating_sub(1) };
+        let replica = &mut self.replicas[index];
+        if matches!(replica.state, ReplicaState::Draining { .. } | ReplicaState::Unhealthy { .. }) {
+            replica.idle_cores.insert(core);
             self.tick(now);
         }
+    }
+
+    /// Whether every core has reported that it has no requests in flight to the replica.
+    pub(super) fn is_idle(&self, index: usize) -> bool {
+        self.replicas[index].idle_cores.len() == usize::from(self.cores)
+    }
+
+    /// Stops the replicas that have finished draining, at most `start_batch` at a time.
+    pub(super) fn stop_drained(&mut self, now: Instant) {
+        for index in 0..self.replicas.len() {
+            if let ReplicaState::Draining { until } = self.replicas[index].state
+                && (until <= now || self.is_idle(index))
+                && self.room_to_stop() > 0
+            {
+                self.stop(index, now);
+            }
+        }
+    }
+
+    pub(super) fn room_to_stop(&self) -> usize {
+        let stopping = self.replicas.iter().filter(|replica| replica.state.is_stopping()).count();
+        self.config.start_batch.saturating_sub(stopping)
     }
 
     /// Kills a replica, which is then replaced like any other that dies. False when there is none of that name.
@@ -82,7 +113,7 @@ impl ReplicaRegistry {
         let Some(index) = self.find_listed(name) else { return false };
         match self.replicas[index].child {
             Some(child) => self.actions.push(Action::Signal(child, Signal::Kill)),
-            None => self.mark_dead(index, "was killed", now),
+            None => self.mark_dead(index, "was killed", StopMode::Kill, now),
         }
         self.tick(now);
         true

@@ -41,7 +41,7 @@ impl ReplicaRegistry {
             ReplicaState::Starting { .. } => {
                 self.on_start_failed(index, &format!("{how} before it answered"), now);
             }
-            _ => self.mark_dead(index, how, now),
+            _ => self.mark_dead(index, how, StopMode::Kill, now),
         }
         self.tick(now);
     }
@@ -66,31 +66,28 @@ impl ReplicaRegistry {
             | ReplicaState::Healthy
             | ReplicaState::Suspect
             | ReplicaState::Ejected { .. }
+            | ReplicaState::Unhealthy { .. }
             | ReplicaState::Draining { .. }
             | ReplicaState::Waiting { .. }
             | ReplicaState::CheckingPort { .. }
-            | ReplicaState::Dead => self.mark_dead(index, why, now),
+            | ReplicaState::Dead => self.mark_dead(index, why, StopMode::Kill, now),
         }
         self.tick(now);
     }
 
-    /// A replica that had answered has ended or no longer answers: it leaves the rotation and is replaced.
-    pub(super) fn mark_dead(&mut self, index: usize, why: &str, now: Instant) {
+    /// Replaces a replica that had passed a check, without waiting for its requests. `mode` applies to a container; a process
+    /// that still runs gets its stop signal.
+    pub(super) fn mark_dead(&mut self, index: usize, why: &str, mode: StopMode, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.last_error = Some(why.to_owned());
-        let has_served = replica.state.has_joined();
-        if has_served {
-            self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Leave));
-        }
         if let Some(addition) = replica.addition {
             return self.cancel_addition(addition, index, why, now);
         }
         replica.replacements_due = replica.replacements_due.max(now) + REPLACEMENT_INTERVAL;
-        if has_served && !replica.is_leaving {
+        if replica.state.has_joined() && !replica.is_leaving {
             self.report_death(index, why);
         }
-        self.terminate(index, now);
-        self.skip_in_order(index, now);
+        self.end_run(index, mode, now);
     }
 
     /// A start failed: it is tried again, or the whole addition is cancelled.
@@ -102,20 +99,7 @@ impl ReplicaRegistry {
             return self.cancel_addition(addition, index, why, now);
         }
         self.report_failed_start(index, why, now);
-        self.terminate(index, now);
-        self.skip_in_order(index, now);
-    }
-
-    /// Kills what still runs of a replica; [`Self::schedule_restart`] follows.
-    pub(super) fn terminate(&mut self, index: usize, now: Instant) {
-        let replica = &self.replicas[index];
-        if replica.child.is_some() {
-            self.kill_process(index, now);
-        } else if replica.container.is_some() {
-            self.remove_container(index, StopMode::Kill, now);
-        } else {
-            self.schedule_restart(index, now);
-        }
+        self.stop(index, now);
     }
 
     /// After the end of a run another one follows, unless the replica leaves.
@@ -136,11 +120,15 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Asks a replica to end, and kills it when it does not in time.
+    /// Sends a replica its stop signal, and SIGKILL after the stop timeout. [`Self::schedule_restart`] follows.
     pub(super) fn stop(&mut self, index: usize, now: Instant) {
+        self.end_run(index, StopMode::Graceful, now);
+    }
+
+    fn end_run(&mut self, index: usize, mode: StopMode, now: Instant) {
         let until = now + self.config.timeouts.stop;
         let replica = &mut self.replicas[index];
-        if matches!(replica.state, ReplicaState::Stopping { .. } | ReplicaState::Killed) {
+        if replica.state.is_stopping() {
             return;
         }
         if replica.state.has_joined() {
@@ -150,7 +138,7 @@ impl ReplicaRegistry {
             self.actions.push(Action::Signal(child, self.config.stop_signal));
             replica.enter(ReplicaState::Stopping { until }, now);
         } else if replica.container.is_some() {
-            self.remove_container(index, StopMode::Graceful, now);
+            self.remove_container(index, mode, now);
         } else {
             self.schedule_restart(index, now);
         }

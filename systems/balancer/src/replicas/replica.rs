@@ -2,7 +2,8 @@
 
 use crate::health::{CheckFailure, CheckSchedule};
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
-use machine::{Address, ChildId, Instant};
+use machine::{Address, ChildId, CoreId, Instant};
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Where a replica is in its life.
@@ -22,8 +23,12 @@ pub(crate) enum ReplicaState {
     Suspect,
     /// Requests to it failed: it gets none until then.
     Ejected { until: Instant },
-    /// It is being removed, and stopped then or when no core has requests in flight to it.
-    Draining { until: Instant, busy: u16 },
+    /// It failed too many checks. It finishes its requests and gets no new ones until it passes a check.
+    ///
+    /// It is busy if its last check timed out while it had requests in flight.
+    Unhealthy { is_busy: bool },
+    /// It is being removed or restarted. It is stopped when no core has requests in flight to it, or at the deadline.
+    Draining { until: Instant },
     /// It was asked to end, and is killed then.
     Stopping { until: Instant },
     /// It was killed, and its end was not reported yet.
@@ -45,15 +50,17 @@ impl ReplicaState {
 
     /// Whether it is in the tables of the cores.
     pub(crate) const fn has_joined(&self) -> bool {
-        matches!(self, Self::Healthy | Self::Suspect | Self::Ejected { .. } | Self::Draining { .. })
+        self.is_available() || matches!(self, Self::Unhealthy { .. } | Self::Draining { .. })
     }
 
     /// Whether it is being started or stopped: there is a limit for how many are.
     pub(crate) const fn is_changing(&self) -> bool {
-        matches!(
-            self,
-            Self::CheckingPort { .. } | Self::Starting { .. } | Self::Stopping { .. } | Self::Killed
-        )
+        self.is_stopping() || matches!(self, Self::CheckingPort { .. } | Self::Starting { .. })
+    }
+
+    /// Whether the balancer is waiting for its process or container to end.
+    pub(crate) const fn is_stopping(&self) -> bool {
+        matches!(self, Self::Stopping { .. } | Self::Killed)
     }
 
     /// When it has been in this state for too long.
@@ -61,7 +68,7 @@ impl ReplicaState {
         match self {
             Self::Starting { until }
             | Self::Ejected { until }
-            | Self::Draining { until, .. }
+            | Self::Draining { until }
             | Self::Stopping { until } => Some(*until),
             _ => None,
         }
@@ -76,6 +83,7 @@ impl ReplicaState {
                 | Self::Healthy
                 | Self::Suspect
                 | Self::Ejected { .. }
+                | Self::Unhealthy { .. }
                 | Self::Dead
         )
     }
@@ -98,11 +106,15 @@ pub struct Replica {
     pub(super) written: Option<Address>,
     pub(crate) child: Option<ChildId>,
     pub(crate) container: Option<Box<str>>,
+    /// The fingerprint of the settings with which the current run was started.
+    pub(super) started_with: Option<u64>,
+    /// The cores that have finished their requests to it since it stopped getting new ones.
+    pub(super) idle_cores: BTreeSet<CoreId>,
     pub(crate) checks: CheckSchedule,
     /// Why the last check since its start failed, until it is healthy.
     pub(super) check_failure: Option<CheckFailure>,
     /// Starts that failed in a row.
-    pub(super) failed_starts: u32,
+    pub(crate) failed_starts: u32,
     /// When the operator was last told of one.
     pub(super) reported_at: Instant,
     /// When all of its replacements would have been due, had they been evenly spaced.
@@ -133,6 +145,8 @@ impl Replica {
             written: None,
             child: None,
             container: None,
+            started_with: None,
+            idle_cores: BTreeSet::new(),
             checks: CheckSchedule::new(now),
             check_failure: None,
             failed_starts: 0,
@@ -174,25 +188,35 @@ impl Replica {
             ReplicaState::Healthy => "healthy",
             ReplicaState::Suspect => "suspect",
             ReplicaState::Ejected { .. } => "ejected",
+            ReplicaState::Unhealthy { .. } => "unhealthy",
             ReplicaState::Draining { .. } | ReplicaState::Stopping { .. } => "draining",
             ReplicaState::Killed | ReplicaState::Dead => "dead",
         }
     }
 
-    /// Whether it serves or is on its way: it was started and has not failed yet, or died and is replaced.
+    /// The reason for its last failure, or else the reason why it has not passed its first check yet.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let is_starting = matches!(self.state, ReplicaState::Starting { .. });
+        let pending = self.check_failure.as_ref().filter(|_| is_starting);
+        self.last_error.clone().or_else(|| pending.map(ToString::to_string))
+    }
+
+    /// Whether a request should wait for it: it serves, is busy, or is being started or restarted and has not failed to start.
     pub(super) fn is_expected(&self) -> bool {
         !self.is_leaving
             && match self.state {
                 ReplicaState::Ready
                 | ReplicaState::Healthy
                 | ReplicaState::Suspect
-                | ReplicaState::Ejected { .. } => true,
+                | ReplicaState::Ejected { .. }
+                | ReplicaState::Draining { .. } => true,
+                ReplicaState::Unhealthy { is_busy } => is_busy,
                 ReplicaState::Waiting { .. }
                 | ReplicaState::CheckingPort { .. }
                 | ReplicaState::Starting { .. }
                 | ReplicaState::Stopping { .. }
                 | ReplicaState::Killed => self.failed_starts == 0,
-                ReplicaState::Draining { .. } | ReplicaState::Dead => false,
+                ReplicaState::Dead => false,
             }
     }
 
@@ -207,6 +231,9 @@ impl Replica {
     }
 
     pub(super) fn enter(&mut self, state: ReplicaState, now: Instant) {
+        if !matches!(state, ReplicaState::Draining { .. }) {
+            self.idle_cores.clear();
+        }
         self.state = state;
         self.since = now;
     }

@@ -15,6 +15,9 @@ use std::time::Duration;
 
 const PORTS_TRIED_MAX: u16 = 64;
 
+/// If a check has been unanswered for this long at the start timeout, it is reported in place of the previous failure.
+const UNANSWERED_MIN: Duration = Duration::from_millis(250);
+
 impl ReplicaRegistry {
     /// Begins a new run of a replica.
     pub(super) fn start(&mut self, index: usize, now: Instant) {
@@ -25,6 +28,7 @@ impl ReplicaRegistry {
         replica.checks.misses = 0;
         replica.checks.schedule(now);
         replica.check_failure = None;
+        replica.started_with = Some(self.rollout.fingerprint);
         match &self.config.driver {
             Driver::Process { .. } => self.check_next_port(index, 0, now),
             Driver::Docker(_) => {
@@ -56,22 +60,31 @@ impl ReplicaRegistry {
     pub(crate) fn on_port_checked(&mut self, instance: ReplicaInstance, is_free: bool, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let ReplicaState::CheckingPort { port, tried } = self.replicas[index].state else { return };
-        if !is_free {
+        // A replica that is starting owns its port before it listens there.
+        let address = Some(Address::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port))));
+        if !is_free || self.replicas.iter().any(|replica| replica.address == address) {
             return self.check_next_port(index, tried + 1, now);
         }
         let until = now + self.config.timeouts.start;
         let replica = &mut self.replicas[index];
-        replica.address = Some(Address::Ip(SocketAddr::from((Ipv4Addr::LOCALHOST, port))));
+        replica.address = address;
         replica.enter(ReplicaState::Starting { until }, now);
         replica.checks.schedule(now + start_interval(Duration::ZERO));
         self.actions.push(Action::Spawn(replica.instance, port));
     }
 
     /// Why a replica that is not healthy in time did not start.
-    pub(super) fn why_late(&self, index: usize) -> String {
+    pub(super) fn why_late(&self, index: usize, now: Instant) -> String {
         let limit = self.config.timeouts.start;
-        let silence = CheckFailure::DidNot("answer".to_owned());
-        let failure = self.replicas[index].check_failure.as_ref().unwrap_or(&silence);
+        let replica = &self.replicas[index];
+        if matches!(self.config.driver, Driver::Docker(_)) && replica.container.is_none() {
+            return CheckFailure::DidNot("get a running container from the engine".to_owned()).within(limit);
+        }
+        let unanswered = replica.reached_at().filter(|_| replica.checks.elapsed(now) >= UNANSWERED_MIN);
+        let failure = unanswered
+            .map(|at| CheckFailure::silence(&self.config.health.check, &at))
+            .or_else(|| replica.check_failure.clone())
+            .unwrap_or_else(|| CheckFailure::DidNot("answer".to_owned()));
         let why = failure.within(limit);
         match (&self.config.driver, failure) {
             (Driver::Process { command, .. }, CheckFailure::DidNot(_))
@@ -98,7 +111,7 @@ impl ReplicaRegistry {
     ) {
         let Some(index) = self.find(instance) else {
             if let Ok((id, _)) = started {
-                self.actions.push(Action::RemoveContainer(instance, id, StopMode::Kill));
+                self.actions.push(Action::RemoveContainer(instance, id, StopMode::Graceful));
             }
             return;
         };
@@ -112,7 +125,7 @@ impl ReplicaRegistry {
                 if is_starting {
                     self.check_health(index, now);
                 } else {
-                    self.remove_container(index, StopMode::Kill, now);
+                    self.remove_container(index, StopMode::Graceful, now);
                 }
             }
             Err(why) => {

@@ -154,7 +154,7 @@ mod tests {
     fn registry(addresses: &[&str]) -> ReplicaRegistry {
         let here: SocketAddr = "127.0.0.1:1".parse().unwrap();
         let driver = Driver::Static(addresses.iter().map(|text| parse_address(text)).collect());
-        ReplicaRegistry::new(&Config::new(here.into(), here.into(), driver), 1, &Seed::new(1))
+        ReplicaRegistry::new(&Config::new(here.into(), here.into(), driver).into(), 1, &Seed::new(1))
     }
 
     /// Carries out all actions: everybody is healthy, and names have one address.
@@ -166,7 +166,7 @@ mod tests {
             }
             for action in actions {
                 match action {
-                    Action::CheckHealth(replica, _) => registry.on_checked(replica, Ok(()), Instant::ZERO),
+                    Action::CheckHealth(replica, ..) => registry.on_checked(replica, Ok(()), Instant::ZERO),
                     Action::LookUp(ticket, _) => {
                         registry.on_resolved(ticket, Ok(vec!["10.0.0.9".parse().unwrap()]), Instant::ZERO);
                     }

@@ -32,6 +32,11 @@ impl WatchedName {
         self.known.iter().map(|(address, _)| *address)
     }
 
+    /// Brings the next lookup forward to `at`, unless it is under way or due earlier.
+    pub(super) fn look_up_by(&mut self, at: Instant) {
+        self.next_lookup = self.next_lookup.map(|next| next.min(at));
+    }
+
     /// Notes what a look-up found; gives what is new, and what is gone.
     fn update(&mut self, found: &[IpAddr]) -> (Vec<IpAddr>, Vec<IpAddr>) {
         let new = found.iter().copied().filter(|address| self.addresses().all(|known| known != *address));

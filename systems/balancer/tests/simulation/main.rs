@@ -8,10 +8,11 @@ mod requests;
 mod slow_connections;
 mod static_replicas;
 mod transcripts;
+mod unhealthy_replicas;
 
 use balancer::Balancer;
 use balancer::config::{Config, Driver};
-use machine::{Address, NodeId};
+use machine::{Address, NodeId, Service};
 use sim::{Client, Simulation};
 
 /// The listeners of a balancer with one core, in their order.
@@ -28,7 +29,7 @@ fn config(driver: Driver, replicas: usize) -> Config {
 
 /// Sends a request with a body of JSON on a connection of its own.
 fn send_request(
-    sim: &mut Simulation<Balancer>,
+    sim: &mut Simulation<impl Service>,
     listener: usize,
     method: &str,
     path: &str,

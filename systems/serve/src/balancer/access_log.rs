@@ -3,6 +3,8 @@
 //!
 //! Cores leave lines in a queue with a bound. What does not fit is lost, counted, and told of. A file that log rotation
 //! has moved away is left for a new one when the next line comes.
+//!
+//! The output of containers goes to standard error in the same way.
 
 use crate::logs::{self, Level};
 use balancer::access_log::LogSink;
@@ -51,14 +53,32 @@ struct Writer {
 /// # Errors
 /// Status 2 when it cannot be opened.
 pub(super) fn sink(named: &str) -> Result<LogSink, ExitError> {
+    register(&format!("the access log {named}"), || Output::open(named))
+        .map_err(|error| ExitError::misuse(format!("--access-log {named} cannot be opened: {error}")))
+}
+
+/// Returns a sink that writes the output of containers to standard error.
+///
+/// # Errors
+/// Status 3 when no file descriptor is free.
+pub(super) fn container_sink() -> Result<LogSink, ExitError> {
+    let open = || {
+        let file = io::stderr().as_fd().try_clone_to_owned()?.into();
+        Ok(Output { path: None, file, is_line_cut: false })
+    };
+    register("the log of the containers", open)
+        .map_err(|error| ExitError::machine(format!("cannot duplicate standard error: {error}")))
+}
+
+/// Returns the sink that warnings call `named`, and opens its output if the sink does not exist yet.
+fn register(named: &str, open: impl FnOnce() -> io::Result<Output>) -> io::Result<LogSink> {
     let mut writers = lock(&WRITERS);
     writers.all.retain(|writer| writer.sink.strong_count() > 0);
     let known = writers.all.iter().find(|writer| &*writer.queue.named == named);
     if let Some(sink) = known.and_then(|writer| writer.sink.upgrade()) {
         return Ok(LogSink(sink));
     }
-    let output = Output::open(named)
-        .map_err(|error| ExitError::misuse(format!("--access-log {named} cannot be opened: {error}")))?;
+    let output = open()?;
     let queue = Arc::new(Queue::new(named));
     let feed = Feed(queue.clone());
     let sink: Arc<Sink> = Arc::new(move |lines: &[u8]| feed.push(lines));
@@ -150,7 +170,7 @@ impl Queue {
         let mut state = lock(&self.state);
         if state.bytes + piece.len() > WAITING_BYTES_MAX {
             drop(state);
-            return self.lose(lines, "it is written more slowly than requests come".to_owned());
+            return self.lose(lines, "it is written more slowly than lines arrive".to_owned());
         }
         state.bytes += piece.len();
         state.pieces.push_back(piece);
@@ -185,7 +205,7 @@ impl Queue {
         let mut state = lock(&self.state);
         let problem = state.problem.take()?;
         let lost = std::mem::take(&mut state.lost);
-        Some(format!("the access log {} lost {lost} lines: {problem}", self.named))
+        Some(format!("{} lost {lost} lines: {problem}", self.named))
     }
 }
 
@@ -206,7 +226,7 @@ impl Drop for Feed {
 
 /// A file, or standard output.
 struct Output {
-    /// None for standard output.
+    /// `None` for a standard stream.
     path: Option<PathBuf>,
     file: File,
     /// A full disk has cut a line, which must not become one with the next.
@@ -302,7 +322,7 @@ mod tests {
     fn a_file_that_was_moved_away_is_left_for_a_new_one() {
         let folder = tempfile::tempdir().unwrap();
         let [path, moved] = ["access.log", "access.log.1"].map(|name| folder.path().join(name));
-        let queue = Queue::new("access.log");
+        let queue = Queue::new("the access log access.log");
         let mut output = Output::open(&path.display().to_string()).unwrap();
         output.write(b"one\n", &queue);
         output.write(b"two\n", &queue);
@@ -320,12 +340,12 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_lost_and_counted() {
-        let queue = Queue::new("-");
+        let queue = Queue::new("the access log -");
         let piece = [b"line\n".repeat(1000), vec![b'x'; WAITING_BYTES_MAX / 2]].concat();
         for _ in 0..3 {
             queue.push(&piece);
         }
-        let warning = "the access log - lost 2000 lines: it is written more slowly than requests come";
+        let warning = "the access log - lost 2000 lines: it is written more slowly than lines arrive";
         assert_eq!(queue.warning().as_deref(), Some(warning));
         queue.end();
         // Not printed when it is not: it is long.

@@ -46,7 +46,7 @@ fn check(asked: &Serve) -> Result<Config, ExitError> {
     if traffic == operators && asked.port > 0 {
         return Err(ExitError::misuse(format!("--port and --admin-port are both {traffic}")));
     }
-    let config = asked.config(traffic, operators, reactor::core_count(&common.cores()))?;
+    let config = asked.settings(traffic, operators, reactor::core_count(&common.cores()))?.config;
     match &config.driver {
         Driver::Process { command, .. } => find_program(&command[0])?,
         Driver::Static(addresses) => addresses.iter().for_each(look_up),

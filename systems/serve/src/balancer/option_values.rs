@@ -3,13 +3,62 @@
 use crate::values;
 use balancer::config::{KeyFrom, Network};
 use machine::Signal;
+use std::time::Duration;
+use wire::http::{FIELDS_CEILING, HEAD_CEILING};
+
+/// A timeout that never expires in practice, and that can be added to any clock: 100 years.
+pub(super) const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// Shorter intervals would keep replicas and name servers busy with checks and lookups.
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
+
+/// Hardly any request fits into fewer bytes.
+const HEAD_MIN: usize = 64;
+
+/// Reads a duration for which 0 means no time at all.
+pub(super) fn delay(text: &str) -> Result<Duration, String> {
+    values::span(text).map(|span| span.min(NEVER))
+}
+
+/// Reads a timeout for which 0 means no limit.
+pub(super) fn timeout(text: &str) -> Result<Duration, String> {
+    delay(text).map(|span| if span.is_zero() { NEVER } else { span })
+}
+
+/// Reads a duration that cannot be 0.
+pub(super) fn interval(text: &str) -> Result<Duration, String> {
+    match delay(text)? {
+        span if span < INTERVAL_MIN => Err(format!("it must be at least {INTERVAL_MIN:?}")),
+        span => Ok(span),
+    }
+}
+
+/// Reads the size limit of a request head. `64kb` is accepted although the parser's ceiling is one byte lower.
+pub(super) fn head_size(text: &str) -> Result<usize, String> {
+    match values::size(text)? {
+        size if (HEAD_MIN..=HEAD_CEILING + 1).contains(&size) => Ok(size),
+        _ => Err(format!("it must be between {HEAD_MIN} bytes and 64kb")),
+    }
+}
+
+/// Reads the limit on the number of request headers.
+pub(super) fn header_count(text: &str) -> Result<usize, String> {
+    let count = text.parse().ok().filter(|count| (1..=FIELDS_CEILING).contains(count));
+    count.ok_or_else(|| format!("it must be a number from 1 to {FIELDS_CEILING}"))
+}
+
+/// Whether `name` is a token (RFC 9110 section 5.1).
+fn is_header_name(name: &str) -> bool {
+    !name.is_empty()
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
+}
 
 pub(super) fn key(text: &str) -> Result<KeyFrom, String> {
     match text.split_once(':') {
         None if text == "request-id" => Ok(KeyFrom::RequestId),
         None if text == "path" => Ok(KeyFrom::Path),
         None if text == "client-ip" => Ok(KeyFrom::ClientIp),
-        Some(("header", name)) if !name.is_empty() => Ok(KeyFrom::Header(name.into())),
+        Some(("header", name)) if is_header_name(name.trim()) => Ok(KeyFrom::Header(name.trim().into())),
         _ => Err(format!("{text:?} is none of request-id, path, client-ip, header:NAME")),
     }
 }

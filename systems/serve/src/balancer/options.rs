@@ -2,9 +2,12 @@
 //! `settings.rs`.
 
 use super::container_cleanup::Sweep;
-use super::option_values::{Statuses, factor, health_host, key, network, path, ports, signal, statuses};
+use super::option_values::{
+    Statuses, delay, factor, head_size, header_count, health_host, interval, key, network, path, ports,
+    signal, statuses, timeout,
+};
 use crate::options::{self, Common};
-use crate::values::{self, one_of, span};
+use crate::values::{self, one_of};
 use balancer::access_log::{AccessLogFormat, Sample};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::HashPair;
@@ -120,16 +123,18 @@ pub(super) struct Serve {
     /// Which hash functions --ring slots512 uses: 0, 1 or 2
     #[arg(long, env = "RINGWISE_SLOTS512_PAIR", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..3))]
     pub(super) slots512_pair: u8,
-    /// Maximum load of a replica, as a multiple of the mean; further requests go to other replicas. 0 for no limit
-    #[arg(long, env = "RINGWISE_LOAD_FACTOR", default_value = "1.25", value_parser = factor)]
-    pub(super) load_factor: u32,
-    /// Initial number of replicas
+    /// Maximum load of a replica, as a multiple of the mean; further requests go to other replicas, whatever their key.
+    /// 0 for no limit [default: 0 with --key client-ip or header:NAME, otherwise 1.25]
+    #[arg(long, env = "RINGWISE_LOAD_FACTOR", value_parser = factor)]
+    pub(super) load_factor: Option<u32>,
+    /// Initial number of replicas, up to 1024
     #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
     pub(super) replicas: usize,
-    /// Maximum number of requests in flight to one replica; further requests are queued
+    /// Maximum number of requests in flight to one replica. Each core gets an equal part, at least 1, and queues
+    /// further requests
     #[arg(long, env = "RINGWISE_REPLICA_MAX", default_value_t = 256, value_name = "COUNT")]
     pub(super) replica_max: u32,
-    /// Maximum number of replicas that start or stop at once
+    /// Maximum number of replicas that start at once, and that stop at once. A shutdown stops all replicas together
     #[arg(long, env = "RINGWISE_START_BATCH", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) start_batch: u16,
     #[command(flatten)]
@@ -161,8 +166,8 @@ pub(super) struct ReplicaOptions {
     /// Address of an externally managed replica. Each address that a host name resolves to is a replica. Repeatable
     #[arg(long, env = "RINGWISE_REPLICA_ADDRESS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) replica_address: Vec<String>,
-    /// Interval at which host names in --replica-address are resolved again
-    #[arg(long, env = "RINGWISE_RESOLVE_INTERVAL", default_value = "5s", value_parser = span)]
+    /// Interval at which host names in --replica-address are resolved again; at least 10ms
+    #[arg(long, env = "RINGWISE_RESOLVE_INTERVAL", default_value = "5s", value_parser = interval)]
     pub(super) resolve_interval: Duration,
     #[command(flatten)]
     pub(super) engine: Engine,
@@ -174,7 +179,7 @@ pub(super) struct ReplicaOptions {
     #[arg(long, env = "RINGWISE_DOCKER_SECCOMP", value_name = "FILE|unconfined")]
     pub(super) docker_seccomp: Option<String>,
     /// Port that a replica listens on inside its container
-    #[arg(long, env = "RINGWISE_DOCKER_PORT", default_value_t = 5000)]
+    #[arg(long, env = "RINGWISE_DOCKER_PORT", default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) docker_port: u16,
     /// Signal that stops a replica
     #[arg(long, env = "RINGWISE_STOP_SIGNAL", default_value = "INT", value_parser = signal)]
@@ -194,56 +199,67 @@ pub(super) struct HealthOptions {
     /// Host header of health checks [default: the replica's address]
     #[arg(long, env = "RINGWISE_HEALTH_HOST", value_name = "NAME", value_parser = health_host)]
     pub(super) health_host: Option<Box<str>>,
-    /// Interval between health checks, and the timeout of each
-    #[arg(long, alias = "heartbeat-interval", env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = span)]
+    /// Interval between health checks; at least 10ms
+    #[arg(long, alias = "heartbeat-interval", env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = interval)]
     pub(super) health_interval: Duration,
-    /// Consecutive failed health checks after which a replica is considered dead
+    /// Timeout of a health check; at least 10ms [default: --health-interval, but at least 3s except for demo replicas]
+    #[arg(long, env = "RINGWISE_HEALTH_TIMEOUT", value_parser = interval)]
+    pub(super) health_timeout: Option<Duration>,
+    /// Time that a process or container may stay unhealthy before it is restarted; 0 for never [default:
+    /// --response-timeout, but at least 60s; 1s for demo replicas]
+    #[arg(long, env = "RINGWISE_RESTART_AFTER", value_parser = timeout)]
+    pub(super) restart_after: Option<Duration>,
+    /// Consecutive failed health checks after which a replica is unhealthy and gets no new requests
     #[arg(long, env = "RINGWISE_MAX_FAIL", default_value_t = 2, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) max_fail: u32,
-    /// Consecutive connection failures after which a replica is temporarily ejected; 0 for never
+    /// Consecutive connection failures on one core after which a replica is temporarily ejected; 0 for never
     #[arg(long, env = "RINGWISE_EJECT_AFTER", default_value_t = 5, value_name = "COUNT")]
     pub(super) eject_after: u32,
-    /// Consecutive responses with status 500 or higher after which a replica is temporarily ejected; 0 for never
+    /// Consecutive responses with status 500 or higher on one core after which a replica is temporarily ejected; 0 for
+    /// never
     #[arg(long, env = "RINGWISE_EJECT_AFTER_5XX", default_value_t = 0, value_name = "COUNT")]
     pub(super) eject_after_5xx: u32,
-    /// Duration of a replica's first ejection
-    #[arg(long, env = "RINGWISE_EJECT_TIME", default_value = "10s", value_parser = span)]
+    /// Duration of a replica's first ejection; at least 10ms. The nth ejection lasts n times as long, up to 30 times
+    #[arg(long, env = "RINGWISE_EJECT_TIME", default_value = "10s", value_parser = interval)]
     pub(super) eject_time: Duration,
 }
 
 /// How long things may take.
 #[derive(Args, Clone)]
 pub(super) struct TimeoutOptions {
-    /// Timeout for receiving a request head, from its first byte to its last
-    #[arg(long, env = "RINGWISE_HEAD_TIMEOUT", default_value = "10s", value_parser = span)]
+    /// Timeout for receiving a request head, from its first byte to its last; 0 for no limit
+    #[arg(long, env = "RINGWISE_HEAD_TIMEOUT", default_value = "10s", value_parser = timeout)]
     pub(super) head_timeout: Duration,
-    /// Timeout between two reads of a request body
-    #[arg(long, env = "RINGWISE_BODY_TIMEOUT", default_value = "60s", value_parser = span)]
+    /// Timeout between two reads of a request body; 0 for no limit
+    #[arg(long, env = "RINGWISE_BODY_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) body_timeout: Duration,
-    /// Timeout for connecting to a replica
-    #[arg(long, env = "RINGWISE_CONNECT_TIMEOUT", default_value = "2s", value_parser = span)]
+    /// Timeout for connecting to a replica; 0 for no limit
+    #[arg(long, env = "RINGWISE_CONNECT_TIMEOUT", default_value = "2s", value_parser = timeout)]
     pub(super) connect_timeout: Duration,
-    /// Timeout from the end of a request to its response, and between two reads of the response
-    #[arg(long, env = "RINGWISE_RESPONSE_TIMEOUT", default_value = "60s", value_parser = span)]
+    /// Timeout from the end of a request to its response, and between two reads of the response; 0 for no limit
+    #[arg(long, env = "RINGWISE_RESPONSE_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) response_timeout: Duration,
-    /// Timeout between two requests on a connection
-    #[arg(long, env = "RINGWISE_IDLE_TIMEOUT", default_value = "60s", value_parser = span)]
+    /// Timeout between two requests on a connection; 0 for no limit
+    #[arg(long, env = "RINGWISE_IDLE_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) idle_timeout: Duration,
-    /// Maximum time that a request is queued while every replica is at its request limit
-    #[arg(long, env = "RINGWISE_QUEUE_TIMEOUT", default_value = "30s", value_parser = span)]
+    /// Maximum time that a request is queued while its replica is at --replica-max, or while all replicas are busy or
+    /// starting; with 0, such a request gets status 503 immediately
+    #[arg(long, env = "RINGWISE_QUEUE_TIMEOUT", default_value = "30s", value_parser = delay)]
     pub(super) queue_timeout: Duration,
-    /// Time that a new replica gets to become healthy [default: 60s with your own command or image, otherwise 10s]
-    #[arg(long, env = "RINGWISE_START_TIMEOUT", value_parser = span)]
+    /// Time that a new replica gets to become healthy; at least 10ms [default: 60s with your own command or image,
+    /// otherwise 10s]
+    #[arg(long, env = "RINGWISE_START_TIMEOUT", value_parser = interval)]
     pub(super) start_timeout: Option<Duration>,
-    /// Time between the stop signal and SIGKILL
-    #[arg(long, env = "RINGWISE_STOP_TIMEOUT", default_value = "5s", value_parser = span)]
+    /// Time between the stop signal and SIGKILL, rounded up to whole seconds for containers; with 0, SIGKILL follows
+    /// immediately
+    #[arg(long, env = "RINGWISE_STOP_TIMEOUT", default_value = "5s", value_parser = delay)]
     pub(super) stop_timeout: Duration,
-    /// Period during which a new replica gets less than its full share of requests
-    #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = span)]
+    /// Period during which a new replica's load limit (--load-factor) grows from a tenth to its full value; 0 for none
+    #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
-    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2) [default: same as
-    /// --drain-timeout]
-    #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = span)]
+    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2); 0 closes them
+    /// immediately [default: same as --drain-timeout]
+    #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }
 
@@ -259,11 +275,12 @@ pub(super) struct HeaderOptions {
     /// Add the Via header to requests and responses
     #[arg(long, env = "RINGWISE_VIA", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) via: bool,
-    /// Maximum size of a request head, up to 64kb; a larger one gets status 431
-    #[arg(long, env = "RINGWISE_HEAD_MAX", default_value = "16kb", value_name = "BYTES", value_parser = values::size)]
+    /// Maximum size of a request head including its URL, from 64 bytes to 64kb; a larger one gets status 431, or 414
+    /// if the URL alone is too long
+    #[arg(long, env = "RINGWISE_HEAD_MAX", default_value = "16kb", value_name = "BYTES", value_parser = head_size)]
     pub(super) head_max: usize,
-    /// Maximum number of request headers; a request with more gets status 431
-    #[arg(long, env = "RINGWISE_HEADERS_MAX", default_value_t = 100, value_name = "COUNT")]
+    /// Maximum number of request headers, from 1 to 1024; a request with more gets status 431
+    #[arg(long, env = "RINGWISE_HEADERS_MAX", default_value_t = 100, value_name = "COUNT", value_parser = header_count)]
     pub(super) headers_max: usize,
 }
 

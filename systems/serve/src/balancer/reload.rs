@@ -1,50 +1,77 @@
-//! The configuration read again, at SIGHUP or by the admin port: the same command line and environment, and the file as
-//! it is now.
+//! Reloads, on SIGHUP or `POST /reload`: the same command line and environment, with the current configuration file.
 //!
-//! Bounds, timeouts, ring, key, health checks, trusted proxies, the access log and addresses of static replicas change at
-//! once. What is bound to sockets, threads or an engine cannot, and replicas are started as the first were; so it stays, and that
-//! is said.
+//! Most settings change immediately. Settings that belong to sockets, threads or the way replicas are started keep their
+//! values, and each of those that the file changes is reported as held back.
 
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use crate::logs;
 use crate::options::{self, Common};
-use balancer::Config;
+use balancer::Settings;
+use balancer::config::Driver;
 use reactor::ExitError;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
-/// The configuration as it is now: what may change while the program runs does, and what may not is said.
-pub(super) fn again(
-    first: &mut Serve,
+/// The values with which the program started.
+pub(super) struct Reloader {
+    first: Serve,
+    driver: Driver,
     traffic: SocketAddr,
     admin: SocketAddr,
     cores: usize,
-) -> Result<Config, ExitError> {
-    let Action::Serve(mut asked) = options::again::<Cli>()?.what else {
-        return Err(ExitError::misuse("this program was not started to serve"));
-    };
-    let drivers = [first.driver_name()?, asked.driver_name()?];
-    let held_back = asked.held_back(first, drivers);
-    // Who runs replicas and how stays as a whole, so that those that are replaced are like the others.
-    let addresses = if drivers[0] == drivers[1] { &asked.replica } else { &first.replica };
-    asked.replica = ReplicaOptions {
-        driver: Some(drivers[0]),
-        replica_address: addresses.replica_address.clone(),
-        resolve_interval: asked.replica.resolve_interval,
-        stop_signal: asked.replica.stop_signal,
-        ..first.replica.clone()
-    };
-    let mut config = asked.config(traffic, admin, cores)?;
-    config.needs_restart = held_back;
-    // Last, for it opens a file.
-    config.access_log = asked.access_log()?;
-    // Where the next reload asks for another driver, these stay.
-    first.replica.replica_address = asked.replica.replica_address;
-    for sentence in &config.needs_restart {
-        logs::say(logs::Level::Warn, sentence);
+}
+
+impl Reloader {
+    pub(super) fn new(
+        first: &Serve,
+        settings: &Settings,
+        traffic: SocketAddr,
+        admin: SocketAddr,
+        cores: usize,
+    ) -> Self {
+        Self { first: first.clone(), driver: settings.config.driver.clone(), traffic, admin, cores }
     }
-    logs::say(logs::Level::Info, "the configuration was read again");
-    Ok(config)
+
+    /// Reads the configuration and returns the settings that can take effect.
+    pub(super) fn reload(&mut self) -> Result<Settings, ExitError> {
+        let Action::Serve(mut asked) = options::again::<Cli>()?.what else {
+            return Err(ExitError::misuse("this program was not started to serve"));
+        };
+        let first = &mut self.first;
+        let drivers = [first.driver_name()?, asked.driver_name()?];
+        let mut held_back = asked.held_back(first, drivers);
+        // The driver stays as a whole, so that a replacement is like the other replicas.
+        let addresses = if drivers[0] == drivers[1] { &asked.replica } else { &first.replica };
+        let signal = if drivers[0] == DriverName::Docker { &first.replica } else { &asked.replica };
+        asked.replica = ReplicaOptions {
+            driver: Some(drivers[0]),
+            replica_address: addresses.replica_address.clone(),
+            resolve_interval: asked.replica.resolve_interval,
+            stop_signal: signal.stop_signal,
+            ..first.replica.clone()
+        };
+        let mut settings = asked.settings(self.traffic, self.admin, self.cores)?;
+        let config = &mut settings.config;
+        if drivers[0] != DriverName::Static {
+            // With the same options, a container's description can differ only in the text of the seccomp profile.
+            if drivers[0] == DriverName::Docker && config.driver != self.driver {
+                held_back.push(
+                    "the content of docker-seccomp stays as it was until the next start or SIGUSR2".into(),
+                );
+            }
+            config.driver = self.driver.clone();
+        }
+        config.needs_restart = held_back;
+        // This comes last, because it opens a file.
+        config.access_log = asked.access_log()?;
+        // These addresses stay if the next reload asks for another driver.
+        first.replica.replica_address = asked.replica.replica_address;
+        for sentence in &config.needs_restart {
+            logs::say(logs::Level::Warn, sentence);
+        }
+        logs::say(logs::Level::Info, "the configuration was reloaded");
+        Ok(settings)
+    }
 }
 
 impl Serve {
@@ -58,13 +85,16 @@ impl Serve {
             [first, self].map(|each| each.replica.replica_command.as_deref().unwrap_or("balancer replica"));
         let ports =
             [first, self].map(|each| each.replica.replica_ports).map(|(from, to)| format!("{from}-{to}"));
-        let values: [(&str, &dyn Debug, &dyn Debug); 18] = [
+        // A container gets its stop signal when it is created.
+        let signals = [first, self].map(|each| each.replica.stop_signal);
+        let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
+        let values: [(&str, &dyn Debug, &dyn Debug); 19] = [
             ("listen", &theirs.listen, &mine.listen),
             ("port", &first.port, &self.port),
             ("admin-listen", &first.admin_listen, &self.admin_listen),
             ("admin-port", &first.admin_port, &self.admin_port),
             ("cores", &cores[0], &cores[1]),
-            ("drain-timeout of the whole program", &theirs.drain_timeout, &mine.drain_timeout),
+            ("tcp-keepalive", &theirs.tcp_keepalive, &mine.tcp_keepalive),
             ("spin-us", &theirs.spin_us, &mine.spin_us),
             ("log-level", &theirs.log_level, &mine.log_level),
             ("log-format", &theirs.log_format, &mine.log_format),
@@ -77,18 +107,20 @@ impl Serve {
             ("docker-network", &engines[0].docker_network, &engines[1].docker_network),
             ("docker-seccomp", &first.replica.docker_seccomp, &self.replica.docker_seccomp),
             ("docker-port", &first.replica.docker_port, &self.replica.docker_port),
+            ("stop-signal", &signals[0], &signal),
         ];
         let shown = values.map(|(name, was, is)| (name, format!("{was:?}"), format!("{is:?}")));
         let held = shown.into_iter().filter(|(_, was, is)| was != is).map(|(name, was, is)| {
             format!("{name} stays {was} until the next start or SIGUSR2; {is} is asked for").into()
         });
-        let count = (self.replicas != first.replicas).then(|| {
+        let limit = first.shutdown_timeout();
+        let shutdown = (drivers[0] == drivers[1] && self.shutdown_timeout() > limit).then(|| {
             format!(
-                "replicas is how many there are at first: {} is asked for, /add and /rm change it",
-                self.replicas
+                "drain-timeout and stop-timeout apply to single replicas, but a shutdown takes at most {limit:?} until the \
+                 next start or SIGUSR2"
             )
             .into()
         });
-        held.chain(count).collect()
+        held.chain(shutdown).collect()
     }
 }

@@ -3,17 +3,18 @@
 
 use super::access_log;
 use super::container_cleanup::LABEL;
-use super::option_values::words;
+use super::option_values::{NEVER, words};
 use super::options::{DriverName, Serve};
 use crate::logs::{self, Level};
 use crate::ports::{Guard, Ports};
 use crate::service_manager::SOCKET_VARIABLE;
 use crate::{auth, options, values};
-use balancer::Config;
-use balancer::access_log::AccessLogConfig;
+use balancer::access_log::{AccessLogConfig, LogSink};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::{self, HashPair};
-use balancer::config::{Docker, Driver, ForwardedHeaders, HealthCheck, HealthConfig, Timeouts};
+use balancer::config::{Docker, Driver, ForwardedHeaders, HealthCheck, HealthConfig, KeyFrom, Timeouts};
+use balancer::control::REPLICAS_MAX;
+use balancer::{Config, Settings};
 use machine::Address;
 use reactor::ExitError;
 use std::ffi::OsString;
@@ -26,8 +27,14 @@ const OWN_IMAGE: &str = "ringwise-replica";
 /// Statuses of a healthy page, where nobody says which: a redirection to a login is as good as the page.
 const HEALTHY: (u16, u16) = (200, 399);
 
-/// Health checks and look-ups that follow each other faster would be all that replicas and name servers do.
-const INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// The shortest default timeout of an application's health check. A health page may query a database.
+const HEALTH_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+
+/// The default of `--restart-after` for demo replicas. They have no slow requests, so an unhealthy one hangs.
+const DEMO_RESTART_AFTER: Duration = Duration::from_secs(1);
+
+/// The part of a shutdown that is left after the stop timeout, for SIGKILL and for removing containers.
+const KILL_TIME: Duration = Duration::from_secs(2);
 
 /// How long a replica may take to start: one of ours, and an application, which may have much to load.
 const START_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
@@ -197,35 +204,77 @@ impl Serve {
 
     /// How long clients may keep their connections after an upgrade.
     pub(super) fn websocket_drain(&self) -> Duration {
-        self.timeouts.websocket_drain_timeout.unwrap_or(self.common.drain_timeout)
+        self.timeouts.websocket_drain_timeout.unwrap_or(self.common.drain_timeout.min(NEVER))
     }
 
-    /// The whole configuration but the access log, which opens a file: [`Serve::access_log`].
-    pub(super) fn config(
+    /// The longest time from SIGTERM to the exit: requests finish first, and then the replicas are stopped.
+    pub(super) fn shutdown_timeout(&self) -> Duration {
+        let drain = self.common.drain_timeout.min(NEVER);
+        match self.driver_name() {
+            Ok(DriverName::Static) => drain + KILL_TIME,
+            _ => drain + self.timeouts.stop_timeout + KILL_TIME,
+        }
+    }
+
+    /// Refuses a number of replicas that the ring, the ports or the balancer have no room for.
+    fn check_replica_count(&self, driver: &Driver) -> Result<(), ExitError> {
+        let (option, count) = match driver {
+            Driver::Static(addresses) => ("--replica-address", addresses.len()),
+            Driver::Process { .. } | Driver::Docker(_) => ("--replicas", self.replicas),
+        };
+        let has_slots = matches!(self.algorithm(), Algorithm::Slots512(_));
+        let (what, max) = match driver {
+            _ if has_slots && count > hash_ring::REPLICAS_MAX => {
+                ("--ring slots512 has slots", hash_ring::REPLICAS_MAX)
+            }
+            Driver::Process { ports: (first, last), .. } if count <= REPLICAS_MAX => {
+                ("--replica-ports has ports", usize::from(last - first) + 1)
+            }
+            _ => ("the balancer has room", REPLICAS_MAX),
+        };
+        if count > max {
+            return Err(ExitError::misuse(format!(
+                "{what} for {max} replicas, and {option} asks for {count}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns all settings except those that open a file: [`Serve::access_log`] and [`Serve::container_output`].
+    pub(super) fn settings(
         &self,
         traffic: SocketAddr,
         admin: SocketAddr,
         cores: usize,
-    ) -> Result<Config, ExitError> {
+    ) -> Result<Settings, ExitError> {
+        let mut settings = Settings::from(self.config(traffic, admin, cores)?);
+        if self.has_own_replicas(&settings.config.driver) {
+            settings.restart_after = Some(DEMO_RESTART_AFTER);
+        } else {
+            settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
+        }
+        settings.shutdown_drain = Some(self.common.drain_timeout);
+        settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
+        settings.restart_after =
+            self.health.restart_after.or(settings.restart_after).filter(|after| *after < NEVER);
+        Ok(settings)
+    }
+
+    fn config(&self, traffic: SocketAddr, admin: SocketAddr, cores: usize) -> Result<Config, ExitError> {
         if (self.replica_max as usize) < cores {
             return Err(ExitError::misuse(format!(
-                "--replica-max {} leaves some of {cores} cores without a request: give at least {cores}",
+                "--replica-max {} leaves some of {cores} cores without a request: give at least {cores}, or fewer --cores",
                 self.replica_max
             )));
         }
-        let driver = self.driver()?;
-        let replicas = match &driver {
-            Driver::Static(addresses) => ("--replica-address", addresses.len()),
-            Driver::Process { .. } | Driver::Docker(_) => ("--replicas", self.replicas),
-        };
-        if matches!(self.algorithm(), Algorithm::Slots512(_)) && replicas.1 > hash_ring::REPLICAS_MAX {
-            return Err(ExitError::misuse(format!(
-                "--ring slots512 has slots for {} replicas, and {} are {}",
-                hash_ring::REPLICAS_MAX,
-                replicas.0,
-                replicas.1
-            )));
+        if self.key != KeyFrom::RequestId && self.algorithm() == Algorithm::TwoChoices {
+            logs::say(
+                Level::Warn,
+                "--ring p2c ignores --key, so requests with the same key go to different replicas",
+            );
         }
+        let driver = self.driver()?;
+        self.check_replica_count(&driver)?;
         let (check, timeouts) = (self.health_check(&driver)?, self.timeouts(&driver));
         let mut config = Config::new(traffic.into(), admin.into(), driver);
         config.control_on_traffic_port = self.control_on_traffic_port;
@@ -234,17 +283,19 @@ impl Serve {
         config.host_names = self.common.host_names();
         config.key = self.key.clone();
         config.algorithm = self.algorithm();
-        config.load_factor = self.load_factor;
-        config.replicas = self.replicas.min(balancer::control::REPLICAS_MAX);
+        // A load limit would move a client with several open requests away from its session.
+        let usual_factor = if self.key.identifies_client() { 0 } else { config.load_factor };
+        config.load_factor = self.load_factor.unwrap_or(usual_factor);
+        config.replicas = self.replicas;
         config.replica_max = self.replica_max;
         config.start_batch = usize::from(self.start_batch);
         config.replica_env = replica_env();
         config.shows_output = self.replica.replica_command.is_some();
-        config.resolve_interval = self.replica.resolve_interval.max(INTERVAL_MIN);
+        config.resolve_interval = self.replica.resolve_interval;
         config.stop_signal = self.replica.stop_signal;
         config.health = HealthConfig {
             check,
-            interval: self.health.health_interval.max(INTERVAL_MIN),
+            interval: self.health.health_interval,
             max_fail: self.health.max_fail,
             eject_after: self.health.eject_after,
             eject_after_5xx: self.health.eject_after_5xx,
@@ -257,10 +308,17 @@ impl Serve {
             via: self.headers.via,
         };
         config.limits.head_max = self.headers.head_max;
+        config.limits.target_max = self.headers.head_max;
         config.limits.fields_max = self.headers.headers_max;
         config.warn = Some(|sentence| logs::say(Level::Warn, sentence));
         config.inform = Some(|sentence| logs::say(Level::Info, sentence));
         Ok(config)
+    }
+
+    /// The sink for the output of an application's containers.
+    pub(super) fn container_output(&self) -> Result<Option<LogSink>, ExitError> {
+        let has_containers = self.driver_name()? == DriverName::Docker && self.image() != OWN_IMAGE;
+        has_containers.then(access_log::container_sink).transpose()
     }
 
     /// The access log, with its file open. It starts a thread.

@@ -2,9 +2,13 @@
 "use strict";
 
 const EVERY_MS = 1000;
-const KINDS = { healthy: "good", starting: "warn", suspect: "warn", draining: "warn", ejected: "bad", dead: "bad" };
+const KINDS = { healthy: "good", starting: "warn", suspect: "warn", draining: "warn", ejected: "bad", unhealthy: "bad", dead: "bad" };
+/** The bound that /explain reports when the load factor is 0. */
+const NO_BOUND = 2 ** 32 - 1;
 
 const find = (id) => document.getElementById(id);
+/** A quantile is 0 while there are no requests. */
+const latency = (micros) => (micros > 0 ? kit.micros(micros) : "–");
 const rate = kit.rates();
 const lines = kit.lines(find("rates"), { label: "Requests a second by replica" });
 /** Rows and bars by the replica's name, so that a button stays where it is while somebody clicks. */
@@ -51,7 +55,7 @@ const kill = (name) =>
 const add = (names) =>
   run(kit.ask("POST", "/add", { n: 1, hostnames: names }), (answer) => `There are ${answer.message.N} replicas.`);
 const reload = () =>
-  run(kit.ask("POST", "/reload"), (answer) => answer.message.held_back.join("; ") || "The configuration was read again.");
+  run(kit.ask("POST", "/reload"), (answer) => answer.message.held_back.join("; ") || "The configuration was reloaded.");
 
 // ---- replicas
 
@@ -75,8 +79,9 @@ function show_replicas(all) {
       body.append(rows.get(each.hostname).row);
     }
     const { cells } = rows.get(each.hostname);
-    kit.say(cells[1], each.state);
-    cells[1].className = KINDS[each.state] || "";
+    const is_failing = each.failed_starts > 0 && !is_static;
+    kit.say(cells[1], is_failing ? "fails to start" : each.state);
+    cells[1].className = is_failing ? "bad" : KINDS[each.state] || "";
     cells[1].title = each.trouble || "";
     kit.say(cells[2], `${each.since_s} s`);
     kit.say(cells[3], each.misses);
@@ -86,6 +91,22 @@ function show_replicas(all) {
     kit.say(cells[7], kit.number(each.rate));
   }
   remove_missing(rows, all, ({ row }) => row.remove());
+}
+
+/** Lists the reason of each replica that does not serve, and the settings that are not in effect. */
+function show_problems(all, held_back) {
+  const describe = ({ hostname, trouble, failed_starts }) => {
+    if (is_static || failed_starts === 0) return `${hostname} ${trouble}.`;
+    return `${hostname} failed to start ${failed_starts === 1 ? "once" : `${failed_starts} times`}: it ${trouble}.`;
+  };
+  const troubled = all.filter((each) => each.trouble && each.state !== "healthy" && each.state !== "suspect");
+  const sentences = [...troubled.map(describe), ...held_back.map((each) => `Not in effect: ${each}.`)];
+  if (!is_static && troubled.length > 0) sentences.push("The output of the replicas is in the balancer's log.");
+  const list = find("problem-list");
+  // Items are reused, so that text which has not changed stays selected.
+  sentences.forEach((text, index) => kit.say(list.children[index] ?? list.appendChild(kit.element("li", {})), text));
+  while (list.children.length > sentences.length) list.lastChild.remove();
+  find("problems").hidden = sentences.length === 0;
 }
 
 function show_shares(all) {
@@ -174,15 +195,16 @@ function show(data) {
   kit.say("what", `${data.ring}, keys from ${data.key}`);
   kit.say("rate", kit.number(rate("all", data.requests, at_ms)));
   kit.say("rate-more", `${kit.whole(data.requests)} since the start`);
-  kit.say("p50", kit.micros(data.p50_us));
-  kit.say("p99", kit.micros(data.p99_us));
-  kit.say("p99-more", `since the start ${kit.micros(data.p99_ever_us)}`);
+  kit.say("p50", latency(data.p50_us));
+  kit.say("p99", latency(data.p99_us));
+  kit.say("p99-more", `since the start ${latency(data.p99_ever_us)}`);
   kit.say("clients", kit.whole(data.clients));
   kit.say("clients-more", `${kit.whole(data.waiting)} wait for a replica`);
   kit.say("failed", kit.whole(data.failed));
   kit.say("failed-more", `${kit.whole(data.retries)} tried again elsewhere`);
   kit.say("healthy", healthy);
   kit.say("healthy-more", `of ${all.length}`);
+  show_problems(all, data.held_back);
   show_replicas(all);
   show_shares(all);
   lines.push(at_ms, Object.fromEntries(all.map((each) => [each.hostname, each.rate])));
@@ -218,7 +240,8 @@ find("explain").addEventListener("submit", async (event) => {
   event.preventDefault();
   try {
     const data = await kit.ask("GET", `/explain?key=${encodeURIComponent(event.target.key.value)}`);
-    const order = data.candidates.map((each) => `${each.hostname} (${each.in_flight} of ${each.bound})`).join(", ");
+    const load = (each) => `${each.in_flight} ${each.bound === NO_BOUND ? "in flight" : `of ${each.bound}`}`;
+    const order = data.candidates.map((each) => `${each.hostname} (${load(each)})`).join(", ");
     kit.say("explained", `${data.chosen ?? "nobody"}: ${data.why}. In order: ${order}`);
   } catch (error) {
     kit.say("explained", error.message);

@@ -1,0 +1,242 @@
+//! Tests of the hand-over between two registries.
+
+use super::*;
+use crate::config::Config;
+use crate::control::Requester;
+use crate::message::ControlAction;
+use crate::replica_id::ReplicaInstance;
+use machine::{ChildEvent, ConnId, CoreId, Seed, Signal, WallTime};
+use std::time::Duration;
+
+fn at(ms: u64) -> Instant {
+    Instant::ZERO + Duration::from_millis(ms)
+}
+
+fn now(ms: u64) -> Now {
+    Now { at: at(ms), wall: WallTime::from_millis(ms) }
+}
+
+fn config() -> Config {
+    let here: std::net::SocketAddr = "127.0.0.1:1".parse().unwrap();
+    let driver = Driver::Process { command: vec!["replica".into()], ports: (20_000, 20_100) };
+    Config { replicas: 2, ..Config::new(here.into(), here.into(), driver) }
+}
+
+fn registry() -> ReplicaRegistry {
+    ReplicaRegistry::new(&config().into(), 1, &Seed::new(1))
+}
+
+/// Carries out all actions, successfully, until there are no more; gives the changes that were sent.
+fn carry_out(registry: &mut ReplicaRegistry, ms: u64) -> Vec<(ReplicaInstance, ReplicaChange)> {
+    let mut sent = Vec::new();
+    loop {
+        registry.tick(at(ms));
+        let actions = registry.take_actions();
+        if actions.is_empty() {
+            return sent;
+        }
+        for action in actions {
+            match action {
+                Action::CheckPort(replica, _) => registry.on_port_checked(replica, true, at(ms)),
+                Action::Spawn(replica, _) => {
+                    registry.on_spawned(replica, ChildId(u64::from(replica.id)));
+                }
+                Action::CheckHealth(replica, ..) => registry.on_checked(replica, Ok(()), at(ms)),
+                Action::SendChange(replica, change) => {
+                    if change == ReplicaChange::Drain {
+                        registry.on_idle(replica, CoreId(0), at(ms));
+                    }
+                    sent.push((replica, change));
+                }
+                Action::Signal(child, signal) => {
+                    assert_eq!(signal, Signal::Interrupt);
+                    registry.on_child(child, &ChildEvent::Exited(0), at(ms));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn request(action: ControlAction, body: &str) -> ControlRequest {
+    let requester = Requester { core: CoreId(0), conn: ConnId::from_bits(1 << 32) };
+    ControlRequest { requester, action, is_json: true, body: body.into() }
+}
+
+fn serving() -> ReplicaRegistry {
+    let mut registry = registry();
+    registry.begin(at(0));
+    carry_out(&mut registry, 0);
+    carry_out(&mut registry, 100);
+    assert!(registry.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
+    registry
+}
+
+#[test]
+fn the_exported_state_has_the_fields_that_other_versions_read() {
+    let mut old = serving();
+    let ports: Vec<String> =
+        old.replicas().iter().map(|replica| replica.address.as_ref().unwrap().to_string()).collect();
+    old.begin_upgrade();
+    let fingerprint = old.rollout.fingerprint;
+    let replica = |id: usize| {
+        format!(
+            "{{\"name\":\"Server-{id}\",\"life\":{id},\"standing\":\"Serving\",\"at\":\"{}\",\"child\":{id},\
+             \"container\":null,\"ejections\":0,\"started_with\":{fingerprint}}}",
+            ports[id - 1]
+        )
+    };
+    let expected =
+        format!("{{\"lives\":2,\"replicas\":[{},{}],\"initial_replicas\":2}}", replica(1), replica(2));
+    assert_eq!(old.export_state(), Some(expected));
+}
+
+#[test]
+fn the_next_process_has_the_same_replicas_and_their_children() {
+    let mut old = serving();
+    assert_eq!(old.export_state(), None, "there is no upgrade");
+    old.begin_upgrade();
+    let state = old.export_state().expect("nothing is half done");
+    assert_eq!(old.export_state(), None, "it is exported once");
+    let mut new = registry();
+    new.import_state(state.as_bytes());
+    new.begin(at(200));
+    let actions = new.take_actions();
+    let adopted: Vec<u64> = actions
+        .iter()
+        .filter_map(|action| if let Action::Adopt(child) = action { Some(child.0) } else { None })
+        .collect();
+    assert_eq!(adopted, [1, 2]);
+    let joined = actions
+        .iter()
+        .filter(|action| matches!(action, Action::SendChange(_, ReplicaChange::Join { is_warm: true, .. })));
+    assert_eq!(joined.count(), 2);
+    assert_eq!(new.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
+    // A replacement gets an id that none had before.
+    new.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
+    carry_out(&mut new, 2000);
+    assert_eq!(new.replicas().iter().map(|replica| replica.instance.id).max(), Some(3));
+}
+
+#[test]
+fn one_that_could_not_be_adopted_is_replaced() {
+    let mut old = serving();
+    old.begin_upgrade();
+    let state = old.export_state().unwrap();
+    let mut new = registry();
+    new.import_state(state.as_bytes());
+    new.begin(at(200));
+    new.on_child(ChildId(2), &ChildEvent::Unstarted("it is gone".into()), at(201));
+    let sent = carry_out(&mut new, 5000);
+    assert!(sent.iter().any(|(replica, change)| replica.id == 2 && *change == ReplicaChange::Leave));
+    carry_out(&mut new, 5100);
+    assert!(new.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
+}
+
+#[test]
+fn the_old_process_receives_ends_and_owns_all_again_if_the_upgrade_is_aborted() {
+    let mut old = serving();
+    old.begin_upgrade();
+    assert!(old.export_state().is_some());
+    old.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
+    let sent = carry_out(&mut old, 300);
+    assert_eq!(sent.iter().map(|(replica, _)| replica.id).collect::<Vec<_>>(), [1], "it left");
+    assert_eq!(sent[0].1, ReplicaChange::Leave);
+    old.abort_upgrade(now(400));
+    carry_out(&mut old, 400);
+    carry_out(&mut old, 500);
+    assert_eq!(old.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
+    assert!(old.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
+    assert_eq!(old.replicas()[0].instance.id, 3, "it was started again");
+}
+
+#[test]
+fn an_addition_is_waited_for_and_requests_during_the_upgrade_wait() {
+    let mut old = serving();
+    old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S5"]}"#), now(150));
+    old.begin_upgrade();
+    assert_eq!(old.export_state(), None, "an addition is under way");
+    old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S6"]}"#), now(151));
+    carry_out(&mut old, 200);
+    carry_out(&mut old, 300);
+    let state = old.export_state().expect("the addition is complete");
+    assert!(state.contains("S5") && !state.contains("S6"));
+    old.on_control_request(request(ControlAction::List, ""), now(301));
+    let deferred = old.take_deferred();
+    let actions: Vec<ControlAction> = deferred.iter().map(|request| request.action).collect();
+    assert_eq!(actions, [ControlAction::Add, ControlAction::List]);
+}
+
+#[test]
+fn malformed_state_is_ignored() {
+    let mut new = registry();
+    new.import_state(b"nonsense");
+    new.begin(at(0));
+    assert_eq!(new.names().count(), 2);
+}
+
+/// Hands two serving replicas over to a process with `config`, at 200 ms.
+fn upgraded_to(config: Config) -> ReplicaRegistry {
+    let mut old = serving();
+    old.begin_upgrade();
+    let mut new = ReplicaRegistry::new(&config.into(), 1, &Seed::new(2));
+    new.import_state(old.export_state().unwrap().as_bytes());
+    new.begin(at(200));
+    carry_out(&mut new, 200);
+    new
+}
+
+fn with_new_command() -> Config {
+    Config { driver: Driver::Process { command: vec!["other".into()], ports: (20_000, 20_100) }, ..config() }
+}
+
+fn ids(registry: &ReplicaRegistry) -> Vec<u32> {
+    registry.replicas().iter().map(|replica| replica.instance.id).collect()
+}
+
+#[test]
+fn unchanged_replicas_are_not_restarted() {
+    let mut new = upgraded_to(config());
+    carry_out(&mut new, 31_000);
+    assert_eq!((ids(&new), new.held_back()), (vec![1, 2], vec![]));
+}
+
+#[test]
+fn a_new_command_is_rolled_out_one_replica_at_a_time() {
+    let mut new = upgraded_to(with_new_command());
+    carry_out(&mut new, 29_000);
+    assert_eq!(ids(&new), [1, 2], "the previous process is still draining");
+    assert!(new.held_back()[0].starts_with("2 of 2 replicas still run"));
+    carry_out(&mut new, 31_000);
+    assert_eq!(ids(&new), [3, 2]);
+    assert!(new.held_back()[0].starts_with("1 of 2 replicas still run"));
+    carry_out(&mut new, 31_100);
+    assert_eq!((ids(&new), new.held_back()), (vec![3, 4], vec![]));
+}
+
+#[test]
+fn a_rollout_pauses_while_the_new_command_fails() {
+    let mut new = upgraded_to(with_new_command());
+    for ms in (31_000..200_000).step_by(20_000) {
+        carry_out(&mut new, ms);
+        let child = new.replicas()[0].child.expect("it is starting");
+        new.on_child(child, &ChildEvent::Exited(1), at(ms));
+        assert_eq!((ids(&new)[1], new.replicas()[1].state), (2, ReplicaState::Healthy));
+        assert_eq!(new.held_back().len(), 1);
+    }
+}
+
+#[test]
+fn a_changed_replica_count_stays_held_back_after_an_upgrade() {
+    let new = upgraded_to(Config { replicas: 5, ..config() });
+    assert!(new.held_back()[0].contains("5 is asked for, and 2 exist"));
+}
+
+#[test]
+fn processes_of_the_previous_driver_are_stopped() {
+    let mut new =
+        upgraded_to(Config { driver: Driver::Static(vec![parse_address("10.0.0.1:80")]), ..config() });
+    assert_eq!((new.replicas().len(), new.names().count()), (3, 1));
+    carry_out(&mut new, 31_000);
+    assert_eq!(new.replicas().len(), 1);
+}

@@ -1,0 +1,94 @@
+//! Settings that running replicas do not have yet.
+//!
+//! A hot upgrade takes over the running replicas, although the new configuration may have another command or image. Each replica
+//! therefore carries a fingerprint of the settings with which it was started, and outdated replicas are restarted one at a
+//! time. The rollout pauses while a restarted replica is not healthy, so a broken command costs one replica and not all of them.
+
+use super::replica::{Replica, ReplicaState};
+use super::{Action, ReplicaRegistry};
+use crate::config::{Config, Docker, Driver};
+use machine::Instant;
+use serde_json::json;
+use state::hash::hash64;
+
+#[derive(Debug)]
+pub(super) struct Rollout {
+    /// The fingerprint of the settings with which this process starts replicas.
+    pub(super) fingerprint: u64,
+    /// No replica is restarted before this time, because the previous process may still have requests in flight to it.
+    pub(super) begins_at: Option<Instant>,
+    /// The value of `replicas` with which the first process started.
+    pub(super) initial_replicas: usize,
+}
+
+impl Rollout {
+    pub(super) fn new(config: &Config) -> Self {
+        // The fingerprint is compared between versions of the program, so this text must not change.
+        let settings = match &config.driver {
+            Driver::Process { command, ports } => json!([command, ports]),
+            Driver::Docker(Docker { socket, image, network, port, label, seccomp }) => {
+                json!([socket, image, network, port, label, seccomp, config.stop_signal as u8])
+            }
+            Driver::Static(_) => json!(null),
+        };
+        let fingerprint = hash64(settings.to_string().as_bytes(), 0);
+        Self { fingerprint, begins_at: None, initial_replicas: config.replicas }
+    }
+
+    fn is_outdated(&self, replica: &Replica) -> bool {
+        let is_running = replica.child.is_some() || replica.container.is_some();
+        is_running && replica.is_listed() && replica.started_with.is_some_and(|old| old != self.fingerprint)
+    }
+}
+
+impl ReplicaRegistry {
+    /// Restarts one outdated replica, unless the previous restart is unfinished or has failed.
+    pub(super) fn restart_next_outdated(&mut self, now: Instant) {
+        self.rollout.begins_at = self.rollout.begins_at.filter(|at| *at > now);
+        let outdated =
+            self.replicas.iter().enumerate().filter(|(_, replica)| self.rollout.is_outdated(replica));
+        // A replica that does not serve goes first, because its restart costs no capacity.
+        let Some((index, next)) = outdated.min_by_key(|(_, replica)| replica.state.is_available()) else {
+            return;
+        };
+        let must_wait = |replica: &Replica| match replica.state {
+            ReplicaState::Draining { .. } | ReplicaState::Stopping { .. } | ReplicaState::Killed => true,
+            state => !state.is_available() && !self.rollout.is_outdated(replica),
+        };
+        if self.rollout.begins_at.is_none() && !self.listed().any(must_wait) {
+            self.actions.push(Action::Inform(format!("restarting {} with the new settings", next.name)));
+            self.drain_and_stop(index, now);
+        }
+    }
+
+    /// Returns a sentence for each configured setting that is not in effect.
+    pub(crate) fn held_back(&self) -> Vec<Box<str>> {
+        let unapplied = self.unapplied_to_replicas().map(String::into_boxed_str);
+        self.config.needs_restart.iter().cloned().chain(unapplied).collect()
+    }
+
+    pub(super) fn report_held_back(&mut self) {
+        self.actions.extend(self.unapplied_to_replicas().map(Action::Warn));
+    }
+
+    fn unapplied_to_replicas(&self) -> impl Iterator<Item = String> + use<> {
+        let (wanted, listed) = (self.config.replicas, self.listed().count());
+        let has_other_count =
+            !self.is_static() && wanted != self.rollout.initial_replicas && wanted != listed;
+        let count = has_other_count.then(|| {
+            format!("replicas sets only the initial number: {wanted} is asked for, and {listed} exist; use /add and /rm")
+        });
+        let options = match self.config.driver {
+            Driver::Docker(_) => "Docker options or stop-signal",
+            Driver::Process { .. } | Driver::Static(_) => "replica-command or replica-ports",
+        };
+        let outdated = self.replicas.iter().filter(|replica| self.rollout.is_outdated(replica)).count();
+        let rollout = (outdated > 0).then(|| {
+            format!(
+                "{outdated} of {listed} replicas still run with the previous {options}; they are restarted one at a time, \
+                 each when the one before is healthy"
+            )
+        });
+        count.into_iter().chain(rollout)
+    }
+}
