@@ -29,11 +29,15 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new() -> Self {
+    fn new(has_identity: bool) -> Self {
         let all: Vec<NodeId> = (0..NODES).map(NodeId).collect();
         let config = Config { tail: 4, part_max: 16, entry_max: 64, ..Config::default() };
         let group = |me: &NodeId| {
-            let mut group = Group::new(*me, &all, &[], config, Seed::new(u64::from(me.0)));
+            let seed = Seed::new(u64::from(me.0));
+            let mut group = match has_identity {
+                true => Group::with_identity(*me, &all, config, seed),
+                false => Group::new(*me, &all, &[], config, seed),
+            };
             group.on_start(Instant::ZERO);
             Node { group, logged: 0, is_over: false }
         };
@@ -165,7 +169,7 @@ fn step(cluster: &mut Cluster, bytes: &mut Bytes<'_>) -> Option<()> {
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::new(bytes.len().is_multiple_of(2));
     let mut bytes = Bytes(bytes);
     while !bytes.0.is_empty() {
         let _ = step(&mut cluster, &mut bytes);

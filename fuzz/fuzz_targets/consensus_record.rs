@@ -8,6 +8,6 @@ use machine::{NodeId, Seed};
 
 fuzz_target!(|bytes: &[u8]| {
     let me = NodeId(0);
-    let mut group = Group::new(me, &[me, NodeId(1)], &[], Config::default(), Seed::new(7));
+    let mut group = Group::with_identity(me, &[me, NodeId(1)], Config::default(), Seed::new(7));
     let _ = group.on_replay(bytes);
 });

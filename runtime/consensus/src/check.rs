@@ -2,14 +2,17 @@
 //! over such messages; here they are refused one by one.
 
 use crate::group::Group;
-use crate::members::raft_id;
 use crate::message::{Body, Message, ParseError};
-use machine::NodeId;
 use raft::StateRole;
 
 impl Group {
     /// Whether the message concerns this node as it is now.
-    pub(crate) fn is_wanted(&mut self, from: NodeId, message: &Message) -> Result<bool, ParseError> {
+    pub(crate) fn is_wanted(&mut self, message: &Message) -> Result<bool, ParseError> {
+        // Messages for a previous incarnation assume entries and votes that this one does not have.
+        let route = message.route;
+        if route.to != self.id || !self.cluster_id().is_some_and(|ours| ours.matches(route.cluster)) {
+            return Ok(false);
+        }
         let raft = &self.raft().raft;
         let last = raft.raft_log.last_index();
         let is_leader = raft.state == StateRole::Leader;
@@ -31,9 +34,7 @@ impl Group {
             Body::Appended { index, .. } if is_leader && !is_old && *index > last => {
                 Err(ParseError::Malformed)
             }
-            Body::TimeoutNow => {
-                Ok(raft.leader_id == raft_id(from) && message.term == raft.term && !is_leader)
-            }
+            Body::TimeoutNow => Ok(raft.leader_id == route.from && message.term == raft.term && !is_leader),
             Body::AskIndex { .. } => Ok(is_leader),
             Body::Part { .. } => Ok(!(is_old || is_leader && message.term == raft.term)),
             Body::PartArrived { .. } => Ok(is_leader && !is_old),

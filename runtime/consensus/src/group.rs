@@ -1,16 +1,19 @@
 //! One node's share of a group: what it may be told and asked, and what it says. The order of things is the whole
 //! difficulty and stands in [`step`]: nothing is promised to another node before it is on disk.
 
+mod membership;
 pub(crate) mod reads;
+mod snapshots;
 pub(crate) mod step;
 
 use crate::config::{Config, TICKS_OF_HEARTBEAT};
+use crate::group::membership::Membership;
 use crate::group::reads::Reads;
-use crate::members::{Change, Members, node_id, raft_id};
-use crate::message::{ArchivedMessage, Body, Message, Meta, ParseError};
+use crate::members::{Change, MemberChange, MemberId, Members, node_id, raft_id};
+use crate::message::{ArchivedMessage, Body, Message, ParseError, Route};
 use crate::parts::Parts;
 use crate::record::{Record, Unreadable};
-use crate::store::{Offer, Store};
+use crate::store::Store;
 use machine::{Instant, LogPosition, NodeId, Seed};
 use raft::{RawNode, SnapshotStatus, StateRole};
 use std::cmp::Reverse;
@@ -114,6 +117,9 @@ pub enum Effect {
 /// One node's share of a group. See the crate's documentation for how it is driven.
 pub struct Group {
     pub(crate) me: NodeId,
+    pub(crate) id: MemberId,
+    /// `None` in a group without an identity.
+    pub(crate) membership: Option<Membership>,
     pub(crate) config: Config,
     pub(crate) chance: Seed,
     pub(crate) stage: Stage,
@@ -151,13 +157,15 @@ impl Group {
     /// When nobody votes, somebody is named twice, or a node's number is 65,535.
     #[must_use]
     pub fn new(me: NodeId, voters: &[NodeId], learners: &[NodeId], config: Config, chance: Seed) -> Self {
-        let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<u16>>();
+        let numbers = |nodes: &[NodeId]| nodes.iter().copied().map(raft_id).collect();
         let all: std::collections::BTreeSet<NodeId> = voters.iter().chain(learners).copied().collect();
         assert_eq!(all.len(), voters.len() + learners.len(), "each member is named once");
         assert!(!voters.is_empty() && !all.contains(&NodeId(u16::MAX)), "somebody votes, under 65,535");
         let first_context = chance.stream("reads").next_u64() >> 16 | u64::from(me.0) << 48;
         Self {
             me,
+            id: raft_id(me),
+            membership: None,
             config,
             chance,
             stage: Stage::Replay(Box::new(Store::new(numbers(voters), numbers(learners)))),
@@ -181,7 +189,13 @@ impl Group {
     /// After the start.
     pub fn on_replay(&mut self, record: &[u8]) -> Result<(), Unreadable> {
         let Stage::Replay(store) = &mut self.stage else { panic!("what is replayed comes before the start") };
-        store.replay(Record::read(record)?)
+        store.replay(Record::read(record)?)?;
+        // Without its identity the node would vote as another member.
+        if store.identity.is_some() && self.membership.is_none() {
+            Err(Unreadable::Malformed)
+        } else {
+            Ok(())
+        }
     }
 
     /// The world is there. What is known to be committed is told as effects: first a `Restore`, if one was kept.
@@ -192,6 +206,11 @@ impl Group {
         let Stage::Replay(store) = &mut self.stage else { panic!("a group starts once") };
         let mut store = core::mem::take(&mut **store);
         (self.time.now, self.time.ticked) = (now, now);
+        self.recover_identity(&mut store);
+        self.start_raft(store);
+    }
+
+    fn start_raft(&mut self, mut store: Store) {
         let applied = store.base.index;
         if let Some(bytes) = store.replayed.take() {
             self.effects.push_back(Effect::Restore { index: applied, bytes: bytes.into() });
@@ -207,7 +226,7 @@ impl Group {
     fn raft_config(&self, applied: u64) -> raft::Config {
         let election = self.config.election_ticks() as usize;
         raft::Config {
-            id: raft_id(self.me),
+            id: self.id,
             election_tick: election,
             heartbeat_tick: TICKS_OF_HEARTBEAT as usize,
             min_election_tick: election,
@@ -270,7 +289,11 @@ impl Group {
     ///
     /// # Errors
     /// When this node does not lead, is to leave itself, or an earlier change is not yet applied.
+    ///
+    /// # Panics
+    /// In a group made by [`with_identity`](Self::with_identity), which manages its members itself.
     pub fn change_membership(&mut self, now: Instant, change: Change) -> Result<(), Refused> {
+        assert!(self.membership.is_none(), "a group with an identity manages its members itself");
         self.catch_up(now);
         if self.role() != Role::Leader {
             return Err(Refused::NotLeader { leader: self.leader() });
@@ -279,8 +302,13 @@ impl Group {
             self.transfer_leadership(now, None);
             return Err(Refused::Busy);
         }
+        self.propose_change(change.into())
+    }
+
+    fn propose_change(&mut self, change: MemberChange) -> Result<(), Refused> {
         let node = self.raft();
-        if node.raft.has_pending_conf() {
+        // Until a leader has committed in its own term, an earlier leader's uncommitted change could still win an election.
+        if node.raft.has_pending_conf() || !node.raft.commit_to_current_term() {
             return Err(Refused::Busy);
         }
         node.propose_conf_change(Vec::new(), change.as_raft()).map_err(|_| Refused::Busy)
@@ -298,20 +326,22 @@ impl Group {
     ) -> Result<(), ParseError> {
         self.catch_up(now);
         let message = heard.read()?;
-        if from == self.me || from.0 == u16::MAX {
+        let member = message.route.from;
+        if from == self.me || node_id(member) != Some(from) {
             return Err(ParseError::Malformed);
         }
-        if !self.is_wanted(from, &message)? {
+        let is_hello = matches!(message.body, Body::Hello(_));
+        if self.identity_error().is_some() || !(is_hello || self.is_wanted(&message)?) {
             return Ok(());
         }
         match message.body {
+            Body::Hello(hello) => self.on_hello(from, member, hello),
             Body::Part { of, offset, total, bytes } => {
-                self.take_part(from, message.term, of, offset, total, &bytes)
+                self.take_part(member, message.term, of, offset, total, &bytes)
             }
-            Body::PartArrived { index, next } => self.part_arrived(from, index, next),
+            Body::PartArrived { index, next } => self.part_arrived(member, index, next),
             _ => {
-                let (from, me) = (raft_id(from), raft_id(self.me));
-                let message = message.into_raft(from, me).expect("parts are not for the library");
+                let message = message.into_raft().expect("parts are not for the library");
                 let is_call = message.get_msg_type() == raft::eraftpb::MessageType::MsgTimeoutNow;
                 if is_call && self.is_restoring() {
                     return Ok(());
@@ -324,42 +354,22 @@ impl Group {
         Ok(())
     }
 
-    fn take_part(&mut self, from: NodeId, term: u64, of: Meta, offset: u64, total: u64, bytes: &[u8]) {
-        let index = of.index;
-        let Some((next, is_whole)) = self.parts.take((from, term), &of, offset, total, bytes) else { return };
-        self.say(from, Body::PartArrived { index, next });
-        if is_whole {
-            let mut snapshot = raft::eraftpb::Snapshot::default();
-            snapshot.set_metadata(of.to_raft());
-            let mut message = raft::eraftpb::Message {
-                from: raft_id(from),
-                to: raft_id(self.me),
-                term,
-                ..Default::default()
-            };
-            message.set_msg_type(raft::eraftpb::MessageType::MsgSnapshot);
-            message.set_snapshot(snapshot);
-            let _ = self.raft().step(message);
-        }
+    fn route_to(&self, to: MemberId) -> Route {
+        Route { cluster: self.cluster_id().unwrap_or_default(), from: self.id, to }
     }
 
-    fn part_arrived(&mut self, from: NodeId, index: u64, next: u64) {
-        let by = self.time.now + 2 * self.config.election;
-        if self.parts.arrived(from, index, next, by) {
-            self.raft().report_snapshot(raft_id(from), SnapshotStatus::Finish);
-        }
-        self.send_parts(from);
+    /// Returns the voter or learner of that node. A node never has two.
+    fn member_of(&self, node: NodeId) -> Option<MemberId> {
+        self.seen()?
+            .raft
+            .prs()
+            .iter()
+            .map(|(member, _)| *member)
+            .find(|member| node_id(*member) == Some(node))
     }
 
-    pub(crate) fn send_parts(&mut self, to: NodeId) {
-        for part in self.parts.next(to, self.config.part_max.max(1)) {
-            self.say(to, part);
-        }
-    }
-
-    fn say(&mut self, to: NodeId, body: Body) {
-        let term = self.raft().raft.term.max(1);
-        self.effects.push_back(Effect::Send { to, message: Message { term, body } });
+    fn is_voter(&self, member: MemberId) -> bool {
+        self.seen().is_some_and(|node| node.raft.prs().conf().voters().contains(member))
     }
 
     /// Makes heartbeats and patience that many times longer than configured, while nothing happens: fewer heartbeats wake fewer
@@ -380,12 +390,15 @@ impl Group {
     /// connections of a process at once: this node is about to stand for election, and lets others.
     pub fn on_unreachable(&mut self, now: Instant, node: NodeId) {
         self.catch_up(now);
-        let id = raft_id(node);
+        if let Some(membership) = &mut self.membership {
+            membership.forget_peer(node);
+        }
+        let Some(id) = self.member_of(node) else { return };
         let raft = &mut self.raft().raft;
         if raft.leader_id == id {
             raft.election_elapsed = raft.election_elapsed.max(raft.election_timeout());
         }
-        if self.parts.give_up(node) {
+        if self.parts.give_up(id) {
             self.raft().report_snapshot(id, SnapshotStatus::Failure);
         }
         self.raft().report_unreachable(id);
@@ -399,7 +412,8 @@ impl Group {
     /// When to call [`on_timer`](Self::on_timer) if nothing else happens. Ask after the effects were taken.
     #[must_use]
     pub fn next_wake(&self) -> Instant {
-        let Some(node) = self.seen() else { return Instant::from_nanos(u64::MAX) };
+        let running = self.seen().filter(|_| self.identity_error().is_none());
+        let Some(node) = running else { return Instant::from_nanos(u64::MAX) };
         let raft = &node.raft;
         let left = if raft.state == StateRole::Leader {
             let heartbeat = raft.heartbeat_timeout().saturating_sub(raft.heartbeat_elapsed());
@@ -412,13 +426,14 @@ impl Group {
         };
         let ticks = u32::try_from(left.max(1)).ok();
         let tick = ticks.map(|ticks| self.time.ticked + self.tick() * ticks);
-        let others = [tick, self.reads.next_wake(), self.parts.next_wake()];
+        let others = [tick, self.reads.next_wake(), self.parts.next_wake(), self.next_hello_at()];
         others.into_iter().flatten().min().unwrap_or(Instant::from_nanos(u64::MAX))
     }
 
     /// Every record before this mark is on disk.
     pub fn on_logged(&mut self, now: Instant, upto: LogPosition) {
         self.catch_up(now);
+        self.on_identity_logged(upto);
         self.steps_are_safe(upto);
     }
 
@@ -431,8 +446,13 @@ impl Group {
     /// Stands for election at once, as the first of a new group does. A no to it harms nobody.
     pub fn campaign(&mut self, now: Instant) {
         self.catch_up(now);
-        // Refused by a node that does not vote, which is as it should be.
-        let _ = self.raft().campaign();
+        if let Some(membership) = &mut self.membership {
+            membership.wants_first_election = true;
+        }
+        // The library checks neither, and would panic.
+        if self.is_voter(self.id) && !self.is_restoring() {
+            let _ = self.raft().campaign();
+        }
         self.settle();
     }
 
@@ -440,7 +460,7 @@ impl Group {
     /// election timeout has passed. Nothing happens on a node that does not lead, or has nobody to hand it to.
     pub fn transfer_leadership(&mut self, now: Instant, to: Option<NodeId>) {
         self.catch_up(now);
-        if let Some(to) = to.map(raft_id).or_else(|| self.heir()) {
+        if let Some(to) = to.map_or_else(|| self.heir(), |node| self.member_of(node)) {
             self.raft().transfer_leader(to);
         }
         self.settle();
@@ -449,40 +469,9 @@ impl Group {
     /// The voter, active of late, that has most.
     pub(crate) fn heir(&self) -> Option<u64> {
         let prs = self.seen()?.raft.prs();
-        let others = self.members().voters.into_iter().filter(|node| *node != self.me).map(raft_id);
-        let known = others.filter_map(|id| Some((id, prs.get(id)?)));
-        let active = known.filter(|(_, progress)| progress.recent_active);
+        let others = prs.iter().map(|(id, progress)| (*id, progress)).filter(|(id, _)| *id != self.id);
+        let active = others.filter(|(id, progress)| self.is_voter(*id) && progress.recent_active);
         active.max_by_key(|(id, progress)| (progress.matched, Reverse(*id))).map(|(id, _)| id)
-    }
-
-    /// Everything of the group in one record, which stands for all that it logged until now; the state up to
-    /// [`applied`](Self::applied) is for the system to keep. For `Context::write_snapshot`, as a part of a snapshot that is
-    /// `saved` up to the last mark, once the effects were taken and acted upon. Entries far behind leave memory.
-    #[must_use]
-    pub fn keep(&mut self) -> Vec<u8> {
-        let of = self.applied_meta().expect("what is applied last is here");
-        let (applied, tail) = (of.index, self.config.tail);
-        let store = self.raft().mut_store();
-        let record = Record::Base { hard: store.hard, of, entries: store.after(applied) };
-        store.trim(applied.saturating_sub(tail));
-        record.write()
-    }
-
-    /// The state as it is now, for followers that are far behind: the answer to `SnapshotWanted`. It is held until it
-    /// has been sent.
-    pub fn offer_snapshot(&mut self, now: Instant, bytes: Vec<u8>) {
-        self.catch_up(now);
-        if let Some(of) = self.applied_meta().filter(|of| of.index > 0) {
-            self.raft().mut_store().offer = Some(Offer { of, bytes: bytes.into() });
-        }
-    }
-
-    /// What the state as it is now stands for.
-    fn applied_meta(&mut self) -> Option<Meta> {
-        let (index, members) = (self.applied(), self.members());
-        let term = self.raft().store().term_of(index)?;
-        let numbers = |nodes: Vec<NodeId>| nodes.into_iter().map(|node| node.0).collect();
-        Some(Meta { index, term, voters: numbers(members.voters), learners: numbers(members.learners) })
     }
 
     /// What to do now, which must be done in order and at once. While the disk is full (`StorageEvent::DiskFull`) nothing may be
@@ -493,6 +482,10 @@ impl Group {
     /// among the effects. Cheap when there is nothing.
     #[must_use]
     pub fn effects(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) -> Vec<Effect> {
+        if self.identity_error().is_some() {
+            return Vec::new();
+        }
+        self.maintain_membership(log);
         self.work(log);
         self.effects.drain(..).collect()
     }

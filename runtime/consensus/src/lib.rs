@@ -41,6 +41,9 @@
 //! upon in order, and a wake at [`Group::next_wake`]. Proposals of one turn travel together if `effects` is called
 //! once for them (ask for a wake at `now.at`).
 //!
+//! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. Services whose members come
+//! from an operator use [`Group::with_identity`], which refuses changed lists and foreign data, and replaces lost disks.
+//!
 //! It knows nothing of sockets, clocks and files, and neither what the ledger's entries mean.
 
 #![forbid(unsafe_code)]
@@ -48,6 +51,7 @@
 mod check;
 mod config;
 mod group;
+mod identity;
 mod members;
 mod message;
 mod parts;
@@ -56,6 +60,7 @@ mod store;
 
 pub use config::Config;
 pub use group::{Effect, Group, ProposalId, ReadId, Refused, Role};
+pub use identity::{IdentityError, Standing};
 pub use members::{Change, Members};
 #[doc(hidden)]
 pub use message::ParseError as Fault;

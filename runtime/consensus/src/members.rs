@@ -1,9 +1,29 @@
 //! Who belongs to a group, and one change of that at a time (Ongaro's thesis, section 4.1: two majorities that
 //! differ by one member always meet, so no joint configuration is needed).
 
-use machine::NodeId;
+use machine::{NodeId, Rng};
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 use rkyv::{Archive, Deserialize, Serialize};
+
+/// The Raft library's ID of a member. The low 16 bits are the node's number plus one, and the other bits are its incarnation: a
+/// random number that is drawn for each empty disk. Groups without an identity use incarnation 0.
+pub(crate) type MemberId = u64;
+
+const NODE_BITS: u32 = 16;
+
+/// A [`Change`] as the log stores it, which names one incarnation of a node.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemberChange {
+    pub(crate) kind: ChangeKind,
+    pub(crate) member: MemberId,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChangeKind {
+    AddVoter,
+    AddLearner,
+    Remove,
+}
 
 /// A change of one member.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,14 +89,27 @@ impl Change {
             Self::Voter(node) | Self::Learner(node) | Self::Leaves(node) => node,
         }
     }
+}
 
-    pub(crate) fn as_raft(self) -> ConfChange {
-        let kind = match self {
-            Self::Voter(_) => ConfChangeType::AddNode,
-            Self::Learner(_) => ConfChangeType::AddLearnerNode,
-            Self::Leaves(_) => ConfChangeType::RemoveNode,
+impl From<Change> for MemberChange {
+    fn from(change: Change) -> Self {
+        let kind = match change {
+            Change::Voter(_) => ChangeKind::AddVoter,
+            Change::Learner(_) => ChangeKind::AddLearner,
+            Change::Leaves(_) => ChangeKind::Remove,
         };
-        let mut change = ConfChange { node_id: raft_id(self.node()), ..Default::default() };
+        Self { kind, member: raft_id(change.node()) }
+    }
+}
+
+impl MemberChange {
+    pub(crate) fn as_raft(self) -> ConfChange {
+        let kind = match self.kind {
+            ChangeKind::AddVoter => ConfChangeType::AddNode,
+            ChangeKind::AddLearner => ConfChangeType::AddLearnerNode,
+            ChangeKind::Remove => ConfChangeType::RemoveNode,
+        };
+        let mut change = ConfChange { node_id: self.member, ..Default::default() };
         change.set_change_type(kind);
         change
     }
@@ -87,7 +120,7 @@ impl Change {
         let kind = self.as_raft().get_change_type() as u8;
         let mut bytes = if kind == 0 { Vec::new() } else { vec![2 << 3, kind] };
         bytes.push(3 << 3);
-        let mut id = raft_id(self.node());
+        let mut id = self.member;
         while id >= 0x80 {
             bytes.push((id & 0x7f) as u8 | 0x80);
             id >>= 7;
@@ -104,25 +137,30 @@ impl Change {
             rest => (0, rest),
         };
         let [0x18, number @ ..] = rest else { panic!("a change of members that was not written here") };
-        let id = number.iter().rev().fold(0u64, |id, byte| id << 7 | u64::from(byte & 0x7f));
-        let node = node_id(id).expect("a change names a node");
-        match kind {
-            0 => Self::Voter(node),
-            1 => Self::Leaves(node),
-            2 => Self::Learner(node),
+        let member = number.iter().rev().fold(0u64, |id, byte| id << 7 | u64::from(byte & 0x7f));
+        let kind = match kind {
+            0 => ChangeKind::AddVoter,
+            1 => ChangeKind::Remove,
+            2 => ChangeKind::AddLearner,
             other => panic!("a change of members of kind {other}"),
-        }
+        };
+        Self { kind, member }
     }
 }
 
-/// The library's number of a node; 0 is nobody there.
-pub(crate) fn raft_id(node: NodeId) -> u64 {
+/// Returns the member ID of incarnation 0 of a node.
+pub(crate) fn raft_id(node: NodeId) -> MemberId {
     u64::from(node.0) + 1
 }
 
-/// The node of a number that the library gives.
-pub(crate) fn node_id(raft: u64) -> Option<NodeId> {
-    raft.checked_sub(1).and_then(|number| u16::try_from(number).ok()).map(NodeId)
+/// Draws the member ID of a new incarnation of a node.
+pub(crate) fn member_id(node: NodeId, rng: &mut Rng) -> MemberId {
+    rng.between(1, u64::MAX >> NODE_BITS) << NODE_BITS | raft_id(node)
+}
+
+/// Returns the node of a member, or `None` for the library's ID 0, which means nobody.
+pub(crate) fn node_id(member: MemberId) -> Option<NodeId> {
+    (member as u16).checked_sub(1).map(NodeId)
 }
 
 #[cfg(test)]
@@ -131,14 +169,15 @@ mod tests {
 
     #[test]
     fn a_change_survives_the_library_and_is_what_it_would_have_written() {
-        for number in [0, 1, 126, 127, 128, 16_383, 65_534] {
-            for change in [
-                Change::Voter(NodeId(number)),
-                Change::Learner(NodeId(number)),
-                Change::Leaves(NodeId(number)),
-            ] {
-                assert_eq!(Change::from_raft(&change.to_raft()), change);
-                assert_eq!(raft_bytes(change.as_raft()), change.to_raft(), "{change:?}");
+        let mut rng = machine::Seed::new(1).stream("members");
+        for node in [0, 1, 126, 127, 128, 16_383, 65_534].map(NodeId) {
+            for member in [raft_id(node), member_id(node, &mut rng)] {
+                assert_eq!(node_id(member), Some(node));
+                for kind in [ChangeKind::AddVoter, ChangeKind::AddLearner, ChangeKind::Remove] {
+                    let change = MemberChange { kind, member };
+                    assert_eq!(MemberChange::from_raft(&change.to_raft()), change);
+                    assert_eq!(raft_bytes(change.as_raft()), change.to_raft(), "{change:?}");
+                }
             }
         }
     }

@@ -5,7 +5,8 @@
 //! The hard thing is that the library trusts its peers: what makes no sense ends the process. So everything that can
 //! be known to make no sense from a message alone is refused here, and the rest in [`Group`](crate::Group).
 
-use crate::members::{Change, node_id};
+use crate::identity::{Cluster, ClusterId};
+use crate::members::{MemberChange, MemberId, node_id};
 use raft::eraftpb::{self, EntryType, MessageType};
 use rkyv::rancor::Error;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -21,7 +22,26 @@ pub(crate) const NUMBER_MAX: u64 = 1 << 56;
 pub struct Message {
     /// The term in which it was said; 0 in a question that has none.
     pub term: u64,
+    pub(crate) route: Route,
     pub(crate) body: Body,
+}
+
+/// The cluster and the incarnations between which a message travels. A link only proves the sender's node.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub(crate) struct Route {
+    pub(crate) cluster: ClusterId,
+    pub(crate) from: MemberId,
+    pub(crate) to: MemberId,
+}
+
+/// A node's identity, sent to any incarnation of another node. Of its [`Route`] only `from` is set.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Hello {
+    /// The sender's configured nodes, in ascending order.
+    pub(crate) nodes: Vec<u16>,
+    pub(crate) cluster: Option<Cluster>,
+    pub(crate) is_leader: bool,
+    pub(crate) wants_reply: bool,
 }
 
 /// What is said.
@@ -84,6 +104,7 @@ pub(crate) enum Body {
         index: u64,
         next: u64,
     },
+    Hello(Hello),
 }
 
 /// Where a follower that refused entries may agree with the leader.
@@ -109,7 +130,7 @@ pub(crate) enum EntryKind {
     /// What a system proposed.
     Bytes(Vec<u8>),
     /// Another member.
-    Change(Change),
+    Change(MemberChange),
 }
 
 /// Which state a snapshot stands for.
@@ -117,8 +138,8 @@ pub(crate) enum EntryKind {
 pub(crate) struct Meta {
     pub(crate) index: u64,
     pub(crate) term: u64,
-    pub(crate) voters: Vec<u16>,
-    pub(crate) learners: Vec<u16>,
+    pub(crate) voters: Vec<MemberId>,
+    pub(crate) learners: Vec<MemberId>,
 }
 
 /// Why a message was not taken.
@@ -149,7 +170,7 @@ impl Entry {
             EntryType::EntryNormal if entry.data.is_empty() => EntryKind::Nothing,
             EntryType::EntryNormal => EntryKind::Bytes(entry.data.to_vec()),
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                EntryKind::Change(Change::from_raft(&entry.data))
+                EntryKind::Change(MemberChange::from_raft(&entry.data))
             }
         };
         Self { term: entry.term, index: entry.index, what }
@@ -171,28 +192,27 @@ impl Entry {
 
 impl Meta {
     pub(crate) fn from_raft(meta: &eraftpb::SnapshotMetadata) -> Self {
-        let nodes = |ids: &[u64]| ids.iter().filter_map(|id| node_id(*id)).map(|node| node.0).collect();
         let state = meta.get_conf_state();
         Self {
             index: meta.index,
             term: meta.term,
-            voters: nodes(state.get_voters()),
-            learners: nodes(state.get_learners()),
+            voters: state.get_voters().to_vec(),
+            learners: state.get_learners().to_vec(),
         }
     }
 
     pub(crate) fn to_raft(&self) -> eraftpb::SnapshotMetadata {
-        let ids = |nodes: &[u16]| nodes.iter().map(|node| u64::from(*node) + 1).collect::<Vec<u64>>();
         let mut meta = eraftpb::SnapshotMetadata { index: self.index, term: self.term, ..Default::default() };
-        meta.set_conf_state(eraftpb::ConfState::from((ids(&self.voters), ids(&self.learners))));
+        meta.set_conf_state(eraftpb::ConfState::from((self.voters.clone(), self.learners.clone())));
         meta
     }
 
     fn is_sound(&self) -> bool {
-        let all: BTreeSet<u16> = self.voters.iter().chain(&self.learners).copied().collect();
+        let all: BTreeSet<_> =
+            self.voters.iter().chain(&self.learners).copied().filter_map(node_id).collect();
         let count = self.voters.len() + self.learners.len();
         let numbers = self.index > 0 && self.term > 0 && self.index < NUMBER_MAX && self.term < NUMBER_MAX;
-        !self.voters.is_empty() && all.len() == count && all.last() < Some(&u16::MAX) && numbers
+        !self.voters.is_empty() && all.len() == count && numbers
     }
 }
 
@@ -229,8 +249,16 @@ impl Message {
                 of.is_sound() && small(&[*total]) && end.is_some_and(|end| end <= *total)
             }
             Body::PartArrived { index, next } => small(&[*index, *next]),
+            Body::Hello(Hello { nodes, cluster, .. }) => {
+                let has_these_nodes = |cluster: &Cluster| {
+                    let founders =
+                        cluster.founders.iter().map(|founder| node_id(*founder).map(|node| node.0));
+                    founders.eq(nodes.iter().copied().map(Some))
+                };
+                cluster.as_ref().is_none_or(has_these_nodes)
+            }
         };
-        let has_term = self.term > 0 || matches!(self.body, Body::AskIndex { .. });
+        let has_term = self.term > 0 || matches!(self.body, Body::AskIndex { .. } | Body::Hello(_));
         body && has_term && self.term < NUMBER_MAX
     }
 }
@@ -244,7 +272,12 @@ fn follows(log_term: u64, index: u64, entries: &[Entry], term: u64) -> bool {
     entries.iter().all(|entry| {
         let next = entry.index == before.1 + 1 && entry.term >= before.0 && entry.term > 0;
         before = (entry.term, entry.index);
-        next && entry.term <= term && !matches!(&entry.what, EntryKind::Bytes(bytes) if bytes.is_empty())
+        let has_content = match &entry.what {
+            EntryKind::Nothing => true,
+            EntryKind::Bytes(bytes) => !bytes.is_empty(),
+            EntryKind::Change(change) => node_id(change.member).is_some(),
+        };
+        next && entry.term <= term && has_content
     })
 }
 
@@ -253,7 +286,7 @@ const TRANSFER: &[u8] = b"CampaignTransfer";
 impl Message {
     /// What the library wants said, in our words. None for what it says to itself and for snapshots, which are sent
     /// in parts.
-    pub(crate) fn from_raft(message: &eraftpb::Message) -> Option<Self> {
+    pub(crate) fn from_raft(message: &eraftpb::Message, route: Route) -> Option<Self> {
         let (log_term, index, commit) = (message.log_term, message.index, message.commit);
         let commit_term = message.commit_term;
         let number = |context: &[u8]| context.try_into().map_or(0, u64::from_le_bytes);
@@ -298,11 +331,12 @@ impl Message {
             | MessageType::MsgCheckQuorum
             | MessageType::MsgTransferLeader => return None,
         };
-        Some(Self { term: message.term, body })
+        Some(Self { term: message.term, route, body })
     }
 
-    /// The library's message. None for parts of snapshots, which it never sees.
-    pub(crate) fn into_raft(self, from: u64, to: u64) -> Option<eraftpb::Message> {
+    /// The library's message. None for parts of snapshots and for `Hello`, which it never sees.
+    pub(crate) fn into_raft(self) -> Option<eraftpb::Message> {
+        let Route { from, to, .. } = self.route;
         let mut message = eraftpb::Message { from, to, term: self.term, ..Default::default() };
         let asking = |context: u64| {
             vec![eraftpb::Entry { data: context.to_le_bytes().to_vec().into(), ..Default::default() }]
@@ -354,7 +388,7 @@ impl Message {
                 message.set_entries(asking(context).into());
                 MessageType::MsgReadIndexResp
             }
-            Body::Part { .. } | Body::PartArrived { .. } => return None,
+            Body::Part { .. } | Body::PartArrived { .. } | Body::Hello(_) => return None,
         };
         message.set_msg_type(kind);
         Some(message)

@@ -2,9 +2,10 @@
 //! would pass the bound of a link. Two parts at most are on their way to a node, each acknowledged, so a slow link
 //! costs patience and no memory.
 
+use crate::members::MemberId;
 use crate::message::{Body, Meta};
 use crate::store::Offer;
-use machine::{Instant, NodeId};
+use machine::Instant;
 use std::collections::BTreeMap;
 
 /// Parts that may be on their way to one node.
@@ -16,7 +17,7 @@ pub(crate) const SNAPSHOT_MAX: u64 = 4 << 30;
 /// Snapshots that are being sent, and the one that is being received.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
-    pub(crate) sending: BTreeMap<NodeId, Sending>,
+    pub(crate) sending: BTreeMap<MemberId, Sending>,
     receiving: Option<Receiving>,
     /// Whole, until the library has said whether it wants them.
     pub(crate) wholes: Vec<(Meta, Vec<u8>)>,
@@ -26,7 +27,7 @@ pub(crate) struct Parts {
 /// go on where the first one's ended.
 #[derive(Debug)]
 struct Receiving {
-    from: (NodeId, u64),
+    from: (MemberId, u64),
     of: Meta,
     bytes: Vec<u8>,
 }
@@ -43,7 +44,7 @@ pub(crate) struct Sending {
 
 impl Parts {
     /// Begins to send; one that is already being sent to that node goes on.
-    pub(crate) fn begin(&mut self, to: NodeId, offer: Offer, by: Instant) {
+    pub(crate) fn begin(&mut self, to: MemberId, offer: Offer, by: Instant) {
         let is_same = self.sending.get(&to).is_some_and(|sending| sending.offer.of == offer.of);
         if !is_same {
             self.sending.insert(to, Sending { offer, sent: 0, arrived: 0, is_said: false, by });
@@ -51,7 +52,7 @@ impl Parts {
     }
 
     /// The parts that can be sent to that node now.
-    pub(crate) fn next(&mut self, to: NodeId, part_max: usize) -> Vec<Body> {
+    pub(crate) fn next(&mut self, to: MemberId, part_max: usize) -> Vec<Body> {
         let Some(sending) = self.sending.get_mut(&to) else { return Vec::new() };
         let total = sending.offer.bytes.len();
         let mut parts = Vec::new();
@@ -70,7 +71,7 @@ impl Parts {
     }
 
     /// A node has everything before `next` of the snapshot of `index`. Whether that is now all of it.
-    pub(crate) fn arrived(&mut self, at: NodeId, index: u64, next: u64, by: Instant) -> bool {
+    pub(crate) fn arrived(&mut self, at: MemberId, index: u64, next: u64, by: Instant) -> bool {
         let Some(sending) = self.sending.get_mut(&at) else { return false };
         let next = usize::try_from(next).unwrap_or(usize::MAX);
         if sending.offer.of.index != index || next > sending.sent {
@@ -82,12 +83,12 @@ impl Parts {
     }
 
     /// Whether one was being sent there; it no longer is.
-    pub(crate) fn give_up(&mut self, to: NodeId) -> bool {
+    pub(crate) fn give_up(&mut self, to: MemberId) -> bool {
         self.sending.remove(&to).is_some()
     }
 
     /// Those of which nothing was heard for too long; nothing is sent to them any more.
-    pub(crate) fn overdue(&mut self, now: Instant) -> Vec<NodeId> {
+    pub(crate) fn overdue(&mut self, now: Instant) -> Vec<MemberId> {
         self.sending.extract_if(.., |_, sending| sending.by <= now).map(|(node, _)| node).collect()
     }
 
@@ -99,7 +100,7 @@ impl Parts {
     /// whether that is all.
     pub(crate) fn take(
         &mut self,
-        from: (NodeId, u64),
+        from: (MemberId, u64),
         of: &Meta,
         offset: u64,
         total: u64,
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     fn meta(index: u64) -> Meta {
-        Meta { index, term: 1, voters: vec![0, 1], learners: Vec::new() }
+        Meta { index, term: 1, voters: vec![1, 2], learners: Vec::new() }
     }
 
     fn parts_of(bodies: Vec<Body>) -> Vec<(u64, u64, Vec<u8>)> {
@@ -148,15 +149,14 @@ mod tests {
         for length in [0, 1, 9, 10, 11, 20, 95] {
             let state: Vec<u8> = (0..length).collect();
             let (mut sender, mut receiver) = (Parts::default(), Parts::default());
-            let (to, by) = (NodeId(1), Instant::from_nanos(9));
+            let (to, by) = (2, Instant::from_nanos(9));
             sender.begin(to, Offer { of: meta(7), bytes: state.clone().into() }, by);
             let mut flying = parts_of(sender.next(to, 10));
             let mut is_whole = false;
             while !flying.is_empty() {
                 assert!(flying.len() <= WINDOW);
                 let (offset, total, bytes) = flying.remove(0);
-                let (here, whole) =
-                    receiver.take((NodeId(0), 1), &meta(7), offset, total, &bytes).expect("in order");
+                let (here, whole) = receiver.take((1, 1), &meta(7), offset, total, &bytes).expect("in order");
                 is_whole = sender.arrived(to, 7, here, by);
                 assert_eq!(is_whole, whole, "of {length}");
                 flying.extend(parts_of(sender.next(to, 10)));
@@ -169,11 +169,11 @@ mod tests {
     #[test]
     fn parts_of_two_senders_are_never_one_snapshot() {
         let mut parts = Parts::default();
-        assert_eq!(parts.take((NodeId(0), 1), &meta(7), 0, 4, b"ab"), Some((2, false)));
-        assert_eq!(parts.take((NodeId(2), 2), &meta(7), 2, 4, b"cd"), None);
-        assert_eq!(parts.take((NodeId(0), 1), &meta(8), 2, 4, b"cd"), None);
-        assert_eq!(parts.take((NodeId(0), 1), &meta(7), 3, 4, b"d"), None);
-        assert_eq!(parts.take((NodeId(0), 1), &meta(7), 2, 4, b"cd"), Some((4, true)));
+        assert_eq!(parts.take((1, 1), &meta(7), 0, 4, b"ab"), Some((2, false)));
+        assert_eq!(parts.take((3, 2), &meta(7), 2, 4, b"cd"), None);
+        assert_eq!(parts.take((1, 1), &meta(8), 2, 4, b"cd"), None);
+        assert_eq!(parts.take((1, 1), &meta(7), 3, 4, b"d"), None);
+        assert_eq!(parts.take((1, 1), &meta(7), 2, 4, b"cd"), Some((4, true)));
         assert_eq!(parts.whole(&meta(7)), Some(b"abcd".to_vec()));
         assert_eq!(parts.whole(&meta(7)), None);
     }

@@ -1,13 +1,16 @@
 //! What a group writes down, and reads again after a restart: bytes in the log of its core, behind a byte that says
 //! how they are meant. What was kept by an earlier version of this file stays readable; a newer one is refused.
 
+mod version_1;
+
+use crate::identity::Identity;
 use crate::message::{Entry, Meta};
 use rkyv::rancor::Error;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// The version of the archive below.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// One thing written down.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -17,7 +20,9 @@ pub(crate) enum Record {
     /// Bytes of a snapshot that came from the leader, from `offset`. With the last of `total` it replaces all before it.
     Piece { of: Meta, offset: u64, total: u64, bytes: Vec<u8> },
     /// All of a group, standing for every record before it; the state up to `of` is kept by the system.
-    Base { hard: Hard, of: Meta, entries: Vec<Entry> },
+    Base { identity: Option<Identity>, hard: Hard, of: Meta, entries: Vec<Entry> },
+    /// The node's identity, which replaces an earlier one.
+    Identity(Identity),
 }
 
 /// What must never be forgotten: the latest term, and for whom this node voted in it.
@@ -57,14 +62,15 @@ impl Record {
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
         let (version, archive) = bytes.split_first().ok_or(Unreadable::Malformed)?;
-        match *version {
-            VERSION => {}
-            0 => return Err(Unreadable::Malformed),
-            newer => return Err(Unreadable::Newer(newer)),
-        }
         let mut aligned: AlignedVec<16> = AlignedVec::with_capacity(archive.len());
         aligned.extend_from_slice(archive);
-        rkyv::from_bytes::<Self, Error>(&aligned).map_err(|_| Unreadable::Malformed)
+        let record = match *version {
+            0 => return Err(Unreadable::Malformed),
+            1 => rkyv::from_bytes::<version_1::Record, Error>(&aligned).map(Self::from),
+            VERSION => rkyv::from_bytes::<Self, Error>(&aligned),
+            newer => return Err(Unreadable::Newer(newer)),
+        };
+        record.map_err(|_| Unreadable::Malformed)
     }
 }
 
@@ -97,7 +103,7 @@ mod tests {
         for cut in 0..bytes.len() {
             assert_eq!(Record::read(&bytes[..cut]), Err(Unreadable::Malformed), "cut at {cut}");
         }
-        bytes[0] = 2;
-        assert_eq!(Record::read(&bytes), Err(Unreadable::Newer(2)));
+        bytes[0] = 3;
+        assert_eq!(Record::read(&bytes), Err(Unreadable::Newer(3)));
     }
 }

@@ -1,6 +1,8 @@
 //! The entries that the Raft library reads again: those that followers may still lack, in memory, after a point up to
 //! which the state stands for them. What is on disk is in the log of the core, written by [`Group`](crate::Group).
 
+use crate::identity::Identity;
+use crate::members::MemberId;
 use crate::message::{Entry, Meta};
 use crate::record::{Hard, Record, Unreadable};
 use core::cell::Cell;
@@ -13,6 +15,8 @@ use std::sync::Arc;
 /// What a group holds of its ledger.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
+    /// The last identity that was replayed. The group takes it at its start.
+    pub(crate) identity: Option<Identity>,
     pub(crate) hard: Hard,
     /// Where the state begins that the members are known of: at a start, all up to here is applied.
     pub(crate) base: Meta,
@@ -38,7 +42,7 @@ pub(crate) struct Offer {
 
 impl Store {
     /// Nothing yet, among these members.
-    pub(crate) fn new(voters: Vec<u16>, learners: Vec<u16>) -> Self {
+    pub(crate) fn new(voters: Vec<MemberId>, learners: Vec<MemberId>) -> Self {
         Self { base: Meta { voters, learners, ..Meta::default() }, ..Self::default() }
     }
 
@@ -62,7 +66,9 @@ impl Store {
                     self.restore(of);
                 }
             }
-            Record::Base { hard, of, entries } => {
+            Record::Identity(identity) => self.identity = Some(identity),
+            Record::Base { identity, hard, of, entries } => {
+                self.identity = identity;
                 self.restore(of);
                 self.replay(Record::Step { hard: Some(hard), entries })?;
             }
@@ -192,9 +198,15 @@ impl raft::Storage for Store {
         Ok(self.last())
     }
 
-    fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<eraftpb::Snapshot> {
+    fn snapshot(&self, request_index: u64, to: MemberId) -> raft::Result<eraftpb::Snapshot> {
+        // A member rejects a snapshot from before it was added.
+        let has_member = |of: &Meta| of.voters.contains(&to) || of.learners.contains(&to);
         match &self.offer {
-            Some(offer) if offer.of.index >= request_index && offer.of.index + 1 >= self.first() => {
+            Some(offer)
+                if offer.of.index >= request_index
+                    && offer.of.index + 1 >= self.first()
+                    && has_member(&offer.of) =>
+            {
                 let mut snapshot = eraftpb::Snapshot::default();
                 snapshot.set_metadata(offer.of.to_raft());
                 Ok(snapshot)

@@ -4,11 +4,11 @@
 
 use crate::config::TICKS_OF_HEARTBEAT;
 use crate::group::{Effect, Group, Role};
-use crate::members::{Change, Members, node_id, raft_id};
+use crate::members::{MemberChange, Members, node_id};
 use crate::message::{Entry, EntryKind, Message, Meta};
 use crate::record::{Hard, Record};
 use machine::{Instant, LogPosition, NodeId};
-use raft::eraftpb::{self, HardState, MessageType};
+use raft::eraftpb::{self, EntryType, HardState, MessageType};
 use raft::{Ready, SnapshotStatus, StateRole};
 
 /// A step whose records are not yet on disk.
@@ -132,7 +132,8 @@ impl Group {
         self.settle();
     }
 
-    /// Logs what must not be forgotten. That more is committed may be: the next leader says it again.
+    /// Logs the term, the vote and new entries. The commit index alone need not be persisted, because the next leader sends it
+    /// again, unless it commits a membership change: the previous voters may be unable to elect that leader.
     fn write_down(
         &mut self,
         ready: &mut Ready,
@@ -150,7 +151,9 @@ impl Group {
         let hard = store.hard;
         let is_promise = (hard.term, hard.vote) != (before.term, before.vote);
         let entries = ready.take_entries();
-        if is_promise || !entries.is_empty() || mark.is_some() {
+        let changes_members =
+            ready.committed_entries().iter().any(|entry| entry.get_entry_type() != EntryType::EntryNormal);
+        if is_promise || changes_members || !entries.is_empty() || mark.is_some() {
             let written = entries.iter().map(Entry::from_raft).collect();
             store.append(entries);
             mark = Some(log(&Record::Step { hard: Some(hard), entries: written }.write()));
@@ -217,12 +220,12 @@ impl Group {
         ours
     }
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: MemberChange) {
         // A change that would leave nobody is refused by the library; then it is not one.
         if let Ok(state) = self.raft().apply_conf_change(&change.as_raft()) {
             let members = Members::from_raft(&state);
             // A leader that an earlier leader let go: the library would go on leading, and end the process.
-            if self.role() == Role::Leader && !members.voters.contains(&self.me) {
+            if self.role() == Role::Leader && !self.is_voter(self.id) {
                 let raft = &mut self.raft().raft;
                 raft.become_follower(raft.term, raft::INVALID_ID);
             }
@@ -261,10 +264,10 @@ impl Group {
                 if let Some(offer) = self.raft().store().offer.clone() {
                     let by = self.time.now + 2 * self.config.election;
                     self.told.is_offer_used = true;
-                    self.parts.begin(to, offer, by);
-                    self.send_parts(to);
+                    self.parts.begin(message.to, offer, by);
+                    self.send_parts(message.to);
                 }
-            } else if let Some(message) = Message::from_raft(&message) {
+            } else if let Some(message) = Message::from_raft(&message, self.route_to(message.to)) {
                 self.effects.push_back(Effect::Send { to, message });
             }
         }
@@ -282,8 +285,8 @@ impl Group {
     }
 
     fn give_up_on_the_silent(&mut self) {
-        for node in self.parts.overdue(self.time.now) {
-            self.raft().report_snapshot(raft_id(node), SnapshotStatus::Failure);
+        for member in self.parts.overdue(self.time.now) {
+            self.raft().report_snapshot(member, SnapshotStatus::Failure);
         }
         // An offer is held until it was sent; one that nobody was sent yet waits for the library to see it.
         if self.told.is_offer_used && self.parts.sending.is_empty() {

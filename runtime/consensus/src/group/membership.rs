@@ -1,0 +1,342 @@
+//! Founds a cluster, refuses foreign data, and replaces members that have lost their disks.
+//!
+//! A node with an empty disk cannot know whether it has voted before. It therefore draws a new member ID, stores it, and sends
+//! [`Hello`] messages until it is a voter with a leader. One of two things follows:
+//!
+//! - **All** nodes report empty disks and the same list. The node with the lowest number then founds a cluster of exactly these
+//!   member IDs. A majority would not be enough: the remaining nodes could hold the data of an existing cluster.
+//! - A leader answers. It removes the node's previous member ID, adds the new one as a learner, and promotes the learner when it
+//!   has caught up. These are ordinary membership changes, so each needs a majority of the voters that still have their disks.
+//!
+//! The leader takes one step for each `Hello` that it receives. A new leader thus continues a replacement without any handover.
+
+use crate::config::Config;
+use crate::group::{Effect, Group, Role};
+use crate::identity::{Cluster, ClusterId, Identity, IdentityError, Standing};
+use crate::members::{ChangeKind, MemberChange, MemberId, member_id, node_id, raft_id};
+use crate::message::{Body, Hello, Message, Route};
+use crate::record::Record;
+use crate::store::Store;
+use machine::{Instant, LogPosition, NodeId, Seed};
+use std::collections::BTreeMap;
+
+/// Heartbeat intervals between two `Hello` messages of a node that does not vote or has no leader.
+const HELLO_EVERY_HEARTBEATS: u32 = 2;
+
+/// The state of a group that was made by [`Group::with_identity`].
+pub(crate) struct Membership {
+    /// The configured nodes, in ascending order.
+    nodes: Vec<NodeId>,
+    identity: Identity,
+    /// The short form of `identity.cluster`, cached because every message needs it.
+    cluster_id: Option<ClusterId>,
+    /// The token for a cluster that this node founds or adopts.
+    token: u64,
+    durability: Durability,
+    /// The last `Hello` of each configured node that is reachable.
+    peers: BTreeMap<NodeId, Peer>,
+    /// The nodes that are due a `Hello`, and whether it requests a reply.
+    outbox: BTreeMap<NodeId, bool>,
+    next_hello_at: Instant,
+    /// Whether [`Group::campaign`] was called. The first election has to wait until the founders know the cluster.
+    pub(crate) wants_first_election: bool,
+    error: Option<IdentityError>,
+}
+
+/// Whether the identity is on disk. No `Hello` is sent before that, because other nodes rely on its contents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Durability {
+    Unwritten,
+    Written(LogPosition),
+    Durable,
+}
+
+struct Peer {
+    member: MemberId,
+    nodes: Vec<NodeId>,
+    cluster: Option<ClusterId>,
+    /// The commit index that the peer must reach as a learner. It is fixed, so that constant load cannot delay the promotion.
+    promote_at: Option<u64>,
+}
+
+impl Membership {
+    fn set_cluster(&mut self, cluster: Cluster) {
+        self.cluster_id = Some(cluster.id());
+        self.identity.cluster = Some(cluster);
+        self.durability = Durability::Unwritten;
+    }
+
+    fn is_foreign(&self, peer: &Peer) -> bool {
+        let is_other_cluster =
+            self.cluster_id.zip(peer.cluster).is_some_and(|(ours, theirs)| !ours.matches(theirs));
+        is_other_cluster || peer.nodes != self.nodes
+    }
+
+    /// Takes the identity from the replayed store, or creates one. Returns an error if the data does not fit the configuration.
+    fn recover(&mut self, me: NodeId, store: &mut Store) -> Result<(), IdentityError> {
+        match store.identity.take() {
+            Some(stored) if stored.cluster.is_some() || node_id(stored.member) == Some(me) => {
+                self.cluster_id = stored.cluster.as_ref().map(Cluster::id);
+                self.identity = stored;
+                self.durability = Durability::Durable;
+            }
+            // Data from before identities were stored adopts the configured nodes, unless it has a snapshot that names its own.
+            None if store.hard.term > 0 => {
+                let mut founders = [&store.base.voters[..], &store.base.learners].concat();
+                founders.sort_unstable();
+                self.identity.member = raft_id(me);
+                let token = if founders.first() == Some(&raft_id(me)) { self.token } else { 0 };
+                self.set_cluster(Cluster { founders, token });
+            }
+            Some(_) | None => {}
+        }
+        let cluster = self.identity.cluster.as_ref();
+        if store.base.index == 0 {
+            store.base.voters = cluster.map(|cluster| cluster.founders.clone()).unwrap_or_default();
+        }
+        if let Some(stored) = cluster.map(Cluster::nodes).filter(|stored| *stored != self.nodes) {
+            return Err(IdentityError::OtherMembers { stored });
+        }
+        match node_id(self.identity.member).filter(|stored| *stored != me) {
+            Some(stored) => Err(IdentityError::OtherNode { stored }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the cluster that this node founds now, if it is the first node and all others are empty too.
+    fn cluster_to_found(&self) -> Option<Cluster> {
+        let (first, others) = self.nodes.split_first()?;
+        if self.cluster_id.is_some() || node_id(self.identity.member) != Some(*first) {
+            return None;
+        }
+        let mut founders = vec![self.identity.member];
+        for node in others {
+            let peer =
+                self.peers.get(node).filter(|peer| peer.cluster.is_none() && peer.nodes == self.nodes)?;
+            founders.push(peer.member);
+        }
+        Some(Cluster { founders, token: self.token })
+    }
+
+    /// Returns an error if `peer` is foreign and so is a majority of its cluster. This node is then the misconfigured one.
+    fn conflict_with(&self, peer: &Peer) -> Option<IdentityError> {
+        let theirs = peer.cluster.filter(|_| self.is_foreign(peer))?;
+        let is_of_theirs =
+            |other: &Peer| self.is_foreign(other) && other.cluster.is_some_and(|id| id.matches(theirs));
+        let peers: Vec<NodeId> =
+            self.peers.iter().filter(|(_, other)| is_of_theirs(other)).map(|(node, _)| *node).collect();
+        (2 * peers.len() > peer.nodes.len()).then(|| match peer.nodes == self.nodes {
+            true => IdentityError::OtherCluster { peers },
+            false => IdentityError::PeersHaveOtherMembers { members: peer.nodes.clone() },
+        })
+    }
+
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    pub(crate) fn forget_peer(&mut self, node: NodeId) {
+        self.peers.remove(&node);
+    }
+}
+
+impl Group {
+    /// Creates a node's share of a group that stores its identity with its records and replaces lost disks by itself.
+    ///
+    /// `nodes` lists all nodes in any order, and must name the same nodes for the life of the cluster. A new cluster forms when
+    /// all of them run with empty disks. A node that starts with an empty disk later gets a new internal member ID, joins as a
+    /// learner, and votes once it has caught up. Records of a group made by [`new`](Self::new) adopt `nodes`.
+    ///
+    /// `seed` must differ at each start. Call [`greet`](Self::greet) when a link comes up, and check
+    /// [`identity_error`](Self::identity_error) after the start and after each message.
+    ///
+    /// # Panics
+    /// If `nodes` lacks `me`, names a node twice, or contains node 65,535.
+    #[must_use]
+    pub fn with_identity(me: NodeId, nodes: &[NodeId], config: Config, seed: Seed) -> Self {
+        assert!(nodes.contains(&me), "the list of nodes must contain this node");
+        let mut group = Self::new(me, nodes, &[], config, seed);
+        let mut rng = seed.stream("identity");
+        group.membership = Some(Membership {
+            nodes: group.members().voters,
+            identity: Identity { member: member_id(me, &mut rng), cluster: None },
+            cluster_id: None,
+            token: rng.next_u64().max(1),
+            durability: Durability::Unwritten,
+            peers: BTreeMap::new(),
+            outbox: BTreeMap::new(),
+            next_hello_at: Instant::ZERO,
+            wants_first_election: false,
+            error: None,
+        });
+        group
+    }
+
+    /// Returns why this node must not run. From then on the group logs and sends nothing, and the process should exit.
+    #[must_use]
+    pub fn identity_error(&self) -> Option<&IdentityError> {
+        self.membership.as_ref()?.error.as_ref()
+    }
+
+    /// Returns the standing of any node, including this one, as far as this node knows it.
+    #[must_use]
+    pub fn standing(&self, node: NodeId) -> Standing {
+        let voter_or_joining = |is_voter| if is_voter { Standing::Voter } else { Standing::Joining };
+        let has_voter = || self.member_of(node).is_some_and(|member| self.is_voter(member));
+        let Some(membership) = &self.membership else { return voter_or_joining(has_voter()) };
+        let peer = membership.peers.get(&node);
+        if !membership.nodes.contains(&node) || peer.is_some_and(|peer| membership.is_foreign(peer)) {
+            return Standing::Foreign;
+        }
+        if membership.cluster_id.is_none() {
+            let has_cluster = membership.peers.values().any(|peer| peer.cluster.is_some());
+            return if has_cluster { Standing::Joining } else { Standing::Founding };
+        }
+        voter_or_joining(match peer {
+            Some(peer) => self.is_voter(peer.member),
+            None if node == self.me => self.is_voter(self.id),
+            None => has_voter(),
+        })
+    }
+
+    /// Exchanges identities with `node`, which updates its [`standing`](Self::standing). Does nothing in a group made by
+    /// [`new`](Self::new).
+    pub fn greet(&mut self, node: NodeId) {
+        if let Some(membership) =
+            self.membership.as_mut().filter(|it| node != self.me && it.nodes.contains(&node))
+        {
+            membership.outbox.insert(node, true);
+        }
+    }
+
+    /// Sets this node's member ID and the store's first voters from the replayed records.
+    pub(crate) fn recover_identity(&mut self, store: &mut Store) {
+        let Some(membership) = &mut self.membership else { return };
+        membership.error = membership.recover(self.me, store).err();
+        self.id = membership.identity.member;
+    }
+
+    /// Returns the ID that this node's messages carry and that those of others must match, or `None` without a cluster.
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.membership.as_ref().map_or(Some(ClusterId::default()), |membership| membership.cluster_id)
+    }
+
+    pub(crate) fn on_hello(&mut self, from: NodeId, member: MemberId, hello: Hello) {
+        let has_leader = self.leader().is_some();
+        let Some(membership) = self.membership.as_mut().filter(|it| it.nodes.contains(&from)) else { return };
+        if hello.wants_reply {
+            membership.outbox.entry(from).or_insert(false);
+        }
+        let promote_at =
+            membership.peers.get(&from).filter(|peer| peer.member == member).and_then(|peer| peer.promote_at);
+        let nodes = hello.nodes.iter().copied().map(NodeId).collect();
+        membership.peers.insert(
+            from,
+            Peer { member, nodes, cluster: hello.cluster.as_ref().map(Cluster::id), promote_at },
+        );
+        let peer = &membership.peers[&from];
+        if membership.is_foreign(peer) {
+            membership.error = membership.conflict_with(peer).filter(|_| !has_leader);
+            return;
+        }
+        let Some(theirs) = hello.cluster else { return };
+        match &membership.identity.cluster {
+            // A node that is no founder waits for a leader, because a lone peer could be the one with foreign data.
+            None if hello.is_leader || theirs.founders.contains(&self.id) => self.enter_cluster(theirs),
+            None => return,
+            Some(ours) if ours.token == 0 && theirs.token != 0 => membership.set_cluster(theirs),
+            Some(_) => {}
+        }
+        self.try_first_election();
+        self.advance_replacement(from, member);
+    }
+
+    /// Restarts Raft, which has had no members and no state so far, with the founders as its voters.
+    fn enter_cluster(&mut self, cluster: Cluster) {
+        self.start_raft(Store::new(cluster.founders.clone(), Vec::new()));
+        self.effects.push_back(Effect::Members(self.members()));
+        if let Some(membership) = &mut self.membership {
+            membership.set_cluster(cluster);
+        }
+    }
+
+    fn try_first_election(&mut self) {
+        if self.term() == 0 && self.membership.as_ref().is_some_and(|it| it.wants_first_election) {
+            self.campaign(self.time.now);
+        }
+    }
+
+    /// On the leader, proposes the next change that is needed to make `member` the voter of `node`.
+    fn advance_replacement(&mut self, node: NodeId, member: MemberId) {
+        if self.role() != Role::Leader || self.is_voter(member) {
+            return;
+        }
+        let (kind, member) = match self.member_of(node) {
+            None => (ChangeKind::AddLearner, member),
+            Some(previous) if previous != member => (ChangeKind::Remove, previous),
+            Some(_) if self.has_caught_up(node, member) => (ChangeKind::AddVoter, member),
+            Some(_) => return,
+        };
+        // A refused change is proposed again at the node's next `Hello`.
+        let _ = self.propose_change(MemberChange { kind, member });
+    }
+
+    fn has_caught_up(&mut self, node: NodeId, learner: MemberId) -> bool {
+        let committed = self.committed();
+        let matched = self.raft().raft.prs().get(learner).map_or(0, |progress| progress.matched);
+        let peer = self.membership.as_mut().and_then(|membership| membership.peers.get_mut(&node));
+        peer.is_some_and(|peer| matched >= *peer.promote_at.get_or_insert(committed))
+    }
+
+    /// Founds the cluster if that is due, logs a changed identity, and sends the `Hello` messages that are due.
+    pub(crate) fn maintain_membership(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
+        if let Some(cluster) = self.membership.as_ref().and_then(Membership::cluster_to_found) {
+            self.enter_cluster(cluster);
+            self.try_first_election();
+        }
+        if self.next_hello_at().is_some_and(|at| at <= self.time.now) {
+            self.greet_all();
+        }
+        let is_leader = self.role() == Role::Leader;
+        let Some(membership) = &mut self.membership else { return };
+        if membership.durability == Durability::Unwritten {
+            membership.durability =
+                Durability::Written(log(&Record::Identity(membership.identity.clone()).write()));
+        }
+        if membership.durability != Durability::Durable {
+            return;
+        }
+        for (to, wants_reply) in core::mem::take(&mut membership.outbox) {
+            let nodes = membership.nodes.iter().map(|node| node.0).collect();
+            let hello = Hello { nodes, cluster: membership.identity.cluster.clone(), is_leader, wants_reply };
+            let route = Route { from: self.id, ..Route::default() };
+            self.effects.push_back(Effect::Send {
+                to,
+                message: Message { term: 0, route, body: Body::Hello(hello) },
+            });
+        }
+    }
+
+    fn greet_all(&mut self) {
+        let Some(membership) = &mut self.membership else { return };
+        membership.next_hello_at = self.time.now + self.config.heartbeat * HELLO_EVERY_HEARTBEATS;
+        membership
+            .outbox
+            .extend(membership.nodes.iter().filter(|node| **node != self.me).map(|node| (*node, true)));
+    }
+
+    /// Returns when to send the next `Hello` to all nodes. A voter that has a leader sends none.
+    pub(crate) fn next_hello_at(&self) -> Option<Instant> {
+        let membership = self.membership.as_ref()?;
+        (self.leader().is_none() || !self.is_voter(self.id)).then_some(membership.next_hello_at)
+    }
+
+    pub(crate) fn on_identity_logged(&mut self, upto: LogPosition) {
+        if let Some(membership) = &mut self.membership
+            && matches!(membership.durability, Durability::Written(position) if position <= upto)
+        {
+            membership.durability = Durability::Durable;
+            self.greet_all();
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Snapshots: the record that replaces a node's own log, and the transfer of the state to followers that are far behind.
+
+use crate::group::{Effect, Group};
+use crate::members::{MemberId, node_id};
+use crate::message::{Body, Message, Meta};
+use crate::record::Record;
+use crate::store::Offer;
+use machine::Instant;
+use raft::{SnapshotStatus, eraftpb};
+
+impl Group {
+    /// Everything of the group in one record, which stands for all that it logged until now; the state up to
+    /// [`applied`](Self::applied) is for the system to keep. For `Context::write_snapshot`, as a part of a snapshot that is
+    /// `saved` up to the last mark, once the effects were taken and acted upon. Entries far behind leave memory.
+    #[must_use]
+    pub fn keep(&mut self) -> Vec<u8> {
+        let of = self.applied_meta().expect("what is applied last is here");
+        let (applied, tail) = (of.index, self.config.tail);
+        let identity = self.membership.as_ref().map(|membership| membership.identity().clone());
+        let store = self.raft().mut_store();
+        let record = Record::Base { identity, hard: store.hard, of, entries: store.after(applied) };
+        store.trim(applied.saturating_sub(tail));
+        record.write()
+    }
+
+    /// The state as it is now, for followers that are far behind: the answer to `SnapshotWanted`. It is held until it
+    /// has been sent.
+    pub fn offer_snapshot(&mut self, now: Instant, bytes: Vec<u8>) {
+        self.catch_up(now);
+        if let Some(of) = self.applied_meta().filter(|of| of.index > 0) {
+            self.raft().mut_store().offer = Some(Offer { of, bytes: bytes.into() });
+        }
+    }
+
+    /// Returns the index, term and members of the last applied entry.
+    fn applied_meta(&mut self) -> Option<Meta> {
+        let index = self.applied();
+        let term = self.raft().store().term_of(index)?;
+        let eraftpb::ConfState { mut voters, mut learners, .. } =
+            self.raft().raft.prs().conf().to_conf_state();
+        voters.sort_unstable();
+        learners.sort_unstable();
+        Some(Meta { index, term, voters, learners })
+    }
+
+    pub(crate) fn take_part(
+        &mut self,
+        from: MemberId,
+        term: u64,
+        of: Meta,
+        offset: u64,
+        total: u64,
+        bytes: &[u8],
+    ) {
+        let index = of.index;
+        let Some((next, is_whole)) = self.parts.take((from, term), &of, offset, total, bytes) else { return };
+        self.send(from, Body::PartArrived { index, next });
+        if is_whole {
+            let mut snapshot = eraftpb::Snapshot::default();
+            snapshot.set_metadata(of.to_raft());
+            let mut message = eraftpb::Message { from, to: self.id, term, ..Default::default() };
+            message.set_msg_type(eraftpb::MessageType::MsgSnapshot);
+            message.set_snapshot(snapshot);
+            let _ = self.raft().step(message);
+        }
+    }
+
+    pub(crate) fn part_arrived(&mut self, from: MemberId, index: u64, next: u64) {
+        let by = self.time.now + 2 * self.config.election;
+        if self.parts.arrived(from, index, next, by) {
+            self.raft().report_snapshot(from, SnapshotStatus::Finish);
+        }
+        self.send_parts(from);
+    }
+
+    pub(crate) fn send_parts(&mut self, to: MemberId) {
+        for part in self.parts.next(to, self.config.part_max.max(1)) {
+            self.send(to, part);
+        }
+    }
+
+    fn send(&mut self, member: MemberId, body: Body) {
+        let Some(to) = node_id(member) else { return };
+        let message = Message { term: self.term().max(1), route: self.route_to(member), body };
+        self.effects.push_back(Effect::Send { to, message });
+    }
+}

@@ -1,0 +1,115 @@
+//! The identity that a node stores with its log: which member it is, and of which cluster.
+//!
+//! Raft is only safe if all nodes agree on the members, and if no member forgets its votes and entries. A list of nodes on a
+//! command line guarantees neither, so both facts are stored with the data and checked at each start.
+
+use crate::members::{MemberId, node_id};
+use machine::{NodeId, Seed};
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// The stored identity of a node.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) member: MemberId,
+    /// `None` until the node has founded or joined a cluster.
+    pub(crate) cluster: Option<Cluster>,
+}
+
+/// The identity of a cluster. Replacing a member does not change it.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Cluster {
+    /// The voters before the first entry of the log, ordered by node.
+    pub(crate) founders: Vec<MemberId>,
+    /// A random number drawn by the first founder. It distinguishes clusters that were adopted from data without an identity,
+    /// whose founders all have incarnation 0. Such a cluster's other nodes have 0 here until they learn the number.
+    pub(crate) token: u64,
+}
+
+/// The short form of a [`Cluster`] that every message carries.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub(crate) struct ClusterId {
+    founders_hash: u64,
+    token: u64,
+}
+
+impl Cluster {
+    pub(crate) fn id(&self) -> ClusterId {
+        let mix = |hash: u64, founder: &MemberId| {
+            Seed::new(hash).derive("founder", *founder).stream("id").next_u64()
+        };
+        ClusterId { founders_hash: self.founders.iter().fold(0, mix), token: self.token }
+    }
+
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        self.founders.iter().copied().filter_map(node_id).collect()
+    }
+}
+
+impl ClusterId {
+    /// Whether both IDs name the same cluster. A token that is not known yet matches any token.
+    pub(crate) fn matches(self, other: Self) -> bool {
+        let is_same_token = self.token == other.token || self.token == 0 || other.token == 0;
+        self.founders_hash == other.founders_hash && is_same_token
+    }
+}
+
+/// How far a node belongs to the cluster. See [`Group::standing`](crate::Group::standing).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Standing {
+    /// The node has an empty disk, and no cluster is known that it could join.
+    Founding,
+    /// The cluster exists, and the node's current disk does not vote in it yet.
+    Joining,
+    /// The node votes.
+    Voter,
+    /// The node has the data of another cluster, or another list of nodes. Its messages are ignored.
+    Foreign,
+}
+
+/// Why a node must not take part in the cluster that it was started for. Its data is left unchanged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IdentityError {
+    /// The data was written by another node.
+    OtherNode {
+        /// The node that wrote the data.
+        stored: NodeId,
+    },
+    /// The data belongs to a cluster with other nodes.
+    OtherMembers {
+        /// The nodes of that cluster, in ascending order.
+        stored: Vec<NodeId>,
+    },
+    /// A majority of the nodes belongs to another cluster than the data does.
+    OtherCluster {
+        /// The nodes of that majority, in ascending order.
+        peers: Vec<NodeId>,
+    },
+    /// The other nodes belong to a cluster whose nodes differ from this node's list.
+    PeersHaveOtherMembers {
+        /// The nodes of their cluster, in ascending order.
+        members: Vec<NodeId>,
+    },
+}
+
+impl core::fmt::Display for IdentityError {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let list =
+            |nodes: &[NodeId]| nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(", ");
+        match self {
+            Self::OtherNode { stored } => write!(f, "the data belongs to node {}", stored.0),
+            Self::OtherMembers { stored } => {
+                write!(f, "the data belongs to a cluster of nodes {}", list(stored))
+            }
+            Self::OtherCluster { peers } => {
+                write!(f, "the data belongs to another cluster than that of nodes {}", list(peers))
+            }
+            Self::PeersHaveOtherMembers { members } => {
+                write!(f, "the running cluster consists of nodes {}", list(members))
+            }
+        }
+    }
+}
+
+impl core::error::Error for IdentityError {}

@@ -1,0 +1,67 @@
+//! Records of format version 1, which named members by their node numbers and had no identity. They are only read.
+
+use crate::members::{Change, raft_id};
+use crate::message;
+use crate::record::{self, Hard};
+use machine::NodeId;
+use rkyv::{Archive, Deserialize};
+
+#[derive(Archive, Deserialize)]
+pub(super) enum Record {
+    Step { hard: Option<Hard>, entries: Vec<Entry> },
+    Piece { of: Meta, offset: u64, total: u64, bytes: Vec<u8> },
+    Base { hard: Hard, of: Meta, entries: Vec<Entry> },
+}
+
+#[derive(Archive, Deserialize)]
+pub(super) struct Entry {
+    term: u64,
+    index: u64,
+    kind: EntryKind,
+}
+
+#[derive(Archive, Deserialize)]
+enum EntryKind {
+    Nothing,
+    Bytes(Vec<u8>),
+    Change(Change),
+}
+
+#[derive(Archive, Deserialize)]
+pub(super) struct Meta {
+    index: u64,
+    term: u64,
+    voters: Vec<u16>,
+    learners: Vec<u16>,
+}
+
+impl From<Record> for record::Record {
+    fn from(record: Record) -> Self {
+        let convert = |entries: Vec<Entry>| entries.into_iter().map(Into::into).collect();
+        match record {
+            Record::Step { hard, entries } => Self::Step { hard, entries: convert(entries) },
+            Record::Piece { of, offset, total, bytes } => Self::Piece { of: of.into(), offset, total, bytes },
+            Record::Base { hard, of, entries } => {
+                Self::Base { identity: None, hard, of: of.into(), entries: convert(entries) }
+            }
+        }
+    }
+}
+
+impl From<Entry> for message::Entry {
+    fn from(Entry { term, index, kind }: Entry) -> Self {
+        let what = match kind {
+            EntryKind::Nothing => message::EntryKind::Nothing,
+            EntryKind::Bytes(bytes) => message::EntryKind::Bytes(bytes),
+            EntryKind::Change(change) => message::EntryKind::Change(change.into()),
+        };
+        Self { term, index, what }
+    }
+}
+
+impl From<Meta> for message::Meta {
+    fn from(Meta { index, term, voters, learners }: Meta) -> Self {
+        let members = |nodes: Vec<u16>| nodes.into_iter().map(NodeId).map(raft_id).collect();
+        Self { index, term, voters: members(voters), learners: members(learners) }
+    }
+}
