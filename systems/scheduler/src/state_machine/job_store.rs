@@ -55,8 +55,8 @@ pub struct Counts {
 
 impl JobStore {
     /// The store of a snapshot that was taken after the entry at `applied`.
-    pub(super) fn restore(applied: u64, jobs: impl IntoIterator<Item = Job>) -> Self {
-        let mut store = Self { applied, ..Self::default() };
+    pub(super) fn restore(applied: u64, now_ms: u64, jobs: impl IntoIterator<Item = Job>) -> Self {
+        let mut store = Self { applied, now_ms, ..Self::default() };
         for job in jobs {
             let latest = job.history.iter().map(|event| event.at_ms).max();
             store.now_ms = store.now_ms.max(latest.unwrap_or_default());

@@ -10,24 +10,34 @@ use std::vec::IntoIter;
 /// Approximate bytes of a part: enough that what each costs does not matter.
 const PART_BYTES: usize = 256 << 10;
 
+/// The first byte of the part that holds the store's clock in 8 more bytes. No archive of jobs has that odd length. Snapshots of
+/// earlier releases lack this part.
+const CLOCK: u8 = b'T';
+
 /// All jobs as they were when the snapshot began, in parts. Each is made when it is asked for: all at once may take longer than a
 /// worker's lease.
 #[derive(Debug)]
-pub(crate) struct SnapshotParts(Option<IntoIter<Arc<Job>>>);
+pub(crate) struct SnapshotParts {
+    now_ms: Option<u64>,
+    jobs: Option<IntoIter<Arc<Job>>>,
+}
 
 impl Iterator for SnapshotParts {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
+        if let Some(now_ms) = self.now_ms.take() {
+            return Some([&[CLOCK][..], &now_ms.to_le_bytes()].concat());
+        }
         let (mut jobs, mut bytes) = (Vec::new(), 0);
-        for job in self.0.as_mut()? {
+        for job in self.jobs.as_mut()? {
             bytes += job.approximate_bytes();
             jobs.push(Arc::unwrap_or_clone(job));
             if bytes >= PART_BYTES {
                 return Some(to_bytes(&jobs));
             }
         }
-        self.0 = None;
+        self.jobs = None;
         Some(to_bytes(&jobs))
     }
 }
@@ -35,7 +45,8 @@ impl Iterator for SnapshotParts {
 impl JobStore {
     /// All jobs in parts.
     pub(crate) fn snapshot_parts(&self) -> SnapshotParts {
-        SnapshotParts(Some(self.jobs.values().cloned().collect::<Vec<_>>().into_iter()))
+        let jobs: Vec<_> = self.jobs.values().cloned().collect();
+        SnapshotParts { now_ms: Some(self.now_ms()), jobs: Some(jobs.into_iter()) }
     }
 
     /// All jobs in one piece: each part after its length in 8 bytes.
@@ -71,10 +82,14 @@ impl JobStore {
         parts: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<Self, ParseError> {
         let mut jobs = Vec::new();
+        let mut now_ms = 0;
         for part in parts {
-            jobs.append(&mut from_bytes::<Vec<Job>>(part)?);
+            match part.strip_prefix(&[CLOCK]).and_then(|rest| rest.try_into().ok()) {
+                Some(clock) => now_ms = u64::from_le_bytes(clock),
+                None => jobs.append(&mut from_bytes::<Vec<Job>>(part)?),
+            }
         }
-        Ok(Self::restore(applied, jobs))
+        Ok(Self::restore(applied, now_ms, jobs))
     }
 }
 
@@ -102,9 +117,17 @@ mod tests {
             store.apply(index, &Entry { origin, at_ms: 1, change });
         }
         let parts: Vec<Vec<u8>> = parts.expect("it has begun").collect();
-        assert_eq!(parts.len(), 3);
+        assert_eq!(parts.len(), 4);
         let found = JobStore::from_snapshot_parts(5, parts.iter().map(Vec::as_slice)).expect("it is whole");
         assert_eq!(found.count(), keys.len());
         assert!(found.newest().all(|job| job.state == JobState::Accepted));
+    }
+
+    #[test]
+    fn snapshot_keeps_the_time_of_an_entry_that_changed_no_job() {
+        let mut store = JobStore::default();
+        let origin = Origin { node: 1, boot_id: 1, number: 1 };
+        store.apply(1, &Entry { origin, at_ms: 77, change: Change::Cancelled { id: JobId(1) } });
+        assert_eq!(JobStore::from_snapshot(1, &store.snapshot()).expect("it is whole").now_ms(), 77);
     }
 }
