@@ -6,6 +6,7 @@
 
 mod crash;
 mod logs;
+mod membership;
 mod peer_messages;
 mod proposals;
 mod raft;
@@ -76,6 +77,8 @@ pub struct Node {
     pub(crate) raft: Group,
     last_leader: Option<NodeId>,
     leaderless_since: Option<Instant>,
+    /// The last reason that was logged for this node being no voter.
+    logged_joining_reason: Option<String>,
     store: JobStore,
     storage: Storage,
     proposals: Proposals,
@@ -120,9 +123,10 @@ impl Node {
         Self {
             boot_id,
             rng,
-            raft: Group::new(shard.node, &voters, &[], raft, seed.derive("group", 0)),
+            raft: Group::with_identity(shard.node, &voters, raft, seed.derive("group", 0)),
             last_leader: None,
             leaderless_since: None,
+            logged_joining_reason: None,
             store: JobStore::default(),
             storage: Storage::default(),
             proposals: Proposals::new(number, boot_id),
@@ -159,6 +163,12 @@ impl Node {
         self.leader.is_some()
     }
 
+    /// Its share of the Raft group, which knows the term and the standing of each node.
+    #[must_use]
+    pub fn group(&self) -> &Group {
+        &self.raft
+    }
+
     /// Its programs, if it is one that runs any.
     pub(crate) fn worker(&self) -> Option<&Worker> {
         self.worker.as_ref()
@@ -167,11 +177,12 @@ impl Node {
     /// All its data is recovered.
     pub(crate) fn start(&mut self, cx: &mut impl Context) {
         self.restore_jobs();
+        self.raft.on_start(cx.now());
+        self.check_identity();
         cx.listen(self.me.http.clone());
         if let Some(command) = &self.config.load_sensor {
             self.load_sensor.process = Some(cx.spawn(command.clone()));
         }
-        self.raft.on_start(cx.now());
         self.storage.snapshot_index = self.raft.applied();
         if self.storage.has_recovered {
             self.log("has recovered");
@@ -241,6 +252,7 @@ impl Node {
                 self.send_heartbeat(cx);
             }
             self.refuse_expired_requests(cx.now());
+            self.log_standing(cx.now());
         }
     }
 

@@ -8,6 +8,7 @@
 mod attempt;
 mod output;
 
+use crate::job::output::OutputPart;
 use crate::job::{JobId, JobState};
 use crate::lease::OwnLease;
 use crate::state_machine::{Change, JobStore};
@@ -140,7 +141,7 @@ impl Worker {
 
     /// What an attempt has printed from these positions on, and the positions after that: of standard output, then of standard
     /// error. None where it is not here.
-    pub(crate) fn output_since(&self, id: AttemptId, positions: [u64; 2]) -> Option<[(Vec<u8>, u64); 2]> {
+    pub(crate) fn output_since(&self, id: AttemptId, positions: [u64; 2]) -> Option<[OutputPart; 2]> {
         Some(self.attempts.get(&id)?.output_since(positions))
     }
 

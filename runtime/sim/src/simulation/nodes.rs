@@ -142,6 +142,18 @@ impl<S: Service> Simulation<S> {
         }
     }
 
+    /// Replaces the disk of a node that is down with an empty one.
+    ///
+    /// # Panics
+    /// If the node is running.
+    pub fn wipe_disk(&mut self, node: NodeId) {
+        assert!(!self.node(node).alive, "the disk of a running node cannot be wiped");
+        self.note(None, "disk wiped", u64::from(node.0), 0);
+        let found = self.node_mut(node);
+        found.kept.fill_with(Log::default);
+        found.blobs.clear();
+    }
+
     fn down(&mut self, node: NodeId, power: bool) {
         if !self.node(node).alive {
             return;

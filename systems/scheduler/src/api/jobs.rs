@@ -71,7 +71,7 @@ impl Api {
             let known = JobState::ALL.map(JobState::name).join(", ");
             return self.server.refuse(request.id, 400, &format!("state={name} is none of {known}"), cx);
         }
-        if let Some(why) = node.minority_reason(cx.now()) {
+        if let Some(why) = node.incomplete_reason(cx.now()) {
             return self.server.refuse(request.id, 503, &why, cx);
         }
         let wanted = node.store().newest().filter(|job| state.is_none_or(|state| job.state == state));

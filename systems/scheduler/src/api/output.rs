@@ -5,15 +5,12 @@
 
 use super::views::base64_unless_text;
 use super::{Api, Endpoint};
-use crate::job::output::gap_line;
+use crate::job::output::{OutputPart, gap_line};
 use crate::job::{Job, JobId, JobState};
 use crate::node::{MemberStatus, Node};
 use machine::{Context, Instant, NodeId};
 use serde_json::json;
 use web::{Request, Response};
-
-/// Bytes from a position on, and the position after them.
-type Part = (Vec<u8>, u64);
 
 const BYTES: &str = "application/octet-stream";
 
@@ -21,7 +18,10 @@ impl Api {
     pub(super) fn output(&mut self, request: &Request<'_, Endpoint>, node: &Node, cx: &mut impl Context) {
         let job = JobId::parse(&request.parameters.get("id")).and_then(|id| node.store().job(id));
         let Some(job) = job else {
-            return self.server.refuse(request.id, 404, "there is no such job", cx);
+            return match node.incomplete_reason(cx.now()) {
+                Some(why) => self.server.refuse(request.id, 503, &why, cx),
+                None => self.server.refuse(request.id, 404, "there is no such job", cx),
+            };
         };
         let query = request.query();
         let (Ok(stdout), Ok(stderr)) = (query.parse::<u64>("stdout"), query.parse::<u64>("stderr")) else {
@@ -38,10 +38,10 @@ impl Api {
         };
         match query.get("stream").as_deref() {
             Some("stdout") => {
-                return self.server.respond(request.id, Response::new(200, BYTES, &stdout.0), cx);
+                return self.server.respond(request.id, Response::new(200, BYTES, &stdout.bytes), cx);
             }
             Some("stderr") => {
-                return self.server.respond(request.id, Response::new(200, BYTES, &stderr.0), cx);
+                return self.server.respond(request.id, Response::new(200, BYTES, &stderr.bytes), cx);
             }
             Some(_) => return self.server.refuse(request.id, 400, "stream is stdout or stderr", cx),
             None => {}
@@ -49,16 +49,22 @@ impl Api {
         let has_ended = attempt < job.attempt || !job.state.is_with_worker();
         let [stdout, stderr] =
             [stdout, stderr].map(|part| if has_ended { part } else { without_cut_end(part) });
+        let is_missing = (1..=job.attempt).contains(&attempt)
+            && job.output_of(attempt).is_none()
+            && !is_live(job, attempt, node, cx.now());
         let answer = json!({
             "id": job.id.to_string(),
             "state": job.state.name(),
             "attempt": job.attempt,
-            "stdout": String::from_utf8_lossy(&stdout.0),
-            "stdout_base64": base64_unless_text(&stdout.0),
-            "stdout_next": stdout.1,
-            "stderr": String::from_utf8_lossy(&stderr.0),
-            "stderr_base64": base64_unless_text(&stderr.0),
-            "stderr_next": stderr.1,
+            "stdout": String::from_utf8_lossy(&stdout.bytes),
+            "stdout_base64": base64_unless_text(&stdout.bytes),
+            "stdout_next": stdout.next,
+            "stdout_left_out": stdout.left_out,
+            "stderr": String::from_utf8_lossy(&stderr.bytes),
+            "stderr_base64": base64_unless_text(&stderr.bytes),
+            "stderr_next": stderr.next,
+            "stderr_left_out": stderr.left_out,
+            "missing": is_missing,
         });
         self.server.respond_json(request.id, 200, &answer, cx);
     }
@@ -84,19 +90,13 @@ impl Api {
 }
 
 /// The output of that attempt from these positions on; `None` if another node has it.
-fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant) -> Option<[Part; 2]> {
+fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant) -> Option<[OutputPart; 2]> {
     if let Some(result) = job.output_of(attempt) {
         let stdout = part_of_result(&result.stdout_bytes(), result.stdout_left_out, positions[0]);
         return Some([stdout, part_of_result(&result.stderr_bytes(), result.stderr_left_out, positions[1])]);
     }
-    let nothing = positions.map(|position| (Vec::new(), position));
-    // The output of a job that was cancelled is stored a moment later, and until then its worker has it.
-    let has_it = |member: MemberStatus<'_>| {
-        member.state == "alive" && member.heartbeat.is_some_and(|it| it.attempts.contains(&(job.id, attempt)))
-    };
-    let is_live =
-        job.state.is_with_worker() || (job.state == JobState::Cancelled && node.members(now).any(has_it));
-    if !is_live || attempt != job.attempt {
+    let nothing = positions.map(|next| OutputPart { next, ..OutputPart::default() });
+    if !is_live(job, attempt, node, now) {
         return Some(nothing);
     }
     let live = node.worker().and_then(|worker| worker.output_since((job.id, attempt), positions));
@@ -104,8 +104,18 @@ fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant
     live.or_else(|| (job.worker == Some(node.me.node.0)).then_some(nothing))
 }
 
+/// Whether a worker has the output of that attempt.
+fn is_live(job: &Job, attempt: u32, node: &Node, now: Instant) -> bool {
+    // The output of a job that was cancelled is stored a moment later, and until then its worker has it.
+    let has_it = |member: MemberStatus<'_>| {
+        member.state == "alive" && member.heartbeat.is_some_and(|it| it.attempts.contains(&(job.id, attempt)))
+    };
+    let is_cancelling = || job.state == JobState::Cancelled && node.members(now).any(has_it);
+    attempt == job.attempt && (job.state.is_with_worker() || is_cancelling())
+}
+
 /// The same of a stored result, which has a line in place of what was left out.
-fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> Part {
+fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> OutputPart {
     let note = gap_line(left_out);
     let gap = bytes.windows(note.len()).position(|window| left_out > 0 && window == note.as_bytes());
     let note_bytes = if gap.is_some() { note.len() as u64 } else { 0 };
@@ -115,18 +125,23 @@ fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> Part {
         None => position,
     };
     let start = usize::try_from(start).unwrap_or(usize::MAX).min(bytes.len());
-    (bytes[start..].to_vec(), bytes.len() as u64 - note_bytes + left_out)
+    let missed = gap.map_or(0, |at| (at as u64 + left_out).saturating_sub(position).min(left_out));
+    OutputPart {
+        bytes: bytes[start..].to_vec(),
+        next: bytes.len() as u64 - note_bytes + left_out,
+        left_out: missed,
+    }
 }
 
 /// While more may come, the beginning of a character is left for the next time.
-fn without_cut_end((mut bytes, mut next): Part) -> Part {
+fn without_cut_end(OutputPart { mut bytes, mut next, left_out }: OutputPart) -> OutputPart {
     if let Err(error) = core::str::from_utf8(&bytes)
         && error.error_len().is_none()
     {
         next -= (bytes.len() - error.valid_up_to()) as u64;
         bytes.truncate(error.valid_up_to());
     }
-    (bytes, next)
+    OutputPart { bytes, next, left_out }
 }
 
 #[cfg(test)]
@@ -138,7 +153,7 @@ mod tests {
         #[track_caller]
         fn check(text: &str, left_out: u64, position: u64, expected: &str, next: u64) {
             let part = part_of_result(text.as_bytes(), left_out, position);
-            assert_eq!(part, (expected.as_bytes().to_vec(), next));
+            assert_eq!((&part.bytes[..], part.next), (expected.as_bytes(), next));
         }
         check("abcdef", 0, 0, "abcdef", 6);
         check("abcdef", 0, 4, "ef", 6);
@@ -150,13 +165,15 @@ mod tests {
         check(text, 7, 5, "\n[7 bytes left out]\nxyz", 13);
         check(text, 7, 11, "yz", 13);
         check(text, 7, 13, "", 13);
+        let missed = [0, 3, 5, 10, 13].map(|position| part_of_result(text.as_bytes(), 7, position).left_out);
+        assert_eq!(missed, [7, 7, 5, 0, 0]);
     }
 
     #[test]
     fn a_character_comes_whole() {
-        let part = |bytes: &[u8]| (bytes.to_vec(), 10);
+        let part = |bytes: &[u8]| OutputPart { bytes: bytes.to_vec(), next: 10, left_out: 0 };
         assert_eq!(without_cut_end(part("aü".as_bytes())), part("aü".as_bytes()));
-        assert_eq!(without_cut_end(part(b"a\xc3")), (b"a".to_vec(), 9));
+        assert_eq!(without_cut_end(part(b"a\xc3")), OutputPart { next: 9, ..part(b"a") });
         assert_eq!(without_cut_end(part(b"a\xffb")), part(b"a\xffb"));
     }
 }

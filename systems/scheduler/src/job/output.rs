@@ -22,6 +22,17 @@ impl JobResult {
     }
 }
 
+/// A stream's output from some position on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OutputPart {
+    /// The stored bytes, with a [`gap_line`] where some are missing.
+    pub(crate) bytes: Vec<u8>,
+    /// The position after this part.
+    pub(crate) next: u64,
+    /// The number of bytes of this part that are not stored.
+    pub(crate) left_out: u64,
+}
+
 /// What stands in place of bytes that are not stored.
 pub(crate) fn gap_line(left_out: u64) -> String {
     format!("\n[{left_out} bytes left out]\n")

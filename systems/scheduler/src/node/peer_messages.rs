@@ -8,7 +8,7 @@ use crate::message::{ArchivedMessage, Cx, Heartbeat, Message};
 use crate::resources::Resources;
 use crate::state_machine::JobStore;
 use crate::worker::Worker;
-use consensus::ParseError;
+use consensus::{ParseError, Standing};
 use machine::{Instant, LinkEvent, NodeId};
 
 /// Another node as this one knows it.
@@ -22,6 +22,7 @@ pub(super) struct Peer {
     pub(super) is_reachable: bool,
     /// The number of the next log line to send to it.
     pub(super) next_log_line: u64,
+    pub(super) is_logged_as_foreign: bool,
 }
 
 impl Peer {
@@ -49,7 +50,10 @@ impl Node {
                         self.on_disk_failed(cx);
                     }
                 }
+                self.check_identity();
             }
+            // The greeting finds out when the node is no longer foreign.
+            _ if self.raft.standing(from) == Standing::Foreign => self.raft.greet(from),
             ArchivedMessage::Heartbeat(heartbeat) => {
                 let heartbeat = rkyv::deserialize::<_, rkyv::rancor::Error>(heartbeat);
                 self.on_heartbeat(from, heartbeat.expect("plain values cannot fail"), cx);
@@ -110,6 +114,10 @@ impl Node {
     }
 
     fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat, cx: &mut impl Cx) {
+        // This node may have missed the greeting of the sender's current disk while it was stopped or its own disk was full.
+        if !self.is_voter(from) {
+            self.raft.greet(from);
+        }
         if self.leader.is_some() {
             let ack = Message::HeartbeatAck { boot_id: heartbeat.boot_id, number: heartbeat.number };
             cx.send_to_node(from, CORE, ack);
@@ -142,6 +150,7 @@ impl Node {
             peer.next_log_line = 0;
         }
         if is_up {
+            self.raft.greet(node);
             self.proposals.send_all_again();
             // The first leader of a new cluster cannot win before there is a majority: it tries again with each node.
             let is_new = self.raft.term() <= 1 && self.raft.leader().is_none();

@@ -92,7 +92,10 @@ impl Node {
             return Some(format!("the disk of {} {problem}: ask another node", self.me.name));
         }
         let since = self.leaderless_since.filter(|since| now.since(*since) >= LEADERLESS_MAX)?;
-        let alive = 1 + self.peers.values().filter(|peer| peer.is_alive(now)).count();
+        if let Some(reason) = self.joining_reason(now) {
+            return Some(reason);
+        }
+        let alive = 1 + self.alive_voters(now).count();
         let nodes = self.config.members.len();
         Some(format!(
             "no leader for {} ms: {} hears {alive} of {nodes} nodes, and a majority is {}",
@@ -105,7 +108,7 @@ impl Node {
     /// Why this node can promise nothing at this moment.
     pub(crate) fn unavailable_reason(&self, now: Instant) -> Option<String> {
         let no_leader = || "there is no leader at this moment".to_owned();
-        self.minority_reason(now).or_else(|| self.raft.leader().is_none().then(no_leader))
+        self.incomplete_reason(now).or_else(|| self.raft.leader().is_none().then(no_leader))
     }
 
     pub(super) fn refuse_expired_requests(&mut self, now: Instant) {

@@ -8,6 +8,7 @@ use crate::leader::Action;
 use crate::message::{Cx, Message};
 use crate::state_machine::Change;
 use crate::worker::WorkerEvent;
+use consensus::Standing;
 use machine::NodeId;
 
 impl Node {
@@ -20,6 +21,7 @@ impl Node {
         if let Some(leader) = self.leader.as_mut().filter(|_| !is_full) {
             let me = self.me.node.0;
             let takes_jobs = |node: u16| match self.peers.get(&node) {
+                Some(_) if self.raft.standing(NodeId(node)) != Standing::Voter => false,
                 Some(peer) => peer.is_reachable && peer.stopping_place(node, &self.store).is_none(),
                 None => node == me && self.shutdown.is_none(),
             };

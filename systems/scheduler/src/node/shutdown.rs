@@ -104,7 +104,7 @@ impl Node {
         }
         let own = self.own_stopping_place()?;
         let place = |node: NodeId| {
-            let peer = self.peers.get(&node.0).filter(|peer| peer.is_alive(now))?;
+            let peer = self.peers.get(&node.0).filter(|peer| peer.is_alive(now) && self.is_voter(node))?;
             Some(peer.stopping_place(node.0, &self.store).unwrap_or(usize::MAX))
         };
         let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
@@ -115,15 +115,13 @@ impl Node {
     fn may_leave(&self, now: Instant) -> bool {
         let worker = self.worker.as_ref();
         let has_programs = worker.is_some_and(|it| it.running() > 0 || !it.attempts().is_empty());
-        let alive: Vec<(u16, &Peer)> = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.is_alive(now))
-            .map(|(node, peer)| (*node, peer))
-            .collect();
+        let alive: Vec<(u16, &Peer)> = self.alive_voters(now).collect();
         let majority = self.config.members.len() / 2 + 1;
         if has_programs {
             return false;
+        }
+        if !self.is_voter(self.me.node) {
+            return self.waiting_requests().is_empty();
         }
         if 1 + alive.len() < majority {
             // Without a majority nothing more is committed. But a node that has just started has not heard all others yet, and they

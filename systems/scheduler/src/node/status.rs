@@ -4,12 +4,14 @@ use super::{Node, Peer};
 use crate::config::Member;
 use crate::message::Heartbeat;
 use crate::worker::Worker;
+use consensus::Standing;
 use machine::{Instant, Metrics};
 use std::borrow::Cow;
 
 pub(crate) struct MemberStatus<'a> {
     pub(crate) member: &'a Member,
-    /// `alive`, `stopping`, `dead`, `unknown` if it was never heard, or `broken` if its disk failed.
+    /// `alive`, `stopping`, `dead`, `unknown` if it was never heard, `broken` if its disk failed, `joining` until it votes, or
+    /// `foreign` if it has another cluster's data or another list of nodes.
     pub(crate) state: &'static str,
     /// The last.
     pub(crate) heartbeat: Option<Cow<'a, Heartbeat>>,
@@ -22,6 +24,7 @@ impl Node {
                 let state = match self.shutdown {
                     _ if self.storage.has_failed => "broken",
                     Some(_) => "stopping",
+                    None if !self.is_voter(member.node) => "joining",
                     None => "alive",
                 };
                 return MemberStatus { member, state, heartbeat: Some(Cow::Owned(self.heartbeat())) };
@@ -30,6 +33,8 @@ impl Node {
             let heartbeat = peer.and_then(|peer| peer.heartbeat.as_ref()).map(|(_, heartbeat)| heartbeat);
             let is_stopping = |peer: &Peer| peer.stopping_place(member.node.0, &self.store).is_some();
             let state = match heartbeat {
+                _ if self.raft.standing(member.node) == Standing::Foreign => "foreign",
+                _ if peer.is_some_and(|peer| peer.is_alive(now)) && !self.is_voter(member.node) => "joining",
                 _ if peer.is_some_and(|peer| peer.is_alive(now) && is_stopping(peer)) => "stopping",
                 _ if peer.is_some_and(|peer| peer.is_alive(now)) => "alive",
                 Some(_) => "dead",

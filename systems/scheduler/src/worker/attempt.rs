@@ -6,6 +6,7 @@
 
 use super::output::Output;
 use crate::job::JobResult;
+use crate::job::output::OutputPart;
 use crate::state_machine::CANCELLED;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal};
@@ -176,7 +177,7 @@ impl Attempt {
     }
 
     /// What it has printed from these positions on, and the positions after that: of standard output, then of standard error.
-    pub(super) fn output_since(&self, [stdout, stderr]: [u64; 2]) -> [(Vec<u8>, u64); 2] {
+    pub(super) fn output_since(&self, [stdout, stderr]: [u64; 2]) -> [OutputPart; 2] {
         [self.stdout.output.since(stdout), self.stderr.output.since(stderr)]
     }
 

@@ -1,7 +1,7 @@
 //! The output of a job's program: its beginning and its end, and how many bytes between them were left out. So it is bounded,
 //! however much a program prints.
 
-use crate::job::output::{gap_line, to_text};
+use crate::job::output::{OutputPart, gap_line, to_text};
 use std::collections::VecDeque;
 
 /// Bytes that are stored of the beginning, and as many of the end.
@@ -41,7 +41,7 @@ impl Output {
     }
 
     /// What is here from a position on, with a line in place of what is not, and the position after it.
-    pub(super) fn since(&self, position: u64) -> (Vec<u8>, u64) {
+    pub(super) fn since(&self, position: u64) -> OutputPart {
         let (head, tail) = (self.head.len() as u64, self.tail.len() as u64);
         let after_gap = head + self.left_out;
         let in_head = position.min(head) as usize;
@@ -49,7 +49,7 @@ impl Output {
         let missed = after_gap.saturating_sub(position.max(head));
         let gap = if missed > 0 { gap_line(missed) } else { String::new() };
         let bytes = self.head[in_head..].iter().chain(gap.as_bytes()).chain(self.tail.iter().skip(in_tail));
-        (bytes.copied().collect(), after_gap + tail)
+        OutputPart { bytes: bytes.copied().collect(), next: after_gap + tail, left_out: missed }
     }
 }
 
@@ -110,15 +110,17 @@ mod tests {
     fn output_is_followed_by_positions() {
         let mut output = Output::default();
         output.add(b"abc");
-        assert_eq!(output.since(0), (b"abc".to_vec(), 3));
-        assert_eq!(output.since(2), (b"c".to_vec(), 3));
+        let whole = |bytes: &[u8], next| OutputPart { bytes: bytes.to_vec(), next, left_out: 0 };
+        assert_eq!(output.since(0), whole(b"abc", 3));
+        assert_eq!(output.since(2), whole(b"c", 3));
         output.add(&vec![b'x'; 3 * PART_BYTES]);
-        let (bytes, next) = output.since(3);
+        let OutputPart { bytes, next, left_out } = output.since(3);
+        assert_eq!(left_out, PART_BYTES as u64 + 3);
         let told = |bytes: Vec<u8>| String::from_utf8(bytes).expect("letters").replace('x', "");
         assert_eq!(bytes.iter().filter(|byte| **byte == b'x').count(), 2 * PART_BYTES - 3);
         assert_eq!((told(bytes), next), (gap_line(PART_BYTES as u64 + 3), 3 * PART_BYTES as u64 + 3));
-        assert_eq!(told(output.since(2 * PART_BYTES as u64).0), "\n[3 bytes left out]\n");
-        assert_eq!(output.since(next - 1), (b"x".to_vec(), next));
-        assert_eq!(output.since(next + 9), (Vec::new(), next));
+        assert_eq!(told(output.since(2 * PART_BYTES as u64).bytes), "\n[3 bytes left out]\n");
+        assert_eq!(output.since(next - 1), whole(b"x", next));
+        assert_eq!(output.since(next + 9), whole(b"", next));
     }
 }

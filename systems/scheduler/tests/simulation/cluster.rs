@@ -5,7 +5,7 @@ use crate::faulty_node::{Defect, FaultyConfig, FaultyNode};
 use machine::{Command, CoreId, Instant, NodeId, Rng};
 use scheduler::job::{Job, JobId, JobState};
 use scheduler::state_machine::JobStore;
-use scheduler::{Config, Member, NodeKind};
+use scheduler::{Config, Member, Node, NodeKind};
 use sim::{BrokenGuarantees, ChildScript, Client, Faults, Setup, Simulation};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -90,15 +90,19 @@ pub(crate) struct Cluster {
     pub(crate) simulation: Simulation<FaultyNode>,
     pub(crate) submissions: Vec<Submission>,
     pub(crate) starts: Starts,
+    size: u16,
 }
 
-fn config() -> Config {
-    let member = |number: u16| Member {
+pub(crate) fn member(number: u16) -> Member {
+    Member {
         node: NodeId(number),
         name: format!("node-{number}").into(),
         kind: if number == SERVERS { NodeKind::Log } else { NodeKind::Server },
         http: machine::Address::Ip(([127, 0, 0, 1], 3002 + number).into()),
-    };
+    }
+}
+
+pub(crate) fn config() -> Config {
     let mut config = Config::new((0..NODES).map(member).collect());
     config.snapshot_every = 60;
     config.raft.tail = 40;
@@ -129,17 +133,33 @@ fn script(starts: Starts) -> impl FnMut(&Command, &mut Rng) -> ChildScript + 'st
 
 impl Cluster {
     pub(crate) fn new(seed: u64, faults: Faults, lies: BrokenGuarantees, defect: Defect) -> Self {
-        let setup =
-            Setup::new(FaultyConfig { config: config(), defect }).nodes(NODES).faults(faults).lies(lies);
+        let config = FaultyConfig { config: config(), defect, lists: BTreeMap::new() };
+        Self::with_config(seed, config, (NODES, NODES), faults, lies)
+    }
+
+    /// Simulates a cluster of the first `size` machines. Clients also send their jobs to the other machines.
+    pub(crate) fn with_config(
+        seed: u64,
+        config: FaultyConfig,
+        (size, machines): (u16, u16),
+        faults: Faults,
+        lies: BrokenGuarantees,
+    ) -> Self {
+        let setup = Setup::new(config).nodes(machines).faults(faults).lies(lies);
         let mut simulation = Simulation::new(seed, setup);
         let starts = Starts::default();
         simulation.children(script(starts.clone()));
-        Self { simulation, submissions: Vec::new(), starts }
+        Self { simulation, submissions: Vec::new(), starts, size }
+    }
+
+    /// A node that is alive.
+    pub(crate) fn node(&self, node: u16) -> &Node {
+        self.simulation.shard(NodeId(node), CORE).node()
     }
 
     /// The jobs of a node that is alive.
     pub(crate) fn store(&self, node: u16) -> &JobStore {
-        self.simulation.shard(NodeId(node), CORE).node().store()
+        self.node(node).store()
     }
 
     pub(crate) fn job(&self, node: u16, submission: usize) -> Option<&Job> {
@@ -147,12 +167,12 @@ impl Cluster {
     }
 
     pub(crate) fn alive(&self) -> Vec<u16> {
-        (0..NODES).filter(|node| self.simulation.is_alive(NodeId(*node))).collect()
+        (0..self.simulation.nodes()).filter(|node| self.simulation.is_alive(NodeId(*node))).collect()
     }
 
     /// The node that leads, if there is one.
     pub(crate) fn leader(&self) -> Option<u16> {
-        self.alive().into_iter().find(|node| self.simulation.shard(NodeId(*node), CORE).node().is_leader())
+        self.alive().into_iter().find(|node| self.node(*node).is_leader())
     }
 
     /// A job as the leader has it.
@@ -208,14 +228,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// Runs the nodes for `span`, and then the clients once.
+    pub(crate) fn run_step(&mut self, span: Duration) -> Result<(), String> {
+        self.simulation.run_for(span);
+        self.check_responses()
+    }
+
     /// Runs for so long.
     pub(crate) fn run_for(&mut self, span: Duration) -> Result<(), String> {
         const STEP: Duration = Duration::from_millis(50);
         let mut ran = Duration::ZERO;
         while ran < span {
-            self.simulation.run_for(STEP);
+            self.run_step(STEP)?;
             ran += STEP;
-            self.check_responses()?;
         }
         Ok(())
     }
@@ -234,8 +259,7 @@ impl Cluster {
     ) -> Result<(), String> {
         let mut left = CONVERGENCE_MAX;
         while !holds(self) {
-            self.simulation.run_for(step);
-            self.check_responses()?;
+            self.run_step(step)?;
             left = left
                 .checked_sub(step)
                 .ok_or_else(|| format!("it never happened that {what}: {}", self.state()))?;
@@ -245,6 +269,10 @@ impl Cluster {
 
     fn state(&self) -> String {
         let mut text = format!("leader {:?}, alive {:?}", self.leader(), self.alive());
+        for node in self.alive() {
+            let group = self.node(node).group();
+            text += &format!("; {group:?} {:?} {:?}", group.standing(NodeId(node)), group.identity_error());
+        }
         for (number, Submission { key, acknowledged, .. }) in self.submissions.iter().enumerate() {
             let job = self.leaders_job(number).map(|job| (job.state, job.attempt, job.worker));
             text += &format!("; {key} (acknowledged: {acknowledged}): {job:?}");
@@ -263,9 +291,9 @@ impl Cluster {
             cluster.leader().is_some() && jobs.all(|job| job.is_some_and(|job| job.state.is_final()))
         })?;
         self.run_until("all nodes have the same jobs", |cluster| {
-            cluster.alive().len() == usize::from(NODES) && {
+            cluster.alive().len() == usize::from(cluster.simulation.nodes()) && {
                 let first = cluster.store(0);
-                (1..NODES).all(|node| cluster.store(node).newest().eq(first.newest()))
+                (1..cluster.size).all(|node| cluster.store(node).newest().eq(first.newest()))
             }
         })?;
         self.check()

@@ -8,7 +8,8 @@ use machine::{
 use scheduler::job::JobId;
 use scheduler::message::{ArchivedMessage, Cx, Message};
 use scheduler::state_machine::{Change, Origin};
-use scheduler::{Config, Node, Scheduler};
+use scheduler::{Config, Member, Node, Scheduler};
+use std::collections::BTreeMap;
 
 /// Which promise is broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub(crate) enum Defect {
 pub(crate) struct FaultyConfig {
     pub(crate) config: Config,
     pub(crate) defect: Defect,
+    /// The lists of the nodes that do not use the one in `config`.
+    pub(crate) lists: BTreeMap<NodeId, Vec<Member>>,
 }
 
 pub(crate) struct FaultyNode {
@@ -65,7 +68,9 @@ impl Service for FaultyNode {
     type Message = Message;
 
     fn start(config: &FaultyConfig, cx: &mut impl Cx) -> Self {
-        Self { inner: Scheduler::start(&config.config, cx), defect: config.defect, snapshot_steps: 0 }
+        let members = config.lists.get(&cx.shard().node).unwrap_or(&config.config.members).clone();
+        let inner = Scheduler::start(&Config { members, ..config.config.clone() }, cx);
+        Self { inner, defect: config.defect, snapshot_steps: 0 }
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {

@@ -3,5 +3,6 @@
 mod cluster;
 mod crash_table;
 mod faulty_node;
+mod membership;
 mod random_faults;
 mod shutdown;

@@ -194,6 +194,7 @@ fn print_result(server: &Server, job: &Value) -> Result<(), ExitError> {
     };
     // Whoever reads may have had enough.
     let _ = print_output(printed);
+    report_missing(printed);
     exit_status(job)
 }
 
@@ -207,7 +208,26 @@ fn print_output(answer: &Value) -> std::io::Result<()> {
     let mut out = std::io::stdout();
     let written = out.write_all(&bytes("stdout")).and_then(|()| out.flush());
     let _ = std::io::stderr().write_all(&bytes("stderr"));
+    report_truncation(answer);
     written
+}
+
+/// Reports on standard error each stream of an answer from which bytes were left out.
+fn report_truncation(answer: &Value) {
+    for (field, stream) in [("stdout_left_out", "standard output"), ("stderr_left_out", "standard error")] {
+        if let Some(count) = answer[field].as_u64().filter(|count| *count > 0) {
+            follow::note(&format!(
+                "the job's {stream} is truncated: {count} bytes in the middle were not kept; write large output to a file"
+            ));
+        }
+    }
+}
+
+/// Reports on standard error that an attempt has ended and none of its output is stored.
+fn report_missing(answer: &Value) {
+    if answer["missing"] == true {
+        follow::note("the output of this attempt was not kept, so it may be truncated or missing here");
+    }
 }
 
 /// The exit status of an ended job as ours.
@@ -258,6 +278,7 @@ pub(super) fn show(asked: &Job) -> Result<(), ExitError> {
     let place = place(&asked.id)?;
     let job = if asked.wait { wait(&asked.server, &asked.id)? } else { asked.server.get(&place)? };
     print(&format!("{job:#}\n"));
+    report_truncation(&job["result"]);
     Ok(())
 }
 
@@ -286,7 +307,9 @@ pub(super) fn logs(asked: &Logs) -> Result<(), ExitError> {
         Some(id) if asked.follow => return follow::follow(&asked.server, id),
         Some(id) => {
             let attempt = asked.attempt.map(|number| format!("?attempt={number}")).unwrap_or_default();
-            let _ = print_output(&asked.server.get(&format!("{}/output{attempt}", place(id)?))?);
+            let output = asked.server.get(&format!("{}/output{attempt}", place(id)?))?;
+            let _ = print_output(&output);
+            report_missing(&output);
             return Ok(());
         }
         None => {}

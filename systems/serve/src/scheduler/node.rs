@@ -17,8 +17,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The version of what nodes say to each other. From 2 on a node tells what limits the memory of its jobs.
-const VERSION: u16 = 2;
+/// The version of what nodes say to each other. From 2 on a node tells what limits the memory of its jobs. From 3 on Raft
+/// messages carry the cluster's identity and member IDs.
+const VERSION: u16 = 3;
 
 #[derive(Args)]
 pub(super) struct NodeOptions {
@@ -27,7 +28,7 @@ pub(super) struct NodeOptions {
     /// Which of the nodes of --cluster this is
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
     pub(super) id: u16,
-    /// All nodes: `ID=ADDR:PORT[/LINK-PORT][/log],…`
+    /// All nodes: `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs may not
     #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', required = true, value_name = "NODES", value_parser = cluster::one)]
     pub(super) cluster: Vec<One>,
     /// File with the secret key by which the nodes of a cluster authenticate each other

@@ -1,6 +1,6 @@
 //! What a job prints, while it runs: asked for again and again, from where it was known.
 
-use super::{LOOK, Server, exit_status, out_of_reach, place, print_output};
+use super::{LOOK, Server, exit_status, out_of_reach, place, print_output, report_missing};
 use reactor::ExitError;
 use serde_json::Value;
 use std::io::Write as _;
@@ -13,11 +13,13 @@ struct Position {
     attempt: u64,
     stdout: u64,
     stderr: u64,
+    /// Whether it was reported that the rest of this attempt's output is not stored.
+    is_missing: bool,
 }
 
 impl Position {
     fn start_of(attempt: u64) -> Self {
-        Self { attempt, stdout: 0, stderr: 0 }
+        Self { attempt, stdout: 0, stderr: 0, is_missing: false }
     }
 }
 
@@ -29,15 +31,24 @@ pub(super) fn note(text: &str) {
 /// Prints what is new, and returns the state of the job; `None` when nobody reads any more.
 fn print_new(server: &Server, place: &str, known: &mut Position) -> Result<Option<String>, ExitError> {
     loop {
-        let Position { attempt, stdout, stderr } = *known;
+        let Position { attempt, stdout, stderr, is_missing } = *known;
         let news =
             server.get(&format!("{place}/output?attempt={attempt}&stdout={stdout}&stderr={stderr}"))?;
         if print_output(&news).is_err() {
             return Ok(None);
         }
+        if !is_missing {
+            report_missing(&news);
+        }
         let number = |name: &str| news[name].as_u64().unwrap_or_default();
         if number("attempt") <= attempt {
-            *known = Position { attempt, stdout: number("stdout_next"), stderr: number("stderr_next") };
+            let is_missing = is_missing || news["missing"] == true;
+            *known = Position {
+                attempt,
+                stdout: number("stdout_next"),
+                stderr: number("stderr_next"),
+                is_missing,
+            };
             return Ok(Some(news["state"].as_str().unwrap_or_default().to_owned()));
         }
         *known = Position::start_of(attempt + 1);

@@ -1,0 +1,94 @@
+//! Explains this node's standing in the cluster to the operator. The Raft group decides it: see [`consensus::Group::with_identity`].
+
+use super::{Node, Peer};
+use consensus::{IdentityError, Standing};
+use machine::{Instant, NodeId};
+
+impl Node {
+    pub(super) fn is_voter(&self, node: NodeId) -> bool {
+        self.raft.standing(node) == Standing::Voter
+    }
+
+    /// Returns the other nodes that are alive and count towards a majority.
+    pub(super) fn alive_voters(&self, now: Instant) -> impl Iterator<Item = (u16, &Peer)> {
+        let peers = self.peers.iter().map(|(node, peer)| (*node, peer));
+        peers.filter(move |(node, peer)| peer.is_alive(now) && self.is_voter(NodeId(*node)))
+    }
+
+    /// Ends the process if its data does not fit its options or the other nodes.
+    pub(super) fn check_identity(&mut self) {
+        let Some(error) = self.raft.identity_error().filter(|_| !self.storage.has_failed) else { return };
+        let nodes = self.config.members.iter().map(|member| member.node.0.to_string());
+        let nodes = nodes.collect::<Vec<_>>().join(", ");
+        let advice = match error {
+            IdentityError::OtherNode { stored } => format!(
+                ", but --id is {}. Start it with --id {}, or give this node its own --data directory",
+                self.me.node.0, stored.0
+            ),
+            IdentityError::OtherMembers { .. } | IdentityError::PeersHaveOtherMembers { .. } => format!(
+                ", but --cluster names {nodes}. The nodes of a cluster cannot change, only their addresses: restore the \
+                 previous IDs in --cluster, or start a new cluster with an empty --data directory on every node"
+            ),
+            _ => {
+                ". Start this node with its own --data directory, or with an empty one to join their cluster"
+                    .to_owned()
+            }
+        };
+        self.storage.has_failed = true;
+        (self.config.hooks.fail)(&format!("{error}{advice}"));
+    }
+
+    /// Returns why this node has no usable copy of the jobs, or `None` if it is a voter.
+    pub(super) fn joining_reason(&self, now: Instant) -> Option<String> {
+        let name = &self.me.name;
+        match self.raft.standing(self.me.node) {
+            Standing::Voter => None,
+            Standing::Founding => {
+                let is_missing =
+                    |node: &u16| !self.peers[node].is_alive(now) || !self.peers[node].is_reachable;
+                let missing = self.peers.keys().copied().filter(is_missing);
+                let missing: Vec<&str> = missing.map(|node| self.config.node_name(node)).collect();
+                let missing =
+                    if missing.is_empty() { "the other nodes".to_owned() } else { missing.join(", ") };
+                Some(format!(
+                    "{name} has no data and waits for {missing}: a new cluster forms when all of its nodes run with the same \
+                     --cluster"
+                ))
+            }
+            _ => Some(format!(
+                "{name} started without data and has not caught up yet, which needs a majority of nodes that have their data"
+            )),
+        }
+    }
+
+    /// Returns why requests that read this node's copy without asking the leader must be refused.
+    pub(crate) fn incomplete_reason(&self, now: Instant) -> Option<String> {
+        // A founder's copy is complete because it is empty, even if the node has not yet learned that it is a founder.
+        let is_catching_up = self.raft.leader().is_some();
+        self.minority_reason(now).or_else(|| self.joining_reason(now).filter(|_| is_catching_up))
+    }
+
+    /// Logs each change in the standing of this node, and each peer that turns out to be foreign.
+    pub(super) fn log_standing(&mut self, now: Instant) {
+        let reason = self.joining_reason(now);
+        // The moments before a new cluster has formed are not worth a line.
+        let is_lasting = self.raft.leader().is_some() || self.minority_reason(now).is_some();
+        if reason != self.logged_joining_reason && (is_lasting || reason.is_none()) {
+            self.log(reason.as_deref().unwrap_or("Has joined the cluster as a voter"));
+            self.logged_joining_reason = reason;
+        }
+        let mut newly_foreign = Vec::new();
+        for (node, peer) in &mut self.peers {
+            let is_foreign = self.raft.standing(NodeId(*node)) == Standing::Foreign;
+            if !core::mem::replace(&mut peer.is_logged_as_foreign, is_foreign) && is_foreign {
+                newly_foreign.push(*node);
+            }
+        }
+        for node in newly_foreign {
+            let name = self.config.node_name(node);
+            self.log(&format!(
+                "Ignores {name}, which has other IDs in --cluster or the data of another cluster"
+            ));
+        }
+    }
+}
