@@ -169,6 +169,8 @@ fn a_table_travels_through_a_file_into_other_cores_with_its_ends() {
     let sorted = |bytes: &[u8]| {
         let text = String::from_utf8(bytes.to_vec()).expect("it is text");
         let mut requests: Vec<String> = text.split("*").map(str::to_owned).collect();
+        // The end marker has a checksum, which depends on the order of the keys.
+        assert!(requests.pop().is_some_and(|last| last.contains("dht export: end")));
         requests.sort();
         requests
     };
@@ -186,9 +188,9 @@ fn a_table_travels_through_a_file_into_other_cores_with_its_ends() {
     assert_eq!(talk.get_all(&["key3".to_owned()])["key3"], "after");
     // What is none, or only a part of one, is told with the place.
     for (bytes, words) in [
-        (&read.stdout[..read.stdout.len() - 3], "it is cut"),
-        (&b"SET a b\r\n"[..], "no file of requests at byte 0"),
-        (&b"*1\r\n$4\r\nNOPE\r\n"[..], "refused 1"),
+        (&read.stdout[..read.stdout.len() - 3], "is truncated"),
+        (&b"SET a b\r\n"[..], "cannot be read at byte 0"),
+        (&b"*1\r\n$4\r\nNOPE\r\n"[..], "cannot replay NOPE at byte 0"),
     ] {
         fs::write(&file, bytes).expect("it can be written");
         check_ended(&import(), 5, words);

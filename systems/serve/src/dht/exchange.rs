@@ -1,8 +1,8 @@
-//! Tables that travel between servers: `dht export` and `dht import`. What lies between them is a file of RESP
-//! requests, which Redis' own tools read and write too; Redis' snapshots are read as well.
+//! `dht export` and `dht import`, which move keys between servers. An export is a file of RESP commands, which Redis's
+//! own tools can load. The import also reads the snapshots and append-only files of Redis and Valkey.
 
-mod expired;
+mod checksum;
+mod connection;
 pub mod export;
 pub mod import;
-mod rdb;
-mod talk;
+mod marker;

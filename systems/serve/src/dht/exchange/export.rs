@@ -1,27 +1,29 @@
-//! `dht export`: all keys as the requests that set them, from a directory that no server uses, or from a server. From a
-//! directory it is what a start would find; from a server it is what was there while it was asked, each key as it was
-//! at some moment.
+//! `dht export` writes all keys as the commands that set them. An export of a data directory has the keys that a start
+//! would recover. An export of a running server has each key as it was at some moment during the export.
 
-use super::talk::{Talk, now, refusal};
+use super::checksum::crc64;
+use super::connection::{Connection, error_text, now};
+use super::marker::Marker;
 use clap::Args;
 use dht::export::{Reply, Restored, write_request, write_set};
 use machine::{NodeId, WallTime};
 use reactor::ExitError;
-use std::io::{self, BufWriter, ErrorKind, Write};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
-/// Keys asked for at once, and about how many bytes of requests for them are sent before answers are read.
+/// The number of keys in one SCAN, and the bytes of requests that are sent before the replies are read.
 const KEYS: &[u8] = b"512";
 const AHEAD_BYTES: usize = 64 * 1024;
 
-/// How often a key is asked for that changes meanwhile.
+/// How often a key is read again if it changes while it is being read.
 const TRIES: usize = 100;
 
-/// What is typed about it.
+/// The options of `dht export`.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// The data directory of a stopped server, or HOST or HOST:PORT of a running one. From a Redis server, only strings
-    /// are exported
+    /// The data directory of a stopped server, or HOST, HOST:PORT or the socket path of a running one. From a Redis
+    /// server, only strings are exported
     #[arg(value_name = "DIR|HOST")]
     from: String,
     /// ID of the node that wrote the data directory
@@ -32,27 +34,37 @@ pub struct Options {
     auth_file: Option<PathBuf>,
 }
 
-/// Writes everything to standard output, and what there was of it to standard error.
+/// Writes the export to standard output, and a summary to standard error.
 ///
 /// # Errors
-/// Status 5, with a sentence, for what cannot be read or reached, and for what had to be left out.
-pub fn run(asked: &Options) -> Result<(), ExitError> {
-    let into = BufWriter::with_capacity(1 << 20, io::stdout().lock());
-    let mut out = Out { into, keys: 0, database: 0, request: Vec::new(), wrong: None };
-    let path = Path::new(&asked.from);
+/// Status 5 if the source cannot be read, the output cannot be written, or keys were left out.
+pub fn run(options: &Options) -> Result<(), ExitError> {
+    let mut output = Output::new(BufWriter::with_capacity(1 << 20, io::stdout().lock()));
+    let path = Path::new(&options.from);
+    let is_socket = path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
+    let mut left_out = LeftOut::default();
     if path.is_dir() {
-        from_directory(path, asked.id, &mut out)?;
-    } else if asked.from.contains('/') {
-        return Err(ExitError::unreadable(format!("there is no directory {}", asked.from)));
+        from_directory(path, options.id, &mut output)?;
+    } else if options.from.contains('/') && !is_socket {
+        return Err(ExitError::unreadable(format!("there is no directory {}", options.from)));
     } else {
-        from_server(&asked.from, asked.auth_file.as_deref(), &mut out)?;
+        left_out = from_server(&options.from, options.auth_file.as_deref(), &mut output)?;
     }
-    let keys = out.end()?;
+    let keys = output.finish(left_out.total())?;
+    let counts = [(left_out.other_types, "are no strings"), (left_out.unreadable, "could not be read")];
+    let counts = counts.iter().filter(|(count, _)| *count > 0);
+    let counts: Vec<String> = counts.map(|(count, reason)| format!("{count} that {reason}")).collect();
+    if !counts.is_empty() {
+        return Err(ExitError::unreadable(format!(
+            "exported {keys} keys, and left out {}",
+            counts.join(", ")
+        )));
+    }
     eprintln!("exported {keys} keys");
     Ok(())
 }
 
-fn from_directory(path: &Path, id: u16, out: &mut Out<impl Write>) -> Result<(), ExitError> {
+fn from_directory(path: &Path, id: u16, output: &mut Output<impl Write>) -> Result<(), ExitError> {
     let mut restored = Restored::default();
     let mut take = |_, kept: machine::Recovered<'_>| restored.take(kept);
     let looked = reactor::inspect_logs(path, NodeId(id), "dht", dht::LOG_VERSION, &mut take)?;
@@ -65,36 +77,41 @@ fn from_directory(path: &Path, id: u16, out: &mut Out<impl Write>) -> Result<(),
         return Err(ExitError::unreadable(format!("{unread} records hold what this program does not know")));
     }
     let now = now();
+    let mut written = Ok(());
     restored.each(|database, key, value, expiry| {
-        expiry.is_some_and(|expiry| expiry <= now) || out.key(database.into(), key, value, expiry)
+        if expiry.is_none_or(|expiry| expiry > now) {
+            written = output.key(database.into(), key, value, expiry);
+        }
+        written.is_ok()
     });
-    Ok(())
+    written
 }
 
-fn from_server(at: &str, auth_file: Option<&Path>, out: &mut Out<impl Write>) -> Result<(), ExitError> {
-    let mut talk = Talk::open(at, auth_file)?;
-    let refused = talk.ask(&[b"PEXPIRETIME", b""], refusal)?;
-    // Redis has it since version 7.
-    let tells_moments = refused.is_none_or(|why| !why.starts_with("ERR unknown command"));
-    let databases = talk.ask(&[b"INFO", b"keyspace"], databases)??;
-    let mut source = Source { talk, tells_moments, left_out: 0 };
+fn from_server(
+    address: &str,
+    auth_file: Option<&Path>,
+    output: &mut Output<impl Write>,
+) -> Result<LeftOut, ExitError> {
+    let mut server = Connection::open(address, auth_file)?;
+    let error = server.call(&[b"PEXPIRETIME", b""], error_text)?;
+    let has_expiretime = error.is_none_or(|error| !error.starts_with("ERR unknown command"));
+    let databases = server.call(&[b"INFO", b"keyspace"], databases)??;
+    let mut source = Source { server, has_expiretime, left_out: LeftOut::default() };
     for database in databases {
         if database > 0
-            && let Some(why) = source.talk.ask(&[b"SELECT", database.to_string().as_bytes()], refusal)?
+            && let Some(error) =
+                source.server.call(&[b"SELECT", database.to_string().as_bytes()], error_text)?
         {
-            return Err(ExitError::unreadable(format!("database {database} cannot be read: {why}")));
+            return Err(ExitError::unreadable(format!("database {database} cannot be read: {error}")));
         }
         let mut cursor = b"0".to_vec();
         loop {
-            let (next, mut keys) = source.talk.ask(&[b"SCAN", &cursor, b"COUNT", KEYS], page)??;
+            let (next, mut keys) = source.server.call(&[b"SCAN", &cursor, b"COUNT", KEYS], page)??;
             for _ in 0..TRIES {
-                keys = source.take(database, keys, out)?;
+                keys = source.take(database, keys, output)?;
             }
             for key in &keys {
-                source.leave_out(key, "it changes all the time");
-            }
-            if out.wrong.is_some() {
-                return Ok(());
+                source.left_out.add(key, "it changes all the time");
             }
             if next == b"0" {
                 break;
@@ -102,33 +119,46 @@ fn from_server(at: &str, auth_file: Option<&Path>, out: &mut Out<impl Write>) ->
             cursor = next;
         }
     }
-    match source.left_out {
-        0 => Ok(()),
-        count => {
-            out.flush()?;
-            let keys = out.keys;
-            Err(ExitError::unreadable(format!(
-                "exported {keys} keys, and left out {count} that are no strings"
-            )))
+    Ok(source.left_out)
+}
+
+/// Counts the keys that the export does not contain.
+#[derive(Default)]
+struct LeftOut {
+    other_types: u64,
+    unreadable: u64,
+}
+
+impl LeftOut {
+    /// Counts a key, and reports it if it is the first of its kind.
+    fn add(&mut self, key: &[u8], error: &str) {
+        let count = if error.starts_with("WRONGTYPE") { &mut self.other_types } else { &mut self.unreadable };
+        *count += 1;
+        if *count == 1 {
+            eprintln!("left out {}: {error}", key.escape_ascii());
         }
+    }
+
+    fn total(&self) -> u64 {
+        self.other_types + self.unreadable
     }
 }
 
-/// A server whose keys are taken.
+/// A running server that is being exported.
 struct Source {
-    talk: Talk,
-    /// It says at which moment a key expires, and not only how long it still has.
-    tells_moments: bool,
-    left_out: u64,
+    server: Connection,
+    /// Whether the server has PEXPIRETIME, which Redis added in version 7.
+    has_expiretime: bool,
+    left_out: LeftOut,
 }
 
 impl Source {
-    /// Writes those of these keys that stay what they are while they are asked for; gives back the others.
+    /// Reads and writes these keys. Returns those that changed while they were being read.
     fn take(
         &mut self,
         database: u64,
         keys: Vec<Vec<u8>>,
-        out: &mut Out<impl Write>,
+        output: &mut Output<impl Write>,
     ) -> Result<Vec<Vec<u8>>, ExitError> {
         let (mut keys, mut changed) = (keys.into_iter().peekable(), Vec::new());
         while keys.peek().is_some() {
@@ -141,9 +171,9 @@ impl Source {
                 self.ask_expiry(&mut request, &key);
                 some.push(key);
             }
-            self.talk.send(&request)?;
+            self.server.send(|socket| socket.write_all(&request))?;
             for key in some {
-                if !self.hear(database, &key, out)? {
+                if !self.receive(database, &key, output)? {
                     changed.push(key);
                 }
             }
@@ -151,32 +181,37 @@ impl Source {
         Ok(changed)
     }
 
-    /// Writes a key as it is answered; false if another value came in between.
-    fn hear(&mut self, database: u64, key: &[u8], out: &mut Out<impl Write>) -> Result<bool, ExitError> {
-        let before = self.hear_expiry()?;
-        let value = self.talk.hear(|reply| match reply {
+    /// Receives a key and writes it. Returns false if its expiry changed between the replies.
+    fn receive(
+        &mut self,
+        database: u64,
+        key: &[u8],
+        output: &mut Output<impl Write>,
+    ) -> Result<bool, ExitError> {
+        let before = self.receive_expiry()?;
+        let value = self.server.receive(|reply| match reply {
             Reply::Bulk(value) => Ok(Some(value.to_vec())),
             Reply::Null => Ok(None),
-            other => Err(said(other)),
+            other => Err(describe(other)),
         })?;
-        let after = self.hear_expiry()?;
+        let after = self.receive_expiry()?;
         match (value, before, after) {
-            // It has gone since.
+            // The key was removed after SCAN returned it.
             (Ok(None), ..) => {}
             (Ok(Some(value)), Ok(before), Ok(after)) => {
-                if !is_one(before, after, if self.tells_moments { 0 } else { APART_MS_MAX }) {
+                if !is_same_expiry(before, after, if self.has_expiretime { 0 } else { APART_MS_MAX }) {
                     return Ok(false);
                 }
                 let expiry = u64::try_from(after).ok().map(WallTime::from_millis);
-                out.key(database, key, &value, expiry);
+                output.key(database, key, &value, expiry)?;
             }
-            (Err(why), ..) | (_, Err(why), _) | (.., Err(why)) => self.leave_out(key, &why),
+            (Err(why), ..) | (_, Err(why), _) | (.., Err(why)) => self.left_out.add(key, &why),
         }
         Ok(true)
     }
 
     fn ask_expiry(&self, request: &mut Vec<u8>, key: &[u8]) {
-        if self.tells_moments {
+        if self.has_expiretime {
             write_request(request, &[b"PEXPIRETIME", key]);
         } else {
             write_request(request, &[b"TIME"]);
@@ -184,39 +219,32 @@ impl Source {
         }
     }
 
-    /// The answer in milliseconds since 1970, or a negative number.
-    fn hear_expiry(&mut self) -> Result<Result<i64, String>, ExitError> {
-        let now = if self.tells_moments { 0 } else { self.talk.hear(time)? };
-        self.talk.hear(|reply| match reply {
+    /// Returns the expiry in milliseconds since 1970, or a negative number.
+    fn receive_expiry(&mut self) -> Result<Result<i64, String>, ExitError> {
+        let now = if self.has_expiretime { 0 } else { self.server.receive(time)? };
+        self.server.receive(|reply| match reply {
             Reply::Integer(millis @ 0..) => Ok(now + millis),
             Reply::Integer(other) => Ok(other),
-            other => Err(said(other)),
+            other => Err(describe(other)),
         })
-    }
-
-    fn leave_out(&mut self, key: &[u8], why: &str) {
-        self.left_out += 1;
-        if self.left_out == 1 {
-            eprintln!("left out {}: {why}", key.escape_ascii());
-        }
     }
 }
 
-/// In place of a moment: the key has none. Other negative numbers say that there is no key.
+/// The expiry of a key that has none. Other negative numbers mean that the key does not exist.
 const NEVER: i64 = -1;
 
-/// How far apart one moment may seem where it is found by two questions, between which a server does other things.
+/// The tolerance for an expiry that is computed from TIME and PTTL, because time passes between the two commands.
 const APART_MS_MAX: u64 = 50;
 
-/// Whether a key has had one value while it was read, from when it was to expire before and after.
-fn is_one(before: i64, after: i64, apart_max: u64) -> bool {
+/// Whether a key had the same expiry before and after its value was read.
+fn is_same_expiry(before: i64, after: i64, apart_max: u64) -> bool {
     match (before, after) {
         (0.., 0..) => before.abs_diff(after) <= apart_max,
         _ => (before, after) == (NEVER, NEVER),
     }
 }
 
-/// The server's clock, in milliseconds; 0 for what is no time.
+/// Converts a reply to TIME into milliseconds. Any other reply is 0.
 fn time(reply: Reply<'_>) -> i64 {
     let Reply::Array(parts) = reply else { return 0 };
     let mut parts = parts.iter().map(|part| match part {
@@ -230,7 +258,7 @@ fn time(reply: Reply<'_>) -> i64 {
 /// The databases that have keys, by an answer to INFO: `db0:keys=1,expires=0,avg_ttl=0`.
 fn databases(reply: Reply<'_>) -> Result<Vec<u64>, ExitError> {
     let Reply::Bulk(text) = reply else {
-        return Err(ExitError::unreadable(format!("INFO keyspace was answered {}", said(reply))));
+        return Err(ExitError::unreadable(format!("INFO keyspace was answered {}", describe(reply))));
     };
     let text = String::from_utf8_lossy(text);
     let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
@@ -239,7 +267,7 @@ fn databases(reply: Reply<'_>) -> Result<Vec<u64>, ExitError> {
 
 /// The next cursor and the keys of an answer to SCAN.
 fn page(reply: Reply<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), ExitError> {
-    let wrong = || ExitError::unreadable(format!("SCAN was answered {}", said(reply)));
+    let wrong = || ExitError::unreadable(format!("SCAN was answered {}", describe(reply)));
     let Reply::Array(both) = reply else { return Err(wrong()) };
     let mut both = both.iter();
     match (both.next(), both.next()) {
@@ -254,49 +282,61 @@ fn page(reply: Reply<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), ExitError> {
     }
 }
 
-fn said(reply: Reply<'_>) -> String {
-    refusal(reply).unwrap_or_else(|| format!("{reply:?}"))
+fn describe(reply: Reply<'_>) -> String {
+    error_text(reply).unwrap_or_else(|| format!("{reply:?}"))
 }
 
-/// Where the requests go.
-struct Out<W> {
-    into: W,
+/// Writes the commands of an export between its two markers.
+struct Output<W> {
+    writer: W,
+    has_begun: bool,
     keys: u64,
-    /// What follows is of this database.
+    /// The database that the commands so far have selected.
     database: u64,
-    request: Vec<u8>,
-    wrong: Option<io::Error>,
+    checksum: u64,
+    commands: Vec<u8>,
 }
 
-impl<W: Write> Out<W> {
-    /// One key's request; false when no more can be written.
-    fn key(&mut self, database: u64, key: &[u8], value: &[u8], expiry: Option<WallTime>) -> bool {
-        if self.wrong.is_none() {
-            self.request.clear();
-            if database != self.database {
-                self.database = database;
-                write_request(&mut self.request, &[b"SELECT", database.to_string().as_bytes()]);
-            }
-            write_set(&mut self.request, key, value, expiry);
-            self.keys += 1;
-            self.wrong = self.into.write_all(&self.request).err();
-        }
-        self.wrong.is_none()
+impl<W: Write> Output<W> {
+    fn new(writer: W) -> Self {
+        Self { writer, has_begun: false, keys: 0, database: 0, checksum: 0, commands: Vec::new() }
     }
 
-    fn flush(&mut self) -> Result<(), ExitError> {
-        let wrong = self.wrong.take().map_or_else(|| self.into.flush(), Err);
-        match wrong {
-            // Who reads has enough.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-            Err(error) => Err(ExitError::unreadable(format!("cannot write the keys: {error}"))),
-            Ok(()) => Ok(()),
+    fn key(
+        &mut self,
+        database: u64,
+        key: &[u8],
+        value: &[u8],
+        expiry: Option<WallTime>,
+    ) -> Result<(), ExitError> {
+        self.commands.clear();
+        if database != self.database {
+            self.database = database;
+            write_request(&mut self.commands, &[b"SELECT", database.to_string().as_bytes()]);
         }
+        write_set(&mut self.commands, key, value, expiry);
+        self.keys += 1;
+        self.checksum = crc64(self.checksum, &self.commands);
+        self.write_commands().map_err(unwritable)
     }
 
-    fn end(mut self) -> Result<u64, ExitError> {
-        self.flush().map(|()| self.keys)
+    /// Marks the export as complete, and returns its number of keys.
+    fn finish(mut self, left_out: u64) -> Result<u64, ExitError> {
+        self.commands = Marker::End { left_out, checksum: self.checksum }.to_command();
+        self.write_commands().and_then(|()| self.writer.flush()).map_err(unwritable)?;
+        Ok(self.keys)
     }
+
+    fn write_commands(&mut self) -> io::Result<()> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.writer.write_all(&Marker::Begin.to_command())?;
+        }
+        self.writer.write_all(&self.commands)
+    }
+}
+
+fn unwritable(error: io::Error) -> ExitError {
+    ExitError::unreadable(format!("cannot write the keys, so the export is incomplete: {error}"))
 }
 
 #[cfg(test)]
@@ -319,7 +359,7 @@ mod tests {
             (GONE, NEVER, APART_MS_MAX, false),
             (GONE, GONE, APART_MS_MAX, false),
         ] {
-            assert_eq!(is_one(before, after, apart_max), expected, "{before} {after}");
+            assert_eq!(is_same_expiry(before, after, apart_max), expected, "{before} {after}");
         }
     }
 }

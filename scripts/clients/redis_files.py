@@ -1,0 +1,240 @@
+"""`dht import` must give the strings that a real server loads from the same files, and report every other key.
+
+    redis_files.py DHT [SERVER...]     the servers default to the installed redis-server; also try Redis 8 and Valkey 9
+
+Random commands of every type run on a few keys at a time, so they often replace, rename and expire each other's keys.
+"""
+
+import collections
+import os
+import pathlib
+import random
+import re
+import subprocess
+import sys
+import tempfile
+import time
+
+from _redis_server import Redis, installed
+from _resp import Error, Wire, decoded, encoded
+from _server import Server, free_ports, run
+
+SERVERS = sys.argv[2:] or [installed()]
+SEED = int(os.environ.get("SEED", "1"))
+SECONDS_MAX = 120
+DATABASES = range(3)
+GROUPS = 400
+COMMANDS_PER_GROUP = 15
+# Expiries are either this short, so that they have passed when the keys are compared, or far in the future.
+BRIEF_MS = 300
+KINDS = {b"list": "lists", b"set": "sets", b"zset": "sorted sets", b"hash": "hashes", b"stream": "streams"}
+KINDS |= {b"array": "arrays", b"vectorset": "values of modules"}
+
+# A word in lower case stands for a random argument. A server rejects the commands that it does not have. Each BITFIELD
+# begins with a write that succeeds, because Redis otherwise creates the key without logging the command.
+STRING_COMMANDS = """
+SET key text; SET key number; SET key text NX; SET key text XX GET; SET key number KEEPTTL; SET key text PX span;
+SET key number IFEQ number; SET key number IFNE number KEEPTTL; SET key text IFDNE 0000000000000000; SETNX key number;
+PSETEX key span number; GETSET key text; GETDEL key; GETEX key PX span; GETEX key PERSIST; MSET key text key number;
+MSETNX key text key number; MSETEX 2 key text key number PX span; MSETEX 1 key text XX KEEPTTL; MSETEX 1 key text NX;
+APPEND key text; APPEND key number; SETRANGE key offset text; INCR key; DECR key; INCRBY key large; DECRBY key number;
+INCRBYFLOAT key 0.1; INCREX key BYINT 3 PX span; DELEX key IFNE number; DELIFEQ key number; SETBIT key offset bit;
+BITOP operator key key key key; BITOP NOT key key;
+BITFIELD key INCRBY u2 0 1 OVERFLOW overflow INCRBY field offset large;
+BITFIELD key INCRBY u2 0 1 GET u8 0 OVERFLOW overflow SET field #3 large INCRBY field offset number;
+DEL key key; UNLINK key; PEXPIRE key span; PEXPIRE key span condition; PERSIST key; RENAME key key; RENAMENX key key;
+COPY key key; COPY key key DB database REPLACE; MOVE key database; SELECT database; RESTORE key span payload REPLACE;
+EVAL redis.call('incr',KEYS[1])redis.call('append',KEYS[2],'0') 2 key key
+"""
+OTHER_COMMANDS = """
+RPUSH key number; LPOP key; LMPOP 1 key LEFT; LMOVE key key LEFT LEFT; LTRIM key 1 0; SORT key BY STORE STORE key;
+SADD key number; SPOP key; SMOVE key key number; SINTERSTORE key key key; ZADD key 1 number; ZPOPMIN key;
+ZUNIONSTORE key 1 key; GEOADD key 1 1 here; GEORADIUS key 1 1 5 KM STORE key; HSET key f text; HDEL key f;
+HPEXPIRE key 99999999 FIELDS 1 f; HSETEX key PX 99999999 FIELDS 1 g text; HGETDEL key FIELDS 1 f; XADD key * f text;
+XGROUP CREATE key g 0 MKSTREAM; XREADGROUP GROUP g c STREAMS key >; XTRIM key MAXLEN 0; ARSET key 0 text; ARDEL key 0;
+VADD key VALUES 2 1 2 e; VREM key e
+"""
+
+
+class Workload:
+    def __init__(self, seed, payloads):
+        self.random = random.Random(seed)
+        self.payloads = payloads
+        self.templates = [each.split() for each in ";".join([STRING_COMMANDS] * 2 + [OTHER_COMMANDS]).split(";")]
+
+    def argument(self, word, group):
+        pick = self.random.choice
+        choices = {
+            "key": lambda: f"{group}:{pick('abcd')}",
+            "text": lambda: pick([b"", b"\r\n\0\xff", b"ab" * 200, self.random.randbytes(pick([3, 200]))]),
+            "number": lambda: pick([0, 1, -7, 70000]),
+            "large": lambda: pick([1, -1, 200, -200, 2**62, 2**63 - 1, -(2**63)]),
+            "span": lambda: pick([1, BRIEF_MS, self.random.randrange(10**8, 10**9)]),
+            "offset": lambda: pick([0, 1, 7, 13, 500]),
+            "bit": lambda: pick([0, 1]),
+            "field": lambda: pick(["u1", "u8", "u63", "i1", "i5", "i16", "i64"]),
+            "overflow": lambda: pick(["WRAP", "SAT", "FAIL"]),
+            "operator": lambda: pick(["AND", "OR", "XOR", "DIFF", "DIFF1", "ANDOR", "ONE"]),
+            "condition": lambda: pick(["NX", "XX", "GT", "LT"]),
+            "database": lambda: pick(DATABASES),
+            "payload": lambda: pick(self.payloads),
+        }
+        return choices[word]() if word in choices else word
+
+    def commands(self, groups):
+        for group in groups:
+            is_transaction = self.random.random() < 0.2
+            yield ["MULTI"] if is_transaction else ["SWAPDB", *self.random.choices(DATABASES, k=2)]
+            for template in self.random.choices(self.templates, k=COMMANDS_PER_GROUP):
+                yield [self.argument(word, group) for word in template]
+            if is_transaction:
+                yield ["EXEC"]
+
+
+def ask_all(wire, commands):
+    """Pipelines commands and returns their replies."""
+    words = [[word if isinstance(word, bytes) else str(word).encode() for word in command] for command in commands]
+    wire.send(b"".join(map(encoded, words)))
+    return [decoded(wire.reply()) for _ in words]
+
+
+def connect(server):
+    wire = Wire(server.resp)
+    wire.socket.settimeout(SECONDS_MAX)
+    return wire
+
+
+def contents(server):
+    """Returns the strings with their expiry, and the number of keys of each other type."""
+    strings, others = {}, collections.Counter()
+    with connect(server) as wire:
+        for database in DATABASES:
+            _, keys = ask_all(wire, [["SELECT", database], ["KEYS", "*"]])
+            for key in keys:
+                kind, value, expiry = ask_all(wire, [["TYPE", key], ["GET", key], ["PEXPIRETIME", key]])
+                if kind == b"string":
+                    strings[database, key] = value, expiry
+                else:
+                    others[KINDS[kind]] += 1
+    return strings, others
+
+
+def fill(server, seed):
+    """Writes to every group of keys before a rewrite of the append-only file, and again after it."""
+    with connect(server) as wire:
+        samples = [["SET", "a", "xy" * 99], ["SET", "b", 5], ["RPUSH", "c", 1], *(["DUMP", key] for key in "abc")]
+        workload = Workload(seed, ask_all(wire, samples)[3:])
+        ask_all(wire, [["FLUSHALL"], *workload.commands(range(GROUPS))])
+        assert not isinstance(decoded(wire.ask("BGREWRITEAOF")), Error)
+        ask_all(wire, workload.commands(range(GROUPS)))
+        deadline = time.monotonic() + SECONDS_MAX
+        while re.search(rb"aof_rewrite_(in_progress|scheduled):1", wire.ask("INFO", "persistence")):
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+        assert wire.ask("SAVE") == b"+OK\r\n"
+
+
+def dht(*words, data=b"", under=()):
+    command = [*under, sys.argv[1], *map(str, words)]
+    done = subprocess.run(command, check=False, input=data, capture_output=True, timeout=SECONDS_MAX)
+    return done.returncode, done.stdout, done.stderr.decode()
+
+
+def place(server):
+    return "{}:{}".format(*server.resp)
+
+
+def check_import(path, loaded, data=b""):
+    """Imports `path` into a new dht, and compares that with the contents that a real server `loaded`."""
+    strings, others = loaded
+    assert len(strings) > GROUPS and others, "the workload must leave keys of several types"
+    with Server() as server:
+        status, _, messages = dht("import", path, "--to", place(server), data=data)
+        imported, _ = contents(server)
+    summary = messages.splitlines()[-1]
+    assert status == 5 and summary.startswith(f"dht: imported {len(imported)} keys, and left out "), messages
+    assert ";" not in summary and "does not contain" not in messages, messages
+    left_out = collections.Counter({kind: int(count) for count, kind in re.findall(r"(\d+) ([a-z ]+)", summary)})
+    wrong = {key: (value, strings.get(key)) for key, value in imported.items() if value != strings.get(key)}
+    assert not wrong, f"seed {SEED}: {list(wrong.items())[:3]}"
+    unknown = sum(count for kind, count in left_out.items() if kind.startswith("strings"))
+    missing = strings.keys() - imported.keys()
+    assert len(missing) <= unknown <= GROUPS // 50, f"seed {SEED}: {sorted(missing)[:9]}; {summary}"
+    for kind in KINDS.values():
+        certain, uncertain = left_out[kind], left_out[f"{kind} that may be empty"]
+        assert others[kind] <= certain + uncertain, f"seed {SEED}: {others}; {summary}"
+        # Of the keys that are reported as certain, only one whose expiry is in doubt can be gone.
+        assert certain <= others[kind] + GROUPS // 50, f"seed {SEED}: {others}; {summary}"
+
+
+def test_files_import_as_the_server_loads_them():
+    for program in SERVERS:
+        for index, preamble in enumerate(("yes", "no")):
+            with tempfile.TemporaryDirectory() as directory:
+                options = {"aof_use_rdb_preamble": preamble, "aof_timestamp_enabled": "yes", "appendfsync": "no"}
+                with Redis(program, dir=directory, appendonly="yes", **options) as writer:
+                    fill(writer, 2 * SEED + index)
+                time.sleep(BRIEF_MS / 1000)
+                parts = pathlib.Path(directory, "appendonlydir")
+                with Redis(program, dir=directory, appendonly="yes") as loader:
+                    loaded = contents(loader)
+                check_import(parts, loaded)
+                if preamble == "yes":
+                    files = [*parts.glob("*.base.*"), *sorted(parts.glob("*.incr.aof"))]
+                    check_import("-", loaded, data=b"".join(file.read_bytes() for file in files))
+                    with Redis(program, dir=directory) as loader:
+                        check_import(pathlib.Path(directory, "dump.rdb"), contents(loader))
+
+
+def test_a_snapshot_of_a_cluster_node_is_piped_from_redis_cli():
+    for program in SERVERS:
+        options = {"cluster_enabled": "yes", "cluster_port": free_ports(1)[0], "repl_diskless_sync_delay": 0}
+        with Redis(program, **options) as source, Server() as server, connect(source) as wire:
+            wire.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+            deadline = time.monotonic() + SECONDS_MAX
+            while wire.ask("SET", "apples", 5) != b"+OK\r\n":
+                assert time.monotonic() < deadline
+                time.sleep(0.05)
+            command = ["redis-cli", "-p", str(source.resp[1]), "--rdb", "-"]
+            snapshot = subprocess.run(command, check=False, capture_output=True, timeout=SECONDS_MAX).stdout
+            status, _, messages = dht("import", "-", "--to", place(server), data=snapshot)
+            assert status == 0, messages
+            assert contents(server)[0] == {(0, b"apples"): (b"5", -1)}
+
+
+def test_an_export_is_input_for_redis_cli():
+    with Server() as source:
+        with connect(source) as wire:
+            ask_all(wire, [["SET", "a", b"\r\n\0"], ["SELECT", 2], ["SET", "b", "2", "PXAT", 33333333333333]])
+        status, export, messages = dht("export", place(source))
+        assert status == 0, messages
+        for target in [Server(), *map(Redis, SERVERS)]:
+            with target:
+                command = ["redis-cli", "-p", str(target.resp[1]), "--pipe"]
+                done = subprocess.run(command, check=True, input=export, capture_output=True, timeout=SECONDS_MAX)
+                assert b"errors: 0" in done.stdout and contents(target) == contents(source), done
+
+
+def test_a_redis_is_reached_by_its_socket_and_refuses_without_a_password():
+    with tempfile.TemporaryDirectory() as directory:
+        socket = os.path.join(directory, "redis.sock")
+        with Redis(unixsocket=socket) as server, connect(server) as wire:
+            assert dht("import", "-", "--to", socket, data=encoded([b"SET", b"a", b"1"]))[0] == 0
+            assert encoded([b"SET", b"a", b"1"]) in dht("export", socket)[1]
+            wire.ask("CONFIG", "SET", "requirepass", "sesame")
+            status, export, messages = dht("export", socket)
+            assert (status, export) == (5, b"") and "--auth-file" in messages, messages
+
+
+def test_values_do_not_take_memory():
+    size = 128 << 20
+    limit = ["prlimit", f"--data={size // 2}"]
+    commands = [[b"SET", b"large", bytes(size)], [b"APPEND", b"large", b"x"], [b"SET", b"small", b"1"]]
+    with Server() as server:
+        data = b"".join(map(encoded, commands))
+        status, _, messages = dht("import", "-", "--to", place(server), data=data, under=limit)
+        assert status == 5 and "imported 1 keys, and left out 1 strings that are too long" in messages, messages
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])

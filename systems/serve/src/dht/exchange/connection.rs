@@ -1,0 +1,168 @@
+//! A blocking connection to a RESP server, on which requests can be pipelined.
+
+use crate::dht::client::connection::{connect, read_more};
+use dht::export::{Outcome, Replies, Reply, replies, write_request};
+use machine::WallTime;
+use reactor::ExitError;
+use std::io::{self, BufWriter, Read, Write};
+use std::net::ToSocketAddrs as _;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// The time allowed for connecting to one address of a host, before the next is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time allowed for one read or write.
+const IO_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Bytes of requests that are collected for one write.
+const WRITE_BUFFER: usize = 256 * 1024;
+
+trait Socket: Read + Write {}
+impl<T: Read + Write> Socket for T {}
+
+pub(super) struct Connection {
+    address: String,
+    socket: BufWriter<Box<dyn Socket>>,
+    received: Vec<u8>,
+    /// Bytes at the front of `received` that were already parsed.
+    used: usize,
+    replies: Replies,
+}
+
+impl Connection {
+    /// Connects to HOST, HOST:PORT or the path of a Unix socket, and authenticates if there is an `auth_file`.
+    /// Fails if the server does not accept commands, for example because it needs a password or is still loading.
+    pub(super) fn open(address: &str, auth_file: Option<&Path>) -> Result<Self, ExitError> {
+        let is_complete = address.contains('/') || has_port(address);
+        let address = if is_complete { address.to_owned() } else { format!("{address}:6379") };
+        let socket = dial(&address)
+            .map_err(|error| ExitError::unreadable(format!("cannot reach a server at {address}: {error}")))?;
+        let socket = BufWriter::with_capacity(WRITE_BUFFER, socket);
+        let mut connection = Self { address, socket, received: Vec::new(), used: 0, replies: replies() };
+        if let Some(file) = auth_file {
+            connection.authenticate(file)?;
+        }
+        match connection.call(&[b"PING"], error_text)? {
+            // A user who may not send PING may still be allowed to read or write keys.
+            Some(error) if !error.starts_with("NOPERM") => {
+                let hint = if error.starts_with("NOAUTH") { " (pass --auth-file)" } else { "" };
+                let address = connection.address;
+                Err(ExitError::unreadable(format!("the server at {address} refuses commands{hint}: {error}")))
+            }
+            _ => Ok(connection),
+        }
+    }
+
+    fn authenticate(&mut self, file: &Path) -> Result<(), ExitError> {
+        let shown = crate::auth::first_credentials(file)?;
+        let secret = shown.secret.as_bytes();
+        let error = match &shown.name {
+            Some(user) => self.call(&[b"AUTH", user.as_bytes(), secret], error_text)?,
+            None => self.call(&[b"AUTH", secret], error_text)?,
+        };
+        error.map_or(Ok(()), |error| Err(ExitError::misuse(error)))
+    }
+
+    /// Sends one request, waits for its reply, and returns the result of `convert`.
+    pub(super) fn call<T>(
+        &mut self,
+        words: &[&[u8]],
+        convert: impl FnMut(Reply<'_>) -> T,
+    ) -> Result<T, ExitError> {
+        let mut request = Vec::new();
+        write_request(&mut request, words);
+        self.send(|socket| socket.write_all(&request))?;
+        self.receive(convert)
+    }
+
+    /// Queues the requests that `write` produces. The caller must bound the number of replies that it has not received,
+    /// because the server stops reading from a client that does not read.
+    pub(super) fn send(
+        &mut self,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<(), ExitError> {
+        write(&mut self.socket).map_err(|error| self.lost(&error))
+    }
+
+    /// Sends the queued requests, waits for the next reply, and returns the result of `convert`.
+    pub(super) fn receive<T>(&mut self, mut convert: impl FnMut(Reply<'_>) -> T) -> Result<T, ExitError> {
+        loop {
+            match self.replies.next(&self.received[self.used..]) {
+                Outcome::Done { value, used } => {
+                    let converted = convert(value);
+                    self.used += used;
+                    return Ok(converted);
+                }
+                Outcome::Partial { need } => self.read(need).map_err(|error| self.lost(&error))?,
+                Outcome::Fault(fault) => {
+                    let sentence = format!("the server at {} does not speak RESP: {fault}", self.address);
+                    return Err(ExitError::unreadable(sentence));
+                }
+            }
+        }
+    }
+
+    fn read(&mut self, need: usize) -> io::Result<()> {
+        self.socket.flush()?;
+        self.received.drain(..self.used);
+        self.used = 0;
+        let most = need.saturating_sub(self.received.len()).clamp(64 * 1024, 4 * 1024 * 1024);
+        match read_more(self.socket.get_mut(), most, &mut self.received)? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn lost(&self, error: &io::Error) -> ExitError {
+        ExitError::unreadable(format!("lost the server at {}: {error}", self.address))
+    }
+}
+
+/// Connects to a Unix socket, or to the first address of a host that accepts the connection.
+fn dial(address: &str) -> io::Result<Box<dyn Socket>> {
+    if address.contains('/') {
+        let socket = UnixStream::connect(address)?;
+        socket.set_read_timeout(Some(IO_TIMEOUT))?;
+        socket.set_write_timeout(Some(IO_TIMEOUT))?;
+        return Ok(Box::new(socket));
+    }
+    let socket = connect(address.to_socket_addrs()?, CONNECT_TIMEOUT)?;
+    socket.set_read_timeout(Some(IO_TIMEOUT))?;
+    socket.set_write_timeout(Some(IO_TIMEOUT))?;
+    Ok(Box::new(socket))
+}
+
+/// Returns the text of an error reply.
+pub(super) fn error_text(reply: Reply<'_>) -> Option<String> {
+    match reply {
+        Reply::Error(words) => Some(String::from_utf8_lossy(words).into_owned()),
+        _ => None,
+    }
+}
+
+/// Returns the time of this machine's clock.
+pub(super) fn now() -> WallTime {
+    WallTime::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Whether an address ends with a port. An IPv6 address without one has more than one colon and no brackets.
+fn has_port(address: &str) -> bool {
+    match address.rsplit_once(':') {
+        Some((host, port)) => port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']')),
+        None => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_may_name_a_port() {
+        for (at, has) in [("h:1", true), ("h", false), ("::1", false), ("[::1]:7", true), ("h:x", false)] {
+            assert_eq!(has_port(at), has, "{at}");
+        }
+    }
+}

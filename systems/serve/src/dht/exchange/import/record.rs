@@ -1,0 +1,82 @@
+//! What the readers find in the input, whatever its format.
+
+use super::command::Command;
+use super::text::Text;
+
+#[derive(Debug)]
+pub(super) enum Record {
+    /// The following records belong to this database.
+    Select(u64),
+    Key(Vec<u8>, Entry),
+    /// A command that must be replayed.
+    Command(Command),
+    /// A library of functions, by its name.
+    Library(Vec<u8>),
+    /// Something that the user should know, and that does not make the import fail.
+    Note(String),
+    /// A part of the input that has no effect, such as a timestamp.
+    Nothing,
+}
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) value: Value,
+    /// In milliseconds since 1970. It may have passed.
+    pub(super) expiry: Option<i64>,
+}
+
+#[derive(Debug)]
+pub(super) enum Value {
+    String(Text),
+    /// A string whose content or expiry cannot be computed. This is its description in the report, in the plural.
+    Unknown(&'static str),
+    Collection(Collection),
+}
+
+/// A value of a type that dht does not have. Its elements are not read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Collection {
+    pub(super) kind: Kind,
+    /// Elements were removed. If those were the last, Redis deleted the key without logging that.
+    pub(super) may_be_empty: bool,
+    /// Elements were added while it may have been empty. If it was, the key is new and has lost its expiry.
+    pub(super) may_be_new: bool,
+}
+
+impl Collection {
+    pub(super) fn new(kind: Kind) -> Self {
+        Self { kind, may_be_empty: false, may_be_new: false }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    List,
+    Set,
+    SortedSet,
+    Hash,
+    Stream,
+    Array,
+    Module,
+}
+
+impl Kind {
+    pub(super) fn plural(self) -> &'static str {
+        match self {
+            Self::List => "lists",
+            Self::Set => "sets",
+            Self::SortedSet => "sorted sets",
+            Self::Hash => "hashes",
+            Self::Stream => "streams",
+            Self::Array => "arrays",
+            Self::Module => "values of modules",
+        }
+    }
+}
+
+/// Returns the name of a function library from the first line of its code, such as `#!lua name=mine`.
+pub(super) fn library_name(code: &Text) -> std::io::Result<Vec<u8>> {
+    let code = code.to_vec()?;
+    let name = code.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="));
+    Ok(name.unwrap_or_default().to_vec())
+}

@@ -1,0 +1,91 @@
+//! Counts what became of the input, and turns that into the summary and the exit status.
+
+use reactor::ExitError;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many keys or commands of each kind of problem are named on standard error. The rest are only counted.
+const SHOWN_MAX: u64 = 5;
+
+/// Bytes of a key that a message shows.
+const KEY_SHOWN_MAX: usize = 100;
+
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) imported: u64,
+    pub(super) expired: u64,
+    /// The keys that the server evicted during the import.
+    pub(super) evicted: u64,
+    refused: u64,
+    failed_commands: u64,
+    /// Counts by description, such as "lists".
+    left_out: BTreeMap<String, u64>,
+    notes: BTreeSet<String>,
+}
+
+impl Report {
+    /// Prints a note, unless it was printed before.
+    pub(super) fn note(&mut self, note: String) {
+        if !self.notes.contains(&note) {
+            eprintln!("{note}");
+            self.notes.insert(note);
+        }
+    }
+
+    /// Counts something that is not imported. `description` is in the plural.
+    pub(super) fn leave_out(&mut self, name: &[u8], description: &str) {
+        let count = self.left_out.entry(description.to_owned()).or_default();
+        count_and_show(count, || format!("left out \"{}\" ({description})", shorten(name).escape_ascii()));
+    }
+
+    /// Counts a key that the server did not accept.
+    pub(super) fn refuse(&mut self, key: &[u8], error: &str) {
+        count_and_show(&mut self.refused, || {
+            format!("the server refused \"{}\": {error}", key.escape_ascii())
+        });
+    }
+
+    /// Counts a command of the input that would also fail in Redis.
+    pub(super) fn fail_command(&mut self, message: impl FnOnce() -> String) {
+        count_and_show(&mut self.failed_commands, message);
+    }
+
+    /// Prints the summary if everything was imported, and otherwise returns it as the error.
+    pub(super) fn finish(&self) -> Result<(), ExitError> {
+        if self.expired > 0 {
+            eprintln!("skipped {} keys that have expired", self.expired);
+        }
+        let mut problems = String::new();
+        if !self.left_out.is_empty() {
+            let counts = self.left_out.iter().map(|(description, count)| format!("{count} {description}"));
+            problems += &format!(", and left out {}", counts.collect::<Vec<_>>().join(", "));
+        }
+        if self.refused > 0 {
+            problems += &format!("; the server refused {}", self.refused);
+        }
+        if self.failed_commands > 0 {
+            problems += &format!("; {} commands of the input failed", self.failed_commands);
+        }
+        if self.evicted > 0 {
+            problems +=
+                &format!("; the server evicted {} keys meanwhile, so raise its memory limit", self.evicted);
+        }
+        let summary = format!("imported {} keys{problems}", self.imported);
+        if !problems.is_empty() {
+            return Err(ExitError::unreadable(summary));
+        }
+        eprintln!("{summary}");
+        Ok(())
+    }
+}
+
+/// Returns the part of a key that messages show.
+pub(super) fn shorten(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(KEY_SHOWN_MAX)]
+}
+
+fn count_and_show(count: &mut u64, message: impl FnOnce() -> String) {
+    *count += 1;
+    if *count <= SHOWN_MAX {
+        eprintln!("{}", message());
+    }
+}
