@@ -303,12 +303,12 @@ fn a_redis_conf_is_understood_as_it_is() {
     let serve = |file: &Path, text: &str| {
         fs::write(file, text).expect("it can be written");
         let mut command = Command::new(PROGRAM);
-        command.args(["serve", "--log-segment", "256kb", "--config"]).arg(file);
+        command.args(["serve", "--port", "0", "--log-segment", "256kb", "--config"]).arg(file);
         command
     };
     let (file, data) = (scratch.path().join("redis.conf"), scratch.path().join("data"));
     let text = format!(
-        "# comments\r\nbind 127.0.0.1 -::1\r\nport 0\r\ntcp-backlog 511\r\nrequirepass sesame\r\nmaxmemory 64mb\r\n\
+        "# comments\r\nbind 127.0.0.1 -::1\r\nport 6379\r\ntcp-backlog 511\r\nrequirepass sesame\r\nmaxmemory 64mb\r\n\
          maxmemory-policy allkeys-lru\r\nloglevel notice\r\nclient-output-buffer-limit normal 0 0 0\r\n\
          client-output-buffer-limit pubsub 32mb 8mb 60\r\nappendonly yes\r\nappendfsync always\r\ndir \"{}\"\r\n",
         data.display()
