@@ -4,6 +4,7 @@
 mod cluster_routing;
 mod connections;
 mod dialler;
+mod head_filter;
 mod http;
 mod key_scan;
 mod message;

@@ -7,6 +7,7 @@ mod http_args;
 mod key_choice;
 mod operation_mix;
 mod scenario_file;
+pub(crate) mod text_file;
 mod units;
 mod value_sizes;
 
@@ -19,5 +20,5 @@ pub(crate) use http_args::HttpArgs;
 pub(crate) use key_choice::KeyChoice;
 pub(crate) use operation_mix::{OperationKind, OperationMix};
 pub(crate) use scenario_file::Scenario;
-pub(crate) use units::{Rate, duration, format_count, format_micros, quantile, rate, socket_address};
+pub(crate) use units::{Rate, duration, format_count, format_micros, quantile, rate};
 pub(crate) use value_sizes::ValueSizes;

@@ -1,9 +1,14 @@
 //! What a run does, with every default filled in and every option checked: a [`RunPlan`] can be run. From the seed of its
 //! [`Load`] follows every operation, and from its rate when each request is due.
 
+mod addresses;
 mod cluster_map;
+mod http_files;
+mod http_headers;
+mod http_redirect;
 mod http_request;
 mod http_targets;
+mod http_url;
 mod keys;
 mod limits;
 mod load;
@@ -17,8 +22,10 @@ mod template;
 mod values;
 mod workload;
 
+pub(crate) use addresses::connect;
 pub(crate) use cluster_map::{NODES_MAX, SLOTS};
 pub(crate) use http_request::HttpRequest;
+pub(crate) use http_url::request_target;
 pub(crate) use keys::write_key;
 pub(crate) use load::{CoreRange, Load};
 pub(crate) use pacing::{NextRequest, Pacing};

@@ -1,19 +1,29 @@
 //! HTTP/1.1: reads the responses of a connection, and checks each one's status and body. A body is searched while it arrives,
 //! once, and not kept.
 
+use super::head_filter::HeadFilter;
 use super::request::{Malformed, Reply};
 use crate::plan::HttpRequest;
 use std::sync::Arc;
 use wire::Outcome;
-use wire::http::{Body, Framing, Limits, ResponseHead, ResponseReader};
+use wire::http::{Body, FIELDS_CEILING, Framing, HEAD_CEILING, Limits, ResponseHead, ResponseReader};
 
-/// Of a Location that is followed.
-const LOCATION_MAX: usize = 8 << 10;
+/// The highest limits of the strict parser. [`HeadFilter`] takes over for heads beyond them.
+fn limits() -> Limits {
+    Limits {
+        head_max: HEAD_CEILING,
+        fields_max: FIELDS_CEILING,
+        trailers_max: HEAD_CEILING,
+        ..Limits::default()
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct HttpResponses {
     request: Arc<HttpRequest>,
     heads: ResponseReader,
+    /// Present while a head that the strict parser has rejected is arriving.
+    filter: Option<Box<HeadFilter>>,
     /// The response whose body is arriving.
     current: Option<Response>,
     /// Bytes of an unfinished response that are done with.
@@ -22,7 +32,7 @@ pub(super) struct HttpResponses {
     /// Whether the server ends the connection after the last response.
     pub(super) is_last: bool,
     /// Where the last response redirects to, if that is followed.
-    pub(super) location: Option<Box<str>>,
+    pub(super) location: Option<Box<[u8]>>,
 }
 
 #[derive(Debug)]
@@ -57,7 +67,8 @@ impl HttpResponses {
     pub(super) fn new(request: Arc<HttpRequest>) -> Self {
         Self {
             request,
-            heads: ResponseReader::new(Limits::default()),
+            heads: ResponseReader::new(limits()),
+            filter: None,
             current: None,
             read: 0,
             has_answered: false,
@@ -71,13 +82,8 @@ impl HttpResponses {
     pub(super) fn next(&mut self, bytes: &[u8]) -> Outcome<Reply<'static>, Malformed> {
         let mut read = 0;
         while self.current.is_none() {
-            match self.heads.next(&bytes[read..], self.request.asked) {
-                Outcome::Done { value, used } => {
-                    read += used;
-                    if !value.is_interim() {
-                        self.begin(&value);
-                    }
-                }
+            match self.read_head(&bytes[read..]) {
+                Outcome::Done { value: (), used } => read += used,
                 Outcome::Partial { need } => {
                     self.read = read;
                     return Outcome::Partial { need: read + need };
@@ -98,7 +104,39 @@ impl HttpResponses {
         self.finish().map_or(Outcome::Fault(Malformed), |value| Outcome::Done { value, used: read })
     }
 
+    /// Reads one head, and begins its response unless it is an interim one.
+    #[inline]
+    fn read_head(&mut self, bytes: &[u8]) -> Outcome<(), Malformed> {
+        if self.filter.is_some() {
+            return self.read_filtered_head(bytes);
+        }
+        match self.heads.next(bytes, self.request.asked) {
+            Outcome::Done { value, used } => Outcome::Done { value: self.begin(&value), used },
+            Outcome::Partial { need } => Outcome::Partial { need },
+            Outcome::Fault(error) if HeadFilter::can_repair(error) => self.read_filtered_head(bytes),
+            Outcome::Fault(_) => Outcome::Fault(Malformed),
+        }
+    }
+
+    #[cold]
+    fn read_filtered_head(&mut self, bytes: &[u8]) -> Outcome<(), Malformed> {
+        let (head, used) = match self.filter.get_or_insert_default().next(bytes) {
+            Outcome::Done { value, used } => (value, used),
+            Outcome::Partial { need } => return Outcome::Partial { need },
+            Outcome::Fault(malformed) => return Outcome::Fault(malformed),
+        };
+        self.filter = None;
+        self.heads = ResponseReader::new(limits());
+        match self.heads.next(&head, self.request.asked) {
+            Outcome::Done { value, .. } => Outcome::Done { value: self.begin(&value), used },
+            Outcome::Partial { .. } | Outcome::Fault(_) => Outcome::Fault(Malformed),
+        }
+    }
+
     fn begin(&mut self, head: &ResponseHead<'_>) {
+        if head.is_interim() {
+            return;
+        }
         // A 204 with a Content-Length of 0 is not to be trusted by a proxy. It is common, and nobody is behind us.
         let persists = head.persistent
             || head.framing == Framing::None
@@ -107,13 +145,13 @@ impl HttpResponses {
         self.is_last = !persists;
         self.location = None;
         if self.request.follows_redirects && matches!(head.status, 301 | 302 | 303 | 307 | 308) {
-            let location = head.fields.get("Location").filter(|location| location.len() <= LOCATION_MAX);
-            self.location = location.and_then(|location| core::str::from_utf8(location).ok()).map(Box::from);
+            self.location =
+                head.fields.get("Location").filter(|location| !location.is_empty()).map(Box::from);
         }
         let mut search = Search::default();
         search.add(&[], &self.request.body_contains);
         self.current =
-            Some(Response { status: head.status, body: Body::new(head.framing, Limits::default()), search });
+            Some(Response { status: head.status, body: Body::new(head.framing, limits()), search });
     }
 
     fn finish(&mut self) -> Option<Reply<'static>> {
@@ -141,7 +179,7 @@ impl HttpResponses {
     /// Whether requests without a response can be sent again when the connection ends without a last one: the server had ended
     /// an idle connection before it saw them. That it could do so shows in an earlier response.
     pub(super) fn may_repeat(&self) -> bool {
-        let has_begun = self.heads.has_begun() || self.current.is_some();
+        let has_begun = self.heads.has_begun() || self.filter.is_some() || self.current.is_some();
         self.has_answered && self.request.is_idempotent && !has_begun
     }
 }
@@ -184,6 +222,27 @@ mod tests {
         check(b"HTTP/1.1 204 No Content\r\n\r\n", Reply::UnexpectedBody(204));
         check(b"HTTP/1.1 204 No Content\r\nContent-Length: 0\r\n\r\n", Reply::UnexpectedBody(204));
         check(b"HTTP/1.1 304 Not Modified\r\nContent-Length: 9\r\n\r\n", Reply::UnexpectedStatus(304));
+        check(b"HTTP/1.1 103 Early\n\nHTTP/1.1 200 OK\nA: b\nContent-Length: 3\n\nok!", Reply::Expected(200));
+        check(b"HTTP/1.1 200 OK\r\nA: b,\r\n c\r\nContent-Length:\r\n\t3\r\n\r\nok!", Reply::Expected(200));
+    }
+
+    #[test]
+    fn heads_of_up_to_a_mebibyte_are_read() {
+        let read = |headers: usize, size: usize| {
+            let cookies = format!("Set-Cookie: a={}\r\n", "x".repeat(size)).repeat(headers);
+            let bytes = format!("HTTP/1.1 200 OK\r\n{cookies}Content-Length: 3\r\n\r\nok!").into_bytes();
+            let mut responses = responses();
+            let ends = (0..bytes.len()).step_by(4000).chain([bytes.len()]);
+            let mut outcomes = ends.map(|end| responses.next(&bytes[..end]));
+            match outcomes.find(|outcome| !matches!(outcome, Outcome::Partial { .. })) {
+                Some(Outcome::Done { value, used }) if used == bytes.len() => Ok(value),
+                other => Err(other),
+            }
+        };
+        for (headers, size) in [(200, 10), (2000, 1), (8, 4000), (1, 100_000), (250, 4000)] {
+            assert_eq!(read(headers, size), Ok(Reply::Expected(200)), "{headers} headers of {size} bytes");
+        }
+        assert_eq!(read(300, 4000), Err(Some(Outcome::Fault(Malformed))));
     }
 
     #[test]
@@ -219,7 +278,12 @@ mod tests {
 
     #[test]
     fn what_is_not_http_is_malformed() {
-        for bytes in [&b"+OK\r\n"[..], b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n"] {
+        for bytes in [
+            &b"+OK\r\n"[..],
+            b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n",
+            b"HTTP/1.1 200 OK\nno colon\n\n",
+            b"HTTP\n\n",
+        ] {
             assert_eq!(responses().next(bytes), Outcome::Fault(Malformed));
         }
     }

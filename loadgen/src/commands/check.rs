@@ -2,9 +2,8 @@
 
 use crate::measurement::{read_history, violations};
 use crate::options::format_count;
+use crate::options::text_file::decode_text;
 use reactor::ExitError;
-use std::fs::File;
-use std::io::BufReader;
 use std::path::Path;
 
 const STATUS_VIOLATED: u8 = 10;
@@ -13,8 +12,9 @@ const SHOWN_MAX: usize = 10;
 
 pub(super) fn check(file: &Path) -> Result<u8, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
-    let opened = File::open(file).map_err(|error| wrong(error.to_string()))?;
-    let entries = read_history(BufReader::new(opened)).map_err(wrong)?;
+    // A history can be much larger than the files that `read_text` accepts.
+    let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
+    let entries = decode_text(bytes).and_then(|text| read_history(text.as_bytes())).map_err(wrong)?;
     if entries.is_empty() {
         return Err(wrong("the history has no operation".to_owned()));
     }

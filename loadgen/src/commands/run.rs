@@ -7,6 +7,7 @@ use crate::measurement::{
     write_history,
 };
 use crate::options::EventSource;
+use crate::options::text_file::read_text;
 use crate::plan::{RunPlan, STATUS_UNREACHABLE, operations_hash};
 use crate::report::{Report, events_csv, run_json, text_table, warn, write_results};
 use reactor::ExitError;
@@ -89,7 +90,7 @@ pub(super) fn write_files(report: &Report) -> Result<(), ExitError> {
     let events = match &args.events {
         Some(EventSource::File(file)) => {
             let wrong = |why: String| ExitError::misuse(format!("--events {}: {why}", file.display()));
-            let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+            let text = read_text(file).map_err(wrong)?;
             Some(parse_events(&text).map_err(wrong)?)
         }
         Some(EventSource::Udp(_)) => Some(report.events.clone()),

@@ -2,9 +2,9 @@
 //! answers for the server. RESP servers are asked by INFO, others for the counter that the command line names; what cannot
 //! be read is unknown, not equal.
 
-use crate::plan::{Load, Protocol, query_server};
+use crate::plan::{Load, Protocol, connect, query_server, request_target};
 use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::Duration;
 use wire::resp::Reply;
 
@@ -108,20 +108,14 @@ fn parse_metric(metric: &str) -> Option<(&str, &str, &str)> {
 
 /// The whole response, with its head.
 fn fetch(host: &str, path: &str) -> io::Result<String> {
-    let mut stream = connect(host)?;
+    let mut stream = connect(host, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
-    let request = format!("GET /{path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    let target = request_target(&format!("/{path}")).map_err(io::Error::other)?;
+    let request = format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut text = String::new();
     stream.take(PAGE_BYTES_MAX).read_to_string(&mut text)?;
     Ok(text)
-}
-
-/// Tries each address of the host.
-fn connect(host: &str) -> io::Result<TcpStream> {
-    let none = Err(io::Error::other("the host has no address"));
-    let next = |address| TcpStream::connect_timeout(&address, TIMEOUT);
-    host.to_socket_addrs()?.fold(none, |found, address| found.or_else(|_| next(address)))
 }
 
 fn sum(text: &str, name: &str) -> Option<u64> {

@@ -10,7 +10,8 @@ pub(crate) struct HttpArgs {
     #[arg(long)]
     pub(crate) method: Option<String>,
 
-    /// HTTP: a header, `Name: value`; can be given several times.
+    /// HTTP: a header, `Name: value`; can be given several times. As in curl, `Name;` sends an empty value and `Name:`
+    /// omits the header.
     #[arg(short = 'H', long)]
     pub(crate) header: Vec<String>,
 

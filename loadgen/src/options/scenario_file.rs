@@ -3,12 +3,16 @@
 
 use super::arguments::parse_run;
 use super::cli::RunArgs;
+use super::text_file::read_text;
+use clap::{ArgAction, Args as _};
 use reactor::ExitError;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const RUNS_MAX: usize = 256;
+/// Options whose single value is a comma-separated list.
+const LIST_OPTIONS: [&str; 4] = ["cores", "source", "mix", "value-size"];
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -46,7 +50,7 @@ impl Scenario {
 
     pub(crate) fn open(path: &Path) -> Result<Self, ExitError> {
         let wrong = |why: String| ExitError::misuse(format!("{}: {why}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+        let text = read_text(path).map_err(wrong)?;
         Self::parse(&text).map_err(wrong)
     }
 
@@ -64,8 +68,8 @@ impl Scenario {
 
     fn step(&self, target: &str, run: &ScenarioRun, more: &[String]) -> Result<RunArgs, ExitError> {
         let wrong = |why: String| ExitError::misuse(format!("run {:?}: {why}", run.name));
-        let mut options = with_current_names(&self.load);
-        options.extend(with_current_names(&run.load));
+        let mut options = with_current_names(&self.load).map_err(wrong)?;
+        options.extend(with_current_names(&run.load).map_err(wrong)?);
         let mut arguments = vec![target.to_owned()];
         for (name, value) in &options {
             arguments.extend(option(name, value).map_err(wrong)?);
@@ -79,30 +83,68 @@ impl Scenario {
     }
 }
 
-/// Options under today's names, so that a run's value takes the place of one that all runs have.
-fn with_current_names(options: &BTreeMap<String, toml::Value>) -> BTreeMap<String, toml::Value> {
-    let current = |name: &str| match name {
-        "no_load" | "no-load" => "no_preload".to_owned(),
-        "no_stamps" | "no-stamps" => "no_rx_timestamps".to_owned(),
-        other => other.to_owned(),
-    };
-    options.iter().map(|(name, value)| (current(name), value.clone())).collect()
+/// Gives each option the name of its flag, so that a run's value replaces the shared one however either is spelled.
+fn with_current_names(
+    options: &BTreeMap<String, toml::Value>,
+) -> Result<BTreeMap<String, &toml::Value>, String> {
+    let mut renamed = BTreeMap::new();
+    for (name, value) in options {
+        let flag = name.replace('_', "-");
+        let flag = match &*flag {
+            "no-load" => "no-preload",
+            "no-stamps" => "no-rx-timestamps",
+            other => other,
+        };
+        if renamed.insert(flag.to_owned(), value).is_some() {
+            return Err(format!(
+                "{flag} is given twice: write it once, with an array if it has several values"
+            ));
+        }
+    }
+    Ok(renamed)
 }
 
-/// An option as arguments of a command line; none when it is false.
+/// Returns the command-line arguments for an option. `false` gives none, and an array repeats the option.
 fn option(name: &str, value: &toml::Value) -> Result<Vec<String>, String> {
-    let flag = format!("--{}", name.replace('_', "-"));
-    let text = match value {
+    let flag = format!("--{name}");
+    let mut values = match value {
         toml::Value::Boolean(true) => return Ok(vec![flag]),
         toml::Value::Boolean(false) => return Ok(Vec::new()),
-        toml::Value::String(text) => text.clone(),
-        toml::Value::Integer(number) => number.to_string(),
-        toml::Value::Float(number) => number.to_string(),
-        toml::Value::Datetime(_) | toml::Value::Array(_) | toml::Value::Table(_) => {
-            return Err(format!("{name} is neither text nor a number nor true or false"));
-        }
+        toml::Value::Array(items) => items.iter().map(|item| scalar(name, item)).collect::<Result<_, _>>()?,
+        other => vec![scalar(name, other)?],
     };
-    Ok(vec![flag, text])
+    if values.len() > 1 && LIST_OPTIONS.contains(&name) {
+        values = vec![values.join(",")];
+    }
+    if values.len() > 1 && takes_one_value(name) {
+        return Err(format!("{name} takes one value, not an array: write a [[run]] for each value"));
+    }
+    // A separate argument that begins with a hyphen would be parsed as an option.
+    let arguments = |text: String| match text.starts_with('-') {
+        true => vec![format!("{flag}={text}")],
+        false => vec![flag.clone(), text],
+    };
+    Ok(values.into_iter().flat_map(arguments).collect())
+}
+
+fn scalar(name: &str, value: &toml::Value) -> Result<String, String> {
+    match value {
+        toml::Value::String(text) => Ok(text.clone()),
+        toml::Value::Integer(number) => Ok(number.to_string()),
+        toml::Value::Float(number) => Ok(number.to_string()),
+        other => {
+            Err(format!("{name} must be a string, a number or an array of them; found {}", other.type_str()))
+        }
+    }
+}
+
+/// Returns whether a repetition of this option would replace its earlier value.
+fn takes_one_value(name: &str) -> bool {
+    let command = RunArgs::augment_args(clap::Command::new("run"));
+    let mut arguments = command.get_arguments();
+    arguments.any(|argument| {
+        argument.get_long() == Some(name) && !matches!(argument.get_action(), ArgAction::Append)
+    })
 }
 
 #[cfg(test)]
@@ -147,6 +189,20 @@ mod tests {
     }
 
     #[test]
+    fn arrays_repeat_an_option_or_form_its_list() {
+        let shared = r#"header = ["A: 1, 2", "B: 3"]
+            fail_if = ["p99>1s", "errors>1"]
+            cores = [0, 2]
+            body = "--boundary""#;
+        let text = TEXT.replace("no_load = true", shared).replace("connections = 500", "fail-if = []");
+        let steps = Scenario::parse(&text).unwrap().steps(None, &["-H".into(), "C: 4".into()]).unwrap();
+        let (few, many) = (&steps[0].1, &steps[1].1);
+        assert_eq!(few.http.header, ["A: 1, 2", "B: 3", "C: 4"]);
+        assert_eq!((few.cores.as_deref(), few.http.body.as_deref()), (Some(&[0, 2][..]), Some("--boundary")));
+        assert_eq!((few.fail_if.len(), many.fail_if.len()), (2, 0));
+    }
+
+    #[test]
     fn options_have_their_earlier_names_too() {
         for name in ["no_preload", "no_load", "no_rx_timestamps", "no_stamps"] {
             let steps = Scenario::parse(&TEXT.replace("no_load", name)).unwrap().steps(None, &[]).unwrap();
@@ -163,7 +219,9 @@ mod tests {
         };
         assert!(refused("no_load", "no_such").unwrap_err().contains("--no-such"));
         assert!(refused("\"10k\"", "\"fast\"").unwrap_err().contains("write 200k"));
-        assert!(refused("\"10k\"", "[1]").unwrap_err().contains("neither"));
+        assert!(refused("\"10k\"", "[1, 2]").unwrap_err().contains("rate takes one value"));
+        assert!(refused("\"10k\"", "[[1]]").unwrap_err().contains("found array"));
+        assert!(refused("no_load", "no-preload = true\nno_load").unwrap_err().contains("given twice"));
         assert!(refused("[\"VALID\", \"INVALID: machine stalled\"]", "[]").is_err());
         assert!(refused("question", "questoin").is_err());
     }

@@ -1,11 +1,12 @@
 //! Which node of a cluster has each slot, as the cluster says before a run. What changes later follows from redirects.
 
+use super::addresses::resolve;
 use super::login::Login;
 use super::server_query::query_server;
 use super::target::STATUS_UNREACHABLE;
 use reactor::ExitError;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use wire::resp::Reply;
 
@@ -31,7 +32,7 @@ impl ClusterMap {
         let mut why = String::new();
         for seed in seeds {
             match query_server(*seed, login, timeout, &[b"CLUSTER", b"SLOTS"], |reply| {
-                Self::parse(reply, seed.ip())
+                Self::parse(reply, seed.ip(), timeout)
             }) {
                 Ok(Ok(cluster)) => return Ok(cluster),
                 Ok(Err(sentence)) => why = format!("{seed}: {sentence}"),
@@ -42,7 +43,7 @@ impl ClusterMap {
     }
 
     /// The reply to CLUSTER SLOTS: [first, last, [host, port, …], …] of each range. An empty host is the node asked.
-    fn parse(reply: Reply<'_>, asked: IpAddr) -> Result<Self, String> {
+    fn parse(reply: Reply<'_>, asked: IpAddr, timeout: Duration) -> Result<Self, String> {
         let ranges = match reply {
             Reply::Array(ranges) => ranges,
             Reply::Error(text) => return Err(String::from_utf8_lossy(text).into_owned()),
@@ -51,7 +52,7 @@ impl ClusterMap {
         let mut cluster =
             Self { nodes: Vec::new(), slot_owners: vec![u16::MAX; SLOTS], names: BTreeMap::new() };
         for range in ranges.iter() {
-            let (first, last, node) = parse_range(range, asked, &mut cluster.names)?;
+            let (first, last, node) = parse_range(range, asked, timeout, &mut cluster.names)?;
             let index = match cluster.nodes.iter().position(|known| *known == node) {
                 Some(index) => index,
                 None if cluster.nodes.len() >= NODES_MAX => return Err(format!("over {NODES_MAX} nodes")),
@@ -73,6 +74,7 @@ impl ClusterMap {
 fn parse_range(
     range: Reply<'_>,
     asked: IpAddr,
+    timeout: Duration,
     names: &mut BTreeMap<String, IpAddr>,
 ) -> Result<(usize, usize, SocketAddr), String> {
     let (first, last, host, port) = split_range(&range).ok_or("a range of slots cannot be read")?;
@@ -82,10 +84,8 @@ fn parse_range(
         (name, Err(_)) => match names.get(name) {
             Some(address) => *address,
             None => {
-                let all = (name, port).to_socket_addrs().map_err(|why| format!("node {name}: {why}"))?;
-                let all: Vec<_> = all.map(|address| address.ip()).collect();
-                let of_family = all.iter().find(|address| address.is_ipv4() == asked.is_ipv4());
-                let address = *of_family.or(all.first()).ok_or(format!("node {name} has no address"))?;
+                let resolved = resolve((name, port), Some(asked), timeout);
+                let address = resolved.map_err(|why| format!("node {name}: {why}"))?.ip();
                 names.insert(name.to_owned(), address);
                 address
             }
@@ -123,7 +123,7 @@ mod tests {
     fn parsed(bytes: &[u8]) -> Result<ClusterMap, String> {
         let mut replies = Replies::new(ReplyLimits::default());
         let Outcome::Done { value, .. } = replies.next(bytes) else { panic!("a whole reply") };
-        ClusterMap::parse(value, "127.0.0.9".parse().unwrap())
+        ClusterMap::parse(value, "127.0.0.9".parse().unwrap(), Duration::from_secs(1))
     }
 
     #[test]
@@ -137,8 +137,11 @@ mod tests {
 
     #[test]
     fn nodes_that_announce_names_are_looked_up() {
-        let cluster = parsed(b"*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$9\r\nlocalhost\r\n:7000\r\n").unwrap();
-        assert_eq!(cluster.nodes, ["127.0.0.1:7000".parse::<SocketAddr>().unwrap()]);
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let node = listener.local_addr().unwrap();
+        let reply = format!("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$9\r\nlocalhost\r\n:{}\r\n", node.port());
+        let cluster = parsed(reply.as_bytes()).unwrap();
+        assert_eq!(cluster.nodes, [node]);
         assert_eq!(cluster.names["localhost"], cluster.nodes[0].ip());
     }
 

@@ -1,9 +1,13 @@
 //! The requests that are sent to an HTTP server, and what their responses must be. A request is a head, one for each URL, and
 //! a body with its length; both are templates, made before the run.
 
+use super::http_headers::Headers;
+use super::http_redirect::next_request;
+use super::http_url::Site;
 use super::keys::write_key;
-use super::template::{KEY, Template};
+use super::template::Template;
 use super::values::scramble;
+use crate::options::text_file::is_binary;
 use wire::http::{Asked, HeadWriter, Method};
 
 /// Also of all bodies together.
@@ -17,7 +21,7 @@ pub(crate) struct HttpRequest {
     weights: Vec<u64>,
     /// The length of each body, the empty line and the body. Requests take them in turn.
     bodies: Vec<Template>,
-    host: String,
+    site: Site,
     pub(crate) follows_redirects: bool,
     /// Whether a request whose response was lost may be sent again.
     pub(crate) is_idempotent: bool,
@@ -32,11 +36,10 @@ pub(crate) struct HttpRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HttpOptions {
     pub(super) method: String,
-    pub(super) host: String,
-    /// With their queries and weights, at least one.
+    pub(super) site: Site,
+    /// The weight and the encoded request target of each URL. There is at least one.
     pub(super) paths: Vec<(u32, String)>,
-    /// `Name: value`, each.
-    pub(super) headers: Vec<String>,
+    pub(super) headers: Headers,
     pub(super) bodies: Vec<Vec<u8>>,
     pub(super) follows_redirects: bool,
     pub(super) statuses: (u16, u16),
@@ -46,17 +49,19 @@ pub(super) struct HttpOptions {
 impl HttpRequest {
     pub(super) fn new(options: &HttpOptions, key_size: usize) -> Result<Self, String> {
         let method = Method::of(&options.method);
-        check_headers(options)?;
+        check_method(method)?;
+        let headers = options.headers.clone().with_default("Host", options.site.default_host()).lines();
         let (mut heads, mut weights, mut sum) = (Vec::new(), Vec::new(), 0);
         for (weight, path) in &options.paths {
-            heads.push(Template::new(head(options, path)?.as_bytes()));
+            heads.push(Template::new(format!("{} {path} HTTP/1.1\r\n{headers}", options.method).as_bytes()));
             sum += u64::from(*weight);
             weights.push(sum);
         }
-        let mut bodies: Vec<_> = options.bodies.iter().map(|body| with_length(body, key_size)).collect();
-        if bodies.is_empty() {
-            bodies.push(Template::new(b"\r\n"));
-        }
+        let framed = |body| frame_body(body, options, key_size);
+        let bodies = match &options.bodies[..] {
+            [] => vec![framed(None)?],
+            all => all.iter().map(|body| framed(Some(body))).collect::<Result<_, _>>()?,
+        };
         let bytes: usize = heads.iter().chain(&bodies).map(|template| template.len(key_size)).sum();
         if bytes > REQUEST_BYTES_MAX {
             return Err(format!("requests of {bytes} bytes are over the bound of {REQUEST_BYTES_MAX}"));
@@ -65,7 +70,7 @@ impl HttpRequest {
             heads,
             weights,
             bodies,
-            host: options.host.clone(),
+            site: options.site.clone(),
             follows_redirects: options.follows_redirects,
             is_idempotent: method.is_idempotent(),
             asked: Asked::of(method, false),
@@ -97,48 +102,9 @@ impl HttpRequest {
         }
     }
 
-    /// The request that a redirection of the one that was `sent` wants next, if it leads to the same server: as browsers do it, a
-    /// POST becomes a GET unless the status forbids it.
-    pub(crate) fn redirected(&self, status: u16, to: &str, sent: &[u8]) -> Option<Vec<u8>> {
-        let head = sent.windows(4).position(|four| four == b"\r\n\r\n")?;
-        let (line, fields) = core::str::from_utf8(&sent[..head]).ok()?.split_once("\r\n")?;
-        let mut words = line.split(' ');
-        let (method, from) = (words.next()?, words.next()?);
-        let path = self.path(to, from)?;
-        let becomes_get =
-            method != "HEAD" && (status == 303 || method == "POST" && matches!(status, 301 | 302));
-        let mut next = Vec::new();
-        let method = if becomes_get { "GET" } else { method };
-        let _line = HeadWriter::request(&mut next, Method::of(method), &path).ok()?;
-        if becomes_get {
-            // The last field, where there is a body.
-            let kept = fields.rsplit_once("\r\nContent-Length: ").map_or(fields, |(before, _)| before);
-            next.extend([kept.as_bytes(), b"\r\n\r\n"].concat());
-        } else {
-            next.extend_from_slice(&sent[line.len() + 2..]);
-        }
-        Some(next)
-    }
-
-    /// The path that a Location means, on this server.
-    fn path(&self, to: &str, from: &str) -> Option<String> {
-        let to = to.split('#').next().unwrap_or_default();
-        let other = to.strip_prefix("http://").or_else(|| to.strip_prefix("//"));
-        if let Some(other) = other {
-            let (host, path) = other.split_at(other.find(['/', '?']).unwrap_or(other.len()));
-            let is_ours =
-                host.trim_end_matches(":80").eq_ignore_ascii_case(self.host.trim_end_matches(":80"));
-            return is_ours.then(|| with_slash(path));
-        }
-        match to.as_bytes().first() {
-            _ if to.contains("://") => None,
-            Some(b'/') => Some(to.to_owned()),
-            _ => {
-                let from = from.split('?').next().unwrap_or_default();
-                let folder = from.rsplit_once('/').map_or("", |(folder, _)| folder);
-                Some(format!("{folder}/{to}"))
-            }
-        }
+    /// Returns the request that follows a redirect of `sent`, or the reason why the redirect is not followed.
+    pub(crate) fn redirected(&self, status: u16, location: &[u8], sent: &[u8]) -> Result<Vec<u8>, String> {
+        next_request(&self.site, sent, status, location)
     }
 
     /// The first request, with the first key.
@@ -162,56 +128,47 @@ impl HttpRequest {
     }
 }
 
-/// A path begins with a slash, also where only a query was typed.
-pub(super) fn with_slash(path: &str) -> String {
-    if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
-}
-
-fn with_length(body: &[u8], key_size: usize) -> Template {
-    let length = Template::new(body).len(key_size);
-    Template::new(&[format!("Content-Length: {length}\r\n\r\n").as_bytes(), body].concat())
-}
-
-fn head(options: &HttpOptions, path: &str) -> Result<String, String> {
-    let HttpOptions { method, host, headers, .. } = options;
-    HeadWriter::request(&mut Vec::new(), Method::of(method), &path.replace(KEY, "k"))
-        .map(HeadWriter::end)
-        .map_err(|_| cannot_say(&format!("{method} {path}")))?;
-    let mut text = format!("{method} {path} HTTP/1.1\r\n");
-    if !has(headers, "host") {
-        text += &format!("Host: {host}\r\n");
+fn check_method(method: Method<'_>) -> Result<(), String> {
+    if method.as_str() == "CONNECT" {
+        return Err("--method CONNECT opens a tunnel, which loadgen cannot measure".to_owned());
     }
-    headers.iter().for_each(|header| text += &format!("{header}\r\n"));
-    Ok(text)
+    let written = HeadWriter::request(&mut Vec::new(), method, "/").map(HeadWriter::end);
+    written.map_err(|_| format!("--method {:?} is not a valid HTTP method", method.as_str()))
 }
 
-fn has(headers: &[String], name: &str) -> bool {
-    let mut names = headers.iter().filter_map(|header| header.split(':').next());
-    names.any(|one| one.eq_ignore_ascii_case(name))
-}
-
-fn cannot_say(what: &str) -> String {
-    format!("{what:?} cannot be said in a request")
-}
-
-/// Writes the fields once with the writer that knows what HTTP allows.
-fn check_headers(options: &HttpOptions) -> Result<(), String> {
-    if has(&options.headers, "content-length") || has(&options.headers, "transfer-encoding") {
-        return Err("how long a body is follows from --body".to_owned());
-    }
-    if options.method == "CONNECT" {
-        return Err("CONNECT makes a tunnel, which is nothing to measure".to_owned());
-    }
-    let mut out = Vec::new();
-    let mut head = HeadWriter::request(&mut out, Method::Get, "/").map_err(|error| error.to_string())?;
-    for header in &options.headers {
-        let named = header.replace(KEY, "k");
-        let (name, value) = named.split_once(':').ok_or_else(|| cannot_say(header))?;
-        head.field(name, value.trim()).map_err(|_| cannot_say(header))?;
-    }
-    head.field("Host", &options.host).map_err(|_| cannot_say(&options.host))?;
-    head.end();
-    Ok(())
+/// Returns the part of a request that follows the user's headers: `Content-Length` unless the user has given a framing
+/// header, the empty line, and the body.
+fn frame_body(body: Option<&[u8]>, options: &HttpOptions, key_size: usize) -> Result<Template, String> {
+    // Servers such as IIS answer these methods with 411 if they have no length.
+    let needs_length = body.is_some() || matches!(&*options.method, "POST" | "PUT" | "PATCH");
+    let body = body.unwrap_or_default();
+    let template = if is_binary(body) { Template::literal } else { Template::new };
+    let length = template(body).len(key_size);
+    let headers = &options.headers;
+    let (before, after) = match (headers.value("Transfer-Encoding"), headers.value("Content-Length")) {
+        (Some(coding), None) if coding.eq_ignore_ascii_case("chunked") => match length {
+            0 => ("\r\n".to_owned(), "0\r\n\r\n"),
+            _ => (format!("\r\n{length:x}\r\n"), "\r\n0\r\n\r\n"),
+        },
+        (Some(_), _) => {
+            return Err("--header: Transfer-Encoding must be chunked, and excludes Content-Length".to_owned());
+        }
+        (None, Some(given)) if given == length.to_string() => ("\r\n".to_owned(), ""),
+        (None, None) if length == 0 && (!needs_length || headers.mentions("Content-Length")) => {
+            ("\r\n".to_owned(), "")
+        }
+        (None, None) if !headers.mentions("Content-Length") => {
+            (format!("Content-Length: {length}\r\n\r\n"), "")
+        }
+        (None, given) => {
+            return Err(format!(
+                "--header: Content-Length is {:?}, but the body has {length} bytes: leave the header out, and \
+                 loadgen sets it",
+                given.unwrap_or_default()
+            ));
+        }
+    };
+    Ok(template(&[before.as_bytes(), body, after.as_bytes()].concat()))
 }
 
 #[cfg(test)]
@@ -221,9 +178,9 @@ mod tests {
     fn options() -> HttpOptions {
         HttpOptions {
             method: "POST".to_owned(),
-            host: "h:1".to_owned(),
+            site: Site::new("h:1", ([127, 0, 0, 1], 1).into(), None).unwrap(),
             paths: vec![(1, "/a/{key}?b={key}".to_owned())],
-            headers: vec!["X-Y: z".to_owned()],
+            headers: Headers::parse(&["X-Y: z".to_owned()]).unwrap(),
             bodies: vec![b"<{key}>".to_vec()],
             follows_redirects: true,
             statuses: (200, 299),
@@ -258,37 +215,48 @@ mod tests {
         assert!(!all.iter().any(|one| one.contains("/never")));
     }
 
-    #[test]
-    fn redirections_are_followed_on_the_same_server_only() {
-        let request = HttpRequest::new(&options(), 5).unwrap();
-        let first = written(&request, 1);
-        let next = |status, to| {
-            let bytes = request.redirected(status, to, first.as_bytes())?;
-            Some(String::from_utf8(bytes).unwrap().split_once(" HTTP").unwrap().0.to_owned())
+    /// Returns what follows the Host header, with `|` for each line end.
+    fn framed(method: &str, header: Option<&str>, body: Option<&str>) -> Result<String, String> {
+        let options = HttpOptions {
+            method: method.to_owned(),
+            headers: Headers::parse(header.map(str::to_owned).as_slice())?,
+            bodies: body.map(Vec::from).into_iter().collect(),
+            ..options()
         };
-        assert_eq!(next(302, "/b?c#d").as_deref(), Some("GET /b?c"));
-        assert_eq!(next(307, "http://H:1").as_deref(), Some("POST /"));
-        assert_eq!(next(303, "c").as_deref(), Some("GET /a/c"));
-        for elsewhere in ["http://other/b", "https://h:1/b", "//other/b", "/a b"] {
-            assert_eq!(next(302, elsewhere), None, "{elsewhere}");
-        }
-        let kept = request.redirected(308, "/b", first.as_bytes()).unwrap();
-        assert!(kept.ends_with(b"X-Y: z\r\nContent-Length: 7\r\n\r\n<k0000>"));
-        // What a second one leads to follows from the first.
-        let second = request.redirected(302, "/home/in", first.as_bytes()).unwrap();
-        let third = request.redirected(308, "out", &second).unwrap();
-        assert_eq!(third, b"GET /home/out HTTP/1.1\r\nHost: h:1\r\nX-Y: z\r\n\r\n");
+        let request = written(&HttpRequest::new(&options, 5)?, 1).replace("\r\n", "|");
+        Ok(request.split_once("Host: h:1|").unwrap().1.to_owned())
     }
 
     #[test]
-    fn what_http_does_not_allow_is_refused() {
-        let refuses = |options: HttpOptions| assert!(HttpRequest::new(&options, 5).is_err(), "{options:?}");
-        refuses(HttpOptions { paths: vec![(1, "/a b".to_owned())], ..options() });
-        for method in ["G T", "CONNECT"] {
-            refuses(HttpOptions { method: method.to_owned(), ..options() });
+    fn bodies_are_framed_by_method_and_headers() {
+        let chunked = Some("Transfer-Encoding: chunked");
+        for (method, header, body, expected) in [
+            ("GET", None, None, "|"),
+            ("DELETE", None, None, "|"),
+            ("POST", None, None, "Content-Length: 0||"),
+            ("PUT", None, None, "Content-Length: 0||"),
+            ("GET", None, Some(""), "Content-Length: 0||"),
+            ("POST", Some("Content-Length:"), None, "|"),
+            ("POST", Some("content-length: 0"), None, "content-length: 0||"),
+            ("POST", Some("Content-Length: 7"), Some("é{key}"), "Content-Length: 7||ék0000"),
+            ("POST", None, Some("\0{key}"), "Content-Length: 6||\0{key}"),
+            ("POST", chunked, Some("{key}{key}"), "Transfer-Encoding: chunked||a|k0000k0000|0||"),
+            ("POST", chunked, None, "Transfer-Encoding: chunked||0||"),
+        ] {
+            assert_eq!(framed(method, header, body).as_deref(), Ok(expected), "{method} {header:?} {body:?}");
         }
-        for header in ["X: a\r\nY: b", "no colon", "content-length: 3"] {
-            refuses(HttpOptions { headers: vec![header.to_owned()], ..options() });
+    }
+
+    #[test]
+    fn invalid_methods_and_framing_are_refused_with_the_cause() {
+        for (method, header, cause) in [
+            ("G T", None, "not a valid HTTP method"),
+            ("CONNECT", None, "tunnel"),
+            ("POST", Some("Content-Length: 3"), "the body has 2 bytes"),
+            ("POST", Some("Content-Length:"), "the body has 2 bytes"),
+            ("POST", Some("Transfer-Encoding: gzip"), "must be chunked"),
+        ] {
+            assert!(framed(method, header, Some("hi")).is_err_and(|error| error.contains(cause)), "{cause}");
         }
     }
 }

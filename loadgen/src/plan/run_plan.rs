@@ -1,11 +1,12 @@
 //! A whole run: what is sent, on which cores, and what becomes of the results.
 
+use super::addresses::resolve;
 use super::cluster_map::ClusterMap;
 use super::http_targets::http_request;
 use super::limits::check_limits;
 use super::load::Load;
 use super::login::Login;
-use super::target::{Protocol, Scheme, Target, resolve};
+use super::target::{Protocol, STATUS_UNREACHABLE, Scheme, Target};
 use super::values::NAMED_VALUE_MIN;
 use crate::options::{OperationMix, RunArgs};
 use reactor::ExitError;
@@ -37,7 +38,13 @@ impl RunPlan {
         let scheme = target.scheme;
         check_limits(&args)?;
         let login = if scheme.is_http() { Login::default() } else { login(&target)? };
-        let resolved = target.addresses.iter().map(|address| resolve(address, args.timeout));
+        let sources = args.source.clone().unwrap_or_default();
+        let resolved = target.addresses.iter().map(|address| {
+            resolve(address, sources.first().copied(), args.timeout).map_err(|why| ExitError {
+                status: STATUS_UNREACHABLE,
+                sentence: format!("{address} cannot be reached: {why}"),
+            })
+        });
         let mut targets = resolved.collect::<Result<Vec<_>, _>>()?;
         let (mut slot_owners, mut node_names) = (None, BTreeMap::new());
         let protocol = match scheme {
@@ -51,10 +58,9 @@ impl RunPlan {
                 Protocol::Resp
             }
             Scheme::Http | Scheme::Jobs | Scheme::Faas | Scheme::Waves => {
-                Protocol::Http(Arc::new(http_request(&target, &args)?))
+                Protocol::Http(Arc::new(http_request(&target, targets[0], &args).map_err(ExitError::misuse)?))
             }
         };
-        let sources = args.source.clone().unwrap_or_default();
         let matches = |source: &IpAddr| targets.iter().all(|target| target.is_ipv4() == source.is_ipv4());
         if let Some(source) = sources.iter().find(|source| !matches(source)) {
             return Err(ExitError::misuse(format!("--source {source} and the target are not of one family")));

@@ -1,12 +1,11 @@
 //! The server as people type it: a scheme, perhaps a user and a password, one address or several, and a path.
 
 use super::http_request::HttpRequest;
-use crate::options::socket_address;
+use super::http_url::parse_authority;
 use reactor::ExitError;
 use std::borrow::Cow;
-use std::net::{Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::net::Ipv6Addr;
 use std::sync::Arc;
-use std::time::Duration;
 use wire::http::decode;
 
 pub(crate) const STATUS_UNREACHABLE: u8 = 1;
@@ -67,8 +66,6 @@ pub(super) struct Target<'a> {
     pub(super) credentials: Option<(Cow<'a, [u8]>, Cow<'a, [u8]>)>,
     /// Each with its port.
     pub(super) addresses: Vec<String>,
-    /// The first address as it was typed, for the field Host.
-    pub(super) host: &'a str,
     /// With its slash and the query; empty when there is none.
     pub(super) path: &'a str,
 }
@@ -77,8 +74,9 @@ impl<'a> Target<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self, ExitError> {
         let wrong = |why: &str| Err(ExitError::misuse(format!("{text:?} is no target: {why}")));
         let Some((name, rest)) = text.split_once("://") else { return wrong(EXAMPLES) };
-        let Some(scheme) = Scheme::parse(name) else {
-            return wrong(if matches!(name, "https" | "rediss") { NO_TLS } else { EXAMPLES });
+        let name = name.to_ascii_lowercase();
+        let Some(scheme) = Scheme::parse(&name) else {
+            return wrong(if matches!(&*name, "https" | "rediss") { NO_TLS } else { EXAMPLES });
         };
         // What follows a # is for browsers.
         let rest = rest.split('#').next().unwrap_or_default();
@@ -97,9 +95,10 @@ impl<'a> Target<'a> {
                 _ => return wrong("write a % in a user or a password as %25"),
             },
         };
-        let addresses = hosts.split(',').map(|host| with_port(host, scheme.default_port())).collect();
+        let addresses =
+            hosts.split(',').map(|host| with_port(host, scheme.default_port()).map(to_ascii)).collect();
         let Some(addresses) = addresses else { return wrong(EXAMPLES) };
-        Ok(Self { scheme, credentials, addresses, host: hosts.split(',').next().unwrap_or_default(), path })
+        Ok(Self { scheme, credentials, addresses, path })
     }
 
     /// The number of a database behind the address of a RESP server.
@@ -124,10 +123,20 @@ fn with_port(host: &str, default: Option<u16>) -> Option<String> {
     match host.rsplit_once(':') {
         _ if host.parse::<Ipv6Addr>().is_ok() => Some(format!("[{host}]:{}", default()?)),
         Some(("", _)) => None,
+        Some((name, "")) => Some(format!("{name}:{}", default()?)),
         Some((_, port)) if !port.ends_with(']') => Some(host.to_owned()),
         _ if host.is_empty() => None,
         _ => Some(format!("{host}:{}", default()?)),
     }
+}
+
+/// Converts an international host name to Punycode, which is the form that resolvers know.
+fn to_ascii(address: String) -> String {
+    let converted = || {
+        let (name, port) = address.rsplit_once(':').filter(|_| !address.is_ascii())?;
+        Some(format!("{}:{port}", parse_authority(name).ok()?.host_str()?))
+    };
+    converted().unwrap_or(address)
 }
 
 /// What follows the scheme may have been cut off with the path.
@@ -136,36 +145,25 @@ fn has_scheme(address: &str) -> bool {
     address.contains("://") || cut.is_some_and(|name| Scheme::parse(name).is_some())
 }
 
-/// The address of `host:port`. Of a name with several the first at which somebody listens: `localhost` is ::1 too, where many
-/// servers are not.
-pub(super) fn resolve(text: &str, timeout: Duration) -> Result<SocketAddr, ExitError> {
-    let first = socket_address(text).map_err(|why| ExitError {
-        status: STATUS_UNREACHABLE,
-        sentence: format!("{text} cannot be reached: {why}"),
-    })?;
-    let all: Vec<_> = text.to_socket_addrs().into_iter().flatten().collect();
-    let answers = |address: &&SocketAddr| TcpStream::connect_timeout(address, timeout).is_ok();
-    Ok(if all.len() > 1 { all.iter().find(answers).copied().unwrap_or(first) } else { first })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn targets_are_parsed_as_people_type_them() {
-        let check = |text: &str, address: &str, host: &str, path: &str| {
+        let check = |text: &str, address: &str, path: &str| {
             let target = Target::parse(text).unwrap();
-            assert_eq!((&target.addresses[0][..], target.host, target.path), (address, host, path), "{text}");
+            assert_eq!((&target.addresses[0][..], target.path), (address, path), "{text}");
         };
-        check("http://shop.test/cart?a=b#top", "shop.test:80", "shop.test", "/cart?a=b");
-        check("http://shop.test?a=b", "shop.test:80", "shop.test", "?a=b");
-        check("http://[::1]/x", "[::1]:80", "[::1]", "/x");
-        check("http://[::1]:8080", "[::1]:8080", "[::1]:8080", "");
-        check("http://a:1,b:2/x", "a:1", "a:1", "/x");
-        check("redis://h", "h:6379", "h", "");
-        check("redis://::1/2", "[::1]:6379", "::1", "/2");
-        check("frame://h:5", "h:5", "h:5", "");
+        check("http://shop.test/cart?a=b#top", "shop.test:80", "/cart?a=b");
+        check("HTTP://shop.test:?a=b", "shop.test:80", "?a=b");
+        check("http://bücher.test:81", "xn--bcher-kva.test:81", "");
+        check("http://[::1]/x", "[::1]:80", "/x");
+        check("http://[::1]:8080", "[::1]:8080", "");
+        check("http://a:1,b:2/x", "a:1", "/x");
+        check("redis://h", "h:6379", "");
+        check("redis://::1/2", "[::1]:6379", "/2");
+        check("frame://h:5", "h:5", "");
         for wrong in ["h:1", "http://", "http://:80", "frame://h", "https://h", "redis://a%:b@h"] {
             assert!(Target::parse(wrong).is_err(), "{wrong}");
         }

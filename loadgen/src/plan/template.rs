@@ -26,6 +26,11 @@ impl Template {
         Self { pieces }
     }
 
+    /// A template that is written unchanged, even if it contains the placeholder.
+    pub(super) fn literal(bytes: &[u8]) -> Self {
+        Self { pieces: vec![bytes.into()] }
+    }
+
     pub(super) fn len(&self, key_size: usize) -> usize {
         self.pieces.iter().map(|piece| piece.len()).sum::<usize>() + (self.pieces.len() - 1) * key_size
     }

@@ -3,7 +3,6 @@
 //! already could hold up a server that serves one connection at a time. What had no response is sent again.
 
 use super::Client;
-use crate::client::cluster_routing::REDIRECTS_MAX;
 use crate::client::message::Message;
 use crate::client::request::{Reply, Request};
 use crate::measurement::ErrorKind;
@@ -12,6 +11,8 @@ use machine::{Context, Instant};
 
 /// Of due requests, those that are counted at once: as many as dials can be in flight.
 const DUE_MAX: usize = 128;
+/// The number of redirects that one request follows, as in browsers.
+const REDIRECTS_MAX: u8 = 20;
 
 impl Client {
     /// The last response of a connection, or a redirection that is followed. Returns whether the connection has ended.
@@ -41,7 +42,7 @@ impl Client {
         &mut self,
         index: u32,
         request: Request,
-        (status, to): (u16, &str),
+        (status, to): (u16, &[u8]),
         is_last: bool,
         cx: &mut impl Context<Message = Message>,
     ) {
@@ -56,8 +57,17 @@ impl Client {
             requests.write(&mut first, &self.key, number);
             first
         });
-        let next = requests.redirected(status, to, &sent).filter(|_| request.redirects < REDIRECTS_MAX);
-        let Some(bytes) = next else { return self.record_failure(ErrorKind::Redirected, &request, cx.now()) };
+        let next = match request.redirects {
+            ..REDIRECTS_MAX => requests.redirected(status, to, &sent),
+            _ => Err(format!("a request was redirected more than {REDIRECTS_MAX} times")),
+        };
+        let bytes = match next {
+            Ok(bytes) => bytes,
+            Err(reason) => {
+                self.result.record_refusal(reason.as_bytes());
+                return self.record_failure(ErrorKind::Redirected, &request, cx.now());
+            }
+        };
         if request.measured {
             let micros = cx.now().nanos_since(request.sent) / 1000;
             self.result.latencies.redirect.saturating_record(micros);

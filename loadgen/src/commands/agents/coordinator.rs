@@ -3,8 +3,8 @@
 use super::greeting::{greet, read_key};
 use super::messages::{FromAgent, PREPARE_TIMEOUT, REPLY_TIMEOUT, ToAgent, receive, send};
 use crate::measurement::Statistics;
-use crate::options::{socket_address, take_option};
-use crate::plan::{RunPlan, STATUS_UNREACHABLE};
+use crate::options::take_option;
+use crate::plan::{RunPlan, STATUS_UNREACHABLE, connect};
 use reactor::ExitError;
 use std::net::TcpStream;
 use std::time::Duration;
@@ -102,9 +102,7 @@ impl AgentConnection {
             status: STATUS_UNREACHABLE,
             sentence: format!("agent {name} cannot be reached: {why}"),
         };
-        let address = socket_address(name).map_err(unreachable)?;
-        let stream = TcpStream::connect_timeout(&address, REPLY_TIMEOUT);
-        let stream = stream.map_err(|error| unreachable(error.to_string()))?;
+        let stream = connect(name, REPLY_TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
         let mut agent = Self { name: name.to_owned(), stream, cores: 0 };
         let greeted = greet(&mut agent.stream, End::Dialler, key);
         greeted.map_err(|error| agent.error(&error.to_string()))?;

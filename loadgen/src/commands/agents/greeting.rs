@@ -2,6 +2,7 @@
 //! follows is not encrypted.
 
 use super::messages::REPLY_TIMEOUT;
+use crate::options::text_file::{decode_text, read_bytes};
 use reactor::ExitError;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -14,7 +15,9 @@ const VERSION: u16 = 1;
 
 pub(super) fn read_key(file: &Path) -> Result<Key, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("--key-file {}: {why}", file.display()));
-    let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
+    let bytes = read_bytes(file).map_err(wrong)?;
+    // A key that is text is the same however it was saved. Any other key is used unchanged.
+    let bytes = decode_text(bytes.clone()).map_or(bytes, String::into_bytes);
     Key::new(&bytes).ok_or_else(|| wrong(format!("a key has at least {KEY_MIN} bytes")))
 }
 

@@ -1,0 +1,58 @@
+//! Chooses among the addresses of a host name. `localhost` often resolves to ::1 first, where many servers do not listen, so
+//! every address is tried.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+/// Connects to the first address that accepts within `timeout`. Returns the last error if none does.
+pub(crate) fn connect(host: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
+    let mut last_error = no_address();
+    for address in host.to_socket_addrs()? {
+        match TcpStream::connect_timeout(&address, timeout) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+/// Returns the first address that accepts a connection, or the first of all if none does. Addresses of the same family as
+/// `preferred` come first. A single address is returned without connecting.
+pub(super) fn resolve(
+    host: impl ToSocketAddrs,
+    preferred: Option<IpAddr>,
+    timeout: Duration,
+) -> io::Result<SocketAddr> {
+    let mut all: Vec<_> = host.to_socket_addrs()?.collect();
+    all.sort_by_key(|address| preferred.is_some_and(|ip| ip.is_ipv4() != address.is_ipv4()));
+    match all[..] {
+        [] => Err(no_address()),
+        [only] => Ok(only),
+        [first, ..] => Ok(connect(&all[..], timeout).and_then(|stream| stream.peer_addr()).unwrap_or(first)),
+    }
+}
+
+fn no_address() -> io::Error {
+    io::Error::other("the host has no address")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    #[test]
+    fn an_address_that_refuses_is_skipped() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap();
+        // The local port of a connection is ours, and nothing listens at it.
+        let client = TcpStream::connect(open).unwrap();
+        let closed = client.local_addr().unwrap();
+        assert_eq!(resolve(&[closed, open][..], None, TIMEOUT).unwrap(), open);
+        assert_eq!(resolve(&[closed, closed][..], None, TIMEOUT).unwrap(), closed);
+        assert_eq!(connect(&[closed, open][..], TIMEOUT).unwrap().peer_addr().unwrap(), open);
+    }
+}

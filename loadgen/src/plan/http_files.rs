@@ -1,0 +1,144 @@
+//! Reads the bodies and URLs that `--body`, `--body-file` and `--urls` name.
+
+use super::http_headers::Headers;
+use super::http_url::{Site, parse_authority, request_target};
+use crate::options::HttpArgs;
+use crate::options::text_file::{UTF8_MARK, decode_utf16, is_binary, normalize_text, read_bytes, read_text};
+use std::path::Path;
+
+/// Returns the bodies that requests take in turn. The list is empty if requests have no body.
+pub(super) fn read_bodies(args: &HttpArgs, headers: &Headers) -> Result<Vec<Vec<u8>>, String> {
+    if let Some(file) = &args.body_file {
+        let lines = read_bytes(file).and_then(body_lines);
+        return lines.map_err(|why| format!("--body-file {}: {why}", file.display()));
+    }
+    let Some(body) = &args.body else { return Ok(Vec::new()) };
+    let Some(file) = body.strip_prefix('@') else { return Ok(vec![body.clone().into_bytes()]) };
+    let content_type = headers.value("Content-Type").unwrap_or_default();
+    let body = read_bytes(Path::new(file)).and_then(|bytes| whole_body(bytes, content_type));
+    Ok(vec![body.map_err(|why| format!("--body @{file}: {why}"))?])
+}
+
+fn body_lines(bytes: Vec<u8>) -> Result<Vec<Vec<u8>>, String> {
+    let text = normalize_text(bytes).map_err(|why| format!("{why}, or send it whole with --body @FILE"))?;
+    let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+    let lines: Vec<_> = lines.map(<[u8]>::to_vec).collect();
+    if lines.is_empty() { Err("the file is empty".to_owned()) } else { Ok(lines) }
+}
+
+/// Returns a file as one body. Line ends are kept, because multipart bodies depend on them.
+///
+/// Most servers reject text with a byte order mark, which editors add unasked. The mark of UTF-8 is removed. UTF-16 is refused
+/// rather than converted, because the text may declare its own encoding, as XML does.
+fn whole_body(mut bytes: Vec<u8>, content_type: &str) -> Result<Vec<u8>, String> {
+    let content_type = content_type.to_ascii_lowercase();
+    if content_type.contains("utf-16") || content_type.contains("application/octet-stream") {
+        return Ok(bytes);
+    }
+    // Random bytes can be valid UTF-16, but they rarely decode to ASCII characters.
+    let is_text = |text: String| !is_binary(text.as_bytes()) && text.bytes().any(|byte| byte.is_ascii());
+    if decode_utf16(&bytes).is_some_and(is_text) {
+        return Err("the file is UTF-16 text, which few servers accept: save it as UTF-8, or send it unchanged with a \
+                    Content-Type header that has charset=utf-16 or is application/octet-stream"
+            .to_owned());
+    }
+    if bytes.starts_with(UTF8_MARK) && !is_binary(&bytes) {
+        bytes.drain(..UTF8_MARK.len());
+    }
+    Ok(bytes)
+}
+
+/// Returns the weight and the encoded request target of each line of the file.
+pub(super) fn read_urls(file: &Path, site: &Site) -> Result<Vec<(u32, String)>, String> {
+    let urls = read_text(file).and_then(|text| parse_urls(&text, site));
+    urls.map_err(|why| format!("--urls {}: {why}", file.display()))
+}
+
+fn parse_urls(text: &str, site: &Site) -> Result<Vec<(u32, String)>, String> {
+    let mut urls = Vec::new();
+    for (index, line) in text.lines().enumerate() {
+        // A `#` begins a comment or a fragment, and neither is sent.
+        let line = line.split('#').next().unwrap_or_default().trim();
+        if !line.is_empty() {
+            urls.push(parse_url_line(line, site).map_err(|why| format!("line {}: {why}", index + 1))?);
+        }
+    }
+    match urls.iter().any(|(weight, _)| *weight > 0) {
+        true => Ok(urls),
+        false => Err("the file has no URL with a weight above 0".to_owned()),
+    }
+}
+
+fn parse_url_line(line: &str, site: &Site) -> Result<(u32, String), String> {
+    let weighted = line.split_once(char::is_whitespace);
+    let weighted = weighted.and_then(|(weight, url)| Some((weight.parse().ok()?, url.trim_start())));
+    let (weight, url) = weighted.unwrap_or((1, line));
+    let path = match url.split_once("://") {
+        _ if url.starts_with('/') => url,
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => {
+            let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+            if host.contains('@') {
+                return Err("give the user and the password in the target, not in this file".to_owned());
+            }
+            if site.host_for(&parse_authority(host)?, site.first_host()).is_none() {
+                let target = site.default_host();
+                return Err(format!(
+                    "{host} is neither the target, {target}, nor the name in its Host header"
+                ));
+            }
+            path
+        }
+        _ => {
+            return Err(
+                "write a path or an http:// URL, optionally after an integer weight: 3 /cart".to_owned()
+            );
+        }
+    };
+    Ok((weight, request_target(path)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_have_weights_and_belong_to_the_target() {
+        let site = Site::new("h:1", ([127, 0, 0, 1], 1).into(), Some("shop.test")).unwrap();
+        let text = "# ours\n/\n3\t/cart?a=b # often\n2 HTTP://H:1\n/ä ö\nhttp://shop.test/{key}#top\n";
+        let expected = [(1, "/"), (3, "/cart?a=b"), (2, "/"), (1, "/%C3%A4%20%C3%B6"), (1, "/{key}")];
+        assert_eq!(
+            parse_urls(text, &site).unwrap(),
+            expected.map(|(weight, path)| (weight, path.to_owned()))
+        );
+        for wrong in
+            ["", "0 /", "x /", "cart", "http://other/", "http://h:12/", "https://h:1/", "http://a@h:1/"]
+        {
+            assert!(parse_urls(wrong, &site).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn each_line_of_a_body_file_is_a_body() {
+        for bytes in [&b"a\rb\r"[..], b"\xef\xbb\xbfa\r\n \r\nb", b"\xff\xfea\0\r\0\n\0b\0"] {
+            assert_eq!(body_lines(bytes.to_vec()).unwrap(), [b"a", b"b"]);
+        }
+        assert_eq!(body_lines(b"caf\xe9\n".to_vec()).unwrap(), [b"caf\xe9"]);
+        assert!(body_lines(b"a\0\n\0".to_vec()).unwrap_err().contains("UTF-16"));
+    }
+
+    #[test]
+    fn a_whole_body_is_unchanged_unless_it_is_text_with_a_byte_order_mark() {
+        let (utf8, utf16) = (b"\xef\xbb\xbf{}\r\n", b"\xff\xfe{\0}\0");
+        assert_eq!(whole_body(utf8.to_vec(), "application/json").unwrap(), b"{}\r\n");
+        assert!(whole_body(utf16.to_vec(), "application/json").unwrap_err().contains("UTF-16"));
+        for (bytes, content_type) in [
+            (&utf16[..], "text/xml; charset=UTF-16"),
+            (utf8, "application/octet-stream"),
+            (b"a\rb\r\n", ""),
+            (b"\xff\xfe\0\x01\r\n", ""),
+            (b"\xef\xbb\xbf\0\r\n", ""),
+        ] {
+            assert_eq!(whole_body(bytes.to_vec(), content_type).unwrap(), bytes);
+        }
+    }
+}
