@@ -60,8 +60,8 @@ def press(browser, key):
         browser.ask("Input.dispatchKeyEvent", type=kind, key=key)
 
 
-def screen(browser, width, light="light"):
-    size = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500}
+def screen(browser, width, light="light", height=900):
+    size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500}
     browser.ask("Emulation.setDeviceMetricsOverride", **size)
     browser.ask("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": light}])
 
@@ -226,6 +226,29 @@ def test_a_large_ring_has_its_units_apart_and_says_when_a_wave_is_too_long():
         click(browser, "finn")
         browser.until("document.getElementById('now').textContent.includes('too many')", "it says why")
         assert browser.value("document.getElementById('which').value") == "", "Next would go through the echo"
+
+
+def test_the_picture_and_its_controls_are_visible_without_scrolling():
+    hidden = """%s.filter(id => {
+      const box = document.getElementById(id).getBoundingClientRect();
+      const covers = y => document.getElementById(id).contains(document.elementFromPoint(box.left + box.width / 2, y));
+      return !covers(box.top + 2) || !covers(box.bottom - 2);
+    })"""
+    controls = ["echo", "back", "play", "next"]
+    with eight() as net, Browser() as browser:
+        for width, height, visible in [
+            (1366, 768, [*controls, "net", "now", "kill"]),
+            (1280, 600, [*controls, "net", "now"]),
+            (1024, 700, [*controls, "net", "now"]),
+            (390, 740, [*controls, "net"]),
+            (360, 560, controls),
+        ]:
+            screen(browser, width, height=height)
+            run_echo(browser, net)
+            for _ in range(3):
+                assert browser.value(hidden % visible) == [], (width, height, browser.value(hidden % visible))
+                click(browser, "next")
+            browser.picture(f"window-{width}x{height}.png")
 
 
 def test_nothing_overlaps_or_is_cut_off():
