@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 import time
+import urllib.request
 
 from _server import run
 from _waves import WAIT_SECONDS_MAX, Waves, is_alive, kill, message, names, units_of, within
@@ -77,6 +78,52 @@ def test_a_client_at_a_units_socket_asks_for_an_echo_and_gets_its_tree():
                 assert told["payload"]["name"] == "unit-3", told
 
     each(check)
+
+
+def test_an_echo_with_our_own_socket_as_sender_reaches_each_viewer_once():
+    def check(net):
+        port = net.at.rsplit(":", 1)[1]
+        with net.socket() as viewer, net.socket() as other, net.socket(net.ports[3]) as unit:
+            for number, (asker, host) in enumerate([(unit, "localhost"), (viewer, "127.0.0.1"), (unit, "127.0.0.1")]):
+                asker.send(json.dumps({"route": "echo", "sender": f"ws://{host}:{port}/ws", "purpose": str(number)}))
+                for socket in {asker, viewer, other}:
+                    tree = message(socket)
+                    assert (tree["purpose"], names(tree["payload"])) == (str(number), ALL), tree
+            # The tree must also arrive when the asker does not wait for it.
+            unit.send(json.dumps({"route": "echo", "sender": f"ws://localhost:{port}/ws", "purpose": "last"}))
+            unit.close()
+            assert message(viewer)["purpose"] == "last"
+
+    each(check)
+    with Waves("--balancer", "none", "--receiver-hosts", "127.0.0.1") as net:
+        check(net)
+
+
+def test_counters_never_decrease():
+    def counters(net):
+        with urllib.request.urlopen(f"http://{net.at}/metrics", timeout=WAIT_SECONDS_MAX) as page:
+            lines = page.read().decode().splitlines()
+        kinds = dict(line.split()[2:4] for line in lines if line.startswith("# TYPE "))
+        samples = [line.rsplit(" ", 1) for line in lines if line and not line.startswith("#")]
+        return {name: float(value) for name, value in samples if kinds.get(name.split("{")[0]) == "counter"}
+
+    def check(net, replaces):
+        first, second = net.ports[:2]
+        steps = [f"/tasks?unit={second}&count=5", "/waves?algorithm=finn&purpose=tasks", f"/kill?unit={second}"]
+        steps += ["/waves", f"/revive?unit={second}", f"/cut?a={first}&b={second}", "/waves"]
+        before = counters(net)
+        for step in steps + ["/topology"] * replaces:
+            request = urllib.request.Request(f"http://{net.at}{step}", b'{"name":"a"}' * (step == "/topology"))
+            urllib.request.urlopen(request, timeout=WAIT_SECONDS_MAX).close()
+            net.get("/echo")
+            after = counters(net)
+            assert [name for name in before if after.get(name, -1) < before[name]] == [], (step, before, after)
+            before = after
+        assert sum(value for name, value in before.items() if name.startswith("waves_over_total")) > 0, before
+
+    for options in BOTH:
+        with Waves(*options, "--edge-timeout", "300ms") as net:
+            check(net, "--processes" not in options)
 
 
 def test_nonsense_at_a_socket_costs_nobody_anything():

@@ -16,10 +16,10 @@ mod websocket;
 pub(crate) use websocket::MemberMessage;
 
 use crate::config::Config;
-use crate::message::{Cx, Message, Recipient, ReplyTo};
+use crate::message::{COORDINATOR, Cx, Message, Recipient, ReplyTo};
 use crate::topology::{NetworkState, UnitId};
 use crate::wave::WaveId;
-use askers::{Asked, Asker};
+use askers::{Asked, Asker, Destination};
 use load_query::LoadQuery;
 use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, ListenerId, Rng, Seed};
 use receivers::Deliveries;
@@ -65,6 +65,10 @@ pub(crate) struct Api {
     pub(crate) deliveries: Deliveries,
     /// Hosts besides this one where programs may wait for results.
     receiver_hosts: Vec<Box<str>>,
+    /// The names of this machine.
+    host_names: Vec<Box<str>>,
+    /// The ports of the balancer's interface.
+    balancer_ports: Vec<u16>,
     /// Where this network listens, on all cores.
     addresses: Vec<SocketAddr>,
     /// Picks units for tasks that name none.
@@ -89,6 +93,8 @@ impl Api {
             last_asker: 0,
             deliveries: Deliveries::new(seed.stream("nonces")),
             receiver_hosts: config.receiver_hosts.clone(),
+            host_names: config.host_names.clone(),
+            balancer_ports: config.http.iter().map(SocketAddr::port).collect(),
             addresses: config.http.iter().chain(&config.units).copied().collect(),
             rng: seed.stream("balance"),
             is_multiprocess: config.is_multiprocess,
@@ -99,8 +105,11 @@ impl Api {
 
     /// Listens for the balancer on every core, and for each unit on its own core.
     pub(crate) fn listen(&mut self, config: &Config, network: &NetworkState, cx: &mut impl Cx) {
-        for at in &config.http {
-            self.listeners.insert(cx.listen(Address::Ip(*at)), None);
+        let is_unit_process = self.is_multiprocess && cx.core() != COORDINATOR;
+        if !is_unit_process {
+            for at in &config.http {
+                self.listeners.insert(cx.listen(Address::Ip(*at)), None);
+            }
         }
         for (unit, at) in config.units.iter().enumerate() {
             let unit = UnitId(unit as u32);
@@ -186,7 +195,9 @@ impl Api {
                 (Asked::Request(RequestId::from_bits(id)), String::new())
             }
             Recipient::Asker(number) => match self.askers.get(&number) {
-                Some(Asker { by, receiver: Err(sentence), .. }) => (*by, format!("; {sentence}")),
+                Some(Asker { by, destination: Destination::Refused(sentence), .. }) => {
+                    (*by, format!("; {sentence}"))
+                }
                 Some(Asker { by, .. }) => (*by, String::new()),
                 None => return,
             },

@@ -20,34 +20,52 @@ pub(super) enum Asked {
     Socket(ConnId),
 }
 
+/// Where the tree is sent, besides to the asker.
+#[derive(Debug)]
+pub(super) enum Destination {
+    /// The text is not an address, or it is the address of a unit.
+    Nowhere,
+    /// The address is the balancer's own `/ws`, so the tree goes to all WebSockets that are connected there.
+    Viewers,
+    /// Another program waits at the address.
+    Program(Receiver),
+    /// The address may not be dialled, for this reason.
+    Refused(String),
+}
+
 #[derive(Debug)]
 pub(super) struct Asker {
     pub(super) by: Asked,
-    /// As [`Api::receiver`] has found it.
-    pub(super) receiver: Result<Option<Receiver>, String>,
+    /// The result of [`Api::destination`] for the address that the asker named.
+    pub(super) destination: Destination,
     /// Comes back with the tree, as it was sent.
     pub(super) purpose: String,
 }
 
 impl Api {
-    /// The foreign program that waits at an address. None for what is no address, and for this network's own.
-    ///
-    /// # Errors
-    /// A sentence, when the address is not dialled for who asks by this connection.
-    pub(super) fn receiver(&self, text: &str, asked_by: ConnId) -> Result<Option<Receiver>, String> {
-        let Some(receiver) = Receiver::parse(text) else { return Ok(None) };
-        if receiver.is_on(&self.receiver_hosts) {
-            return Ok(Some(receiver));
+    /// Decides what an address means when it is named on the connection `asked_by`.
+    pub(super) fn destination(&self, text: &str, asked_by: ConnId) -> Destination {
+        let Some(receiver) = Receiver::parse(text) else { return Destination::Nowhere };
+        let is_listed = receiver.is_on(&self.receiver_hosts);
+        // This machine may have names that it does not know, so with one of our ports only a listed host is another one.
+        let is_here = !is_listed || receiver.is_local(&self.addresses) || receiver.is_on(&self.host_names);
+        if is_here && self.balancer_ports.contains(&receiver.port()) {
+            return Destination::Viewers;
+        }
+        if is_listed {
+            return Destination::Program(receiver);
         }
         if self.addresses.iter().any(|own| own.port() == receiver.port()) {
-            return Ok(None);
+            return Destination::Nowhere;
         }
         // Others would reach by us what only this machine may.
         let is_local = self.connections.get(&asked_by).is_some_and(|asker| asker.is_local);
         if is_local && receiver.is_local(&self.addresses) {
-            return Ok(Some(receiver));
+            return Destination::Program(receiver);
         }
-        Err(format!("{text} is not dialled: `waves up --receiver-hosts` names the hosts that are"))
+        Destination::Refused(format!(
+            "{text} is not dialled: `waves up --receiver-hosts` names the hosts that are"
+        ))
     }
 
     /// Starts an echo at a unit for somebody who waits for its tree.
@@ -70,13 +88,20 @@ impl Api {
 
     /// The tree has come for that asker.
     pub(super) fn answer_asker(&mut self, number: u64, tree: &[u8], cx: &mut impl Cx) {
-        let Some(Asker { by, receiver, purpose }) = self.askers.remove(&number) else { return };
+        let Some(Asker { by, destination, purpose }) = self.askers.remove(&number) else { return };
         let (tree, purpose) = (String::from_utf8_lossy(tree), json!(purpose));
         let text = format!("{{\"route\":\"echo_back\",\"payload\":{tree},\"purpose\":{purpose}}}");
-        if let Ok(Some(receiver)) = receiver {
-            self.deliveries.send(&receiver, text.clone(), cx);
+        if let Destination::Program(receiver) = &destination {
+            self.deliveries.send(receiver, text.clone(), cx);
         }
         match by {
+            Asked::Socket(conn) if matches!(destination, Destination::Viewers) => {
+                // An asker that is itself a viewer receives the broadcast.
+                if !self.sockets.contains(&conn) {
+                    self.server.send_text(conn, &text, cx);
+                }
+                broadcast(text, cx);
+            }
             Asked::Socket(conn) => drop(self.server.send_text(conn, &text, cx)),
             // As the results of all waves that are started so.
             Asked::Request(_) => broadcast(format!("{{\"route\":\"echo_back\",\"payload\":{tree}}}"), cx),

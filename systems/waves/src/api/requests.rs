@@ -1,6 +1,6 @@
 //! Requests: each is checked here and sent to the core that carries it out.
 
-use super::askers::{Asked, Asker};
+use super::askers::{Asked, Asker, Destination};
 use super::load_query::Question;
 use super::routes::Endpoint;
 use super::{Api, Interface, LIVE_EVENTS, reply_here};
@@ -91,14 +91,14 @@ impl Api {
     /// it at the address `receiver`, if that is dialled. An address of this network's own names the unit that starts.
     fn broadcast_echo(&mut self, request: &Request<'_>, network: &NetworkState, cx: &mut impl Cx) {
         let address = request.query().get("receiver").unwrap_or_default();
-        let receiver = self.receiver(&address, request.id.conn());
-        if let Ok(None) = receiver {
+        let destination = self.destination(&address, request.id.conn());
+        if let Destination::Nowhere | Destination::Viewers = destination {
             let unit = named_unit(request, "receiver", network);
             return self.start_wave(request, unit, (Algorithm::Echo, Purpose::Status), network, cx);
         }
         let Some(unit) = network.alive().next() else { return self.refuse_unit(request.id, cx) };
         let (by, purpose) = (Asked::Request(request.id), Purpose::Status.name().to_owned());
-        self.start_echo(unit, Asker { by, receiver, purpose }, network, cx);
+        self.start_echo(unit, Asker { by, destination, purpose }, network, cx);
     }
 
     /// Starts a wave at a unit. The request is answered when the wave has started, or with its result.

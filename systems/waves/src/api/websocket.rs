@@ -34,10 +34,10 @@ impl Api {
         match (value.get("route").and_then(Value::as_str), unit) {
             (Some("echo"), Some(unit)) => {
                 let word = |key: &str| value.get(key).and_then(Value::as_str);
-                let receiver = self.receiver(word("sender").unwrap_or_default(), conn);
+                let destination = self.destination(word("sender").unwrap_or_default(), conn);
                 let purpose = word("purpose").filter(|purpose| purpose.len() <= NAME_MAX);
                 let purpose = purpose.unwrap_or(Purpose::Status.name()).to_owned();
-                let asker = Asker { by: Asked::Socket(conn), receiver, purpose };
+                let asker = Asker { by: Asked::Socket(conn), destination, purpose };
                 self.start_echo(unit, asker, network, cx);
             }
             (Some("finn"), Some(unit)) => {

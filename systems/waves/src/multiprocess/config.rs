@@ -19,7 +19,7 @@ pub type Key = [u8; 16];
 /// What a process is configured with.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
-    /// The configuration of the network. Only the balancer's process uses `http`.
+    /// The configuration of the network. Only the balancer's process listens at `http`.
     pub config: Config,
     /// The number of the process: 0 is the balancer and starts the others, `n + 1` is unit `n`.
     pub member: u16,
@@ -62,6 +62,7 @@ impl MemberConfig {
             "key": self.key,
             "ip": self.ip.to_string(),
             "balancer": self.balancer_at.to_string(),
+            "http": config.http,
             "topology": file::write(&config.network),
             "max_cpu": config.settings.max_cpu,
             "task_time_us": micros(config.settings.task_time),
@@ -104,7 +105,7 @@ impl MemberConfig {
                 wave_max: span("wave_max_us")?,
                 ..WaveLimits::default()
             },
-            http: Vec::new(),
+            http: serde_json::from_value(value.get("http")?.clone()).ok()?,
             units: network.units().iter().map(|spec| SocketAddr::new(ip, spec.port)).collect(),
             origins: serde_json::from_value(value.get("origins")?.clone()).ok()?,
             tokens: serde_json::from_value(value.get("tokens")?.clone()).ok()?,

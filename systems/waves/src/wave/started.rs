@@ -12,7 +12,7 @@ use super::counts::WaveCounts;
 use super::info::{Algorithm, WaveId, WaveInfo};
 use super::limits::WaveLimits;
 use super::missing;
-use super::monitor::{evaluate, messages_max};
+use super::monitor::{Verdict, evaluate, messages_max};
 use super::result::{Decision, Missing};
 use crate::message::ReplyTo;
 use crate::topology::partition::ComponentSize;
@@ -282,7 +282,13 @@ impl StartedWave {
             self.missing = missing::find(&self.network, wave.initiator, &self.decided, &[]);
         }
         let WaveInfo { algorithm, purpose, started_at } = self.info;
-        let verdicts = evaluate(algorithm, self.reach, self.is_intact(intact_version), &self.sum);
+        let mut verdicts = evaluate(algorithm, self.reach, self.is_intact(intact_version), &self.sum);
+        // The monitors see only the initiator's component, but dependence is a statement about all units.
+        if verdicts.dependence == Verdict::Satisfied
+            && (self.reach.units as usize) < self.network.units().len()
+        {
+            verdicts.dependence = Verdict::NotGuaranteed;
+        }
         let took_us = self.decided_at.map(|at| at.nanos_since(started_at) / 1000);
         let took_us = took_us.map_or("null".to_owned(), |us| us.to_string());
         let mut json = format!(

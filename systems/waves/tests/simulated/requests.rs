@@ -75,6 +75,12 @@ fn check_missing(links: &[(u32, u32)], changes: &[&str], missing: &[u32]) {
         let found: Vec<Value> = found.iter().map(|each| each[1].clone()).collect();
         assert_eq!(json!(found), json!(missing), "{wave}: {report}");
         assert_eq!((&report["units"], &report["of"]), (&json!(6 - missing.len()), &json!(6)), "{wave}");
+        // After a failure that loses no unit, either verdict is possible.
+        if !missing.is_empty() {
+            assert_eq!(report["dependence"], "excused", "{wave}: {report}");
+        } else if changes.is_empty() {
+            assert_eq!(report["dependence"], "held", "{wave}: {report}");
+        }
     }
 }
 
