@@ -25,6 +25,9 @@ const LATECOMERS: Duration = Duration::from_millis(200);
 /// How often containers and networks are listed before the sweep gives up on those that remain.
 const ROUNDS_MAX: usize = 25;
 
+/// Containers that appear after this many rounds belong to a balancer that is running.
+const LATECOMER_ROUNDS: usize = 10;
+
 /// Bytes of an answer.
 const ANSWER_MAX: u64 = 4 << 20;
 
@@ -46,21 +49,29 @@ impl Sweep {
     pub fn run(&self) -> Result<(usize, usize), ExitError> {
         let filter = escaped(&json!({ "label": [format!("{LABEL}={}", self.network)] }).to_string());
         let list = format!("/containers/json?all=true&filters={filter}");
-        let containers = self.remove_all(&list, |id| format!("/containers/{id}?force=true&v=true"));
+        let containers =
+            self.remove_all(&list, LATECOMER_ROUNDS, |id| format!("/containers/{id}?force=true&v=true"));
+        // A network that appears after the first round belongs to the next balancer.
         let networks =
-            self.remove_all(&format!("/networks?filters={filter}"), |id| format!("/networks/{id}"));
+            self.remove_all(&format!("/networks?filters={filter}"), 1, |id| format!("/networks/{id}"));
         Ok((containers?, networks?))
     }
 
-    /// Deletes the objects in `list` until the list is empty, and returns their number.
+    /// Deletes the objects that appear in `list` during the first `open_rounds` rounds, and returns their number.
     ///
     /// The engine answers 409 while a container is already being removed, and refuses to remove a network that such a container
     /// is still attached to. A refusal therefore counts only if the object is still there in the last round.
-    fn remove_all(&self, list: &str, path_of: impl Fn(&str) -> String) -> Result<usize, ExitError> {
+    fn remove_all(
+        &self,
+        list: &str,
+        open_rounds: usize,
+        path_of: impl Fn(&str) -> String,
+    ) -> Result<usize, ExitError> {
         let mut seen = BTreeSet::new();
         let mut failure = None;
         for round in 0..ROUNDS_MAX {
-            let ids = self.ids(list)?;
+            let mut ids = self.ids(list)?;
+            ids.retain(|id| round < open_rounds || seen.contains(id));
             if ids.is_empty() && round > 0 {
                 return Ok(seen.len());
             }
@@ -129,7 +140,8 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     /// Sweeps a mock engine with the containers `a1`, `a2` and the network `b1`. Each object is refused with 409 as many times
-    /// as `refusals` says. Returns the outcome and the objects that remain.
+    /// as `refusals` says. When `b1` is gone, another balancer creates the network `b2`. Returns the outcome and the objects
+    /// that remain.
     fn sweep(refusals: [usize; 3]) -> (Result<(usize, usize), ExitError>, Vec<&'static str>) {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("engine");
@@ -164,20 +176,22 @@ mod tests {
             objects[index].1 -= 1;
             return (409, json!({ "message": "in progress" }));
         }
-        objects.remove(index);
+        if objects.remove(index).0 == "b1" {
+            objects.push(("b2", 0));
+        }
         (200, Value::Null)
     }
 
     #[test]
     fn refusals_are_retried_and_each_object_is_counted_once() {
         let (outcome, left) = sweep([2, 0, 1]);
-        assert_eq!((outcome.ok(), left), (Some((2, 1)), vec![]));
+        assert_eq!((outcome.ok(), left), (Some((2, 1)), vec!["b2"]));
     }
 
     #[test]
     fn a_container_that_stays_is_reported_after_the_others_are_removed() {
         let (outcome, left) = sweep([usize::MAX, 0, 0]);
         assert!(outcome.is_err_and(|error| error.sentence.contains("409: in progress")));
-        assert_eq!(left, ["a1"]);
+        assert_eq!(left, ["a1", "b2"]);
     }
 }
