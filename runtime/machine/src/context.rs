@@ -4,6 +4,7 @@ use crate::blob::Blob;
 use crate::blob_store::BlobRequest;
 use crate::closing::Progress;
 use crate::event::{Address, Command, Dial, Signal, User};
+use crate::forward::ForwardedCall;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
 use crate::reply_queue::{Piece, Ticket};
 use crate::rng::Seed;
@@ -15,7 +16,7 @@ use std::net::SocketAddr;
 /// The handle by which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends messages.
 ///
 /// Nothing here fails or waits: what comes of a request is told by a later event. What is requested of a connection that is
-/// gone, or was closed, is dropped.
+/// gone, was closed, or belongs to another core is dropped.
 pub trait Context {
     /// What the cores of the service send to each other.
     type Message;
@@ -120,6 +121,9 @@ pub trait Context {
     }
 
     /// Makes a connection; `on_open` or `on_close` follows. It can be written to at once.
+    ///
+    /// Every address of a name is tried. The next attempt starts when one fails or after at most 250 ms, and the first
+    /// connection that is established is used.
     fn dial(&mut self, dial: Dial) -> ConnId;
 
     /// Looks a host's name up; `on_resolved` follows with the ticket, which the service picks, and with every address or the
@@ -171,6 +175,25 @@ pub trait Context {
     /// What every way of sending comes to.
     #[doc(hidden)]
     fn send_parts(&mut self, to: Peer, message: &Self::Message, blob: Option<Blob>);
+
+    /// The same as [`shard`](Self::shard) if this context can [forward calls](Self::forward_call), or else `None`.
+    #[doc(hidden)]
+    fn forwarding_shard(&self) -> Option<ShardInfo> {
+        None
+    }
+
+    /// Passes a component's call to the core that owns its connection.
+    #[doc(hidden)]
+    fn forward_call(&mut self, call: ForwardedCall) {
+        let _ = call;
+    }
+
+    /// In `on_timer`, takes the forwarded call that caused the event, if `is_own` accepts its connection.
+    #[doc(hidden)]
+    fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
+        let _ = is_own;
+        None
+    }
 
     /// How many bytes can be sent to that core before too many wait. A service that sends without being asked looks here
     /// first, and leaves the rest to a timer.

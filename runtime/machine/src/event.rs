@@ -147,8 +147,9 @@ pub enum StorageEvent {
     /// happened to the log. What is written before the service calls `abort_snapshot` is thrown away: it would be half a
     /// snapshot.
     SnapshotAborted,
-    /// There is no room. What was appended waits and is tried again; append nothing more before a `LogDurable` says that
-    /// there is room again.
+    /// The disk is full. Appended records wait in memory and are retried; the next `LogDurable` reports that there is room
+    /// again. Refuse writes until then. If a service appends another 16 MiB instead, its core stops reading from all
+    /// connections until there is room.
     DiskFull,
     /// The disk failed. What was not `LogDurable` may be lost, and nothing will be written until a restart.
     DiskFailed,

@@ -82,7 +82,10 @@ impl fmt::Debug for Key {
     }
 }
 
-/// A connection of this core: accepted, dialled, or a child's pipe. Not used again after its end.
+/// A connection: accepted, dialled, or a child's pipe. The id is not used again after its end.
+///
+/// Ids are unique among the cores of a process, so an id that was sent to another core never names a connection there. It has no
+/// meaning in another process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub Key);
 
@@ -91,6 +94,13 @@ impl ConnId {
     #[must_use]
     pub const fn index(self) -> usize {
         self.0.index as usize
+    }
+
+    /// The core that owns this connection, in a process with that many cores. See [`Slab::of_core`](crate::Slab::of_core).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn core(self, cores: u16) -> CoreId {
+        CoreId((self.0.generation.saturating_sub(1) % cores as u32) as u16)
     }
 
     /// As a number, for a message that another core will answer.

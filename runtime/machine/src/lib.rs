@@ -11,11 +11,15 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod address_race;
 pub mod blob;
 pub mod blob_store;
 pub mod closing;
 pub mod context;
 pub mod event;
+#[doc(hidden)]
+pub mod forward;
 pub mod id;
 pub mod input;
 pub mod message;
@@ -61,8 +65,9 @@ pub use timing::{Event, EventTiming};
 /// What the kernel had already handed over when the pause was asked for; both worlds hold to it.
 pub const READ_SLACK: usize = 256 * 1024;
 
-/// The most [messages](Context::send) that one event may send.
+/// The most [messages](Context::send) that one event should send.
 ///
-/// Both worlds assert it. What needs more is cut into pieces, continued by a timer. With it, what one turn can add to the queue
-/// of another core is bounded, and so is the memory behind the promise that sending never fails.
+/// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues. More
+/// messages are still delivered, because a client that sends many requests at once must not be able to end the program. A
+/// simulation made by `Simulation::new` asserts this bound.
 pub const FANOUT_MAX: usize = 4096;

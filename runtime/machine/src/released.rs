@@ -8,6 +8,7 @@ use crate::event::{
     Address, ChildEvent, Command, Dial, DisconnectReason, LinkEvent, Listening, Opened, Recovered, Signal,
     StorageEvent, User,
 };
+use crate::forward::ForwardedCall;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, NodeId, Peer, TimerId};
 use crate::input::Input;
 use crate::message::{Archived, Message};
@@ -467,6 +468,7 @@ outbox! {
         user(conn: ConnId) -> User => user { User::Own }
         lane_room(core: CoreId) -> usize => core_queue_free;
         save_room() -> usize => snapshot_bytes_free { usize::MAX }
+        forwarding_seat() -> Option<Seat> => forwarding_shard { None }
     }
     &mut self {
         write(conn: ConnId, bytes: &[u8]) => write;
@@ -486,6 +488,8 @@ outbox! {
         reread() => reload_config {}
         gather(ticket: Ticket) => collect_metrics;
         drained() => shutdown_complete;
+        pass_call(call: ForwardedCall) => forward_call {}
+        take_passed_call(is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> => take_forwarded_call { None }
     }
 }
 

@@ -2,13 +2,16 @@
 //! place that was left gets a new generation, so that a late completion for an old tenant finds nobody instead
 //! of somebody else.
 
-use crate::id::Key;
+use crate::id::{Key, ShardInfo};
 
 /// Things by [`Key`].
 #[derive(Debug, Clone)]
 pub struct Slab<T> {
     places: Vec<Place<T>>,
     free: Vec<u32>,
+    /// Generations are `first`, `first + step`, and so on.
+    first: u32,
+    step: u32,
 }
 
 #[derive(Debug, Clone)]
@@ -19,7 +22,7 @@ struct Place<T> {
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { places: Vec::new(), free: Vec::new() }
+        Self { places: Vec::new(), free: Vec::new(), first: 1, step: 1 }
     }
 }
 
@@ -30,6 +33,12 @@ impl<T> Slab<T> {
         Self::default()
     }
 
+    /// An empty slab whose keys differ from those of the same slab on every other core of the node.
+    #[must_use]
+    pub fn of_core(shard: ShardInfo) -> Self {
+        Self { first: u32::from(shard.core.0) + 1, step: u32::from(shard.cores), ..Self::default() }
+    }
+
     /// Puts `tenant` in a free place. At most 2^32 - 1 places.
     pub fn insert(&mut self, tenant: T) -> Key {
         if let Some(index) = self.free.pop() {
@@ -38,8 +47,8 @@ impl<T> Slab<T> {
             return Key { index, generation: place.generation };
         }
         let index = u32::try_from(self.places.len()).expect("fewer than 2^32 tenants");
-        self.places.push(Place { generation: 1, tenant: Some(tenant) });
-        Key { index, generation: 1 }
+        self.places.push(Place { generation: self.first, tenant: Some(tenant) });
+        Key { index, generation: self.first }
     }
 
     /// The key that the next [`Slab::insert`] will give.
@@ -47,7 +56,7 @@ impl<T> Slab<T> {
     pub fn next_key(&self) -> Key {
         match self.free.last() {
             Some(&index) => Key { index, generation: self.places[index as usize].generation },
-            None => Key { index: self.places.len() as u32, generation: 1 },
+            None => Key { index: self.places.len() as u32, generation: self.first },
         }
     }
 
@@ -56,7 +65,7 @@ impl<T> Slab<T> {
         let place =
             self.places.get_mut(key.index as usize).filter(|place| place.generation == key.generation)?;
         let tenant = place.tenant.take()?;
-        place.generation = place.generation.wrapping_add(1).max(1);
+        place.generation = place.generation.checked_add(self.step).unwrap_or(self.first);
         self.free.push(key.index);
         Some(tenant)
     }
@@ -132,6 +141,23 @@ mod tests {
         assert_eq!(slab.remove(first), None);
         assert_eq!(slab.get(second), Some(&"second"));
         assert_eq!(slab.len(), 1);
+    }
+
+    #[test]
+    fn keys_identify_their_core_also_when_the_generation_wraps() {
+        use crate::id::{ConnId, CoreId, NodeId};
+        for core in (0..3).map(CoreId) {
+            let mut slab = Slab::of_core(ShardInfo { node: NodeId(0), core, cores: 3 });
+            let first = slab.insert(());
+            slab.remove(first);
+            slab.places[0].generation += (u32::MAX / 3 - 3) * 3;
+            for _ in 0..6 {
+                let key = slab.insert(());
+                assert_eq!(ConnId(key).core(3), core, "{key:?}");
+                slab.remove(key);
+            }
+            assert!(slab.next_key().generation < 100);
+        }
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub struct ClusterConfig {
     pub at: SocketAddr,
     /// The version of the messages between nodes of this system.
     pub version: u16,
-    /// Every other node and where it accepts links.
+    /// Every other node and where it accepts links. A node may be listed with several addresses, which are all tried.
     pub nodes: Vec<(NodeId, SocketAddr)>,
     /// What a node must know to be one of ours; without it, whoever reaches the port is believed.
     pub key: Option<Key>,
@@ -52,7 +52,7 @@ pub(crate) struct Links {
 
 struct DialledLink {
     node: NodeId,
-    at: SocketAddr,
+    addresses: Vec<SocketAddr>,
     conn: Option<ConnId>,
     is_up: bool,
     /// Whether the next handshake has a number, which the first release refuses.
@@ -83,9 +83,11 @@ struct Handshake {
 impl Links {
     pub(crate) fn new(system: &'static str, config: Option<ClusterConfig>, warn: fn(&str)) -> Self {
         let nodes = config.as_ref().map_or(&[][..], |config| &config.nodes);
-        let dialled = nodes.iter().map(|&(node, at)| DialledLink {
+        let mut addresses = BTreeMap::<NodeId, Vec<SocketAddr>>::new();
+        nodes.iter().for_each(|(node, at)| addresses.entry(*node).or_default().push(*at));
+        let dialled = addresses.into_iter().map(|(node, addresses)| DialledLink {
             node,
-            at,
+            addresses,
             conn: None,
             is_up: false,
             is_numbered: true,

@@ -21,7 +21,7 @@ use connection::{Connection, State};
 pub(crate) use connection::{Kind, Owner};
 pub(crate) use input_buffer::InputBuffer;
 use machine::id::Key;
-use machine::{ConnId, Instant, Progress, Slab, User};
+use machine::{ConnId, Instant, Progress, ShardInfo, Slab, User};
 use rx_timestamps::RxTimestamps;
 pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -33,6 +33,8 @@ const SPARE_BUFFER_BYTES_MAX: usize = 64 * 1024;
 #[derive(Default)]
 pub(crate) struct Connections {
     table: Slab<Connection>,
+    /// Connect requests that the kernel has not completed.
+    attempts: Slab<dial::Attempt>,
     /// Those to be flushed at the end of the turn.
     pub(crate) dirty: Vec<ConnId>,
     /// Those whose receive ended for want of buffers.
@@ -48,8 +50,9 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(with_rx_timestamps: bool) -> Self {
-        Self { rx_timestamps: with_rx_timestamps.then(RxTimestamps::new), ..Self::default() }
+    pub(crate) fn new(shard: ShardInfo, with_rx_timestamps: bool) -> Self {
+        let rx_timestamps = with_rx_timestamps.then(RxTimestamps::new);
+        Self { table: Slab::of_core(shard), rx_timestamps, ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -4,7 +4,7 @@
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
 use crate::config::Limits;
-use crate::connections::{Connections, Owner};
+use crate::connections::Connections;
 use crate::cores::channels::CoreChannels;
 use crate::io_uring::Ring;
 use crate::lifecycle::CoreLifecycle;
@@ -14,11 +14,12 @@ use crate::stall_detector::StallDetector;
 use crate::supervisor::children::Children;
 use crate::timers::RuntimeTimers;
 use crate::wal::storage::Storage;
+use machine::forward::ForwardedCall;
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
-    DisconnectReason, Event, EventTiming, FANOUT_MAX, Instant, LinkEvent, ListenerId, Listening, LogPosition,
-    Message, Metrics, NodeId, Now, Opened, Peer, Progress, Seed, Service, ShardInfo, Signal, StorageEvent,
-    Ticket, TimerId, Timers, User,
+    DisconnectReason, Event, EventTiming, Instant, LinkEvent, ListenerId, Listening, LogPosition, Message,
+    Metrics, NodeId, Now, Opened, Peer, Progress, Seed, Service, ShardInfo, Signal, StorageEvent, Ticket,
+    TimerId, Timers, User,
 };
 use socket2::SockRef;
 use std::collections::VecDeque;
@@ -49,8 +50,8 @@ pub(crate) struct CoreContext<M> {
     pub(crate) lifecycle: CoreLifecycle,
     pub(crate) counters: Counters,
     pub(crate) stall_detector: StallDetector,
-    /// Messages that the event at hand has sent.
-    pub(crate) fanout: usize,
+    /// The call from another core that the current event delivers.
+    pub(crate) forwarded_call: Option<ForwardedCall>,
     pub(crate) message: PhantomData<fn(M)>,
 }
 
@@ -95,7 +96,6 @@ pub(crate) fn deliver<S: Service>(
     event: Event,
     handle: impl FnOnce(&mut S, &mut CoreContext<S::Message>),
 ) {
-    cx.fanout = 0;
     handle(service, cx);
     report_timing(service, cx, event, 1);
 }
@@ -180,7 +180,7 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn dial(&mut self, dial: Dial) -> ConnId {
-        self.dial_for(Owner::Service, dial)
+        self.dial_for_service(dial)
     }
 
     fn resolve(&mut self, ticket: Ticket, host: &str) {
@@ -193,12 +193,22 @@ impl<M: Message> Context for CoreContext<M> {
 
     #[inline]
     fn send_parts(&mut self, to: Peer, message: &M, blob: Option<Blob>) {
-        self.fanout += 1;
-        assert!(self.fanout <= FANOUT_MAX, "one event sent more than {FANOUT_MAX} messages");
         match to {
             Peer::Core(core) => self.channels.send(core, message, blob),
             Peer::Node(node, core) => self.send_over_link(node, core, message, blob),
         }
+    }
+
+    fn forwarding_shard(&self) -> Option<ShardInfo> {
+        Some(self.shard)
+    }
+
+    fn forward_call(&mut self, call: ForwardedCall) {
+        self.channels.forward(call.conn.core(self.shard.cores), call);
+    }
+
+    fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
+        self.forwarded_call.take_if(|call| is_own(call.conn))
     }
 
     fn core_queue_free(&self, core: CoreId) -> usize {

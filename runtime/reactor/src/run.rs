@@ -193,7 +193,7 @@ async fn serve<S: Service>(
         pending: VecDeque::new(),
         service_timers: Timers::new(),
         runtime_timers: RuntimeTimers::default(),
-        connections: Connections::new(start.rx_timestamps),
+        connections: Connections::new(shard, start.rx_timestamps),
         channels: CoreChannels::new(shard.core, start.cores, deliveries, marks),
         listeners: Listeners::new(start.listen),
         children: Children::new(start.supervisor),
@@ -204,7 +204,7 @@ async fn serve<S: Service>(
         lifecycle: CoreLifecycle::default(),
         counters: Counters::default(),
         stall_detector: StallDetector::new(shard.core, start.stall_threshold, start.stall_warnings),
-        fanout: 0,
+        forwarded_call: None,
         message: PhantomData,
     };
     let mut service = S::start(&start.config, &mut cx);

@@ -12,6 +12,7 @@ use crate::lifecycle::commands::{CoreCommand, CoreReport};
 use crate::stall_detector::Step;
 use crate::timers::{RuntimeTimer, clock};
 use flume::{Receiver, Sender};
+use machine::forward::ForwardedCall;
 use machine::{Archived, Event, Service};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -160,6 +161,9 @@ impl<S: Service> Core<S> {
 
     fn deliver_messages(&mut self, mut delivery: CoreDelivery) {
         self.cx.stall_detector.received_from_core(delivery.sent_at);
+        for call in std::mem::take(&mut delivery.calls) {
+            self.deliver_call(call);
+        }
         let mut count = 0;
         let mut blobs = std::mem::take(&mut delivery.blobs).into_iter();
         for envelope in delivery.batch.envelopes() {
@@ -167,7 +171,6 @@ impl<S: Service> Core<S> {
             // SAFETY: a batch was written by `Message::write` of this very type in this process, or checked when a link brought
             // it, and crossed by moving, so the archive is valid and aligned.
             let message = unsafe { rkyv::access_unchecked::<Archived<S::Message>>(envelope.archive) };
-            self.cx.fanout = 0;
             match blob {
                 None => self.service.on_message(delivery.from, message, &mut self.cx),
                 Some(blob) => {
@@ -176,8 +179,20 @@ impl<S: Service> Core<S> {
             }
             count += 1;
         }
-        report_timing(&mut self.service, &mut self.cx, Event::Peer, count);
+        if count > 0 {
+            report_timing(&mut self.service, &mut self.cx, Event::Peer, count);
+        }
         self.cx.channels.received(&delivery);
+    }
+
+    fn deliver_call(&mut self, call: ForwardedCall) {
+        if self.cx.connections.owner(call.conn).is_none() {
+            return;
+        }
+        let timer = call.timer;
+        self.cx.forwarded_call = Some(call);
+        deliver(&mut self.service, &mut self.cx, Event::Timer, |service, cx| service.on_timer(timer, cx));
+        self.cx.forwarded_call = None;
     }
 
     /// Takes the completions that are there and acts on them. Between turns the loop enters the ring, once.
@@ -234,6 +249,7 @@ impl<S: Service> Core<S> {
         match (tag.op, self.cx.connections.find(tag)) {
             (Op::Wake, _) => self.wait_for_wakes(),
             (Op::Accept, _) => self.cx.accepted(tag.index, result, more),
+            (Op::Connect, _) => self.cx.attempt_completed(tag.index, result),
             (Op::Disk, _) => self.cx.disk_completed(tag.index, result),
             (Op::Supervisor, _) => self.cx.supervisor_ready(tag.index),
             (Op::Cancel | Op::Send, _) => {}
@@ -241,12 +257,8 @@ impl<S: Service> Core<S> {
             (Op::ReceiveLarge, Some(id)) => self.received_large(id, result),
             (Op::Readable, Some(id)) => self.pipe_readable(id, result),
             (Op::Writable, Some(id)) => self.cx.polled_send_room(id, result, more),
-            (Op::Connect, Some(id)) => self.cx.connected(id, result),
             (Op::Hangup, Some(id)) => self.cx.polled_hangup(id, result, more),
-            (
-                Op::Receive | Op::ReceiveLarge | Op::Readable | Op::Writable | Op::Connect | Op::Hangup,
-                None,
-            ) => {
+            (Op::Receive | Op::ReceiveLarge | Op::Readable | Op::Writable | Op::Hangup, None) => {
                 unreachable!("a slot is freed after its last completion")
             }
         }

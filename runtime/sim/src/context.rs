@@ -4,13 +4,14 @@
 
 use crate::disk::Log;
 use crate::setup::Limits;
+use machine::address_race::AddressRace;
+use machine::forward::ForwardedCall;
 use machine::id::Key;
 use machine::message::{Batch, Message};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
-    DisconnectReason, FANOUT_MAX, Instant, LinkEvent, ListenerId, Listening, LogPosition, Metrics, NodeId,
-    Now, Opened, Peer, PipeKind, Progress, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, TimerId,
-    Timers,
+    DisconnectReason, Instant, LinkEvent, ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened,
+    Peer, PipeKind, Progress, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, TimerId, Timers,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -20,17 +21,20 @@ use std::net::IpAddr;
 pub(crate) struct MessageBytes {
     pub(crate) batch: Batch,
     pub(crate) blob: Option<Blob>,
+    /// A forwarded call, which takes the place of the message.
+    pub(crate) call: Option<ForwardedCall>,
 }
 
 impl MessageBytes {
     fn new(said: &impl Message, blob: Option<Blob>) -> Self {
         let mut batch = Batch::new();
         said.write(&mut batch, blob.is_some());
-        Self { batch, blob }
+        Self { batch, blob, call: None }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.batch.len() + self.blob.as_ref().map_or(0, |blob| blob.len())
+        let call_bytes = self.call.as_ref().map_or(0, |call| call.bytes);
+        self.batch.len() + self.blob.as_ref().map_or(0, |blob| blob.len()) + call_bytes
     }
 }
 
@@ -83,6 +87,8 @@ pub(crate) struct Ends {
 pub(crate) struct Conn {
     /// None while it is dialled.
     pub(crate) ends: Option<Ends>,
+    /// The addresses of the name that is being dialled.
+    pub(crate) race: Option<AddressRace>,
     /// To be told once.
     pub(crate) how: Option<Opened>,
     /// Whether `on_open` was told.
@@ -145,7 +151,10 @@ pub(crate) struct SimContext<M> {
     pub(crate) children: u64,
     pub(crate) drained: bool,
     pub(crate) draining: bool,
-    fanout: usize,
+    /// Messages that the current event has sent.
+    pub(crate) fanout: usize,
+    /// The call from another core that the current event delivers.
+    pub(crate) forwarded_call: Option<ForwardedCall>,
     said: core::marker::PhantomData<fn() -> M>,
 }
 
@@ -157,7 +166,7 @@ impl<M> SimContext<M> {
             seed,
             now: Now::default(),
             limits,
-            conns: Slab::new(),
+            conns: Slab::of_core(seat),
             active: Vec::new(),
             dirty: Vec::new(),
             told: VecDeque::new(),
@@ -176,6 +185,7 @@ impl<M> SimContext<M> {
             drained: false,
             draining: false,
             fanout: 0,
+            forwarded_call: None,
             said: core::marker::PhantomData,
         }
     }
@@ -230,13 +240,10 @@ impl<M> SimContext<M> {
         }
     }
 
-    fn speaks(&mut self) {
-        self.fanout += 1;
-        assert!(
-            self.fanout <= FANOUT_MAX,
-            "one event caused more than FANOUT_MAX ({FANOUT_MAX}) tells and sends on {:?}",
-            self.seat
-        );
+    fn enter_lane(&mut self, core: CoreId, parcel: MessageBytes) {
+        assert!(core.0 < self.seat.cores, "told {core:?} of {} cores", self.seat.cores);
+        self.lane_waiting[core.index()] += parcel.len();
+        self.lanes[core.index()].push(parcel);
     }
 }
 
@@ -351,19 +358,28 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn send_parts(&mut self, to: Peer, message: &M, blob: Option<Blob>) {
-        self.speaks();
+        self.fanout += 1;
         let parcel = MessageBytes::new(message, blob);
         match to {
-            Peer::Core(core) => {
-                assert!(core.0 < self.seat.cores, "told {core:?} of {} cores", self.seat.cores);
-                self.lane_waiting[core.index()] += parcel.len();
-                self.lanes[core.index()].push(parcel);
-            }
+            Peer::Core(core) => self.enter_lane(core, parcel),
             Peer::Node(node, core) => {
                 assert!(node != self.seat.node, "a node has no link to itself");
                 self.sends.push((node, core, parcel));
             }
         }
+    }
+
+    fn forwarding_shard(&self) -> Option<ShardInfo> {
+        Some(self.seat)
+    }
+
+    fn forward_call(&mut self, call: ForwardedCall) {
+        let owner = call.conn.core(self.seat.cores);
+        self.enter_lane(owner, MessageBytes { batch: Batch::new(), blob: None, call: Some(call) });
+    }
+
+    fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
+        self.forwarded_call.take_if(|call| is_own(call.conn))
     }
 
     fn core_queue_free(&self, core: CoreId) -> usize {

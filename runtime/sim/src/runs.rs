@@ -53,7 +53,9 @@ impl Runs {
         S::Config: Clone,
     {
         for_seeds(self.count, |seed| {
-            test(&mut Simulation::new(seed, self.setup.clone().with_config(config.clone())))
+            let mut simulation = Simulation::new(seed, self.setup.clone().with_config(config.clone()));
+            simulation.is_strict = false;
+            test(&mut simulation);
         });
     }
 }

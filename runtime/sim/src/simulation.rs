@@ -6,6 +6,7 @@ mod blob_store;
 mod child_processes;
 pub(crate) mod client;
 mod completions;
+mod dial;
 mod events;
 mod links;
 mod names;
@@ -35,7 +36,7 @@ use machine::{
     Address, Blob, BlobKey, ChildId, CoreId, Instant, ListenerId, NodeId, Now, Rng, Seed, Service, Slab,
     WallTime,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// 2026-01-01T00:00:00Z: what the wall shows when a world begins.
@@ -54,11 +55,15 @@ pub struct Simulation<S: Service> {
     servers: Vec<(Address, Option<Box<dyn Server>>)>,
     /// The addresses of hosts.
     names: BTreeMap<Box<str>, Vec<IpAddr>>,
+    /// Addresses at which dials get no answer.
+    unresponsive: BTreeSet<IpAddr>,
     scripts: Option<ScriptFor>,
     trace: Trace,
     counts: Counts,
     chance: Chances,
     calm: bool,
+    /// Whether the test fails when a service ignores advice that the reactor does not enforce.
+    pub(crate) is_strict: bool,
 }
 
 /// The streams that one seed is split into.
@@ -133,6 +138,9 @@ struct Core<S: Service> {
 
 impl<S: Service> Simulation<S> {
     /// A world in which every core has started and every listener asked for at the start is bound.
+    ///
+    /// Unlike [`seeds`](crate::seeds) and the reactor, it panics when one event sends more than
+    /// [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
         assert!(setup.nodes > 0 && setup.cores > 0, "a world has a node and a core");
@@ -146,11 +154,13 @@ impl<S: Service> Simulation<S> {
             clients: Vec::new(),
             servers: Vec::new(),
             names: BTreeMap::new(),
+            unresponsive: BTreeSet::new(),
             scripts: None,
             trace: Trace::default(),
             counts: Counts::new(),
             chance: Chances::new(seed),
             calm: false,
+            is_strict: true,
             setup,
         };
         for node in 0..world.setup.nodes {

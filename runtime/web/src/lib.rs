@@ -35,7 +35,7 @@
 //! What changes something is closed to pages of other sites, and so is every route that does not say that it only reads
 //! ([`Route::read_only`]). Requests for a host name that is not the server's ([`HttpConfig::host_names`]) are refused.
 //!
-//! A request may be answered later (a long poll, another core's answer): its [`RequestId`] is two words that cross cores.
+//! A request may be answered later, and on any core of the process: its [`RequestId`] is two words that fit in a message.
 //! Responses leave in the order of the requests, whichever is ready first.
 #![forbid(unsafe_code)]
 
@@ -68,7 +68,7 @@ pub use query::Query;
 #[doc(hidden)]
 pub use released::*;
 pub use request::{Request, RequestId};
-pub use response::{JSON, Response, ResponseBody, TEXT};
+pub use response::{InvalidResponse, JSON, Response, ResponseBody, TEXT};
 pub use route::{BODY_MAX, BodyRule, PARAMETERS_MAX, Parameters, Route, Slash};
 pub use server::live::GAUGES;
 pub use server::parser::{HttpEvent, Message};

@@ -3,16 +3,18 @@
 use crate::query::Query;
 use crate::route::Parameters;
 use machine::id::Key;
-use machine::{ConnId, Ticket};
+use machine::{ConnId, NodeId, Ticket};
 use serde::Deserialize;
 use std::borrow::Cow;
 use wire::http::RequestHead;
 
-/// Names a request that is to be answered. It may cross cores and come back.
+/// Identifies a request that is to be answered. Any core of the process that received the request can answer it. Another node must
+/// send its result back to that process: a response given elsewhere is dropped, and an error is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RequestId {
     pub(crate) conn: ConnId,
     pub(crate) ticket: Ticket,
+    pub(crate) node: NodeId,
     pub(crate) form: ResponseForm,
 }
 
@@ -38,6 +40,10 @@ const KEEPS: u64 = 1 << 63;
 const HEAD_ONLY: u64 = 1 << 62;
 const IS_OLD: u64 = 1 << 61;
 const ORIGIN_SHIFT: u32 = 53;
+const NODE_SHIFT: u32 = 37;
+
+/// A connection is closed after this many requests, so that its tickets fit into the bits below [`NODE_SHIFT`].
+pub(crate) const REQUESTS_MAX: u64 = 1 << (NODE_SHIFT - 1);
 
 impl RequestId {
     /// The connection it came by.
@@ -57,7 +63,7 @@ impl RequestId {
         let ResponseForm { keeps, head_only, is_old, origin } = self.form;
         let flags = keeps as u64 * KEEPS + head_only as u64 * HEAD_ONLY + is_old as u64 * IS_OLD;
         let manner = flags | (origin as u64) << ORIGIN_SHIFT;
-        (self.conn.0.to_bits(), self.ticket.0 | manner)
+        (self.conn.0.to_bits(), self.ticket.0 | (self.node.0 as u64) << NODE_SHIFT | manner)
     }
 
     /// The id that [`to_bits`](Self::to_bits) gave.
@@ -69,8 +75,9 @@ impl RequestId {
             is_old: ticket & IS_OLD != 0,
             origin: (ticket >> ORIGIN_SHIFT) as u8,
         };
-        let ticket = Ticket(ticket & ((1 << ORIGIN_SHIFT) - 1));
-        Self { conn: ConnId(Key::from_bits(conn)), ticket, form: manner }
+        let node = NodeId((ticket >> NODE_SHIFT) as u16);
+        let ticket = Ticket(ticket & ((1 << NODE_SHIFT) - 1));
+        Self { conn: ConnId(Key::from_bits(conn)), ticket, node, form: manner }
     }
 }
 
@@ -122,7 +129,8 @@ mod tests {
         for manner in 0..8 {
             let id = RequestId {
                 conn: ConnId(Key { index: 7, generation: u32::MAX }),
-                ticket: Ticket(1 << 40),
+                ticket: Ticket(2 * REQUESTS_MAX - 1),
+                node: NodeId(u16::MAX - u16::from(manner)),
                 form: ResponseForm {
                     keeps: manner & 1 > 0,
                     head_only: manner & 2 > 0,

@@ -1,6 +1,9 @@
 //! What a system answers: a status, a media type, some fields and the bytes.
 
+use crate::headers::page_headers;
+use core::fmt;
 use machine::Blob;
+use wire::http::{Unsayable, check_field};
 
 /// An answer. What is not said here (length, date, what becomes of the connection) is added when it is sent.
 #[derive(Clone, Debug)]
@@ -9,7 +12,8 @@ pub struct Response<'a> {
     pub status: u16,
     /// The media type of its body; empty for none.
     pub media: &'a str,
-    /// Further fields. One whose name or value may not be said so is left out, and an assertion fails in tests.
+    /// Further headers, which must pass [`check`](Self::check). Spaces and tabs around a value are removed. `Content-Length` and
+    /// `Transfer-Encoding` are ignored, because the server sets them.
     pub fields: &'a [(&'a str, &'a str)],
     /// Its body.
     pub body: ResponseBody<'a>,
@@ -75,4 +79,54 @@ impl<'a> Response<'a> {
         self.fields = fields;
         self
     }
+
+    /// Checks that this response can be sent. The server sends status 500 in place of one that cannot, and logs the error. Call
+    /// this first if a header contains a client's input and the client should get another status, such as 400.
+    ///
+    /// # Errors
+    /// The status does not have three digits, a header name is not a token, or the media type or a header value contains a
+    /// control character such as a newline.
+    pub fn check(&self) -> Result<(), InvalidResponse> {
+        if !(100..1000).contains(&self.status) {
+            return Err(InvalidResponse::Status(self.status));
+        }
+        self.headers().try_for_each(|(name, value)| match check_field(name.as_bytes(), value.as_bytes()) {
+            Ok(()) | Err(Unsayable::Framing) => Ok(()),
+            Err(Unsayable::Name) => Err(InvalidResponse::HeaderName(name.into())),
+            Err(Unsayable::Value) => Err(InvalidResponse::HeaderValue(name.into())),
+        })
+    }
+
+    /// The media type, the headers that protect pages, and the further headers, without white space around their values.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let media = (!self.media.is_empty()).then_some(("Content-Type", self.media));
+        let all = media.into_iter().chain(page_headers(self.media).iter().chain(self.fields).copied());
+        all.map(|(name, value)| (name, value.trim_matches([' ', '\t'])))
+    }
 }
+
+/// Why a [`Response`] cannot be sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum InvalidResponse {
+    /// This status does not have three digits.
+    Status(u16),
+    /// This header name is not a token (RFC 9110, section 5.1).
+    HeaderName(Box<str>),
+    /// The value of the header with this name contains a control character.
+    HeaderValue(Box<str>),
+}
+
+impl fmt::Display for InvalidResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Status(status) => write!(f, "{status} is not an HTTP status"),
+            Self::HeaderName(name) => write!(f, "{name:?} is not a valid header name"),
+            Self::HeaderValue(name) => {
+                write!(f, "the value of the header {name} contains a newline or another control character")
+            }
+        }
+    }
+}
+
+impl std::error::Error for InvalidResponse {}

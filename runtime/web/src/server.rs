@@ -1,6 +1,7 @@
 //! The server: its connections, their deadlines and their end.
 
 pub(crate) mod body;
+pub(crate) mod forward;
 pub(crate) mod live;
 pub(crate) mod parser;
 pub(crate) mod routing;
@@ -37,6 +38,10 @@ pub(crate) const LIVE: TimerId = TimerId(u64::MAX);
 ///
 /// A service passes each event on to the method of the same name. One that has other connections, too, asks
 /// [`owns`](Self::owns) whose a connection is.
+///
+/// Methods that write to a client work on every core of the process. A call on another core than the one that accepted the
+/// connection is forwarded there, in order with the service's messages. Flow control ([`has_room`](Self::has_room),
+/// [`pause`](Self::pause)) and [`ended`](Self::ended) work only on the accepting core.
 #[derive(Debug)]
 pub struct HttpServer<R: 'static> {
     pub(crate) config: HttpConfig,
@@ -77,6 +82,8 @@ pub(crate) struct Counts {
     pub(crate) slow: u64,
     pub(crate) stalled: u64,
     pub(crate) missed: u64,
+    /// Responses that were invalid, or given on another node.
+    pub(crate) unsendable: u64,
 }
 
 impl<R: Copy> HttpServer<R> {
@@ -144,7 +151,8 @@ impl<R: Copy> HttpServer<R> {
 
     /// A connection was accepted. One too many is refused with 503.
     pub fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let mut session = Box::new(Session::new(conn, cx.now(), &self.config.limits));
+        let node = cx.forwarding_shard().map(|shard| shard.node).unwrap_or_default();
+        let mut session = Box::new(Session::new(conn, node, cx.now(), &self.config.limits));
         let is_full = self.sessions.len() >= self.config.limits.connections_max;
         self.sessions.add(conn);
         self.counts.accepted += 1;
@@ -190,9 +198,14 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// A timer is due. Whether it was the server's. [`ended`](Self::ended) tells what ended.
+    ///
+    /// Responses from other cores also arrive through this method.
     pub fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) -> bool {
         if timer != TIMER {
             return false;
+        }
+        if self.run_forwarded_call(cx) {
+            return true;
         }
         self.timer_at = None;
         for _ in 0..DUE_MAX {

@@ -70,7 +70,7 @@ pub use response::{ResponseHead, ResponseReader};
 pub use status::reason;
 pub use target::{Target, is_host};
 pub use text::{BadEscape, decode, has_token, pairs, tokens};
-pub use writer::{HeadWriter, Unsayable};
+pub use writer::{HeadWriter, Unsayable, check_field};
 
 /// The two versions that are spoken here. Another one is [`ParseError::VersionUnknown`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

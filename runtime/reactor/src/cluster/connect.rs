@@ -4,7 +4,8 @@ use super::{Role, link_order};
 use crate::connections::Owner;
 use crate::context::{CoreContext, PendingEvent};
 use crate::timers::RuntimeTimer;
-use machine::{ConnId, Dial, DisconnectReason, LinkEvent, ListenerId, Listening, Message, NodeId, Opened};
+use machine::address_race::AddressRace;
+use machine::{ConnId, DisconnectReason, LinkEvent, ListenerId, Listening, Message, NodeId, Opened};
 use socket2::{SockRef, TcpKeepalive};
 use std::time::Duration;
 
@@ -46,8 +47,8 @@ impl<M: Message> CoreContext<M> {
 
     fn dial_link(&mut self, index: usize) {
         let by = self.now.at + DIAL_MAX;
-        let to = self.links.dialled[index].at.into();
-        let id = self.dial_for(Owner::Cluster, Dial { to, from: None, tls: None, by });
+        let id =
+            self.dial_any(Owner::Cluster, AddressRace::new(&self.links.dialled[index].addresses, None, by));
         let link = &mut self.links.dialled[index];
         (link.conn, link.redial_at) = (Some(id), None);
         let number = link.is_numbered.then(|| self.links.order.next(self.now.wall));

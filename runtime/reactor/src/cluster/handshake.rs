@@ -36,7 +36,8 @@ impl<M: Message> CoreContext<M> {
             Outcome::Done { value, used } => (Hello { system: ours.system, ..value }, used),
         };
         if NodeId(theirs.node) != node {
-            let at = self.links.dialled[index].at;
+            let addresses = self.links.dialled[index].addresses.iter().map(ToString::to_string);
+            let at = addresses.collect::<Vec<_>>().join(" or ");
             let sentence = format!("at {at} is node {}: check the list of nodes", theirs.node);
             return Err(self.refuse(Some(node), sentence));
         }

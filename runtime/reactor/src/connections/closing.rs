@@ -68,6 +68,7 @@ impl<M> CoreContext<M> {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let progress = conn.progress();
         match &mut conn.state {
+            State::Connecting if conn.race.is_some() => self.advance_race(id),
             State::Connecting | State::Open => self.disconnect(id, DisconnectReason::TimedOut),
             State::Disconnected | State::Dead => {}
             State::Flushing(closing) | State::Lingering(closing) => {
@@ -148,10 +149,10 @@ impl<M> CoreContext<M> {
             },
             (conn.send_room != SendRoom::Free).then_some(Op::Writable),
             conn.is_hangup_polled.then_some(Op::Hangup),
-            conn.connecting_to.is_some().then_some(Op::Connect),
         ];
         self.runtime_timers.set(RuntimeTimer::Connection(id), None);
         requests.into_iter().flatten().for_each(|op| self.ring.cancel(tag(op, id)));
+        self.cancel_attempts(id);
         self.release(id);
     }
 

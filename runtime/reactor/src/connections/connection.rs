@@ -3,8 +3,9 @@
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::socket::tcp_info;
+use machine::address_race::AddressRace;
+use machine::id::Key;
 use machine::{Closing, Instant, Progress};
-use socket2::SockAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 /// Who receives its events.
@@ -81,7 +82,7 @@ pub(super) enum SendRoom {
 }
 
 pub(super) struct Connection {
-    /// None while a name is being resolved.
+    /// None until a dial has succeeded.
     pub(super) fd: Option<OwnedFd>,
     pub(super) kind: Kind,
     pub(super) owner: Owner,
@@ -102,8 +103,10 @@ pub(super) struct Connection {
     pub(super) has_rx_timestamps: bool,
     pub(super) sent_at: Option<Instant>,
     pub(super) sent_bytes: u64,
-    /// The address that the kernel is connecting to, and reads here.
-    pub(super) connecting_to: Option<Box<SockAddr>>,
+    /// The attempts of its dial that are in flight.
+    pub(super) attempts: Vec<Key>,
+    /// The addresses of the name that is being dialled.
+    pub(super) race: Option<Box<AddressRace>>,
 }
 
 impl Connection {
@@ -126,7 +129,8 @@ impl Connection {
             has_rx_timestamps: false,
             sent_at: None,
             sent_bytes: 0,
-            connecting_to: None,
+            attempts: Vec::new(),
+            race: None,
         }
     }
 
@@ -152,7 +156,7 @@ impl Connection {
         !matches!(self.receive, Receive::Nothing)
             || self.send_room != SendRoom::Free
             || self.is_hangup_polled
-            || self.connecting_to.is_some()
+            || !self.attempts.is_empty()
     }
 
     pub(super) fn wants_input(&self) -> bool {

@@ -1,17 +1,34 @@
 //! Making connections, taking in those that were made elsewhere, and looking up names.
+//!
+//! A dial to a name can have several attempts in flight, each with its own socket. The first one that succeeds gives its socket
+//! to the connection, and the others are cancelled.
 
 use super::connection::{Connection, Delivery, Kind, Owner, State};
 use super::socket::{disconnect_reason, new_client_socket};
-use super::tag;
 use crate::context::{CoreContext, PendingEvent};
-use crate::io_uring::Op;
+use crate::io_uring::{Op, Tag};
 use crate::lifecycle::commands::{CoreCommand, Requester};
 use crate::timers::RuntimeTimer;
+use machine::address_race::AddressRace;
+use machine::id::Key;
 use machine::{Address, ConnId, Dial, DisconnectReason, Opened, Ticket, distinct_addresses};
 use socket2::SockAddr;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
+
+/// A connect request to one address. It lives until the kernel completes it.
+pub(super) struct Attempt {
+    conn: ConnId,
+    socket: OwnedFd,
+    /// Boxed, because the kernel reads it through a pointer.
+    to: Box<SockAddr>,
+    has_rx_timestamps: bool,
+}
+
+fn attempt_tag(attempt: Key) -> Tag {
+    Tag::new(Op::Connect, attempt.index, attempt.generation)
+}
 
 impl<M> CoreContext<M> {
     pub(crate) fn add_connection(&mut self, fd: OwnedFd, kind: Kind, opened: Opened) -> ConnId {
@@ -35,8 +52,8 @@ impl<M> CoreContext<M> {
         id
     }
 
-    pub(crate) fn dial_for(&mut self, owner: Owner, dial: Dial) -> ConnId {
-        let id = self.insert(Connection::new(None, Kind::Socket, owner, State::Connecting));
+    pub(crate) fn dial_for_service(&mut self, dial: Dial) -> ConnId {
+        let id = self.insert(Connection::new(None, Kind::Socket, Owner::Service, State::Connecting));
         if dial.tls.is_some() {
             self.disconnect(id, DisconnectReason::Untrusted);
             return id;
@@ -49,11 +66,19 @@ impl<M> CoreContext<M> {
                 Err(_) => self.disconnect(id, DisconnectReason::Unreachable),
             },
             Address::Name(host, port) => {
-                if self.start_lookup(Requester::Dial(id, dial.from), host, port).is_err() {
+                if self.start_lookup(Requester::Dial(id, dial.from, dial.by), host, port).is_err() {
                     self.disconnect(id, DisconnectReason::Exhausted);
                 }
             }
         }
+        id
+    }
+
+    /// Dials addresses that are already known.
+    pub(crate) fn dial_any(&mut self, owner: Owner, race: AddressRace) -> ConnId {
+        let conn = Connection::new(None, Kind::Socket, owner, State::Connecting);
+        let id = self.insert(Connection { race: Some(Box::new(race)), ..conn });
+        self.advance_race(id);
         id
     }
 
@@ -76,7 +101,11 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn resolved(&mut self, requester: Requester, found: io::Result<Vec<SocketAddr>>) {
         match requester {
-            Requester::Dial(id, from) => self.resolved_for_dial(id, from, found.unwrap_or_default()),
+            Requester::Dial(id, from, deadline) => {
+                let Some(conn) = self.connections.usable(id) else { return };
+                conn.race = Some(Box::new(AddressRace::new(&found.unwrap_or_default(), from, deadline)));
+                self.advance_race(id);
+            }
             Requester::Service(ticket) => {
                 let found = found.map(|all| distinct_addresses(all.iter().map(SocketAddr::ip)));
                 let found = found.map_err(|error| error.to_string().into());
@@ -85,48 +114,81 @@ impl<M> CoreContext<M> {
         }
     }
 
-    fn resolved_for_dial(&mut self, id: ConnId, from: Option<SocketAddr>, found: Vec<SocketAddr>) {
-        if self.connections.usable(id).is_none() {
-            return;
-        }
-        let fits = |to: &SocketAddr| from.is_none_or(|from| from.is_ipv4() == to.is_ipv4());
-        match found.into_iter().find(fits) {
-            Some(to) => self.connect(id, &SockAddr::from(to), from),
-            None => self.disconnect(id, DisconnectReason::Unreachable),
+    /// Starts the next attempt of a dial to a name if one is due, or ends the dial if it has failed.
+    pub(super) fn advance_race(&mut self, id: ConnId) {
+        let Some(race) = self.connections.usable(id).and_then(|conn| conn.race.as_mut()) else { return };
+        let (next, from) = (race.poll(self.now.at), race.local_address());
+        self.runtime_timers.set(RuntimeTimer::Connection(id), race.wake_at());
+        match next {
+            Ok(Some(to)) => self.connect(id, &SockAddr::from(to), from),
+            Ok(None) => {}
+            Err(reason) => self.disconnect(id, reason),
         }
     }
 
+    /// Starts an attempt.
     fn connect(&mut self, id: ConnId, to: &SockAddr, from: Option<SocketAddr>) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
-        match new_client_socket(to, from) {
-            Ok(socket) => {
-                let fd = socket.as_raw_fd();
-                let timestamps = self.connections.rx_timestamps.as_ref();
-                conn.has_rx_timestamps = timestamps.is_some_and(|timestamps| timestamps.enable(fd).is_ok());
-                conn.fd = Some(socket.into());
-                let address = conn.connecting_to.insert(Box::new(to.clone()));
-                self.ring.connect(fd, address.as_ptr().cast(), address.len(), tag(Op::Connect, id));
-            }
-            Err(error) => self.disconnect(id, disconnect_reason(&error)),
-        }
+        let socket = match new_client_socket(to, from) {
+            Ok(socket) => OwnedFd::from(socket),
+            Err(error) => return self.attempt_failed(id, &error),
+        };
+        let fd = socket.as_raw_fd();
+        let timestamps = self.connections.rx_timestamps.as_ref();
+        let has_rx_timestamps = timestamps.is_some_and(|timestamps| timestamps.enable(fd).is_ok());
+        let attempt = Attempt { conn: id, socket, to: Box::new(to.clone()), has_rx_timestamps };
+        let (address, length) = (attempt.to.as_ptr().cast(), attempt.to.len());
+        let key = self.connections.attempts.insert(attempt);
+        conn.attempts.push(key);
+        self.ring.connect(fd, address, length, attempt_tag(key));
     }
 
-    /// The kernel has connected, or could not.
-    pub(crate) fn connected(&mut self, id: ConnId, result: i32) {
-        let Some(conn) = self.connections.table.get_mut(id.0) else { return };
-        conn.connecting_to = None;
+    /// The kernel has completed the attempt with this index.
+    pub(crate) fn attempt_completed(&mut self, index: u32, result: i32) {
+        let key = self.connections.attempts.key_at(index).expect("an attempt lives until it completes");
+        let attempt = self.connections.attempts.remove(key).expect("it was just found");
+        let id = attempt.conn;
+        let conn = self.connections.table.get_mut(id.0).expect("a connection outlives its attempts");
+        conn.attempts.retain(|other| *other != key);
         match conn.state {
             State::Connecting if result < 0 => {
-                self.disconnect(id, disconnect_reason(&io::Error::from_raw_os_error(-result)));
+                self.attempt_failed(id, &io::Error::from_raw_os_error(-result))
             }
-            State::Connecting => {
-                conn.state = State::Open;
-                self.runtime_timers.set(RuntimeTimer::Connection(id), None);
-                self.pending.push_back(PendingEvent::Opened(id, Opened::Dialled));
-                self.mark_dirty(id);
-            }
+            State::Connecting => self.open_dialled(attempt),
             State::Dead => self.release(id),
             State::Open | State::Disconnected | State::Flushing(_) | State::Lingering(_) => {}
         }
+    }
+
+    fn attempt_failed(&mut self, id: ConnId, error: &io::Error) {
+        let reason = disconnect_reason(error);
+        match self.connections.usable(id).and_then(|conn| conn.race.as_mut()) {
+            Some(race) => {
+                race.attempt_failed(reason);
+                self.advance_race(id);
+            }
+            None => self.disconnect(id, reason),
+        }
+    }
+
+    fn open_dialled(&mut self, winner: Attempt) {
+        let id = winner.conn;
+        let Some(conn) = self.connections.usable(id) else { return };
+        conn.state = State::Open;
+        conn.fd = Some(winner.socket);
+        conn.has_rx_timestamps = winner.has_rx_timestamps;
+        conn.race = None;
+        if conn.delivery == Delivery::Paused {
+            self.poll_hangup(id);
+        }
+        self.cancel_attempts(id);
+        self.runtime_timers.set(RuntimeTimer::Connection(id), None);
+        self.pending.push_back(PendingEvent::Opened(id, Opened::Dialled));
+        self.mark_dirty(id);
+    }
+
+    pub(super) fn cancel_attempts(&mut self, id: ConnId) {
+        let Some(conn) = self.connections.table.get(id.0) else { return };
+        conn.attempts.iter().for_each(|attempt| self.ring.cancel(attempt_tag(*attempt)));
     }
 }

@@ -185,7 +185,6 @@ impl<S: Service> Core<S> {
         conn.read_half = ReadHalf::Reported;
         match conn.owner {
             Owner::Service => {
-                self.cx.fanout = 0;
                 self.service.on_read_closed(id, &mut self.cx);
                 self.cx.disconnect_if_both_closed(id);
                 // A client that waits for an answer now can be gone before it.

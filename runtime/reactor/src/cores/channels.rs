@@ -8,6 +8,7 @@ use super::wakeup::Wakeup;
 use crate::lifecycle::commands::CoreCommand;
 use crate::timers::clock;
 use flume::{Receiver, Sender};
+use machine::forward::ForwardedCall;
 use machine::message::{Batch, Message};
 use machine::{Blob, CoreId, Instant, Peer};
 use std::io;
@@ -19,6 +20,8 @@ pub(crate) struct CoreDelivery {
     pub(crate) from: Peer,
     /// The number of the link that brought them from another node, if it has one.
     pub(crate) link: Option<u64>,
+    /// Forwarded calls, which are delivered before the messages.
+    pub(crate) calls: Vec<ForwardedCall>,
     pub(crate) batch: Batch,
     /// Those of the messages that carry one, in order.
     pub(crate) blobs: Vec<Blob>,
@@ -108,14 +111,20 @@ pub(crate) struct CoreChannels {
 
 #[derive(Default)]
 struct Outgoing {
+    calls: Vec<ForwardedCall>,
     batch: Batch,
     blobs: Vec<Blob>,
-    blob_bytes: usize,
+    /// Bytes of the calls and the blobs.
+    attached_bytes: usize,
 }
 
 impl Outgoing {
+    fn is_empty(&self) -> bool {
+        self.batch.is_empty() && self.calls.is_empty()
+    }
+
     fn bytes(&self) -> usize {
-        self.batch.len() + self.blob_bytes
+        self.batch.len() + self.attached_bytes
     }
 }
 
@@ -142,14 +151,29 @@ impl CoreChannels {
 
     pub(crate) fn send(&mut self, to: CoreId, message: &impl Message, blob: Option<Blob>) {
         let outgoing = &mut self.outgoing[to.index()];
-        if outgoing.batch.is_empty() {
+        if outgoing.is_empty() {
             self.touched.push(to);
         }
         message.write(&mut outgoing.batch, blob.is_some());
         if let Some(blob) = blob {
-            outgoing.blob_bytes += blob.len();
+            outgoing.attached_bytes += blob.len();
             outgoing.blobs.push(blob);
         }
+        self.messages += 1;
+    }
+
+    /// Sends a call, in order with the messages to that core.
+    pub(crate) fn forward(&mut self, to: CoreId, call: ForwardedCall) {
+        // The calls of a delivery come first, so earlier messages need a delivery of their own.
+        if !self.outgoing[to.index()].batch.is_empty() {
+            self.flush();
+        }
+        let outgoing = &mut self.outgoing[to.index()];
+        if outgoing.is_empty() {
+            self.touched.push(to);
+        }
+        outgoing.attached_bytes += call.bytes;
+        outgoing.calls.push(call);
         self.messages += 1;
     }
 
@@ -168,8 +192,8 @@ impl CoreChannels {
         for to in std::mem::take(&mut self.touched) {
             let outgoing = std::mem::take(&mut self.outgoing[to.index()]);
             let bytes = outgoing.bytes();
-            let Outgoing { batch, blobs, .. } = outgoing;
-            self.send_delivery(to, CoreDelivery { from, link: None, batch, blobs, bytes, sent_at });
+            let Outgoing { calls, batch, blobs, .. } = outgoing;
+            self.send_delivery(to, CoreDelivery { from, link: None, calls, batch, blobs, bytes, sent_at });
         }
     }
 
@@ -182,7 +206,8 @@ impl CoreChannels {
         blobs: Vec<Blob>,
     ) {
         let bytes = batch.len() + blobs.iter().map(|blob| blob.len()).sum::<usize>();
-        let delivery = CoreDelivery { from, link, batch, blobs, bytes, sent_at: clock::instant() };
+        let delivery =
+            CoreDelivery { from, link, calls: Vec::new(), batch, blobs, bytes, sent_at: clock::instant() };
         self.send_delivery(to, delivery);
     }
 

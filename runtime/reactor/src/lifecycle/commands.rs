@@ -38,8 +38,8 @@ pub(crate) enum CoreCommand {
 /// For whom a name is looked up.
 #[derive(Clone, Copy)]
 pub(crate) enum Requester {
-    /// A connection that is dialled, from this local address if any.
-    Dial(ConnId, Option<SocketAddr>),
+    /// A connection that is dialled, with its local address, if any, and its deadline.
+    Dial(ConnId, Option<SocketAddr>, Instant),
     /// The service, with its ticket.
     Service(Ticket),
 }

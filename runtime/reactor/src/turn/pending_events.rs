@@ -12,7 +12,6 @@ impl<S: Service> Core<S> {
     pub(crate) fn deliver_pending(&mut self) {
         for _ in 0..COMPLETIONS_MAX * 4 {
             let Some(event) = self.cx.pending.pop_front() else { return };
-            self.cx.fanout = 0;
             self.deliver_event(event);
         }
     }

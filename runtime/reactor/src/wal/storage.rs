@@ -1,7 +1,7 @@
 //! One core's log as its service uses it, if the program has a data directory.
 
 use super::generations::Generations;
-use super::{DiskQueue, Log};
+use super::{DiskQueue, Log, disk_format};
 use machine::{CoreId, LogPosition, StorageEvent};
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ pub(crate) struct Storage {
     pub(super) log: Option<Log>,
     /// Whether an operation of each [`DiskQueue`] is in flight.
     pub(super) in_flight: [bool; DiskQueue::ALL.len()],
+    /// Bytes of records that were appended since the service was last told that the disk is full.
+    appended_while_full: usize,
     /// The timer to try a full disk again is set.
     pub(super) is_retrying: bool,
     /// Something was to be stored where there is no log.
@@ -35,6 +37,7 @@ impl Storage {
         Self {
             log: None,
             in_flight: [false; DiskQueue::ALL.len()],
+            appended_while_full: 0,
             is_retrying: false,
             has_refused: false,
             generations: generations.filter(|generations| generations.has_earlier()),
@@ -54,6 +57,9 @@ impl Storage {
 
     pub(crate) fn append_record(&mut self, record: &[u8]) -> LogPosition {
         self.has_refused |= self.log.is_none();
+        if self.is_full_reported {
+            self.appended_while_full += disk_format::PREFIX + record.len();
+        }
         self.log.as_mut().map_or_else(LogPosition::default, |log| log.append(record))
     }
 
@@ -81,12 +87,12 @@ impl Storage {
         SNAPSHOT_BYTES_HIGH.saturating_sub(self.log.as_ref().map_or(0, Log::waiting_snapshot_bytes))
     }
 
-    /// Whether so much waits for the disk that no more should be taken in. Not while it is full: reads go on, and the service, which
-    /// knows it, appends nothing.
+    /// Whether so much waits for the disk that no more input should be read. While the disk is full, only records appended since
+    /// then count: a service that refuses writes can go on serving reads, and the memory of any other stays bounded.
     pub(crate) fn is_full(&self) -> bool {
         let Some(log) = &self.log else { return false };
-        (log.waiting_record_bytes() > RECORD_BYTES_MAX && !log.is_full())
-            || log.waiting_snapshot_bytes() > SNAPSHOT_BYTES_MAX
+        let record_bytes = if log.is_full() { self.appended_while_full } else { log.waiting_record_bytes() };
+        record_bytes > RECORD_BYTES_MAX || log.waiting_snapshot_bytes() > SNAPSHOT_BYTES_MAX
     }
 
     /// Whether everything is durable, or cannot be.
@@ -120,6 +126,7 @@ impl Storage {
         };
         if event != StorageEvent::DiskFailed {
             self.is_full_reported = event == StorageEvent::DiskFull;
+            self.appended_while_full = 0;
         }
         (self.warn)(&format!("core {}: {sentence}", core.0));
     }

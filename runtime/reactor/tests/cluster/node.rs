@@ -142,6 +142,9 @@ pub(crate) fn run(words: &[String]) -> ! {
     let mut config = RuntimeConfig::new("sender", nodes.iter().map(|(node, _)| *node).collect());
     config.node = NodeId(own);
     config.cores = reactor::allowed_cores()[..usize::from(CORES)].to_vec();
+    // Every node is first listed with an address at which it does not listen.
+    let unused = nodes.iter().map(|(node, at)| (*node, SocketAddr::from(([127, 78, 0, 1], at.port()))));
+    let nodes = unused.chain(nodes.iter().copied()).collect();
     config.cluster = Some(ClusterConfig { at: own_address, version: 1, nodes, key });
     config.limits.link_max = words[1].parse().expect("bytes");
     // A busy kernel takes its time to free what a killed process listened on.

@@ -1,13 +1,11 @@
-//! How connections come to be: listeners, dials, knocks. A knock finds a listener of a node, a server of the
+//! How connections come to be: listeners and knocks. A knock finds a listener of a node, a server of the
 //! test's, or nobody.
 
 use super::events::{Event, NodeEvent};
 use super::{Bound, Simulation};
 use crate::context::{Conn, CoreReport, Ends};
 use crate::net::{self, Holder, Wire};
-use machine::{
-    Address, ConnId, CoreId, Dial, DisconnectReason, ListenerId, Listening, NodeId, Opened, Service,
-};
+use machine::{Address, ConnId, CoreId, DisconnectReason, ListenerId, Listening, NodeId, Opened, Service};
 use std::net::SocketAddr;
 
 /// Bounds of a connection's window: what flies and what has arrived, in bytes.
@@ -37,31 +35,6 @@ impl<S: Service> Simulation<S> {
         self.rouse(node, core);
     }
 
-    pub(super) fn dial(&mut self, node: NodeId, core: CoreId, conn: ConnId, dial: Dial) {
-        let by = self.time + dial.by.since(self.now_on(node).at);
-        let at = by.min(self.time + self.way());
-        let (at, why) = if dial.tls.is_some() {
-            (at, DisconnectReason::Untrusted)
-        } else if self.strikes(self.setup.faults.lose_dial, "fault: lost dial") {
-            (by, DisconnectReason::TimedOut)
-        } else if self.strikes(self.setup.faults.refuse, "fault: refused dial") {
-            let whys = [DisconnectReason::Refused, DisconnectReason::Unreachable];
-            (at, whys[self.chance.faults.below(2) as usize])
-        } else {
-            self.enter_on(node, by, NodeEvent::DialFails(core, conn, DisconnectReason::TimedOut));
-            return self.enter(at, Event::Knock(Holder::Service(node, core, conn), node, dial.to));
-        };
-        self.enter_on(node, at, NodeEvent::DialFails(core, conn, why));
-    }
-
-    pub(super) fn dial_fails(&mut self, node: NodeId, core: CoreId, conn: ConnId, why: DisconnectReason) {
-        let desk = &mut self.core_mut(node, core).desk;
-        if desk.conn(conn).is_some_and(|found| found.ends.is_none() && !found.open && found.gone.is_none()) {
-            desk.ends(conn, why);
-            self.rouse(node, core);
-        }
-    }
-
     /// Somebody at `from` wants to be connected to `at`.
     pub(super) fn knock(&mut self, who: Holder, from: NodeId, at: &Address) {
         if let Holder::Service(node, core, conn) = who {
@@ -71,6 +44,9 @@ impl<S: Service> Simulation<S> {
             if !self.node(node).alive || !waits {
                 return;
             }
+        }
+        if matches!(at, Address::Ip(at) if self.unresponsive.contains(&at.ip())) {
+            return;
         }
         let window = self.chance.network.between(WINDOW.0, WINDOW.1) as usize;
         if let Some((node, bound)) = self.listener(from, at) {
@@ -116,6 +92,7 @@ impl<S: Service> Simulation<S> {
                 if let Some(found) = desk.conn(conn) {
                     found.ends = Some(ends);
                     found.how = Some(Opened::Dialled);
+                    found.race = None;
                     desk.dirty.push(conn);
                     desk.activate(conn);
                 }

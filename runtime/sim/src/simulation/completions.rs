@@ -30,6 +30,7 @@ impl<S: Service> Simulation<S> {
         match told {
             CoreReport::Child(child, what, pipes) => self.tell_child((node, core), child, what, pipes),
             CoreReport::Stored(what) => {
+                let is_strict = self.is_strict;
                 let log = &mut self.core_mut(node, core).desk.log;
                 let (name, upto) = match what {
                     StorageEvent::LogDurable(upto) => {
@@ -39,7 +40,7 @@ impl<S: Service> Simulation<S> {
                     StorageEvent::SnapshotCommitted(upto) => ("on_stored saved", upto.0),
                     StorageEvent::SnapshotAborted => ("on_stored unsaved", 0),
                     StorageEvent::DiskFull => {
-                        log.known_full = true;
+                        log.known_full = is_strict;
                         ("on_stored full", 0)
                     }
                     StorageEvent::DiskFailed => ("on_stored failed", 0),

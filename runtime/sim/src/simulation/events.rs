@@ -53,6 +53,8 @@ pub(super) enum NodeEvent {
     Turn(CoreId),
     /// A dial fails.
     DialFails(CoreId, ConnId, DisconnectReason),
+    /// The next attempt of a dial to a name, or its deadline, may be due.
+    AdvanceRace(CoreId, ConnId),
     /// A batch arrives on a lane.
     Lane(CoreId, CoreId),
     /// A core counts for another, whose ticket this is.
@@ -117,6 +119,7 @@ impl<S: Service> Simulation<S> {
                 }
             }
             NodeEvent::DialFails(core, conn, why) => self.dial_fails(node, core, conn, why),
+            NodeEvent::AdvanceRace(core, conn) => self.advance_race(node, core, conn),
             NodeEvent::Lane(from, to) => self.lane_arrives(node, from, to),
             NodeEvent::Count(asker, ticket, core) => self.count_for(node, asker, ticket, core),
             NodeEvent::Resolved(core, ticket, host) => self.resolved(node, core, ticket, &host),

@@ -7,9 +7,16 @@ use machine::{CoreId, NodeId, Service, Ticket, distinct_addresses};
 use std::net::IpAddr;
 
 impl<S: Service> Simulation<S> {
-    /// Where a host's name leads from now on. Without an address it is unknown, as every name is at first.
+    /// Where a host's name leads from now on, for lookups and for dials. Without an address it is unknown, as every name is at first.
     pub fn set_addresses(&mut self, host: &str, addresses: Vec<IpAddr>) {
         self.names.insert(host.into(), distinct_addresses(addresses));
+    }
+
+    pub(super) fn addresses_of(&self, host: &str) -> Vec<IpAddr> {
+        match host.parse() {
+            Ok(address) => vec![address],
+            Err(_) => self.names.get(host).cloned().unwrap_or_default(),
+        }
     }
 
     pub(super) fn resolve(&mut self, node: NodeId, core: CoreId, ticket: Ticket, host: Box<str>) {
@@ -18,10 +25,7 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn resolved(&mut self, node: NodeId, core: CoreId, ticket: Ticket, host: &str) {
-        let found = match host.parse() {
-            Ok(address) => vec![address],
-            Err(_) => self.names.get(host).cloned().unwrap_or_default(),
-        };
+        let found = self.addresses_of(host);
         let found = if found.is_empty() { Err("name or service not known".into()) } else { Ok(found) };
         self.core_mut(node, core).desk.told.push_back(CoreReport::Resolved(ticket, found));
         self.rouse(node, core);

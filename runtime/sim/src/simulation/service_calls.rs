@@ -4,7 +4,7 @@ use super::events::NodeEvent;
 use super::{Core, Simulation};
 use crate::context::{CoreReport, Ends, SimContext, Want};
 use crate::setup::Faults;
-use machine::{CoreId, DisconnectReason, EventTiming, Instant, Metrics, NodeId, Service, Ticket};
+use machine::{CoreId, DisconnectReason, EventTiming, FANOUT_MAX, Instant, Metrics, NodeId, Service, Ticket};
 
 /// Nanoseconds that an event is usually said to have taken.
 const SPENT_LEAST: u64 = 200;
@@ -31,6 +31,11 @@ impl<S: Service> Simulation<S> {
         let found = self.core_mut(node, core);
         found.desk.begin(now);
         event(&mut found.shard, &mut found.desk);
+        let fanout = found.desk.fanout;
+        assert!(
+            !self.is_strict || fanout <= FANOUT_MAX,
+            "one event sent {fanout} messages on {core:?} of {node:?}, more than FANOUT_MAX ({FANOUT_MAX})"
+        );
         if let Some(event) = event_of(what) {
             let took = self.time_spent();
             let Core { shard, desk, .. } = self.core_mut(node, core);

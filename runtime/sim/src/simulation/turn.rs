@@ -4,6 +4,7 @@
 use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::FromLink;
+use machine::forward::ForwardedCall;
 use machine::message::Message;
 use machine::{CoreId, NodeId, Peer, Service};
 
@@ -69,13 +70,34 @@ impl<S: Service> Simulation<S> {
     fn hear_core(&mut self, node: NodeId, core: CoreId, from: CoreId) {
         let Some(parcel) = self.core_mut(node, core).desk.heard[from.index()].pop_front() else { return };
         let bytes = parcel.len();
-        self.hear(node, core, Peer::Core(from), parcel);
+        match parcel.call {
+            Some(call) => self.deliver_call(node, core, call),
+            None => self.hear(node, core, Peer::Core(from), parcel),
+        }
         let speaker = &mut self.core_mut(node, from).desk;
         let was = speaker.backlog;
         speaker.lane_waiting[core.index()] -= bytes;
         if was && !speaker.is_backlogged() {
             self.rouse(node, from);
         }
+    }
+
+    fn deliver_call(&mut self, node: NodeId, core: CoreId, call: ForwardedCall) {
+        if self.core_mut(node, core).desk.conn(call.conn).is_none() {
+            return;
+        }
+        let timer = call.timer;
+        self.call(
+            node,
+            core,
+            "on_timer forwarded",
+            (call.conn.to_bits(), call.bytes as u64),
+            |shard, out| {
+                out.forwarded_call = Some(call);
+                shard.on_timer(timer, out);
+                out.forwarded_call = None;
+            },
+        );
     }
 
     fn hear_link(&mut self, node: NodeId, core: CoreId, from: NodeId) {

@@ -5,6 +5,7 @@
 
 use crate::request::{Request, RequestId, ResponseForm};
 use crate::route::{BODY_MAX, BodyRule};
+use crate::server::forward::{Call, forward};
 use crate::server::parser::{HttpEvent, Step, pause};
 use crate::server::session::{Gather, Reading, Session};
 use crate::server::{Ended, HttpServer};
@@ -180,7 +181,8 @@ impl<R: Copy> HttpServer<R> {
         RequestId { form: ResponseForm { keeps: false, ..id.form }, ..id }
     }
 
-    /// Reads no more of that connection's body until [`resume`](Self::resume).
+    /// Reads no more of that connection's body until [`resume`](Self::resume). It has no effect on another core than the one
+    /// that accepted the connection.
     pub fn pause(&mut self, conn: ConnId) {
         if let Some(session) = self.sessions.get_mut(conn) {
             session.is_held = true;
@@ -189,6 +191,9 @@ impl<R: Copy> HttpServer<R> {
 
     /// Reads on.
     pub fn resume(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if forward(conn, cx, || Call::Resume) {
+            return;
+        }
         let Some(mut session) = self.sessions.take(conn) else { return };
         session.is_held = false;
         session.began = cx.now();

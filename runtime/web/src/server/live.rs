@@ -5,6 +5,7 @@
 
 use crate::request::RequestId;
 use crate::response::Response;
+use crate::server::forward::Call;
 use crate::server::session::{Reading, Session};
 use crate::server::{HttpServer, LIVE, TICKET};
 use machine::{ConnId, Context, Instant, Metrics, Ticket};
@@ -50,9 +51,11 @@ impl Live {
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// Answers a request with the events of that topic, for as long as the client listens.
+    /// Answers a request with the events of that topic, for as long as the client listens. The client receives what is
+    /// [published](Self::publish) on the core that accepted its connection.
     pub fn begin_events(&mut self, id: RequestId, topic: u16, cx: &mut impl Context) {
-        let Some(mut session) = self.sessions.take(id.conn) else { return };
+        let call = || Call::BeginEvents(id, topic);
+        let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
         if id.form.head_only {
             self.write_response(&mut session, id, Response::new(200, wire::sse::MEDIA_TYPE, b""), cx);
         } else {
@@ -106,7 +109,8 @@ impl<R: Copy> HttpServer<R> {
 
     /// Sends an event to one listener: what it needs to know before what is new.
     pub fn send_event(&mut self, id: RequestId, kind: &str, data: &str, cx: &mut impl Context) {
-        let Some(mut session) = self.sessions.take(id.conn) else { return };
+        let call = || Call::SendEvent { id, kind: kind.to_owned(), data: data.to_owned() };
+        let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
         let mut bytes = core::mem::take(&mut self.draft);
         bytes.clear();
         wire::sse::event(kind, data, &mut bytes);

@@ -4,9 +4,9 @@
 //! deadline is looked up again.
 
 use crate::limits::Limits;
-use crate::request::{RequestId, ResponseForm};
+use crate::request::{REQUESTS_MAX, RequestId, ResponseForm};
 use core::time::Duration;
-use machine::{ConnId, Context, Instant, Progress, Reader, ReplyQueue, User};
+use machine::{ConnId, Context, Instant, NodeId, Progress, Reader, ReplyQueue, User};
 use wire::http::{Body, RequestReader};
 use wire::websocket::Socket;
 
@@ -56,6 +56,7 @@ pub(crate) enum DeadlineKind {
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) conn: ConnId,
+    pub(crate) node: NodeId,
     /// Who runs the other side, once it was asked.
     user: Option<User>,
     pub(crate) reader: RequestReader,
@@ -90,9 +91,10 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(conn: ConnId, now: Instant, limits: &Limits) -> Self {
+    pub(crate) fn new(conn: ConnId, node: NodeId, now: Instant, limits: &Limits) -> Self {
         Self {
             conn,
+            node,
             user: None,
             reader: RequestReader::new(limits.http),
             pipeline: ReplyQueue::new(),
@@ -121,7 +123,9 @@ impl Session {
 
     /// Reserves the place of a request's response.
     pub(crate) fn reserve(&mut self, manner: ResponseForm) -> RequestId {
-        RequestId { conn: self.conn, ticket: self.pipeline.reserve(), form: manner }
+        let ticket = self.pipeline.reserve();
+        let form = ResponseForm { keeps: manner.keeps && ticket.0 < REQUESTS_MAX, ..manner };
+        RequestId { conn: self.conn, ticket, node: self.node, form }
     }
 
     /// Whether another request may be read now.

@@ -2,6 +2,7 @@
 
 use crate::request::{Request, RequestId, ResponseForm};
 use crate::response::Response;
+use crate::server::forward::{Call, forward};
 use crate::server::parser::{HttpEvent, Message, Step};
 use crate::server::session::{Reading, Session};
 use crate::server::{Ended, HttpServer};
@@ -69,13 +70,17 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Sends a text by a WebSocket. False when there is none, or it takes nothing, which ends it.
+    ///
+    /// On another core than the one that accepted the connection, the text is forwarded and the result is always true.
     pub fn send_text(&mut self, conn: ConnId, text: &str, cx: &mut impl Context) -> bool {
-        self.send(conn, cx, |socket, draft| socket.text(text, draft))
+        forward(conn, cx, || Call::SendText(text.to_owned()))
+            || self.send(conn, cx, |socket, draft| socket.text(text, draft))
     }
 
     /// The same with bytes.
     pub fn send_binary(&mut self, conn: ConnId, bytes: &[u8], cx: &mut impl Context) -> bool {
-        self.send(conn, cx, |socket, draft| socket.binary(bytes, draft))
+        forward(conn, cx, || Call::SendBinary(bytes.to_vec()))
+            || self.send(conn, cx, |socket, draft| socket.binary(bytes, draft))
     }
 
     fn send(

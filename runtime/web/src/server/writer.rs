@@ -4,10 +4,10 @@
 //! the connection has in this turn.
 
 use crate::asset::Asset;
-use crate::headers::page_headers;
 use crate::request::{RequestId, ResponseForm};
-use crate::response::{JSON, Response, ResponseBody};
+use crate::response::{InvalidResponse, JSON, Response, ResponseBody};
 use crate::server::HttpServer;
+use crate::server::forward::{Call, OwnedResponse};
 use crate::server::session::{Reading, Session};
 use machine::reply_queue::Piece;
 use machine::{ConnId, Context, Now, WallTime};
@@ -35,9 +35,13 @@ impl Date {
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// Answers a request, now or later. One that was answered, or whose connection is gone, is not answered again.
+    /// Answers a request, now or later, on any core. One that was answered, or whose connection is gone, is not answered again.
+    ///
+    /// If the response fails [`Response::check`], for example because of a newline in a header, the client gets status 500 instead
+    /// and the error is logged.
     pub fn respond(&mut self, id: RequestId, answer: Response<'_>, cx: &mut impl Context) {
-        let Some(mut session) = self.sessions.take(id.conn) else { return };
+        let call = || Call::Respond(id, OwnedResponse::new(&answer));
+        let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
         self.write_response(&mut session, id, answer, cx);
         self.settle(session, cx);
     }
@@ -62,15 +66,21 @@ impl<R: Copy> HttpServer<R> {
 
     /// Refuses a request, in the form that the configuration gives to refusals. 429 and 503 have a `Retry-After`.
     pub fn refuse(&mut self, id: RequestId, status: u16, sentence: &str, cx: &mut impl Context) {
-        let Some(mut session) = self.sessions.take(id.conn) else { return };
+        let call = || Call::Refuse(id, status, sentence.to_owned());
+        let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
         self.write_refusal(&mut session, id, status, sentence, cx);
         self.settle(session, cx);
     }
 
     /// Begins a response of unknown length: [`write_part`](Self::write_part) follows, then [`end_response`](Self::end_response).
+    ///
+    /// If the response fails [`Response::check`], the client gets status 500 instead and the parts are dropped.
     pub fn begin_response(&mut self, id: RequestId, answer: Response<'_>, cx: &mut impl Context) {
-        let Some(mut session) = self.sessions.take(id.conn) else { return };
-        if id.form.is_old {
+        let call = || Call::BeginResponse(id, OwnedResponse::new(&answer));
+        let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
+        if let Err(error) = answer.check() {
+            self.replace_invalid(&mut session, id, &error, cx);
+        } else if id.form.is_old {
             self.begin_endless(&mut session, id, &answer, cx);
         } else {
             self.head(cx.clocks(), id, &answer, Framing::Chunked);
@@ -81,7 +91,8 @@ impl<R: Copy> HttpServer<R> {
 
     /// Writes a part of a response that was begun. A service with much to write stops while `writable_bytes` is 0.
     pub fn write_part(&mut self, id: RequestId, bytes: &[u8], cx: &mut impl Context) {
-        let Some(mut session) = self.sessions.take(id.conn) else { return };
+        let call = || Call::WritePart(id, bytes.to_vec());
+        let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
         self.begun_part(&mut session, id, bytes, cx);
         self.settle(session, cx);
     }
@@ -105,7 +116,8 @@ impl<R: Copy> HttpServer<R> {
 
     /// Ends a response that came in parts.
     pub fn end_response(&mut self, id: RequestId, cx: &mut impl Context) {
-        let Some(mut session) = self.sessions.take(id.conn) else { return };
+        let call = || Call::EndResponse(id);
+        let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
         self.draft.clear();
         if !id.form.head_only && !id.form.is_old {
             self.draft.extend_from_slice(chunk::LAST);
@@ -123,6 +135,9 @@ impl<R: Copy> HttpServer<R> {
         answer: Response<'_>,
         cx: &mut impl Context,
     ) {
+        if let Err(error) = answer.check() {
+            return self.replace_invalid(session, id, &error, cx);
+        }
         let has_body = !matches!(answer.status, 100..200 | 204 | 304);
         let framing = if has_body { Framing::Length(answer.body.len() as u64) } else { Framing::None };
         self.head(cx.clocks(), id, &answer, framing);
@@ -145,6 +160,21 @@ impl<R: Copy> HttpServer<R> {
         }
         self.piece(session, id, cx);
         self.done(session, id, cx);
+    }
+
+    /// Writes status 500 in place of an invalid response. The body is plain text, because the configured form of refusals may be
+    /// what was invalid.
+    #[cold]
+    fn replace_invalid(
+        &mut self,
+        session: &mut Session,
+        id: RequestId,
+        error: &InvalidResponse,
+        cx: &mut impl Context,
+    ) {
+        self.log_unsendable(format_args!("{error}"));
+        let text = format!("the response could not be sent: {error}\n");
+        self.write_response(session, id, Response::text(500, &text), cx);
     }
 
     /// Writes a refusal. The connection ends with it where the request was not understood to its end.
@@ -236,13 +266,9 @@ impl<R: Copy> HttpServer<R> {
         let date = self.date.at(now.wall);
         let mut head = HeadWriter::response(&mut self.draft, Version::Http11, answer.status, "");
         head.known("Date", date);
-        if !answer.media.is_empty() {
-            let written = head.field("Content-Type", answer.media);
-            debug_assert!(written.is_ok(), "a media type of {:?}", answer.media);
-        }
-        for (name, value) in page_headers(answer.media).iter().chain(answer.fields) {
-            let written = head.field(name, value);
-            debug_assert!(written.is_ok(), "{name}: {value:?}: {written:?}");
+        for (name, value) in answer.headers() {
+            // The response was checked, so only a framing header can be refused. The server writes its own below.
+            let _ = head.field(name, value);
         }
         if let Some(origin) = usize::from(id.form.origin).checked_sub(1) {
             let written = head.field("Access-Control-Allow-Origin", self.config.origins[origin].as_bytes());
@@ -288,7 +314,7 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Whether there is room for more on that connection.
+    /// Whether there is room for more on that connection. Always false on another core than the one that accepted it.
     #[must_use]
     pub fn has_room(&self, conn: ConnId, cx: &impl Context) -> bool {
         cx.writable_bytes(conn) > 0

@@ -6,8 +6,10 @@
 )]
 
 mod bounds;
+mod other_cores;
 mod real;
 mod refusals;
+mod relay;
 #[path = "../../../wire/tests/wire/http/rows.rs"]
 mod rows;
 mod slow;
@@ -43,7 +45,9 @@ fn main() {
         trials.push(trial(format!("simulated::{name}"), move || simulated(name, text)));
         trials.push(trial(format!("real::{name}"), move || real(name, text)));
     }
-    for &(name, test) in [bounds::TRIALS, refusals::TRIALS, slow::TRIALS].into_iter().flatten() {
+    for &(name, test) in
+        [bounds::TRIALS, other_cores::TRIALS, refusals::TRIALS, slow::TRIALS].into_iter().flatten()
+    {
         trials.push(trial(name.to_owned(), test));
     }
     libtest_mimic::run(&Arguments::from_args(), trials).exit();

@@ -155,6 +155,16 @@ fn escaped(target: &str) -> String {
 
 /// Appends one field's line if it can be said.
 pub(super) fn field_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) -> Result<(), Unsayable> {
+    check_field(name, value)?;
+    line(out, name, value);
+    Ok(())
+}
+
+/// Checks a field as [`HeadWriter::field`] does, without writing it.
+///
+/// # Errors
+/// Why the field cannot be written.
+pub fn check_field(name: &[u8], value: &[u8]) -> Result<(), Unsayable> {
     if !is_all_token(name) {
         return Err(Unsayable::Name);
     }
@@ -165,7 +175,6 @@ pub(super) fn field_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) -> Result
     if is_framing(name) {
         return Err(Unsayable::Framing);
     }
-    line(out, name, value);
     Ok(())
 }
 

@@ -1,0 +1,134 @@
+//! Calls for a connection of another core. They are copied, forwarded to that core, and repeated on its server.
+//!
+//! Connection ids are unique within a process and a request id also names its node, so a call can reach only its own client.
+
+use crate::request::RequestId;
+use crate::response::{Response, ResponseBody};
+use crate::server::session::Session;
+use crate::server::{HttpServer, TIMER};
+use core::fmt;
+use machine::forward::ForwardedCall;
+use machine::{Blob, ConnId, Context};
+
+/// A call of a method of [`HttpServer`], with arguments that it owns.
+pub(crate) enum Call {
+    Respond(RequestId, OwnedResponse),
+    Refuse(RequestId, u16, String),
+    BeginResponse(RequestId, OwnedResponse),
+    WritePart(RequestId, Vec<u8>),
+    EndResponse(RequestId),
+    BeginEvents(RequestId, u16),
+    SendEvent { id: RequestId, kind: String, data: String },
+    SendText(String),
+    SendBinary(Vec<u8>),
+    Resume,
+}
+
+impl Call {
+    /// The memory that the call holds, in bytes.
+    fn bytes(&self) -> usize {
+        let arguments = match self {
+            Self::Respond(_, response) | Self::BeginResponse(_, response) => response.bytes(),
+            Self::Refuse(_, _, text) | Self::SendText(text) => text.len(),
+            Self::WritePart(_, bytes) | Self::SendBinary(bytes) => bytes.len(),
+            Self::SendEvent { kind, data, .. } => kind.len() + data.len(),
+            Self::EndResponse(_) | Self::BeginEvents(..) | Self::Resume => 0,
+        };
+        size_of::<Self>() + arguments
+    }
+}
+
+pub(crate) struct OwnedResponse {
+    status: u16,
+    media: String,
+    fields: Vec<(String, String)>,
+    body: Blob,
+}
+
+impl OwnedResponse {
+    pub(crate) fn new(response: &Response<'_>) -> Self {
+        Self {
+            status: response.status,
+            media: response.media.to_owned(),
+            fields: response.fields.iter().map(|&(name, value)| (name.into(), value.into())).collect(),
+            body: match &response.body {
+                ResponseBody::Bytes(bytes) => bytes.to_vec().into(),
+                ResponseBody::Blob(blob) => blob.clone(),
+            },
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let fields: usize = self.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
+        self.media.len() + fields + self.body.len()
+    }
+
+    fn lend(self, send: impl FnOnce(Response<'_>)) {
+        let fields: Vec<_> =
+            self.fields.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        send(Response::blob(self.status, &self.media, self.body).with(&fields));
+    }
+}
+
+/// Forwards a call if the connection belongs to another core, and returns whether it did.
+pub(crate) fn forward(conn: ConnId, cx: &mut impl Context, call: impl FnOnce() -> Call) -> bool {
+    let is_elsewhere = cx.forwarding_shard().is_some_and(|shard| conn.core(shard.cores) != shard.core);
+    if is_elsewhere {
+        let call = call();
+        cx.forward_call(ForwardedCall { conn, timer: TIMER, bytes: call.bytes(), call: Box::new(call) });
+    }
+    is_elsewhere
+}
+
+impl<R: Copy> HttpServer<R> {
+    /// Takes out the session of a request. Returns `None` if the connection has ended, or if it is on another core, to which
+    /// `call` is then forwarded.
+    pub(crate) fn take_or_forward(
+        &mut self,
+        id: RequestId,
+        cx: &mut impl Context,
+        call: impl FnOnce() -> Call,
+    ) -> Option<Box<Session>> {
+        if self.sessions.get(id.conn).is_some_and(|session| session.node == id.node) {
+            return self.sessions.take(id.conn);
+        }
+        if cx.forwarding_shard().is_some_and(|shard| shard.node != id.node) {
+            self.log_unsendable(format_args!(
+                "its request came to node {}, and must be answered there",
+                id.node.0
+            ));
+        } else {
+            forward(id.conn, cx, call);
+        }
+        None
+    }
+
+    /// Logs the 1st, 2nd, 4th, 8th … such error of this core, because a client may be able to cause any number of them.
+    pub(crate) fn log_unsendable(&mut self, why: fmt::Arguments<'_>) {
+        self.counts.unsendable += 1;
+        if self.counts.unsendable.is_power_of_two() {
+            log::error!("an HTTP response was not sent: {why} ({} so far)", self.counts.unsendable);
+        }
+    }
+
+    /// Runs the call from another core that the current timer event carries. Returns whether there was one.
+    pub(crate) fn run_forwarded_call(&mut self, cx: &mut impl Context) -> bool {
+        let Some(forwarded) = cx.take_forwarded_call(&|conn| self.owns(conn)) else { return false };
+        let conn = forwarded.conn;
+        match *forwarded.call.downcast().expect("only HTTP servers forward calls to this timer") {
+            Call::Respond(id, response) => response.lend(|response| self.respond(id, response, cx)),
+            Call::Refuse(id, status, sentence) => self.refuse(id, status, &sentence, cx),
+            Call::BeginResponse(id, response) => {
+                response.lend(|response| self.begin_response(id, response, cx))
+            }
+            Call::WritePart(id, bytes) => self.write_part(id, &bytes, cx),
+            Call::EndResponse(id) => self.end_response(id, cx),
+            Call::BeginEvents(id, topic) => self.begin_events(id, topic, cx),
+            Call::SendEvent { id, kind, data } => self.send_event(id, &kind, &data, cx),
+            Call::SendText(text) => drop(self.send_text(conn, &text, cx)),
+            Call::SendBinary(bytes) => drop(self.send_binary(conn, &bytes, cx)),
+            Call::Resume => self.resume(conn, cx),
+        }
+        true
+    }
+}
