@@ -4,7 +4,7 @@
 use machine::Metrics;
 use reactor::MetricsCollector;
 use std::io::{self, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 /// How long somebody who connects may say or take nothing.
@@ -12,9 +12,44 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A longer request is none for metrics.
 const REQUEST_MAX: usize = 8 * 1024;
 
+/// How often a process tries the port that its predecessor still holds.
+const BIND_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The port for metrics.
+pub(crate) enum Port {
+    Bound(TcpListener),
+    /// After a hot upgrade, the previous process holds the port until it exits.
+    Held(SocketAddr),
+}
+
+impl Port {
+    pub(crate) fn open(at: SocketAddr, is_upgrade: bool) -> io::Result<Self> {
+        match TcpListener::bind(at) {
+            Err(error) if is_upgrade && error.kind() == io::ErrorKind::AddrInUse => Ok(Self::Held(at)),
+            bound => bound.map(Self::Bound),
+        }
+    }
+
+    fn wait(mut self) -> io::Result<TcpListener> {
+        loop {
+            match self {
+                Self::Bound(listener) => return Ok(listener),
+                Self::Held(at) => {
+                    std::thread::sleep(BIND_INTERVAL);
+                    self = Self::open(at, true)?;
+                }
+            }
+        }
+    }
+}
+
 /// Answers every request that comes there with what all cores count.
-pub(crate) fn start(listener: TcpListener, cores: MetricsCollector) {
+pub(crate) fn start(port: Port, cores: MetricsCollector) {
     let serve = move || {
+        let listener = match port.wait() {
+            Ok(listener) => listener,
+            Err(error) => return log::error!("there are no metrics: {error}"),
+        };
         // Who breaks off has no need of an answer.
         listener.incoming().flatten().for_each(|client| drop(answer(client, &cores)));
     };

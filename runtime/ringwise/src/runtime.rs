@@ -6,7 +6,7 @@ use reactor::{
     ClusterConfig, ExitError, ProcessSupervisor, RecoveryScope, RuntimeConfig, UpgradeHandover, core_count,
     fatal,
 };
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -117,12 +117,14 @@ impl<C: Clone + Send> Runtime<C> {
         if let Some(handover) = &mut handover {
             (self.plan.listen, self.plan.supervisor) = (handover.listen_addresses(), handover.supervisor());
         }
+        let is_upgrade = handover.is_some();
         self.plan.handover = handover;
         if self.has_children && self.plan.supervisor.is_none() {
             self.plan.supervisor = Some(ProcessSupervisor::fork(cores)?);
         }
         let metrics = self.metrics.map(|at| {
-            TcpListener::bind(at).map_err(|error| ExitError::taken(format!("metrics at {at}: {error}")))
+            let port = metrics_server::Port::open(at, is_upgrade);
+            port.map_err(|error| ExitError::taken(format!("metrics at {at}: {error}")))
         });
         let (metrics, gatherer) = (metrics.transpose()?, self.plan.metrics.clone());
         self.plan.name = name::<S>();
@@ -130,8 +132,8 @@ impl<C: Clone + Send> Runtime<C> {
         self.plan.on_ready = Box::new(move || {
             log::info!("{} runs on {cores} cores", name::<S>());
             // Not earlier: a thread from before the runtime's would receive the signals that are for it.
-            if let Some(listener) = metrics {
-                metrics_server::start(listener, gatherer);
+            if let Some(port) = metrics {
+                metrics_server::start(port, gatherer);
             }
             on_ready();
         });

@@ -74,7 +74,7 @@ fn main() {
     {
         let runtime = Runtime::new(at).hot_upgrade();
         let ended = match &word[..] {
-            "serve" => runtime.run::<WhoAmI>(),
+            "serve" => runtime.metrics(metrics_address(at)).run::<WhoAmI>(),
             _ => runtime.shutdown_timeout(SHUTDOWN).with(may_stay).run::<Stays>(),
         };
         return ended.unwrap_or_else(|error| panic!("{error:?}"));
@@ -90,6 +90,11 @@ fn main() {
         trial("clients_of_the_old_process_may_stay_longer_than_in_a_shutdown", may_stay_longer),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
+}
+
+/// The same port at another loopback address.
+fn metrics_address(at: SocketAddr) -> SocketAddr {
+    SocketAddr::new([127, 0, 0, 2].into(), at.port())
 }
 
 fn may_stay(plan: &mut RuntimeConfig<SocketAddr>) {
@@ -164,6 +169,9 @@ fn takes_over() {
     });
     assert!(first.0.wait().expect("it ends").success());
     assert_eq!(ask(at), Some((second_id, first_id)));
+    let mut scraper = wait_for(|| TcpStream::connect(metrics_address(at)).ok());
+    scraper.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("it reads");
+    assert!(std::io::read_to_string(scraper).expect("it answers").starts_with("HTTP/1.1 200"));
     signal("-TERM", second_id);
     wait_for(|| ask(at).is_none().then_some(()));
 }

@@ -1,0 +1,203 @@
+//! Services survive a full disk and large bursts of requests. The real server is the example of the persistence guide, on a small
+//! tmpfs in a mount namespace.
+
+#[path = "../examples/key_value.rs"]
+mod key_value;
+
+use libtest_mimic::{Arguments, Trial};
+use ringwise::prelude::*;
+use ringwise::{LogPosition, NodeId, StorageEvent, sim};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+
+/// Set to `example` or `appender` for the process that serves.
+const AS_SERVER: &str = "FULL_DISK_SERVER";
+/// Set to the mount point for the process that runs the test within the namespace.
+const AS_CLIENT: &str = "FULL_DISK_CLIENT";
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Several times as many requests as one event should send messages.
+const BURST: usize = 20_000;
+
+fn main() {
+    let arguments: Vec<String> = std::env::args().collect();
+    match std::env::var(AS_SERVER).as_deref() {
+        Ok("example") => return key_value::main().unwrap(),
+        Ok(_) => {
+            return Runtime::new(arguments[2].parse().unwrap())
+                .data(&arguments[1])
+                .run::<Appender>()
+                .unwrap();
+        }
+        Err(_) => {}
+    }
+    if let Some(disk) = std::env::var_os(AS_CLIENT).map(PathBuf::from) {
+        fill_and_free(&disk);
+        return append_without_end(&disk);
+    }
+    let can_mount =
+        Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|status| status.success());
+    let trial = |name: &str, check: fn()| {
+        Trial::test(name, move || {
+            check();
+            Ok(())
+        })
+    };
+    let trials = vec![
+        trial("services_survive_a_full_tmpfs", on_small_disk).with_ignored_flag(!can_mount),
+        trial("a_service_that_ignores_a_full_disk_survives_in_simulation", ignoring_service),
+    ];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+}
+
+fn on_small_disk() {
+    let script = r#"mount -t tmpfs -o size=16m tmpfs "$FULL_DISK_CLIENT" && exec "$0""#;
+    let disk = Path::new(env!("CARGO_TARGET_TMPDIR")).join("full-disk");
+    std::fs::create_dir_all(&disk).unwrap();
+    let mut command = Command::new("unshare");
+    command.args(["-rm", "sh", "-c", script]).arg(std::env::current_exe().unwrap()).env(AS_CLIENT, disk);
+    assert!(command.status().unwrap().success());
+}
+
+struct Server(Child, SocketAddr);
+
+impl Server {
+    /// Starts a service at a free port. If another program takes the port first, it tries another.
+    fn start(service: &str, data: &Path) -> Self {
+        for _ in 0..5 {
+            let at = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+            let mut command = Command::new(std::env::current_exe().unwrap());
+            let mut server =
+                Self(command.arg(data).arg(at.to_string()).env(AS_SERVER, service).spawn().unwrap(), at);
+            let deadline = std::time::Instant::now() + TIMEOUT;
+            while server.0.try_wait().unwrap().is_none() {
+                if TcpStream::connect(at).is_ok() {
+                    return server;
+                }
+                assert!(std::time::Instant::now() < deadline, "the server does not listen");
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
+        panic!("the server does not start");
+    }
+
+    fn send(&self, lines: &str) -> BufReader<TcpStream> {
+        let mut stream = TcpStream::connect(self.1).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.write_all(lines.as_bytes()).unwrap();
+        BufReader::new(stream)
+    }
+
+    fn ask(&self, line: &str) -> String {
+        self.send(line).lines().next().expect("a reply").unwrap()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn fill_and_free(disk: &Path) {
+    let (data, ballast) = (disk.join("data"), disk.join("ballast"));
+    std::fs::write(&ballast, vec![0; 8 << 20]).unwrap();
+    let server = Server::start("example", &data);
+    let burst = server.send(&"set a 1\n".repeat(BURST));
+    assert_eq!(burst.lines().take(BURST).filter(|reply| reply.as_ref().unwrap() == "ok").count(), BURST);
+
+    // The write that meets the full disk waits, so writes go on on a new connection when one is not answered.
+    let large = format!("set large {}\n", "x".repeat(60_000));
+    let mut waiting = Vec::new();
+    let mut client = server.send("");
+    let is_refused = (0..1000).any(|_| {
+        client.get_mut().write_all(large.as_bytes()).unwrap();
+        client.get_ref().set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+        let mut reply = String::new();
+        if client.read_line(&mut reply).is_err() {
+            waiting.push(std::mem::replace(&mut client, server.send("")));
+        }
+        reply == "error: the disk is full\n"
+    });
+    assert!(is_refused);
+    assert_eq!(server.ask("get a\n"), "1");
+
+    std::fs::remove_file(&ballast).unwrap();
+    let replies = waiting.into_iter().map(|client| {
+        client.get_ref().set_read_timeout(Some(TIMEOUT)).unwrap();
+        client.lines().next().expect("a reply").unwrap()
+    });
+    assert!(replies.collect::<Vec<_>>().contains(&"ok".to_owned()));
+    assert_eq!(server.ask("set large last\n"), "ok");
+
+    drop(server);
+    assert!(std::fs::write(&ballast, vec![0; 16 << 20]).is_err(), "the disk is full again");
+    let server = Server::start("example", &data);
+    assert_eq!([server.ask("get a\n"), server.ask("get large\n")], ["1", "last"]);
+}
+
+/// The memory of a service that ignores `DiskFull` is bounded, because its core stops reading.
+fn append_without_end(disk: &Path) {
+    std::fs::remove_file(disk.join("ballast")).unwrap();
+    let mut server = Server::start("appender", &disk.join("appended"));
+    let mut client = server.send("").into_inner();
+    client.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
+    let line = "x".repeat(50_000) + "\n";
+    let error = (0..6000).find_map(|_| client.write_all(line.as_bytes()).err());
+    assert_eq!(error.expect("300 MB were read").kind(), std::io::ErrorKind::WouldBlock);
+    assert_eq!(server.0.try_wait().unwrap(), None);
+}
+
+/// Appends every line, whatever the state of the disk, and sends a message for each.
+#[derive(Default)]
+struct Appender {
+    appended: LogPosition,
+    durable: LogPosition,
+    messages: usize,
+}
+
+impl Service for Appender {
+    type Config = SocketAddr;
+    type Message = ();
+
+    fn start(listen: &SocketAddr, cx: &mut impl Context<Message = ()>) -> Self {
+        cx.listen(*listen);
+        Self::default()
+    }
+
+    fn on_bytes(&mut self, _: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
+        while let Some(line) = input.line() {
+            self.appended = cx.append_record(line);
+            cx.send_to_all_cores(());
+        }
+    }
+
+    fn on_message(&mut self, _: Peer, (): &(), _: &mut impl Context<Message = ()>) {
+        self.messages += 1;
+    }
+
+    fn on_storage(&mut self, event: StorageEvent, _: &mut impl Context<Message = ()>) {
+        if let StorageEvent::LogDurable(upto) = event {
+            self.durable = upto;
+        }
+    }
+}
+
+fn ignoring_service() {
+    sim::seeds(3).run::<Appender>("127.0.0.1:7001".parse().unwrap(), |sim| {
+        let (node, core, client) = (NodeId(0), CoreId(0), sim.client());
+        sim.fill_disk(node);
+        for _ in 0..2 {
+            sim.send(client, "\n".repeat(BURST));
+            sim.run_for(Duration::from_secs(1));
+        }
+        assert_eq!(
+            (sim.shard(node, core).messages, sim.shard(node, core).durable),
+            (2 * BURST, LogPosition(0))
+        );
+        sim.free_disk(node);
+        sim.run_until(|sim| sim.shard(node, core).durable == sim.shard(node, core).appended);
+    });
+}
