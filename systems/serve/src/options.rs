@@ -6,10 +6,12 @@
 //! command line is read with, and a key that is no option is an error.
 
 mod config_file;
+mod config_text;
 mod redis_conf;
 
 use crate::logs;
 use crate::values::{self, Cores};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use config_file::{with_defaults, with_file};
 use reactor::{ExitError, ListenAddresses, RuntimeConfig, fatal};
@@ -144,7 +146,7 @@ pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), Exit
     fatal::install(name);
     let done = match manual::answer(&command::<T>()) {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),
-        None => parse::<T>().and_then(act),
+        None => parse::<T>().and_then(|typed| act(typed).map_err(with_line::<T>)),
     };
     match done {
         Ok(()) => std::process::exit(0),
@@ -173,13 +175,7 @@ pub fn again<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
 /// # Errors
 /// Status 2, with what is wrong in a sentence.
 pub fn parse_words<T: CommandFactory + FromArgMatches>(typed: &[OsString]) -> Result<T, ExitError> {
-    read::<T>(typed)?.map_err(|error| {
-        let text = error.to_string();
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        // Behind what is wrong clap tells how the program is called.
-        let about = lines.take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"));
-        ExitError::misuse(about.collect::<Vec<_>>().join(" ").trim_start_matches("error: ").to_owned())
-    })
+    read::<T>(typed)?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
 }
 
 /// The same refusal with its place in a configuration file, where that sets what is refused.
@@ -189,9 +185,36 @@ pub fn placed(file: &Path, refused: ExitError) -> ExitError {
     if refused.sentence.starts_with(&name) {
         return refused;
     }
-    let line = config_file::line_meant(file, &refused.sentence);
-    let line = line.map_or_else(String::new, |line| format!(" (line {line})"));
-    ExitError { sentence: format!("{name}{line}: {}", refused.sentence), ..refused }
+    let line = config_file::line_meant(file, &refused.sentence, |option| vec![option]);
+    ExitError { sentence: config_file::located(file, line, &refused.sentence), ..refused }
+}
+
+/// Adds the file and line to a program's error about an option whose value came from the configuration file.
+fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
+    if error.status != fatal::STATUS_MISUSE {
+        return error;
+    }
+    let command = command::<T>();
+    let matches = command.clone().ignore_errors(true).try_get_matches().ok();
+    let line = matches.as_ref().and_then(ArgMatches::subcommand).and_then(|(name, matches)| {
+        let file = matches.try_get_one::<PathBuf>("config").ok()??;
+        let options = command.find_subcommand(name)?;
+        let is_from_file =
+            |arg: &&Arg| matches.value_source(arg.get_id().as_str()) <= Some(ValueSource::DefaultValue);
+        // The runtime knows no options, so its refusal of a core names none.
+        let message = if error.sentence.starts_with("core ") { "--cores" } else { &error.sentence };
+        let line = config_file::line_meant(file, message, |option| {
+            let arg = options.get_arguments().find(|arg| config_file::is_called(arg, option));
+            arg.filter(is_from_file).into_iter().flat_map(config_file::names).collect()
+        });
+        Some((file, line?))
+    });
+    match line {
+        Some((file, line)) => {
+            ExitError { sentence: config_file::located(file, Some(line), &error.sentence), ..error }
+        }
+        None => error,
+    }
 }
 
 fn read<T: CommandFactory + FromArgMatches>(typed: &[OsString]) -> Result<Result<T, clap::Error>, ExitError> {
@@ -361,15 +384,25 @@ mod tests {
         let check = |text: &str, words: &str| {
             let path = file("bad", text);
             let said = meant(&format!("x serve --config {path}")).unwrap_err();
-            assert!(said.contains(words), "{text:?} said {said:?}");
+            assert!(said.starts_with(&path) && said.contains(words), "{text:?} said {said:?}");
         };
         check("# a\nprot = 7\n", "there is no option \"prot\" (line 2); is port meant?");
         check("xyz = 7\n", "there is no option \"xyz\" (line 1)");
-        check("port = { a = 1 }\n", "port must be a plain value");
-        check("\ndata = ['/a', '/b']\n", "data takes one value, not a list (line 2)");
-        check("port = \"seven\"\n", "invalid value 'seven'");
-        check("port = \n", "TOML parse error");
-        check("port = 7\nold-port = 8\n", "two of its names");
+        check("\nport = { a = 1 }\n", "(line 2): port must be a plain value");
+        check(
+            "port = 7\n[server]\nport = 8\n",
+            "(line 2): server must be a plain value or a list; the file has no",
+        );
+        check("\ndata = ['/a', '/b']\n", "(line 2): data takes one value, not a list");
+        check("\r\n\r\nport = \"seven\"\r\n", "(line 3): invalid value 'seven' for '--port <PORT>'");
+        check("\nold-port = 70000\n", "(line 2): invalid value '70000'");
+        check("\ninsecure-open = 'maybe'\n", "(line 2): invalid value 'maybe'");
+        check("\nhost-name = [\n'a',\n'b/c']\n", "(line 2): invalid value 'b/c'");
+        check("\ndata = false\n", "(line 2): data takes a string");
+        check("\nport = \n", "(line 2): TOML parse error");
+        check("port = 7\nold-port = 8\n", "(line 2): port is set twice, under two of its names");
+        check("\nappendonly = 3\n", "(line 2): appendonly is yes or no");
+        check("port 7\nloglevel loud\n", "(line 2): invalid value 'loud'");
         // A file is for the subcommand that is called, and may name what another has not.
         let path = file("other", "port = 7\n");
         assert!(meant(&format!("x work --config {path}")).unwrap_err().contains("there is no option"));
