@@ -7,6 +7,8 @@
 pub mod auth;
 #[cfg(feature = "balancer")]
 pub mod balancer;
+#[cfg(any(feature = "dht", feature = "scheduler"))]
+mod connect;
 #[cfg(feature = "dht")]
 pub mod dht;
 pub mod doctor;

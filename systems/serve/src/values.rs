@@ -73,9 +73,14 @@ pub fn span(text: &str) -> Result<Duration, String> {
 /// Reads a host: `127.0.0.1`, `::1`, `[::1]`, or a name, which is looked up now. Of a name that has several addresses it
 /// takes the first of IPv4, so that `localhost` is where clients look first.
 pub fn host(text: &str) -> Result<IpAddr, String> {
+    hosts(text).map(|all| all[0])
+}
+
+/// The same with all addresses of a name, IPv4 first. There is at least one.
+pub(crate) fn hosts(text: &str) -> Result<Vec<IpAddr>, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if let Ok(ip) = bare.parse() {
-        return Ok(ip);
+        return Ok(vec![ip]);
     }
     if text.is_empty() || text.contains([':', '/', ' ']) {
         return Err(
@@ -83,7 +88,8 @@ pub fn host(text: &str) -> Result<IpAddr, String> {
         );
     }
     let found = (text, 0).to_socket_addrs().map_err(|error| format!("the name does not resolve: {error}"))?;
-    found.map(|at| at.ip()).min_by_key(IpAddr::is_ipv6).ok_or_else(|| "the name has no address".to_owned())
+    let all = machine::distinct_addresses(found.map(|at| at.ip()));
+    if all.is_empty() { Err("the name has no address".to_owned()) } else { Ok(all) }
 }
 
 /// Reads `127.0.0.1:80`, `[::1]:80` or `name:80`. The name is looked up by who connects, each time.
@@ -100,9 +106,16 @@ pub fn address(text: &str) -> Result<Address, String> {
 
 /// Reads the same, with a name looked up now.
 pub fn socket(text: &str) -> Result<SocketAddr, String> {
+    sockets(text).map(|all| all[0])
+}
+
+/// The same with all addresses of a name, IPv4 first. There is at least one.
+pub(crate) fn sockets(text: &str) -> Result<Vec<SocketAddr>, String> {
     match address(text)? {
-        Address::Ip(at) => Ok(at),
-        Address::Name(name, port) => Ok(SocketAddr::new(host(&name)?, port)),
+        Address::Ip(at) => Ok(vec![at]),
+        Address::Name(name, port) => {
+            Ok(hosts(&name)?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+        }
         Address::Unix(_) => Err(format!("{text:?} is no HOST:PORT")),
     }
 }

@@ -140,7 +140,9 @@ impl<P> HttpClient<P> {
         };
         exchange.asked_at = cx.now();
         exchange.response = ResponseParser::new();
-        let bytes = exchange.request.to_bytes(&to.to_string());
+        // A node refuses a name that is not among its --host-name options, but always accepts `localhost`.
+        let host = if let Address::Ip(at) = &to { at.to_string() } else { "localhost".to_owned() };
+        let bytes = exchange.request.to_bytes(&host);
         let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + CONNECT_TIMEOUT });
         cx.write(conn, &bytes);
         self.exchanges.insert(conn, exchange);

@@ -10,12 +10,14 @@ use std::net::SocketAddr;
 const LINK_OFFSET: u16 = 10_000;
 
 /// One node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct One {
     pub(super) id: u16,
     pub(super) kind: NodeKind,
     pub(super) http: SocketAddr,
     pub(super) link: SocketAddr,
+    /// The link port at the further addresses of its name. The node may listen at any of them, because its own resolver decides.
+    pub(super) other_links: Vec<SocketAddr>,
 }
 
 /// Reads one node.
@@ -27,8 +29,9 @@ pub(super) fn one(text: &str) -> Result<One, String> {
     };
     let (id, rest) = text.split_once('=').ok_or_else(wrong)?;
     let mut parts = rest.split('/');
-    let http =
-        values::socket(parts.next().ok_or_else(wrong)?).map_err(|why| format!("{}: {why}", wrong()))?;
+    let all =
+        values::sockets(parts.next().ok_or_else(wrong)?).map_err(|why| format!("{}: {why}", wrong()))?;
+    let http = all[0];
     let (mut kind, mut link) = (NodeKind::Server, None);
     for part in parts {
         match part {
@@ -38,7 +41,8 @@ pub(super) fn one(text: &str) -> Result<One, String> {
     }
     let link = link.or_else(|| http.port().checked_add(LINK_OFFSET)).ok_or_else(wrong)?;
     let id = id.trim().parse().ok().filter(|id| *id > 0 && *id < u16::MAX).ok_or_else(wrong)?;
-    Ok(One { id, kind, http, link: SocketAddr::new(http.ip(), link) })
+    let other_links = all[1..].iter().map(|at| SocketAddr::new(at.ip(), link)).collect();
+    Ok(One { id, kind, http, link: SocketAddr::new(http.ip(), link), other_links })
 }
 
 impl One {
@@ -54,6 +58,11 @@ impl One {
     pub(super) fn typed(&self) -> String {
         let log = if self.kind == NodeKind::Log { "/log" } else { "" };
         format!("{}={}/{}{log}", self.id, self.http, self.link.port())
+    }
+
+    /// Every address at which other nodes try to link to it.
+    pub(super) fn links(&self) -> impl Iterator<Item = (machine::NodeId, SocketAddr)> {
+        std::iter::once(&self.link).chain(&self.other_links).map(|at| (machine::NodeId(self.id), *at))
     }
 
     pub(super) fn member(&self) -> Member {

@@ -15,7 +15,7 @@ use data_encoding::BASE64;
 use reactor::ExitError;
 use serde_json::{Value, json};
 use std::io::{BufReader, ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -87,7 +87,8 @@ impl Server {
                 "{at}: {error}; is a scheduler there? Try: scheduler up, or --server ADDR:PORT"
             ))
         };
-        let stream = TcpStream::connect(at).map_err(wrong)?;
+        let stream =
+            at.to_socket_addrs().and_then(|all| crate::connect::to_any(all, PATIENCE)).map_err(wrong)?;
         stream.set_read_timeout(Some(PATIENCE)).map_err(wrong)?;
         let mut head = format!("{request} HTTP/1.0\r\nHost: {at}\r\n{fields}");
         if let Some(path) = &self.auth_file {

@@ -128,12 +128,8 @@ pub(super) fn run(asked: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> 
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
     plan.data = Some(data.clone());
     plan.supervisor = Some(keeper);
-    plan.cluster = Some(Neighbours {
-        at: link,
-        version: VERSION,
-        nodes: others.map(|node| (machine::NodeId(node.id), node.link)).collect(),
-        key,
-    });
+    plan.cluster =
+        Some(Neighbours { at: link, version: VERSION, nodes: others.flat_map(One::links).collect(), key });
     plan.limits.buffers = 1024;
     plan.stall_threshold = Duration::from_millis(100);
     let ready = format!("READY scheduler {}={http} link={link} pid={}", me.name(), std::process::id());

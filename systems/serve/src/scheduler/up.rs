@@ -64,8 +64,8 @@ pub(super) struct ClientOptions {
     #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
     port: u16,
     /// The HTTP addresses of the nodes, which are tried in turn
-    #[arg(long, env = "RINGWISE_NODES", value_delimiter = ',', value_name = "HOST:PORT", value_parser = values::socket, default_values = ["127.0.0.1:3002", "127.0.0.1:3004", "127.0.0.1:3005", "127.0.0.1:3006"])]
-    nodes: Vec<SocketAddr>,
+    #[arg(long, env = "RINGWISE_NODES", value_delimiter = ',', value_name = "HOST:PORT", value_parser = node_address, default_values = ["127.0.0.1:3002", "127.0.0.1:3004", "127.0.0.1:3005", "127.0.0.1:3006"])]
+    nodes: Vec<machine::Address>,
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
@@ -180,6 +180,11 @@ impl Place {
     }
 }
 
+/// Reads a node's address. A name must resolve now, and each connection tries all its addresses.
+fn node_address(text: &str) -> Result<machine::Address, String> {
+    values::socket(text).and(values::address(text))
+}
+
 /// The nodes: a first leader, workers, and the event log.
 fn nodes(asked: &Up, ports: &mut Ports) -> Result<Vec<One>, ExitError> {
     let fixed = |port: Option<u16>, usual: u16| port.or((asked.port != 0).then_some(usual));
@@ -190,7 +195,7 @@ fn nodes(asked: &Up, ports: &mut Ports) -> Result<Vec<One>, ExitError> {
     let node = |(id, http): (u16, SocketAddr)| {
         let kind = if id == asked.workers + 2 { NodeKind::Log } else { NodeKind::Server };
         let usual = http.port().checked_add(10_000).filter(|_| asked.port != 0);
-        ports.fixed_or_free(usual).map(|link| One { id, kind, http, link })
+        ports.fixed_or_free(usual).map(|link| One { id, kind, http, link, other_links: Vec::new() })
     };
     (1..).zip(http).map(node).collect()
 }
@@ -299,7 +304,7 @@ pub(super) fn client(asked: &ClientOptions) -> Result<(), ExitError> {
     let bound = Bound::new(common);
     let at = SocketAddr::new(common.listen, asked.port);
     let at = bound.bind("--listen", "client", at, Guard::Token(!tokens.is_empty()))?;
-    let nodes = asked.nodes.iter().map(|at| (at.to_string().into(), (*at).into())).collect();
+    let nodes = asked.nodes.iter().map(|at| (at.to_string().into(), at.clone())).collect();
     let mut config = ClientPageConfig::new(at.into(), nodes);
     config.tokens = tokens;
     config.allow_other_users = common.insecure_open;

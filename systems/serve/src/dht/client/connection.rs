@@ -11,20 +11,12 @@ const READ_SIZE: usize = 64 * 1024;
 
 /// Connects to the first of these addresses that takes it. That may take so long, and each answer too.
 pub(crate) fn connect(to: impl IntoIterator<Item = SocketAddr>, within: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "it has no address");
-    for at in to {
-        match TcpStream::connect_timeout(&at, within) {
-            Ok(stream) => {
-                // Whole requests are written at once: nothing more would ever be sent with them.
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(within))?;
-                stream.set_write_timeout(Some(within))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+    let stream = crate::connect::to_any(to, within)?;
+    // Whole requests are written at once: nothing more would ever be sent with them.
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(within))?;
+    stream.set_write_timeout(Some(within))?;
+    Ok(stream)
 }
 
 /// Reads once, at most so many bytes, behind those that are there; how many came.

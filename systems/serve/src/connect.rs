@@ -1,0 +1,70 @@
+//! Blocking connections for the command-line clients. The addresses of a name are tried as in the runtime's dials.
+
+use machine::address_race::AddressRace;
+use machine::{DisconnectReason, Instant};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// Returns the first connection that is established to one of the addresses. Each attempt runs on its own thread, which ends
+/// within `timeout`, so that an address that never answers does not hold up the others.
+///
+/// # Errors
+/// `TimedOut` after `timeout`. If every attempt fails earlier: a refusal if there was one, or else the first error.
+pub(crate) fn to_any(
+    addresses: impl IntoIterator<Item = SocketAddr>,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
+    let started = std::time::Instant::now();
+    let now = || Instant::ZERO + started.elapsed();
+    let mut race = AddressRace::new(&Vec::from_iter(addresses), None, Instant::ZERO + timeout);
+    let (sender, outcomes) = mpsc::channel();
+    let mut failure: Option<io::Error> = None;
+    loop {
+        match race.poll(now()) {
+            Ok(Some(to)) => {
+                let sender = sender.clone();
+                std::thread::Builder::new()
+                    .spawn(move || drop(sender.send(TcpStream::connect_timeout(&to, timeout))))?;
+            }
+            Ok(None) => {}
+            Err(DisconnectReason::TimedOut) => return Err(ErrorKind::TimedOut.into()),
+            Err(_) => {
+                return Err(
+                    failure.unwrap_or_else(|| io::Error::new(ErrorKind::NotFound, "it has no address"))
+                );
+            }
+        }
+        match outcomes.recv_timeout(race.wake_at().since(now())) {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => {
+                race.attempt_failed(DisconnectReason::Unreachable);
+                if failure.is_none() || error.kind() == ErrorKind::ConnectionRefused {
+                    failure = Some(error);
+                }
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    #[test]
+    fn an_address_that_refuses_or_hangs_does_not_hide_the_next_one() {
+        let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
+        let (full, serving) = (listen(), listen());
+        let [hangs, serves] = [&full, &serving].map(|listener| listener.local_addr().unwrap());
+        let refuses = SocketAddr::new([127, 0, 0, 2].into(), serves.port());
+        // The kernel drops connection requests once the backlog is full.
+        while TcpStream::connect_timeout(&hangs, Duration::from_millis(200)).is_ok() {}
+        let timeout = Duration::from_secs(30);
+        assert_eq!(to_any([refuses, hangs, serves], timeout).unwrap().peer_addr().unwrap(), serves);
+        assert_eq!(to_any([refuses], timeout).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        assert_eq!(to_any([hangs], Duration::from_millis(50)).unwrap_err().kind(), ErrorKind::TimedOut);
+    }
+}
