@@ -1,14 +1,31 @@
 //! What a core can count, as it is gathered: names with values, added up over cores. Gathering happens when
 //! somebody asks, never on the data path; a shard keeps plain integers and writes them here.
 
-use core::fmt::Write as _;
+mod prometheus;
+
 use hdrhistogram::Histogram;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// Named values of one core, or added over several.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     entries: Vec<Entry>,
+    /// For each distribution that covers only a recent window, the totals of all values since the start.
+    totals: BTreeMap<Cow<'static, str>, Totals>,
+}
+
+/// The number and the sum of recorded values.
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    count: u64,
+    sum: u64,
+}
+
+impl Totals {
+    fn of(histogram: &Histogram<u64>) -> Self {
+        Self { count: histogram.len(), sum: (histogram.mean() * histogram.len() as f64).round() as u64 }
+    }
 }
 
 /// One named value.
@@ -60,6 +77,20 @@ impl Metrics {
         self.entries.push(Entry { name: name.into(), help, value: Value::Spread(Box::new(value.clone())) });
     }
 
+    /// Adds a distribution of the `recent` values. `all` holds every value since the start, because Prometheus requires
+    /// that the count and the sum of a summary never decrease.
+    pub fn recent_histogram(
+        &mut self,
+        name: impl Into<Cow<'static, str>>,
+        help: &'static str,
+        recent: &Histogram<u64>,
+        all: &Histogram<u64>,
+    ) {
+        let name = name.into();
+        self.totals.insert(name.clone(), Totals::of(all));
+        self.histogram(name, help, recent);
+    }
+
     /// All values, in the order in which they were given.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {
@@ -87,6 +118,11 @@ impl Metrics {
 
     /// Adds another core's values to these.
     pub fn add(&mut self, other: &Metrics) {
+        for (name, theirs) in &other.totals {
+            let ours = self.totals.entry(name.clone()).or_default();
+            ours.count += theirs.count;
+            ours.sum += theirs.sum;
+        }
         for theirs in &other.entries {
             let Some(ours) = self.entries.iter_mut().find(|entry| entry.name == theirs.name) else {
                 self.entries.push(theirs.clone());
@@ -101,61 +137,6 @@ impl Metrics {
                 _ => unreachable!("{} is of one kind on every core", ours.name),
             }
         }
-    }
-
-    /// Prometheus text exposition 0.0.4: one line a core for each value, a summary for a distribution.
-    #[must_use]
-    pub fn prometheus(cores: &[Metrics]) -> String {
-        let mut text = String::new();
-        let (mut described, mut seen): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
-        for entry in cores.iter().flat_map(|core| &core.entries) {
-            if seen.contains(&&*entry.name) {
-                continue;
-            }
-            seen.push(&entry.name);
-            let (base, labels) = split(&entry.name);
-            if !described.contains(&base) {
-                described.push(base);
-                let kind = match entry.value {
-                    Value::Counter(_) => "counter",
-                    Value::Level(_) => "gauge",
-                    Value::Spread(_) => "summary",
-                };
-                let _ = writeln!(text, "# HELP {base} {}\n# TYPE {base} {kind}", entry.help);
-            }
-            for (core, metrics) in cores.iter().enumerate() {
-                if let Some(found) = metrics.entries.iter().find(|other| other.name == entry.name) {
-                    found.value.line(base, &format!("core=\"{core}\"{labels}"), &mut text);
-                }
-            }
-        }
-        text
-    }
-}
-
-impl Value {
-    fn line(&self, base: &str, labels: &str, text: &mut String) {
-        let _ = match self {
-            Self::Counter(count) => writeln!(text, "{base}{{{labels}}} {count}"),
-            Self::Level(level) => writeln!(text, "{base}{{{labels}}} {level}"),
-            Self::Spread(histogram) => {
-                for (name, percentile) in [("0.5", 50.0), ("0.99", 99.0), ("0.999", 99.9)] {
-                    let value = histogram.value_at_percentile(percentile);
-                    let _ = writeln!(text, "{base}{{{labels},quantile=\"{name}\"}} {value}");
-                }
-                let _ = writeln!(text, "{base}_count{{{labels}}} {}", histogram.len());
-                let sum = histogram.mean() * histogram.len() as f64;
-                writeln!(text, "{base}_sum{{{labels}}} {sum:.0}")
-            }
-        };
-    }
-}
-
-/// `name{a="b"}` into `name` and `,a="b"`.
-fn split(name: &str) -> (&str, String) {
-    match name.split_once('{') {
-        Some((base, rest)) => (base, format!(",{}", rest.trim_end_matches('}'))),
-        None => (name, String::new()),
     }
 }
 
@@ -177,14 +158,5 @@ mod tests {
         assert_eq!(sum.number("requests_total{kind=\"get\"}"), 7);
         assert_eq!(sum.number("connections"), 4);
         assert_eq!(sum.number("nothing"), 0);
-    }
-
-    #[test]
-    fn prometheus_text_has_one_line_a_core() {
-        let text = Metrics::prometheus(&[core(3, 5), core(4, 6)]);
-        assert!(text.contains("# TYPE requests_total counter\n"));
-        assert!(text.contains("requests_total{core=\"1\",kind=\"get\"} 4\n"));
-        assert!(text.contains("connections{core=\"0\"} 5\n"));
-        assert_eq!(text.matches("# HELP").count(), 2);
     }
 }

@@ -209,8 +209,8 @@ impl StallDetector {
         let (step, event) = (step.name(), event.map_or("", Event::name));
         let name = format!("reactor_longest_us{{step=\"{step}\",event=\"{event}\"}}");
         let took = i64::try_from(took.as_micros()).unwrap_or(i64::MAX);
-        into.gauge(name, "the longest event or step since the start, in microseconds", took);
-        into.histogram("reactor_hop_ns", "time of messages from core to core, in nanoseconds", &self.hops);
+        into.gauge(name, "the longest event or step since the start", took);
+        into.histogram("reactor_hop_ns", "time of messages from core to core", &self.hops);
     }
 }
 

@@ -21,7 +21,7 @@ impl<M> CoreContext<M> {
             ("reactor_completions_total", "completions taken from the io_uring", completions),
             ("reactor_parks_total", "times that the core slept", sleeps),
             ("reactor_long_parks_total", "sleeps that ended with nothing to do", idle_sleeps),
-            ("reactor_idle_us_total", "microseconds with nothing to do, asleep or looking for work", idle),
+            ("reactor_idle_us_total", "time with nothing to do, asleep or polling", idle),
             ("reactor_sends_total", "times that bytes of a connection were handed to the kernel", sends),
             ("reactor_accepted_total", "connections accepted", accepted),
             ("reactor_received_bytes_total", "bytes received", bytes_in),
@@ -73,14 +73,9 @@ fn write_cpu_time(into: &mut Metrics) {
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: a struct of ours to be filled; the call cannot fail for the calling process.
     unsafe { libc::getrusage(libc::RUSAGE_SELF, &raw mut usage) };
-    for (time, name, help) in [
-        (usage.ru_utime, "process_cpu_user_us_total", "processor time of the process, in microseconds"),
-        (
-            usage.ru_stime,
-            "process_cpu_system_us_total",
-            "processor time of the kernel for it, in microseconds",
-        ),
-    ] {
-        into.counter(name, help, time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64);
-    }
+    let [user, system] =
+        [usage.ru_utime, usage.ru_stime].map(|time| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64);
+    into.counter("process_cpu_us_total", "CPU time of the process", user + system);
+    into.counter("process_cpu_user_us_total", "CPU time of the process in user mode", user);
+    into.counter("process_cpu_system_us_total", "CPU time of the process in the kernel", system);
 }
