@@ -1,7 +1,7 @@
 //! The names that released versions had, and what leads from them to today's. Nothing new is added here.
 
 use crate::{ExitError, Limits, RuntimeConfig, inspect_logs};
-use machine::{Command, CoreId, Kept, NodeId};
+use machine::{Command, CoreId, Kept, NodeId, ShardInfo};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -69,6 +69,33 @@ impl crate::wal::Log {
         unsave() => abort_snapshot;
         waiting() -> usize => waiting_record_bytes;
         saving() -> usize => waiting_snapshot_bytes;
+    }
+}
+
+impl crate::wal::Opening {
+    #[doc(hidden)]
+    /// [`read`](Self::read).
+    ///
+    /// # Errors
+    /// The errors of `read`.
+    pub fn look(
+        directory: &Path,
+        shard: ShardInfo,
+        system: &str,
+        version: u32,
+        options: &log::Keeping,
+        tell: &mut dyn FnMut(Kept<'_>),
+    ) -> Result<Self, Fatal> {
+        Self::read(directory, shard, system, version, options, &mut |stored| tell(stored.into()))
+    }
+
+    #[doc(hidden)]
+    /// [`finish`](Self::finish).
+    ///
+    /// # Errors
+    /// The errors of `finish`.
+    pub fn go_on(self) -> Result<(log::Log, log::Replayed), Fatal> {
+        self.finish()
     }
 }
 

@@ -1,6 +1,8 @@
 //! The names that released versions had, and what leads from them to today's. Nothing new is added here.
 
+use crate::queue::Queue;
 use crate::table::{EntryLocation, Table};
+use machine::id::Key;
 
 /// `table`.
 pub(crate) mod table {
@@ -9,6 +11,14 @@ pub(crate) mod table {
 /// `queue`.
 pub(crate) mod queue {
     pub use crate::queue::RetryPolicy as Patience;
+}
+
+impl<H: Copy + Eq> Queue<H> {
+    #[doc(hidden)]
+    /// [`insert_dead`](Self::insert_dead).
+    pub fn bury(&mut self, item: Key) {
+        self.insert_dead(item);
+    }
 }
 
 impl Table {

@@ -24,3 +24,11 @@ renamed! {
     resp: ParseError as Fault;
     websocket: Incoming as Heard;
 }
+
+#[cfg(feature = "protocols")]
+#[allow(non_upper_case_globals, reason = "this was a variant")]
+impl crate::websocket::Incoming {
+    #[doc(hidden)]
+    /// `Closed`.
+    pub const Over: Self = Self::Closed;
+}
