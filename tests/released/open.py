@@ -6,6 +6,7 @@
 Exit status 0 and one line for each that holds; 1 when any does not, with what is missing.
 """
 
+import hashlib
 import json
 import os
 import re
@@ -15,27 +16,9 @@ import tempfile
 import time
 import urllib.request
 
-HERE = os.path.dirname(os.path.abspath(__file__))
+from checks import check, finish, releases, start
+
 BIN = os.path.abspath(sys.argv[1])
-# What ended long ago is still there: these folders only grow older.
-ENVIRONMENT = {**os.environ, "RINGWISE_RESULT_TTL": "9999999m"}
-failed = []
-
-
-def check(name, holds, why=""):
-    print(f"{'holds' if holds else 'BROKEN'}  {name}{'' if holds else ': ' + why}")
-    if not holds:
-        failed.append(name)
-
-
-def start(*args):
-    child = subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=ENVIRONMENT)
-    line = child.stdout.readline()
-    if not line.startswith("READY"):
-        child.kill()
-        return None, child.stderr.read()[-300:]
-    subprocess.Popen(["cat"], stdin=child.stderr, stdout=subprocess.DEVNULL)
-    return child, dict(word.split("=", 1) for word in line.split() if "=" in word)
 
 
 def get(url):
@@ -54,13 +37,15 @@ def dht(release, name, cores):
     where, facts = folder(release, name)
     child, ready = start(f"{BIN}/dht", "serve", "--port", "0", "--data", where, "--durability", "sync", *cores)
     if not child:
-        return check(f"{release[-7:]} {name}", False, ready)
+        return check(f"{release.name} {name}", False, ready)
     port = ready["resp"].rsplit(":", 1)[1]
     cli = lambda *words: (
         subprocess.run(["redis-cli", "-p", port, *words], check=True, capture_output=True).stdout[:-1].decode()
     )
     wrong = [key for key, value in facts["keys"].items() if cli("get", key) != value]
     wrong += [key for key, at in facts["expire"].items() if cli("expiretime", key) != str(at)]
+    for number, keys in facts.get("databases", {}).items():
+        wrong += [key for key, value in keys.items() if cli("-n", number, "get", key) != value]
     # A key whose time is over is counted until it is removed.
     until = time.monotonic() + 20
     while (count := cli("dbsize")) != str(len(facts["keys"])) and time.monotonic() < until:
@@ -68,7 +53,7 @@ def dht(release, name, cores):
     child.terminate()
     child.wait()
     check(
-        f"{release[-7:]} {name} {' '.join(cores)}",
+        f"{release.name} {name} {' '.join(cores)}",
         not wrong and count == str(len(facts["keys"])),
         f"{len(wrong)} keys differ ({wrong[:3]}), {count} of {len(facts['keys'])} there",
     )
@@ -78,22 +63,22 @@ def faas(release):
     where, facts = folder(release, "faas")
     child, ready = start(f"{BIN}/faas", "serve", "--port", "0", "--store", f"log:{where}", "--workers", "1")
     if not child:
-        return check(f"{release[-7:]} faas", False, ready)
-    wrong = [
-        task
-        for task, result in facts["results"].items()
-        if get(f"http://{ready['http']}/result/{task}")["result"] != result
-    ]
+        return check(f"{release.name} faas", False, ready)
+    result = lambda task: get(f"http://{ready['http']}/result/{task}")["result"]
+    wrong = [task for task, expected in facts["results"].items() if result(task) != expected]
+    for task, digest in facts.get("large", {}).items():
+        if hashlib.sha256(result(task).encode()).hexdigest() != digest:
+            wrong.append(task)
     child.terminate()
     child.wait()
-    check(f"{release[-7:]} faas", not wrong, f"{len(wrong)} results differ")
+    check(f"{release.name} faas", not wrong, f"{len(wrong)} results differ")
 
 
 def scheduler(release):
     where, facts = folder(release, "scheduler")
     child, ready = start(f"{BIN}/scheduler", "up", "--port", "0", "--data", where)
     if not child:
-        return check(f"{release[-7:]} scheduler", False, ready)
+        return check(f"{release.name} scheduler", False, ready)
     wrong = list(facts["jobs"])
     for _ in range(100):
         try:
@@ -107,7 +92,7 @@ def scheduler(release):
             time.sleep(0.1)
     child.terminate()
     child.wait()
-    check(f"{release[-7:]} scheduler", not wrong, f"{len(wrong)} jobs differ")
+    check(f"{release.name} scheduler", not wrong, f"{len(wrong)} jobs differ")
 
 
 def options(release):
@@ -124,16 +109,13 @@ def options(release):
                 ).stderr
                 if re.search(rf"unexpected argument '{flag}'|unrecognized subcommand", said):
                     gone.append(f"{subcommand} {flag}")
-        check(f"{release[-7:]} options of {program}", not gone, ", ".join(gone[:5]))
+        check(f"{release.name} options of {program}", not gone, ", ".join(gone[:5]))
 
 
-for name in sys.argv[2:] or sorted(os.listdir(HERE)):
-    release = os.path.join(HERE, name)
-    if not os.path.isdir(release):
-        continue
+for release in releases(sys.argv[2:]):
     dht(release, "dht-log", [])
     dht(release, "dht-snapshot", ["--cores", "0"])
     faas(release)
     scheduler(release)
     options(release)
-sys.exit(1 if failed else 0)
+finish()

@@ -13,12 +13,13 @@ mod minutes;
 mod new_system;
 mod programs;
 pub(crate) mod python;
+mod released;
 mod test_run;
 mod tool;
 
 use Which::{All, Ci, Fast, Simulations};
 use clap::ValueEnum;
-use command::{cargo, combined, program, with};
+use command::{cargo, combined, program};
 use std::path::Path;
 
 /// Which parts to run.
@@ -51,7 +52,7 @@ const PARTS: &[Part] = &[
     Part { name: "documents", stands_in: &[Ci, All], run: documents },
     Part { name: "clients", stands_in: &[Fast, All], run: clients::run_some },
     Part { name: "more clients", stands_in: &[All], run: clients::run_more },
-    Part { name: "released", stands_in: &[All], run: released },
+    Part { name: "released", stands_in: &[All], run: released::check },
     Part { name: "deny", stands_in: &[Ci, All], run: deny::check },
     Part { name: "all simulations", stands_in: &[Simulations], run: |root| programs::simulate(root, "10x") },
     Part { name: "fuzz", stands_in: &[All], run: fuzz::run_all },
@@ -119,15 +120,6 @@ fn documents(root: &Path) -> Result<(), String> {
     );
     command.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links");
     command::run(command)
-}
-
-/// What releases promised: their data, options and library interface still work. See `tests/released`.
-fn released(root: &Path) -> Result<(), String> {
-    clients::build(root)?;
-    let python = python::environment(root)?;
-    let open = with(program(&python), |command| command.args(["tests/released/open.py", "target/debug"]));
-    let runs = [open, program("tests/released/library")];
-    combined(runs.into_iter().map(|run| command::run(with(run, |command| command.current_dir(root)))))
 }
 
 /// With the programs that the tests have built: a release takes minutes.

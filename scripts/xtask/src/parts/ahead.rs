@@ -2,15 +2,15 @@
 //!
 //! They run only when nothing else wants to (SCHED_IDLE). What fails here fails again in its part, and is told there.
 
-use super::{deny, fuzz};
+use super::{deny, fuzz, released};
 use crate::peers::process::output;
 use std::path::Path;
 use std::process::Command;
 use std::thread::JoinHandle;
 
 /// By the part that needs them. None uses target/debug, which one cargo at a time can.
-const BUILDS: [(&str, fn(&Path) -> Result<String, String>); 2] =
-    [("deny", deny::tool), ("fuzz", fuzz::build)];
+const BUILDS: [(&str, fn(&Path) -> Result<String, String>); 3] =
+    [("released", released::prepare), ("deny", deny::tool), ("fuzz", fuzz::build)];
 
 pub(super) struct Builds(Vec<(&'static str, JoinHandle<()>)>);
 

@@ -30,6 +30,24 @@ const TABLE: &[Row] = &[
     Row { name: "ringwise", may: &["machine", "reactor", "ringwise-macros", "sim", "web"], in_tests: &[] },
     Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] },
     Row { name: "xtask", may: &[], in_tests: &[] },
+    Row {
+        name: "released-names",
+        may: &[
+            "balancer",
+            "consensus",
+            "dht",
+            "faas",
+            "machine",
+            "reactor",
+            "ringwise",
+            "sim",
+            "state",
+            "waves",
+            "web",
+            "wire",
+        ],
+        in_tests: &[],
+    },
 ];
 
 /// Every folder of systems/ but serve: a system never imports a system, nor what touches the world.

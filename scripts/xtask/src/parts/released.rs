@@ -1,0 +1,31 @@
+//! Checks that the data, options, routes, metrics and APIs of earlier releases still work. `tests/released` has the checks.
+
+use super::command::{cargo, combined, program, run, with};
+use super::{clients, python};
+use std::path::Path;
+use std::process::Command;
+
+pub(super) fn check(root: &Path) -> Result<(), String> {
+    clients::build(root)?;
+    let (python, tool) = (python::environment(root)?, prepare(root)?);
+    let checks = [
+        script(root, &python, &["tests/released/open.py", "target/debug"]),
+        script(root, &python, &["tests/released/servers.py", "target/debug"]),
+        script(root, &python, &["tests/released/python_client.py"]),
+        script(root, &python, &["tests/released/rust_api.py", &tool]),
+        // The crate in tests/released/names compiles only while its names exist.
+        cargo(root, &["check", "--workspace", "--lib", "--locked", "--quiet"]),
+        script(root, "tests/released/library", &[]),
+    ];
+    combined(checks.into_iter().map(run))
+}
+
+/// Builds cargo-semver-checks and documents the release, neither of which uses target/debug. Returns the tool's path.
+pub(super) fn prepare(root: &Path) -> Result<String, String> {
+    run(script(root, "python3", &["tests/released/rust_api.py", "--prepare"]))?;
+    super::tool::path(root, "cargo-semver-checks", "cargo-semver-checks@0.51.0")
+}
+
+fn script(root: &Path, path: &str, arguments: &[&str]) -> Command {
+    with(program(path), |command| command.args(arguments).current_dir(root))
+}

@@ -1,0 +1,92 @@
+#!/usr/bin/env python3
+"""Compares the public API of every library crate with that of the latest release, using cargo-semver-checks.
+
+    rust_api.py TOOL [CRATE ...]    TOOL is the path of cargo-semver-checks; all library crates unless some are named
+    rust_api.py --prepare           only documents the release, which is needed once and takes a minute or two
+
+The tool is given rustdoc's JSON of both trees. Left to itself, it would build each crate twice in a new workspace, without our lock file.
+"""
+
+import concurrent.futures
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+
+from checks import HERE, ROOT, check, finish
+
+RELEASE = "9e792de"
+WORK = ROOT / "target/released-api"
+HIDDEN = {"other": "#[doc(hidden)]"}
+# What the cores of a service send each other may change, because no other program can send or receive it.
+MESSAGE_TYPES = ("Message", "ArchivedMessage", "MessageResolver")
+
+
+def document(source, target, into):
+    """Writes the JSON of each library crate of the workspace `source` into the folder `into`."""
+    cargo = lambda *words, **options: subprocess.run(["cargo", *words], cwd=source, check=True, **options)
+    metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1", stdout=subprocess.PIPE).stdout)
+    environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc-json"), "CARGO_TARGET_DIR": str(target)}
+    # Cargo does not notice that RUSTDOC has changed. Without the HTML pages, it runs rustdoc again.
+    shutil.rmtree(target / "doc", ignore_errors=True)
+    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", env=environment)
+    shutil.rmtree(into, ignore_errors=True)
+    into.mkdir(parents=True)
+    for package in metadata["packages"]:
+        for library in (each for each in package["targets"] if "lib" in each["kind"]):
+            crate = json.loads((target / f"doc/{library['name']}.json").read_text())
+            choose_public_items(crate, is_service="systems" in package["manifest_path"].split("/")[-3])
+            (into / f"{library['name']}.json").write_text(json.dumps(crate))
+
+
+def choose_public_items(crate, is_service):
+    """The tool skips hidden items. Earlier names are hidden but promised, so they are uncovered; message types are hidden instead."""
+    for item in crate["index"].values():
+        item["attrs"] = [attribute for attribute in item["attrs"] if attribute != HIDDEN]
+        if is_service and item["name"] in MESSAGE_TYPES and "enum" in item["inner"]:
+            item["attrs"].append(HIDDEN)
+
+
+def document_release():
+    """Returns the folder with the release's JSON. It is kept for each version of Rust, whose format differs."""
+    version = subprocess.check_output(["rustc", "--version"], text=True).split()[1]
+    folder = WORK / f"{RELEASE}-{version}"
+    if not folder.exists():
+        archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, check=False, stdout=subprocess.PIPE)
+        if archive.returncode != 0:
+            sys.exit(f"This clone lacks the release {RELEASE}. Run `git fetch --unshallow`, then try again.")
+        with tempfile.TemporaryDirectory() as source:
+            subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
+            document(source, WORK / "build", WORK / "partial")
+        (WORK / "partial").rename(folder)
+        shutil.rmtree(WORK / "build")
+    return folder
+
+
+def compare(tool, released):
+    """Returns the tool's report if the crate has a breaking change, or None."""
+    current = WORK / "current" / released.name
+    if not current.exists():
+        return "the crate was removed"
+    words = [
+        tool,
+        "semver-checks",
+        "--release-type=minor",
+        f"--baseline-rustdoc={released}",
+        f"--current-rustdoc={current}",
+    ]
+    done = subprocess.run(words, check=False, capture_output=True, text=True)
+    return done.stdout + done.stderr if done.returncode != 0 else None
+
+
+baseline = document_release()
+if sys.argv[1] != "--prepare":
+    document(ROOT, ROOT / "target", WORK / "current")
+    files = [baseline / f"{name}.json" for name in sys.argv[2:]] or sorted(baseline.glob("*.json"))
+    assert files, f"{baseline} is empty"
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        for file, report in zip(files, pool.map(lambda file: compare(sys.argv[1], file), files)):
+            check(f"{RELEASE} API of {file.stem}", report is None, report)
+    finish()
