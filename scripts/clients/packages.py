@@ -32,6 +32,7 @@ set -ex
 rm -f /usr/sbin/policy-rc.d # which keeps services of images from starting
 dpkg --no-triggers --install /package.deb
 test "$(stat --format %U "/proc/$(systemctl show -P MainPID ringwise-dht)")" = ringwise-dht
+test "$(systemctl show -P OOMPolicy ringwise-dht)" = continue
 test "$(redis-cli set apples 5)" = OK
 dpkg --no-triggers --remove ringwise-dht
 test "$(systemctl is-active ringwise-dht)" != active
