@@ -213,8 +213,8 @@ pub enum Limit {
     /// sees neither what the process that starts it was told to hide nor, where that can be, files of other users. All that it has
     /// started, also what has left its group, ends at most a second after it, and at once by [`Signal::Kill`].
     Isolated,
-    /// Its standard error is that of this program, where it is no pipe: for a child whose complaints the operator should read. A
-    /// program that has taken over from a release without this has it only after a restart; until then it is `/dev/null`.
+    /// Its standard output and standard error go to this program's standard error, unless they are pipes. After a hot upgrade
+    /// from an older release, the supervisor of that release may discard them until the next restart.
     StandardError,
 }
 

@@ -131,9 +131,14 @@ fn prepare(
     prepared.envs(variables.map(|(name, value)| (&**name, &**value)));
     let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
     prepared.stdin(stream(PipeKind::Input)).stdout(stream(PipeKind::Output)).stderr(stream(PipeKind::Error));
-    if command.limits.contains(&Limit::StandardError) && !command.pipes.contains(&PipeKind::Error) {
-        // The supervisor has kept it.
-        prepared.stderr(Stdio::inherit());
+    if command.limits.contains(&Limit::StandardError) {
+        // The supervisor has kept the program's standard error. Unlike a pipe, it survives a hot upgrade.
+        if !command.pipes.contains(&PipeKind::Output) {
+            prepared.stdout(io::stderr());
+        }
+        if !command.pipes.contains(&PipeKind::Error) {
+            prepared.stderr(Stdio::inherit());
+        }
     }
     let has_tree = place.isolation.is_some();
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
