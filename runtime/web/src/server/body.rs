@@ -42,7 +42,7 @@ impl<R: Copy> HttpServer<R> {
         }
         if matches!(framing, Framing::Length(length) if length > most) {
             let id = self.let_body_pass(session, id, &ask.head, used, input);
-            self.write_refusal(session, id, 413, "the body is longer than is taken here", cx);
+            self.write_refusal(session, id, 413, &format!("the body is longer than {most} bytes"), cx);
             return Step::Again;
         }
         if ask.head.expects_continue && input.bytes().len() == used {
