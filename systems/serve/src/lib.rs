@@ -24,4 +24,6 @@ pub mod scheduler;
 mod service_manager;
 #[cfg(any(feature = "faas", feature = "scheduler"))]
 pub mod temporary;
+#[cfg(any(feature = "faas", feature = "scheduler"))]
+mod user_namespaces;
 pub mod values;

@@ -3,6 +3,7 @@
 use super::trial;
 use super::worker::{Python, Worker, look_at_python};
 use crate::temporary::TemporaryFolder;
+use crate::user_namespaces;
 use clap::Parser;
 use faas::dispatch::restrictions_of;
 use faas::worker::Config;
@@ -32,7 +33,7 @@ pub fn finding_for(python: Python) -> Finding {
 
 fn describe(outcome: Result<(PythonInfo, Passed), ExitError>) -> Finding {
     let (ok, found) = match outcome {
-        Ok((facts, passed)) => (true, sentence(&facts, passed)),
+        Ok((facts, passed)) => (true, user_namespaces::explained(sentence(&facts, passed))),
         Err(why) => (false, why.sentence),
     };
     let mend = "install Python 3.8 or newer, or choose another with --python PROGRAM".to_owned();

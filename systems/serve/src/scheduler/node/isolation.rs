@@ -2,6 +2,7 @@
 
 use super::NodeOptions;
 use crate::logs::{self, Level};
+use crate::user_namespaces;
 use reactor::ExitError;
 use reactor::doctor::Finding;
 use reactor::supervisor::Isolation;
@@ -23,10 +24,10 @@ pub(in crate::scheduler) fn of_node(asked: &NodeOptions, data: &Path) -> Result<
     let mut hidden = vec![tokens.clone(), data.to_owned()];
     hidden.extend(asked.key_file.iter().chain(&asked.hide).cloned());
     Isolation::new(&hidden).and_then(Isolation::tried).map_err(|error| {
-        ExitError::machine(format!(
+        ExitError::machine(user_namespaces::explained(format!(
             "jobs could read the tokens ({error}): close their file to others (chmod 600) and start this as root, or \
              add --allow-unrestricted"
-        ))
+        )))
     })
 }
 
@@ -48,7 +49,9 @@ pub(in crate::scheduler) fn finding() -> Finding {
     let found = match Isolation::new(&hidden).and_then(Isolation::tried) {
         Ok(_) if is_root() => "they run as root; with --auth-file each has a user of its own".to_owned(),
         Ok(_) => "they run as you; with --auth-file they read neither tokens nor data".to_owned(),
-        Err(error) => format!("they run as you, and with --auth-file only by --allow-unrestricted: {error}"),
+        Err(error) => user_namespaces::explained(format!(
+            "they run as you, and with --auth-file only by --allow-unrestricted: {error}"
+        )),
     };
     Finding { name: "jobs", ok: true, found, mend: None }
 }
