@@ -172,12 +172,13 @@ impl RequestMetrics {
         recent.add(&self.recent_times[1]).expect("one range");
         let mut all = self.times.clone();
         all.add(&recent).expect("one range");
-        into.histogram(
+        into.recent_histogram(
             RECENT_REQUEST_TIME,
-            "times of requests in the last five to ten seconds, in microseconds",
+            "time of requests; the quantiles cover the last five to ten seconds",
             &recent,
+            &all,
         );
-        into.histogram(REQUEST_TIME, "from a request's head to its answer's end, in microseconds", &all);
+        into.histogram(REQUEST_TIME, "time from a request's head to the end of its response", &all);
     }
 }
 

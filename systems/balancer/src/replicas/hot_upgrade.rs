@@ -228,11 +228,13 @@ impl ExportedReplica {
             // The next process sends these no requests until they pass a check, and otherwise stops them.
             ReplicaState::Starting { .. }
             | ReplicaState::Ready
-            | ReplicaState::Unhealthy { .. }
+            | ReplicaState::Unhealthy { is_busy: false }
             | ReplicaState::Draining { .. } => ExportedPhase::Starting,
-            ReplicaState::Healthy | ReplicaState::Suspect | ReplicaState::Ejected { .. } => {
-                ExportedPhase::Serving
-            }
+            // A busy replica may be working on a slow request, which must outlast the start timeout.
+            ReplicaState::Unhealthy { is_busy: true }
+            | ReplicaState::Healthy
+            | ReplicaState::Suspect
+            | ReplicaState::Ejected { .. } => ExportedPhase::Serving,
             ReplicaState::Waiting { .. }
             | ReplicaState::CheckingPort { .. }
             | ReplicaState::Stopping { .. }

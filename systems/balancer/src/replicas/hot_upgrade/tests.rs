@@ -240,3 +240,13 @@ fn processes_of_the_previous_driver_are_stopped() {
     carry_out(&mut new, 31_000);
     assert_eq!(new.replicas().len(), 1);
 }
+
+#[test]
+fn a_busy_unhealthy_replica_is_not_subject_to_the_start_timeout_after_an_upgrade() {
+    let mut old = serving();
+    old.replicas[0].state = ReplicaState::Unhealthy { is_busy: true };
+    old.begin_upgrade();
+    let mut new = registry();
+    new.import_state(old.export_state().unwrap().as_bytes());
+    assert_eq!(new.replicas[0].state, ReplicaState::Healthy);
+}
