@@ -132,6 +132,19 @@ def test_a_rewritten_file_keeps_its_users_and_its_dump_is_reported():
             assert "old.rdb is NOT loaded" in dht.log.read_text()
 
 
+def test_user_lines_do_not_turn_off_a_password_of_the_command_line():
+    with directory() as home:
+        conf = SOCKET_ONLY + "user app on >apples ~* +@all\n"
+        Dht(home, conf, "--requirepass", "secret").check_refusal(2, "would turn off --requirepass")
+
+
+def test_an_export_from_the_port_of_one_core_warns_that_it_is_partial():
+    with directory() as home, Dht(home, None, "--port", "0") as dht:
+        for address, warns in [(dht.ready["resp"], False), (re.split("[,-]", dht.ready["cores"])[0], True)]:
+            done = subprocess.run([sys.argv[1], "export", address], check=True, capture_output=True, text=True)
+            assert ("only its share" in done.stderr) == warns, done.stderr
+
+
 def test_persistence_without_dir_uses_the_working_directory():
     for setting in ("save 900 1", "appendonly yes"):
         with directory() as home:

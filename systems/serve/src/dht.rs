@@ -73,6 +73,14 @@ impl Serve {
         let mut users = self.limits.users()?;
         if self.limits.auth_file.is_none() {
             self.redis.add_users(&mut users)?;
+            let has_password = self.limits.requirepass.as_ref().is_some_and(|password| !password.is_empty());
+            if has_password && users.is_open() {
+                return Err(ExitError::misuse(
+                    "the `user` lines leave the default user without a password, which would turn off --requirepass; \
+                     set requirepass in the configuration file instead"
+                        .to_owned(),
+                ));
+            }
         } else if self.limits.requirepass.is_some() || self.redis.acl_users.is_some() {
             logs::say(Level::Warn, "--auth-file replaces the configuration's requirepass and user lines");
         }

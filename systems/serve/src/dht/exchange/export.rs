@@ -95,6 +95,12 @@ fn from_server(
     let mut server = Connection::open(address, auth_file)?;
     let error = server.call(&[b"PEXPIRETIME", b""], error_text)?;
     let has_expiretime = error.is_none_or(|error| !error.starts_with("ERR unknown command"));
+    if server.call(&[b"INFO", b"server"], is_cluster_node)? {
+        eprintln!(
+            "{address} is one node of a cluster, or the port of one core, so the export has only its share of the keys; \
+             export every node, at its main port"
+        );
+    }
     let databases = server.call(&[b"INFO", b"keyspace"], databases)??;
     let mut source = Source { server, has_expiretime, left_out: LeftOut::default() };
     for database in databases {
@@ -263,6 +269,10 @@ fn databases(reply: Reply<'_>) -> Result<Vec<u64>, ExitError> {
     let text = String::from_utf8_lossy(text);
     let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
     Ok(text.lines().filter_map(number).collect())
+}
+
+fn is_cluster_node(info: Reply<'_>) -> bool {
+    matches!(info, Reply::Bulk(text) if String::from_utf8_lossy(text).contains("_mode:cluster"))
 }
 
 /// The next cursor and the keys of an answer to SCAN.
