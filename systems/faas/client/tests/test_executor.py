@@ -64,6 +64,23 @@ def test_map_takes_an_endless_iterable(ours, monkeypatch):
     assert list(itertools.islice(results, 30)) == list(range(30))
 
 
+def test_an_error_ends_a_block_with_an_unread_endless_map(service, monkeypatch):
+    monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
+    monkeypatch.setattr(mapping, "CHUNKS_AHEAD_MIN", 1)
+    items = (number for number in range(100_000))
+    with pytest.raises(ZeroDivisionError), ringwise.Client(service.url) as client:
+        results = client.map(abs, items)
+        raise ZeroDivisionError(results)
+    assert next(items, None) is not None
+
+
+def test_the_callback_of_a_cancelled_future_may_shut_the_client_down(ours):
+    future = ours.submit(time.sleep, 100)
+    returned = []
+    future.add_done_callback(lambda _: returned.append(ours.shutdown()))
+    assert future.cancel() and returned == [None]
+
+
 def test_buffersize_counts_chunks_and_is_checked(ours):
     items = iter(range(100))
     results = ours.function(abs).map(items, chunksize=5, buffersize=2)

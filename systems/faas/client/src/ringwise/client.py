@@ -161,6 +161,8 @@ class Client(concurrent.futures.Executor, Owner):
         # After Ctrl-C nobody wants to wait for the rest.
         if kind is not None and issubclass(kind, KeyboardInterrupt):
             self.cancel_all()
+        if kind is not None:
+            self._unread.clear()  # The input of a map may be endless.
         self.shutdown(wait=True)
 
     def cancel_all(self) -> None:
@@ -256,17 +258,23 @@ class Client(concurrent.futures.Executor, Owner):
         if current_queue() is not None:
             return  # A callback would wait for itself.
         for future in futures:
-            while future in self._unfinished:
+            # The callbacks of a cancelled future run in the thread that cancelled it, which may be this one.
+            while future in self._unfinished and not future.cancelled():
                 self._submissions.help_out()
                 self._results.help_out()
                 with self._all_finished:
                     self._all_finished.wait_for(lambda: not self._unfinished, RECHECK_SECONDS)
 
+    def _is_awaited_at_exit(self, future: TaskFuture[Any]) -> bool:
+        return (self._is_shut or future._has_callbacks) and not future.cancelled()
+
     def _finish(self) -> None:
         """At exit: sends all calls. Waits for results only after `shutdown`, or where a callback expects them."""
+        if hasattr(sys, "last_type"):
+            self._unread.clear()  # The program has failed, and the input of a map may be endless.
         self._submit_unread()
         # Callbacks may submit further calls.
-        while awaited := [each for each in list(self._unfinished) if self._is_shut or each._has_callbacks]:
+        while awaited := [each for each in list(self._unfinished) if self._is_awaited_at_exit(each)]:
             self._wait_for(awaited)
         self._submissions.flush(math.inf)
         self._cancellations.flush(LAST_WORDS_SECONDS_MAX)
