@@ -26,6 +26,8 @@ COMMANDS = {
     "scheduler": "up --port 0",
     "waves": "up --port 0",
 }
+# These paths stop a server or stream without end, so the check asks for their methods instead.
+NOT_CALLED = ("/stop", "/nodes/1/stop", "/live", "/news", "/events", "/logging")
 # Some metrics appear only when a server has started its replicas or elected a leader.
 SETTLE_SECONDS_MAX = 30
 
@@ -52,9 +54,8 @@ def request(address, method, path):
 
 def has_route(address, route):
     method, path = route.split()
-    # Where the server lists the methods of a path, the route need not be called. Some routes stop the server or never end.
-    if allowed := request(address, "OPTIONS", path)[1]:
-        return method in allowed.split(", ")
+    if path in NOT_CALLED:
+        return method in (request(address, "OPTIONS", path)[1] or "").split(", ")
     status, _, body = request(address, method, path)
     unknown_status, _, unknown_body = request(address, method, "/no-such-route")
     return status != 405 and (status, body) != (unknown_status, unknown_body.replace("/no-such-route", path))
