@@ -60,7 +60,7 @@ pub struct Common {
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     pub log_format: logs::Format,
     /// Time that requests in flight get to finish after SIGTERM. The program then exits, even if clients have not read
-    /// their responses
+    /// their responses. The balancer then stops its replicas, which can take --stop-timeout more
     #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
     pub drain_timeout: Duration,
     /// Idle time before TCP keep-alive probes are sent to a client. A client that answers none for the same time again
