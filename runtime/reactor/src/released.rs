@@ -195,3 +195,6 @@ plan! {
     gatherer: Gatherer => metrics,
     watch: Option<(Duration, Watch)> => metrics_hook,
 }
+
+// Releases had this auto trait, which the stored `io::Error` would take away.
+impl std::panic::UnwindSafe for crate::wal::Log {}

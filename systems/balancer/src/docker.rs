@@ -127,6 +127,10 @@ pub struct Engine {
     events: Vec<ContainerEvent>,
 }
 
+// Releases had these auto traits, which the closure in `output` would take away.
+impl std::panic::UnwindSafe for Engine {}
+impl std::panic::RefUnwindSafe for Engine {}
+
 impl Engine {
     /// No call is made yet.
     #[must_use]
