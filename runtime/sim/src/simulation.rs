@@ -139,7 +139,7 @@ struct Core<S: Service> {
 impl<S: Service> Simulation<S> {
     /// A world in which every core has started and every listener asked for at the start is bound.
     ///
-    /// Unlike [`seeds`](crate::seeds) and the reactor, it panics when one event sends more than
+    /// Unlike [`seeds`](crate::seeds()) and the reactor, it panics when one event sends more than
     /// [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
