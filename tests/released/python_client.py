@@ -55,7 +55,8 @@ def interface():
 
 def accepts_same_calls(old, new):
     """Returns whether the parameters `new` accept every call that the parameters `old` accept."""
-    old, new = old.split(), new.split()
+    # No caller passes the instance by name, so it may become positional-only.
+    old, new = (re.sub(r"^self/", "self", words).split() for words in (old, new))
     positional = lambda words: [word for word in words if word[0] not in ":*"]
     before, after = positional(old), positional(new)
     if len(after) < len(before) or ("*" in old and len(after) > len(before)):
