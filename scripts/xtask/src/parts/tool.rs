@@ -18,7 +18,9 @@ pub(super) fn path(root: &Path, name: &str, version: &str) -> Result<String, Str
     }
     println!("{name} is not here: building it once into target/tools");
     let into = root.join("target/tools").display().to_string();
-    // Built in half the time, and quick enough for what it does here.
-    run(cargo(root, &["install", version, "--locked", "--quiet", "--debug", "--root", &into]))?;
+    // An unoptimized tool builds several times faster and is fast enough here. Some manifests optimize their dependencies even
+    // with `--debug`, so that setting is overridden too.
+    let unoptimized = r#"--config=profile.dev.package."*".opt-level=0"#;
+    run(cargo(root, &["install", version, "--locked", "--quiet", "--debug", unoptimized, "--root", &into]))?;
     Ok(ours.display().to_string())
 }
