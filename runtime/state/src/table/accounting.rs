@@ -1,6 +1,7 @@
 //! The books: whatever changes a segment goes through here, so that counts, bytes and hints are always right, a full
 //! segment is split and an empty table let go.
 
+use super::large::Large;
 use super::record::NEVER;
 use super::segment::Segment;
 use super::segment_index::SegmentName;
@@ -49,12 +50,18 @@ impl Table {
         index
     }
 
-    /// Takes an entry out and, with the last one, the slot's table.
-    pub(super) fn take(&mut self, slot: Slot, segment: u32, at: usize) {
+    /// Takes an entry out and, with the last one, the slot's table. Returns the entry's large, if it has one.
+    pub(super) fn take(&mut self, slot: Slot, segment: u32, at: usize) -> Option<Large> {
         let deadline = self.deadline_of(slot, segment, at).unwrap_or(NEVER);
-        self.change(slot, segment, NEVER, |segment| segment.remove(at));
+        let mut large = None;
+        self.change(slot, segment, NEVER, |segment| {
+            let moved;
+            (large, moved) = segment.remove(at);
+            moved
+        });
         self.hint_anew(slot, segment, deadline);
         self.let_go_if_empty(slot);
+        large
     }
 
     /// Changes a segment, after which an entry in it may have this deadline. Puts the sums and the hint right; the

@@ -1,6 +1,9 @@
 //! An entry as it is seen from outside: a key, a value on its way in or as it lies, and what else is known.
 
 use super::usage::{Track, Usage};
+use core::any::Any;
+use core::fmt::Debug;
+use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::{Blob, WallTime};
 
 /// What a small entry costs beside its key and value, in bytes, on average over segments that are two thirds full:
@@ -8,7 +11,7 @@ use machine::{Blob, WallTime};
 /// slot's table (5), of ends of chunks (5), and of what the allocator keeps to itself (2).
 pub const ENTRY_OVERHEAD: usize = 22;
 
-/// A value on its way into the table. Other types of values will be further variants.
+/// A value on its way into the table.
 #[derive(Clone, Debug)]
 pub enum Value<'a> {
     /// To be copied.
@@ -69,17 +72,28 @@ impl<'a> View<'a> {
     }
 }
 
+/// A value with a structure of its own, such as a large collection. The table owns it and accounts for its memory.
+pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// The memory that it uses, in bytes. The result may change only within [`Table::edit_object`](super::Table::edit_object).
+    fn bytes(&self) -> usize;
+
+    /// Returns an independent copy.
+    fn duplicate(&self) -> Box<dyn Object>;
+}
+
 /// An entry as it is shown.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     /// Its key.
     pub key: &'a [u8],
-    /// Its value.
+    /// Its value. It is empty if the value is an [object](Self::object).
     pub value: View<'a>,
     /// From when on it is gone; none when it stays.
     pub expiry: Option<WallTime>,
     /// When it was last looked up or set, in whole seconds of the wall clock modulo 2^32; modulo 2^24 in a sample.
     pub used_second: u32,
+    pub(super) tag: u8,
+    pub(super) object: Option<&'a dyn Object>,
     pub(super) usage: Usage,
     pub(super) track: Track,
 }
@@ -89,6 +103,20 @@ impl<'a> Entry<'a> {
     #[must_use]
     pub fn as_bytes(&self) -> &'a [u8] {
         self.value.as_bytes()
+    }
+
+    /// The type tag of its value. [`Table::set`](super::Table::set) stores the tag 0.
+    #[must_use]
+    #[inline]
+    pub const fn tag(&self) -> u8 {
+        self.tag
+    }
+
+    /// Its value, if that is an object.
+    #[must_use]
+    #[inline]
+    pub const fn object(&self) -> Option<&'a dyn Object> {
+        self.object
     }
 
     /// Seconds since it was last looked up or set, modulo 194 days. In whole minutes modulo 45 days, while the
@@ -112,6 +140,10 @@ impl<'a> Entry<'a> {
     #[must_use]
     pub fn cost(&self) -> usize {
         let expiry = if self.expiry.is_some() { size_of::<WallTime>() } else { 0 };
-        self.key.len() + self.value.as_bytes().len() + expiry + ENTRY_OVERHEAD
+        self.key.len()
+            + self.value.as_bytes().len()
+            + self.object.map_or(0, Object::bytes)
+            + expiry
+            + ENTRY_OVERHEAD
     }
 }

@@ -2,7 +2,8 @@
 //! [`BLOB_MIN`] on is a counted blob instead. A record keeps the place. Places are used again, so there are never
 //! more of them than records.
 
-use super::entry::{Value, View};
+use super::content::Body;
+use super::entry::{Object, Value, View};
 use super::room::{make_room, roomy};
 use machine::Blob;
 use machine::blob::BLOB_MIN;
@@ -21,9 +22,20 @@ pub(super) struct Larges {
 #[derive(Debug)]
 pub(super) enum Large {
     /// Key, then value.
-    Bytes { key_len: u32, bytes: Box<[u8]> },
+    Bytes {
+        key_len: u32,
+        bytes: Box<[u8]>,
+    },
     /// A value that is not copied.
     Blob(Box<Shared>),
+    Object(Box<Structured>),
+}
+
+/// An object with its key.
+#[derive(Debug)]
+pub(super) struct Structured {
+    key: Box<[u8]>,
+    value: Box<dyn Object>,
 }
 
 /// Boxed to keep places small; beside a blob the allocation is nothing.
@@ -34,7 +46,11 @@ pub(super) struct Shared {
 }
 
 impl Large {
-    pub(super) fn new(key: &[u8], value: Value<'_>) -> Self {
+    pub(super) fn new(key: &[u8], body: Body<'_>) -> Self {
+        let value = match body {
+            Body::Bytes(value) => value,
+            Body::Object(value) => return Self::Object(Box::new(Structured { key: key.into(), value })),
+        };
         if value.as_bytes().len() >= BLOB_MIN {
             let value = match value {
                 Value::Blob(blob) => blob,
@@ -50,6 +66,7 @@ impl Large {
         match self {
             Self::Bytes { key_len, bytes } => &bytes[..*key_len as usize],
             Self::Blob(shared) => &shared.key,
+            Self::Object(object) => &object.key,
         }
     }
 
@@ -57,14 +74,28 @@ impl Large {
         match self {
             Self::Bytes { key_len, bytes } => View::Bytes(&bytes[*key_len as usize..]),
             Self::Blob(shared) => View::Blob(&shared.value),
+            Self::Object(_) => View::Bytes(&[]),
         }
+    }
+
+    pub(super) fn object(&self) -> Option<&dyn Object> {
+        if let Self::Object(object) = self { Some(&*object.value) } else { None }
+    }
+
+    pub(super) fn into_object(self) -> Option<Box<dyn Object>> {
+        if let Self::Object(object) = self { Some(object.value) } else { None }
+    }
+
+    /// Returns the key and, if the value is an object, the object.
+    pub(super) fn into_parts(self) -> (Vec<u8>, Option<Box<dyn Object>>) {
+        (self.key().to_vec(), self.into_object())
     }
 
     /// The bytes of a value that is not shared.
     pub(super) fn value_mut(&mut self) -> Option<&mut [u8]> {
         match self {
             Self::Bytes { key_len, bytes } => Some(&mut bytes[*key_len as usize..]),
-            Self::Blob(_) => None,
+            Self::Blob(_) | Self::Object(_) => None,
         }
     }
 
@@ -73,6 +104,7 @@ impl Large {
         match self {
             Self::Bytes { bytes, .. } => roomy(bytes.len()),
             Self::Blob(shared) => roomy(shared.key.len()) + roomy(shared.value.len()) + BLOB_OVERHEAD,
+            Self::Object(object) => roomy(object.key.len()) + size_of::<Structured>() + object.value.bytes(),
         }
     }
 }
@@ -84,6 +116,21 @@ impl Larges {
 
     pub(super) fn get_mut(&mut self, place: usize) -> &mut Large {
         self.places[place].as_mut().expect("a record names a place in use")
+    }
+
+    /// Changes an object and accounts for its new size. Returns `None` if the value is not an object.
+    #[inline]
+    pub(super) fn edit_object<R>(
+        &mut self,
+        place: usize,
+        edit: impl FnOnce(&mut dyn Object) -> R,
+    ) -> Option<R> {
+        let Large::Object(object) = self.get_mut(place) else { return None };
+        let before = object.value.bytes();
+        let result = edit(&mut *object.value);
+        let after = object.value.bytes();
+        self.bytes = self.bytes + after - before;
+        Some(result)
     }
 
     /// Keeps it. Returns where.

@@ -9,11 +9,13 @@
 mod accounting;
 mod cache_line;
 mod chunks;
+mod content;
 mod entry;
 mod entry_location;
 mod evict;
 mod hints;
 mod large;
+mod place;
 mod prefetch;
 mod record;
 mod room;
@@ -25,9 +27,11 @@ mod walk;
 
 #[doc(hidden)]
 pub use crate::released::table::*;
-pub use entry::{ENTRY_OVERHEAD, Entry, Value, View};
+pub use content::{Content, Detached, TAG_MAX};
+pub use entry::{ENTRY_OVERHEAD, Entry, Object, Value, View};
 pub use entry_location::EntryLocation;
 pub use evict::Policy;
+pub use place::Place;
 pub use prefetch::{PREFETCH_MAX, Warming};
 pub use usage::Track;
 pub use walk::Expired;
@@ -164,11 +168,10 @@ impl Table {
         now: WallTime,
     ) -> Set {
         let EntryLocation { slot, hash } = aim;
+        let value = Content::bytes(0, value);
         let Some((segment, at)) = self.find(slot, hash, key) else {
             let deadline = Self::deadline_by(expiry, NEVER);
-            let segment = self.make_room(slot, hash);
-            let used = Usage::fresh(self.track, now);
-            self.change(slot, segment, deadline, |segment| segment.push(hash, key, value, deadline, used));
+            self.insert(aim, key, value, deadline, Usage::fresh(self.track, now));
             return Set::New;
         };
         let before = self.deadline_of(slot, segment, at).unwrap_or(NEVER);
@@ -302,19 +305,6 @@ impl Table {
             // The largest number says "never", and is some 580,000 years away.
             Expiry::At(at) => at.micros(),
         }
-    }
-
-    /// Puts another value in the place of one that was marked as used: where it lies, when it is as long.
-    fn replace(&mut self, slot: Slot, segment: u32, at: usize, key: &[u8], value: Value<'_>, deadline: u64) {
-        let Some(table) = of_slot_mut(&mut self.slots, slot) else { return };
-        let name = SegmentName { slot, table: table.id, segment };
-        let found = table.segment_mut(segment);
-        if found.overwrite(at, value.as_bytes(), deadline) {
-            self.hints.not_after(name, found, deadline);
-            return;
-        }
-        let used = found.record(at).used();
-        self.change(slot, segment, deadline, |segment| segment.replace(at, key, value, deadline, used));
     }
 
     /// The segment of that name, unless its table was let go.

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! flags, lengths   2 bytes   a key of at most 31 bytes and a value of at most 255
-//!                  4 bytes   longer ones, to RECORD_MAX in all
+//!                  4 bytes   longer ones, to RECORD_MAX in all, and all that have a type tag
 //! used             3 bytes   see usage
 //! deadline         8 bytes   microseconds, only when there is one
 //! key, value                 or, outside, nothing: then the key's length is the place among the segment's larges
@@ -24,7 +24,7 @@ pub(super) const RECORD_MAX: usize = CHUNK / 2;
 const EXPIRES: u8 = 0x80;
 const OUTSIDE: u8 = 0x40;
 const LONG: u8 = 0x20;
-/// What is left of the first byte for the key's length, or for its high bits.
+/// The rest of the first byte: the key's length in the short form, and the type tag in the long form.
 const LENGTH: u8 = 0x1f;
 const SHORT_KEY_MAX: usize = 31;
 const SHORT_VALUE_MAX: usize = 255;
@@ -50,10 +50,15 @@ impl<'a> Record<'a> {
         let (key_len, value_len) = if flags & LONG == 0 {
             (usize::from(flags & LENGTH), usize::from(bytes[1]))
         } else {
-            let high = usize::from(flags & LENGTH) << 8;
-            (high | usize::from(bytes[1]), usize::from(u16::from_le_bytes([bytes[2], bytes[3]])))
+            (usize::from(bytes[1]), usize::from(u16::from_le_bytes([bytes[2], bytes[3]])))
         };
         Self { bytes, flags, key_len, value_len }
+    }
+
+    /// The type tag of the value.
+    #[inline]
+    pub(super) const fn tag(self) -> u8 {
+        if self.flags & LONG == 0 { 0 } else { self.flags & LENGTH }
     }
 
     const fn used_at(self) -> usize {
@@ -153,7 +158,6 @@ pub(super) fn set_deadline(bytes: &mut [u8], deadline: u64) {
 
 /// Changes the place among the larges in the record that begins with the first of `bytes`, which is outside.
 pub(super) fn set_outside(bytes: &mut [u8], place: usize) {
-    bytes[0] = (bytes[0] & !LENGTH) | (place >> 8) as u8;
     bytes[1] = place as u8;
 }
 
@@ -168,15 +172,16 @@ pub(super) struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     /// Of an entry that fits ([`fits`]).
-    pub(super) fn inside(key: &'a [u8], value: &'a [u8], deadline: u64, used: Usage) -> Self {
-        let (head, head_len) = head(0, key.len(), value.len(), deadline, used);
+    pub(super) fn inside(tag: u8, key: &'a [u8], value: &'a [u8], deadline: u64, used: Usage) -> Self {
+        let flags = if tag == 0 { 0 } else { LONG | tag };
+        let (head, head_len) = head(flags, key.len(), value.len(), deadline, used);
         Self { head, head_len, key, value }
     }
 
     /// Of an entry that lies among the larges.
-    pub(super) fn outside(place: usize, deadline: u64, used: Usage) -> Self {
+    pub(super) fn outside(tag: u8, place: usize, deadline: u64, used: Usage) -> Self {
         // Always the long form, so that the place can be changed where it lies.
-        let (head, head_len) = head(OUTSIDE | LONG, place, 0, deadline, used);
+        let (head, head_len) = head(OUTSIDE | LONG | tag, place, 0, deadline, used);
         Self { head, head_len, key: &[], value: &[] }
     }
 
@@ -209,7 +214,7 @@ fn head(flags: u8, key_len: usize, value_len: usize, deadline: u64, used: Usage)
         head[1] = value_len as u8;
         2
     } else {
-        head[0] = flags | expires | LONG | (key_len >> 8) as u8;
+        head[0] = flags | expires | LONG;
         head[1] = key_len as u8;
         head[2..4].copy_from_slice(&(value_len as u16).to_le_bytes());
         4
@@ -233,9 +238,9 @@ mod tests {
         let text = [b'x'; 300];
         for key_len in [0, 1, 31, 32, 100, 240, 241] {
             for value_len in [0, 1, 200, 240, 255, 256, 300] {
-                for deadline in [0, 77, NEVER - 1, NEVER] {
+                for (tag, deadline) in [(0, 0), (1, 77), (31, NEVER - 1), (0, NEVER)] {
                     let (key, value) = (&text[..key_len], &text[..value_len]);
-                    let draft = Draft::inside(key, value, deadline, used);
+                    let draft = Draft::inside(tag, key, value, deadline, used);
                     let size = draft.size();
                     assert!(!fits(key_len, value_len) || size <= RECORD_MAX);
                     let mut bytes = vec![0xff; size + 4];
@@ -244,7 +249,7 @@ mod tests {
                     let record = Record::at(&bytes);
                     assert_eq!((record.key(), record.value()), (key, value));
                     assert_eq!((record.size(), record.deadline(), record.outside()), (size, deadline, None));
-                    assert_eq!(record.used(), used);
+                    assert_eq!((record.used(), record.tag()), (used, tag));
                 }
             }
         }
@@ -253,7 +258,7 @@ mod tests {
     #[test]
     fn what_lies_outside_says_where() {
         for place in 0..64 {
-            let draft = Draft::outside(place, 5, Usage::default());
+            let draft = Draft::outside(3, place, 5, Usage::default());
             let mut bytes = vec![0; draft.size()];
             draft.write(&mut bytes);
             assert_eq!(Record::at(&bytes).outside(), Some(place));
@@ -261,7 +266,7 @@ mod tests {
             set_deadline(&mut bytes, 6);
             let record = Record::at(&bytes);
             assert_eq!((record.outside(), record.deadline()), (Some(63 - place), 6));
-            assert_eq!(record.size(), bytes.len());
+            assert_eq!((record.size(), record.tag()), (bytes.len(), 3));
         }
     }
 

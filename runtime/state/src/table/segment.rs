@@ -11,7 +11,8 @@ mod lay;
 
 use super::cache_line::prefetch_line;
 use super::chunks::{CHUNK, Chunks};
-use super::entry::{Entry, Value, View};
+use super::content::{Body, Content};
+use super::entry::{Entry, Object, View};
 use super::large::{Large, Larges};
 use super::record::{self, Draft, NEVER, Record};
 use super::segment_index::HINT_BYTES;
@@ -217,13 +218,15 @@ impl Segment {
     #[inline]
     pub(super) fn entry(&self, at: usize, track: Track, now: WallTime) -> Entry<'_> {
         let record = self.record(at);
-        let (key, value) = match record.outside() {
-            None => (record.key(), View::Bytes(record.value())),
-            Some(place) => (self.large(place).key(), self.large(place).value()),
+        let (key, value, object) = match record.outside().map(|place| self.large(place)) {
+            None => (record.key(), View::Bytes(record.value()), None),
+            Some(large) => (large.key(), large.value(), large.object()),
         };
         Entry {
             key,
             value,
+            object,
+            tag: record.tag(),
             expiry: record.expiry(),
             used_second: record.used().used_second(track, now),
             usage: record.used(),
@@ -239,6 +242,13 @@ impl Segment {
         }
         let (start, end) = record.value_range();
         Some(&mut self.chunks.at_mut(self.offset(at))[start..end])
+    }
+
+    /// Changes the object at a place. Returns `None` if the value is not an object.
+    #[inline]
+    pub(super) fn edit_object<R>(&mut self, at: usize, edit: impl FnOnce(&mut dyn Object) -> R) -> Option<R> {
+        let place = self.record(at).outside()?;
+        self.larges.as_mut()?.edit_object(place, edit)
     }
 
     /// Notes when the entry at a place was used, as `again` says from when it was before, unless it is expired at
@@ -262,9 +272,11 @@ impl Segment {
     /// Puts a value and a deadline over those of an entry, if the one is as long and not shared, and the other is none
     /// too, or neither is. Whether it did.
     #[inline]
-    pub(super) fn overwrite(&mut self, at: usize, value: &[u8], deadline: u64) -> bool {
+    pub(super) fn overwrite(&mut self, at: usize, content: &Content<'_>, deadline: u64) -> bool {
+        let Body::Bytes(value) = &content.body else { return false };
+        let value = value.as_bytes();
         let expires = deadline != NEVER;
-        if self.record(at).expires() != expires {
+        if self.record(at).expires() != expires || self.record(at).tag() != content.tag {
             return false;
         }
         match self.value_mut(at) {
@@ -282,7 +294,7 @@ impl Segment {
         &mut self,
         hash: u32,
         key: &[u8],
-        value: Value<'_>,
+        value: Content<'_>,
         deadline: u64,
         used: Usage,
     ) -> usize {
@@ -299,7 +311,7 @@ impl Segment {
         &mut self,
         at: usize,
         key: &[u8],
-        value: Value<'_>,
+        value: Content<'_>,
         deadline: u64,
         used: Usage,
     ) -> usize {
@@ -324,18 +336,17 @@ impl Segment {
         }
         self.note_expiring(at, expires);
         let record = self.record(at);
-        let (size, used) = (record.size(), record.used());
+        let (size, used, tag) = (record.size(), record.used(), record.tag());
         if let Some(place) = record.outside() {
-            return self.lay_draft(at, &Draft::outside(place, deadline, used), size);
+            return self.lay_draft(at, &Draft::outside(tag, place, deadline, used), size);
         }
         let (key, value) = (record.key().to_vec(), record.value().to_vec());
-        self.lay_draft(at, &Draft::inside(&key, &value, deadline, used), size)
+        self.lay_draft(at, &Draft::inside(tag, &key, &value, deadline, used), size)
     }
 
-    /// Takes an entry out. Returns how many entries moved.
-    pub(super) fn remove(&mut self, at: usize) -> usize {
-        self.forget(at);
-        self.tidy()
+    /// Takes an entry out. Returns its large, if it has one, and how many entries moved.
+    pub(super) fn remove(&mut self, at: usize) -> (Option<Large>, usize) {
+        (self.forget(at), self.tidy())
     }
 
     /// Moves every entry whose hash has the bit after the shared ones into `upper`, and the others together. Both
@@ -353,13 +364,21 @@ impl Segment {
     }
 
     /// Takes out all entries that are expired at `now`, telling each key. Returns how many, and how many moved.
-    pub(super) fn take_expired(&mut self, now: WallTime, mut gone: impl FnMut(&[u8])) -> (usize, usize) {
+    pub(super) fn take_expired(
+        &mut self,
+        now: WallTime,
+        mut gone: impl FnMut(&[u8], Option<Box<dyn Object>>),
+    ) -> (usize, usize) {
         let mut count = 0;
         // From the last place on: what takes the place of one that goes was looked at before.
         for at in (0..self.len()).rev() {
             if self.expiring & (1 << at) != 0 && self.record(at).is_expired(now) {
-                gone(self.key(at));
-                self.forget(at);
+                if self.record(at).outside().is_none() {
+                    gone(self.key(at), None);
+                }
+                if let Some((key, object)) = self.forget(at).map(Large::into_parts) {
+                    gone(&key, object);
+                }
                 count += 1;
             }
         }

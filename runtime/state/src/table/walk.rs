@@ -3,7 +3,7 @@
 //! hashes were passed, and since an entry never changes its hash, no growth or removal between calls can make a
 //! scan miss or repeat it.
 
-use super::entry::Entry;
+use super::entry::{Entry, Object};
 use super::entry_location::EntryLocation;
 use super::record::NEVER;
 use super::segment_index::SegmentName;
@@ -29,6 +29,16 @@ impl Table {
         budget: usize,
         mut gone: impl FnMut(Slot, &[u8]),
     ) -> Expired {
+        self.take_expired(now, budget, |slot, key, _| gone(slot, key))
+    }
+
+    /// Does the same as [`expire_some`](Self::expire_some), and also passes on each value that is an object.
+    pub fn take_expired(
+        &mut self,
+        now: WallTime,
+        budget: usize,
+        mut gone: impl FnMut(Slot, &[u8], Option<Box<dyn Object>>),
+    ) -> Expired {
         let mut seen = 0;
         let mut removed = 0;
         while let Some(name) = self.hints.due(now) {
@@ -36,7 +46,7 @@ impl Table {
                 return Expired { removed, more: true };
             }
             let before = self.len;
-            seen += self.walk_expired(name, now, |key| gone(name.slot, key)).max(1);
+            seen += self.walk_expired(name, now, |key, object| gone(name.slot, key, object)).max(1);
             removed += before - self.len;
         }
         Expired { removed, more: false }
@@ -130,7 +140,12 @@ impl Table {
     }
 
     /// Takes what is expired out of one segment, telling the keys. Returns how many entries were looked at.
-    fn walk_expired(&mut self, name: SegmentName, now: WallTime, gone: impl FnMut(&[u8])) -> usize {
+    fn walk_expired(
+        &mut self,
+        name: SegmentName,
+        now: WallTime,
+        gone: impl FnMut(&[u8], Option<Box<dyn Object>>),
+    ) -> usize {
         let Some(segment) = self.named(name) else {
             // Of a table that was cleared and is not freed yet.
             self.hints.forget_first();

@@ -2,7 +2,7 @@
 
 use super::{DEAD_MIN, Segment};
 use crate::table::chunks::{CHUNK, Chunks};
-use crate::table::entry::Value;
+use crate::table::content::{Body, Content};
 use crate::table::large::Large;
 use crate::table::record::{self, Draft, Record};
 use crate::table::usage::Usage;
@@ -13,16 +13,18 @@ impl Segment {
         &mut self,
         at: usize,
         key: &[u8],
-        value: Value<'_>,
+        Content { tag, body }: Content<'_>,
         deadline: u64,
         used: Usage,
         old: usize,
     ) -> usize {
-        if record::fits(key.len(), value.as_bytes().len()) {
-            return self.lay_draft(at, &Draft::inside(key, value.as_bytes(), deadline, used), old);
+        if let Body::Bytes(value) = &body
+            && record::fits(key.len(), value.as_bytes().len())
+        {
+            return self.lay_draft(at, &Draft::inside(tag, key, value.as_bytes(), deadline, used), old);
         }
-        let place = self.larges.get_or_insert_default().put(Large::new(key, value));
-        self.lay_draft(at, &Draft::outside(place, deadline, used), old)
+        let place = self.larges.get_or_insert_default().put(Large::new(key, body));
+        self.lay_draft(at, &Draft::outside(tag, place, deadline, used), old)
     }
 
     /// Lays a record: over the old one if it is no longer than that, else at the end.
@@ -68,20 +70,19 @@ impl Segment {
         moved
     }
 
-    /// Takes an entry out and leaves a hole. The last one takes its place.
-    pub(super) fn forget(&mut self, at: usize) {
+    /// Takes an entry out and leaves a hole. The last one takes its place. Returns its large, if it has one.
+    pub(super) fn forget(&mut self, at: usize) -> Option<Large> {
         let record = self.record(at);
         let (size, outside) = (record.size(), record.outside());
         self.dead += size as u16;
-        if let Some(place) = outside {
-            self.take_large(place);
-        }
+        let large = outside.map(|place| self.take_large(place));
         let last = self.len() - 1;
         self.set_tag(at, self.tag_at(last));
         self.set_offset(at, self.offset(last));
         self.note_expiring(at, self.expiring & (1 << last) != 0);
         self.note_expiring(last, false);
         self.len -= 1;
+        large
     }
 
     /// Gives the entry at a place to another segment, where there must be room. It must not be used here any more.

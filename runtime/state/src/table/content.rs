@@ -1,0 +1,46 @@
+//! Values with a type tag, and entries that have left their table.
+
+use super::entry::{Object, Value};
+use super::usage::Usage;
+use machine::WallTime;
+
+/// The greatest type tag of a value. The tag 0 costs no memory, and any other costs at most two bytes.
+pub const TAG_MAX: u8 = 31;
+
+/// A value with its type tag, on its way into a table.
+#[derive(Debug)]
+pub struct Content<'a> {
+    pub(super) tag: u8,
+    pub(super) body: Body<'a>,
+}
+
+#[derive(Debug)]
+pub(super) enum Body<'a> {
+    Bytes(Value<'a>),
+    Object(Box<dyn Object>),
+}
+
+impl<'a> Content<'a> {
+    /// Bytes whose meaning `tag` names. Panics if the tag exceeds [`TAG_MAX`].
+    #[must_use]
+    #[inline]
+    pub fn bytes(tag: u8, value: Value<'a>) -> Self {
+        assert!(tag <= TAG_MAX, "a type tag has five bits");
+        Self { tag, body: Body::Bytes(value) }
+    }
+
+    /// An object whose type `tag` names. Panics if the tag exceeds [`TAG_MAX`].
+    #[must_use]
+    pub fn object(tag: u8, object: Box<dyn Object>) -> Self {
+        assert!(tag <= TAG_MAX, "a type tag has five bits");
+        Self { tag, body: Body::Object(object) }
+    }
+}
+
+/// An entry without its key, outside any table. [`Table::attach`](super::Table::attach) stores it again.
+#[derive(Debug)]
+pub struct Detached {
+    pub(super) content: Content<'static>,
+    pub(super) expiry: Option<WallTime>,
+    pub(super) usage: Usage,
+}

@@ -1,0 +1,179 @@
+//! Access to an entry that was looked up once, for callers that handle expiry and value types themselves.
+//!
+//! Nothing here removes an expired entry, so a caller can log each removal.
+
+use super::content::{Content, Detached};
+use super::entry::{Entry, Object, Value, View};
+use super::large::Large;
+use super::record::NEVER;
+use super::segment::Segment;
+use super::segment_index::SegmentName;
+use super::usage::Usage;
+use super::{EntryLocation, Table, of_slot, of_slot_mut};
+use crate::slot::Slot;
+use machine::{Blob, WallTime};
+
+/// The position of an existing entry. It is valid until an entry is added to or removed from the table.
+///
+/// A method that is given an outdated place uses another entry or panics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    slot: Slot,
+    segment: u32,
+    at: u8,
+}
+
+impl Place {
+    #[inline]
+    fn at(self) -> usize {
+        usize::from(self.at)
+    }
+}
+
+const OUTDATED: &str = "a place is not used after its entry was removed";
+
+impl Table {
+    /// Finds the entry of a key, even if it has expired.
+    #[must_use]
+    #[inline]
+    pub fn place_of(&self, location: EntryLocation, key: &[u8]) -> Option<Place> {
+        let (segment, at) = self.find(location.slot, location.hash, key)?;
+        Some(Place { slot: location.slot, segment, at: at as u8 })
+    }
+
+    /// Returns the entry at a place.
+    #[must_use]
+    #[inline]
+    pub fn entry_at(&self, place: Place, now: WallTime) -> Entry<'_> {
+        self.segment_at(place).entry(place.at(), self.track, now)
+    }
+
+    /// Marks an entry as used. Returns false, and marks nothing, if it has expired.
+    #[inline]
+    pub fn touch(&mut self, place: Place, now: WallTime) -> bool {
+        self.mark_used(place.slot, place.segment, place.at(), now)
+    }
+
+    /// Stores a value. `place` must be the result of [`place_of`](Self::place_of) for this key.
+    #[inline]
+    pub fn put(
+        &mut self,
+        (location, key): (EntryLocation, &[u8]),
+        place: Option<Place>,
+        content: Content<'_>,
+        expiry: Option<WallTime>,
+        now: WallTime,
+    ) {
+        let deadline = expiry.map_or(NEVER, WallTime::micros);
+        match place {
+            Some(place) => self.replace(place.slot, place.segment, place.at(), key, content, deadline),
+            None => self.insert(location, key, content, deadline, Usage::fresh(self.track, now)),
+        }
+    }
+
+    /// Sets or removes the expiry of an entry.
+    pub fn set_expiry(&mut self, place: Place, expiry: Option<WallTime>) {
+        let deadline = expiry.map_or(NEVER, WallTime::micros);
+        self.change(place.slot, place.segment, deadline, |segment| {
+            segment.set_deadline(place.at(), deadline)
+        });
+    }
+
+    /// Returns the bytes of a value for a change in place, or `None` for a blob or an object.
+    #[inline]
+    pub fn bytes_mut(&mut self, place: Place) -> Option<&mut [u8]> {
+        let table = of_slot_mut(&mut self.slots, place.slot).expect(OUTDATED);
+        table.segment_mut(place.segment).value_mut(place.at())
+    }
+
+    /// Changes an object and accounts for its new size. Returns `None` if the value is not an object.
+    #[inline]
+    pub fn edit_object<R>(&mut self, place: Place, edit: impl FnOnce(&mut dyn Object) -> R) -> Option<R> {
+        let table = of_slot_mut(&mut self.slots, place.slot).expect(OUTDATED);
+        let before = table.bytes;
+        let result = table.change(place.segment, |segment| segment.edit_object(place.at(), edit));
+        self.bytes = self.bytes + table.bytes - before;
+        result
+    }
+
+    /// Removes an entry. Returns its value if that is an object, so that the caller can free it in steps.
+    pub fn remove_at(&mut self, place: Place) -> Option<Box<dyn Object>> {
+        self.take(place.slot, place.segment, place.at()).and_then(Large::into_object)
+    }
+
+    /// Removes an entry and returns it. An object or a blob is not copied.
+    pub fn detach(&mut self, place: Place) -> Detached {
+        let entry = self.entry_at(place, WallTime::default());
+        let (tag, expiry, usage) = (entry.tag(), entry.expiry, entry.usage);
+        let value = owned(entry.value);
+        let content = match self.remove_at(place) {
+            Some(object) => Content::object(tag, object),
+            None => Content::bytes(tag, value),
+        };
+        Detached { content, expiry, usage }
+    }
+
+    /// Returns a copy of an entry.
+    #[must_use]
+    pub fn duplicate(&self, place: Place) -> Detached {
+        let entry = self.entry_at(place, WallTime::default());
+        let content = match entry.object() {
+            Some(object) => Content::object(entry.tag(), object.duplicate()),
+            None => Content::bytes(entry.tag(), owned(entry.value)),
+        };
+        Detached { content, expiry: entry.expiry, usage: entry.usage }
+    }
+
+    /// Stores a detached entry with its expiry and its record of use. The key must not be in the table.
+    pub fn attach(&mut self, location: EntryLocation, key: &[u8], entry: Detached) {
+        debug_assert!(self.place_of(location, key).is_none(), "a key has one entry");
+        self.insert(location, key, entry.content, entry.expiry.map_or(NEVER, WallTime::micros), entry.usage);
+    }
+
+    #[inline]
+    pub(super) fn insert(
+        &mut self,
+        EntryLocation { slot, hash }: EntryLocation,
+        key: &[u8],
+        content: Content<'_>,
+        deadline: u64,
+        used: Usage,
+    ) {
+        let segment = self.make_room(slot, hash);
+        self.change(slot, segment, deadline, |segment| segment.push(hash, key, content, deadline, used));
+    }
+
+    /// Replaces a value and keeps its record of use. Bytes of the same length are overwritten in place.
+    #[inline]
+    pub(super) fn replace(
+        &mut self,
+        slot: Slot,
+        segment: u32,
+        at: usize,
+        key: &[u8],
+        content: Content<'_>,
+        deadline: u64,
+    ) {
+        let table = of_slot_mut(&mut self.slots, slot).expect(OUTDATED);
+        let name = SegmentName { slot, table: table.id, segment };
+        let found = table.segment_mut(segment);
+        if found.overwrite(at, &content, deadline) {
+            self.hints.not_after(name, found, deadline);
+            return;
+        }
+        let used = found.record(at).used();
+        self.change(slot, segment, deadline, |segment| segment.replace(at, key, content, deadline, used));
+    }
+
+    #[inline]
+    fn segment_at(&self, place: Place) -> &Segment {
+        of_slot(&self.slots, place.slot).expect(OUTDATED).segment(place.segment)
+    }
+}
+
+fn owned(value: View<'_>) -> Value<'static> {
+    Value::Blob(match value {
+        View::Bytes(bytes) => Blob::from(bytes.to_vec()),
+        View::Blob(blob) => blob.clone(),
+    })
+}
