@@ -6,6 +6,7 @@ use crate::closing::Progress;
 use crate::event::{Address, Command, Dial, Signal, User};
 use crate::forward::ForwardedCall;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
+use crate::parcel::Parcel;
 use crate::reply_queue::{Piece, Ticket};
 use crate::rng::Seed;
 use crate::time::{Instant, Now, WallTime};
@@ -170,6 +171,14 @@ pub trait Context {
     /// [Sends](Self::send) a message to a core of another node.
     fn send_to_node(&mut self, node: NodeId, core: CoreId, message: impl Borrow<Self::Message>) {
         self.send_parts(Peer::Node(node, core), message.borrow(), None);
+    }
+
+    /// Moves a value to a core of this node, in order with the messages to that core. `on_parcel` receives it.
+    ///
+    /// # Panics
+    /// In a context that is neither the reactor's nor the simulator's and does not implement this method.
+    fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
+        panic!("this context cannot send a {parcel:?} to {core:?}");
     }
 
     /// What every way of sending comes to.

@@ -25,6 +25,7 @@ pub mod input;
 pub mod message;
 pub mod metrics;
 pub mod names;
+pub mod parcel;
 #[doc(hidden)]
 pub mod released;
 pub mod replies;
@@ -49,6 +50,7 @@ pub use input::Input;
 pub use message::{Archived, Message};
 pub use metrics::Metrics;
 pub use names::distinct_addresses;
+pub use parcel::Parcel;
 #[doc(hidden)]
 pub use released::*;
 pub use replies::Replies;

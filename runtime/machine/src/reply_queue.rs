@@ -31,7 +31,42 @@ pub struct ReplyQueue {
 #[derive(Debug, Default)]
 struct Place {
     answered: bool,
-    parts: Vec<Part>,
+    parts: Parts,
+}
+
+/// The bytes of a reply that can wait without an allocation.
+const HEAD_MAX: usize = 62;
+
+/// A reply that waits: its first bytes, then all other pieces.
+#[derive(Debug)]
+struct Parts {
+    head: [u8; HEAD_MAX],
+    head_len: u8,
+    rest: Vec<Part>,
+}
+
+impl Default for Parts {
+    fn default() -> Self {
+        Self { head: [0; HEAD_MAX], head_len: 0, rest: Vec::new() }
+    }
+}
+
+impl Parts {
+    /// Passes all pieces to `out` in order and forgets them. Returns their length in bytes.
+    #[inline]
+    fn release(&mut self, out: &mut impl FnMut(Piece<'_>)) -> usize {
+        let mut bytes = usize::from(core::mem::take(&mut self.head_len));
+        if bytes > 0 {
+            out(Piece::Bytes(&self.head[..bytes]));
+        }
+        if !self.rest.is_empty() {
+            for part in self.rest.drain(..) {
+                bytes += part.len();
+                part.let_go(out);
+            }
+        }
+        bytes
+    }
 }
 
 #[derive(Debug)]
@@ -104,7 +139,7 @@ impl ReplyQueue {
             // Answers of one run share a place: what is let go together needs no order of its own.
             Some(last) if last.answered => self.held += keep(&mut last.parts, piece),
             Some(_) => {
-                let mut place = Place { answered: true, parts: Vec::with_capacity(1) };
+                let mut place = Place { answered: true, parts: Parts::default() };
                 self.held += keep(&mut place.parts, piece);
                 self.places.push_back(place);
             }
@@ -112,6 +147,7 @@ impl ReplyQueue {
     }
 
     /// A request that somebody else answers later.
+    #[inline]
     pub fn reserve(&mut self) -> Ticket {
         self.places.push_back(Place::default());
         Ticket(self.first + self.places.len() as u64 - 1)
@@ -131,15 +167,14 @@ impl ReplyQueue {
     pub fn complete(&mut self, ticket: Ticket, out: &mut impl FnMut(Piece<'_>)) {
         let Some(place) = self.place(ticket) else { return };
         self.places[place].answered = true;
-        while self.places.front().is_some_and(|front| front.answered) {
-            let front = self.places.pop_front().expect("there is a front");
+        // The first unanswered reply is not complete, but the parts that it has are next in order.
+        while let Some(front) = self.places.front_mut() {
+            self.held -= front.parts.release(out);
+            if !front.answered {
+                return;
+            }
+            self.places.pop_front();
             self.first += 1;
-            self.let_go(front.parts, out);
-        }
-        // The new front is not whole, but what it has is next in order.
-        if let Some(front) = self.places.front_mut() {
-            let parts = core::mem::take(&mut front.parts);
-            self.let_go(parts, out);
         }
     }
 
@@ -149,14 +184,8 @@ impl ReplyQueue {
         self.complete(ticket, out);
     }
 
-    fn let_go(&mut self, parts: Vec<Part>, out: &mut impl FnMut(Piece<'_>)) {
-        for part in parts {
-            self.held -= part.len();
-            part.let_go(out);
-        }
-    }
-
     /// The index of the ticket's place; none when it was answered already or never given.
+    #[inline]
     fn place(&self, ticket: Ticket) -> Option<usize> {
         let index = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
         self.places.get(index).filter(|place| !place.answered)?;
@@ -165,7 +194,17 @@ impl ReplyQueue {
 }
 
 /// Keeps a piece behind those that wait; gives its bytes.
-fn keep(parts: &mut Vec<Part>, piece: Piece<'_>) -> usize {
+#[inline]
+fn keep(parts: &mut Parts, piece: Piece<'_>) -> usize {
+    let Parts { head, head_len, rest: parts } = parts;
+    if let Piece::Bytes(bytes) = piece
+        && parts.is_empty()
+        && let Some(room) = head[usize::from(*head_len)..].get_mut(..bytes.len())
+    {
+        room.copy_from_slice(bytes);
+        *head_len += bytes.len() as u8;
+        return bytes.len();
+    }
     match (piece, parts.last_mut()) {
         (Piece::Bytes(bytes), Some(Part::Bytes(last))) => {
             last.extend_from_slice(bytes);

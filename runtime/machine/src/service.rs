@@ -8,6 +8,7 @@ use crate::id::{ChildId, ConnId, CoreId, ListenerId, NodeId, Peer, TimerId};
 use crate::input::Input;
 use crate::message::{Archived, Message};
 use crate::metrics::Metrics;
+use crate::parcel::Parcel;
 use crate::reply_queue::Ticket;
 use crate::time::Instant;
 use crate::timing::EventTiming;
@@ -28,6 +29,15 @@ pub trait Service: Sized + 'static {
     type Config;
     /// What its cores send to each other; `()` when they send nothing. Its declaration is marked `#[ringwise::message]`.
     type Message: Message;
+
+    /// Whether the cores of a node need causal delivery, which adds two guarantees:
+    ///
+    /// - Everything that a core sends in a turn is published at one moment, before the turn's writes to connections.
+    /// - A core receives all that was published for it before it handles anything that was sent, or arrived, later.
+    ///
+    /// So no message or client can overtake a message that it may depend on. The cost is that a core may wait briefly for
+    /// another core to finish publishing.
+    const CAUSAL_DELIVERY: bool = false;
 
     /// Makes this core's share. What is requested here, such as a listener, begins at once; only records can not be appended
     /// before [`on_ready`](Self::on_ready).
@@ -98,6 +108,15 @@ pub trait Service: Sized + 'static {
     ) {
         missing::<Self>("on_message_with_blob", "it sends messages with a blob");
     }
+
+    /// Another core, or this one, has [sent a parcel](Context::send_parcel).
+    fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Self::Message>) {
+        missing::<Self>("on_parcel", "it sends parcels");
+    }
+
+    /// The last call of a turn, before its messages and writes leave. A service that gathers work for other cores sends it here.
+    #[inline]
+    fn on_turn_end(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// A link to another node came up or went down.
     fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context<Message = Self::Message>) {}

@@ -199,6 +199,10 @@ impl<M: Message> Context for CoreContext<M> {
         }
     }
 
+    fn send_parcel(&mut self, core: CoreId, parcel: machine::Parcel) {
+        self.channels.send_parcel(core, parcel);
+    }
+
     fn forwarding_shard(&self) -> Option<ShardInfo> {
         Some(self.shard)
     }

@@ -85,7 +85,7 @@ where
     }
     let imported = config.handover.as_mut().map(UpgradeHandover::receive_state).transpose()?;
     let imported = Arc::new(imported.unwrap_or_default());
-    let open = |data| Generations::open(data, cpus.len() as u16, config.recovery);
+    let open = |data| Generations::open(data, cpus.len() as u16, config.log_version, config.recovery);
     let generations = config.data.as_deref().map(open).transpose()?;
     let (reports, reported) = flume::unbounded();
     let (cores, inboxes) = CoreHandles::new(cpus.len())

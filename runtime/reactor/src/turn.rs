@@ -13,7 +13,7 @@ use crate::stall_detector::Step;
 use crate::timers::{RuntimeTimer, clock};
 use flume::{Receiver, Sender};
 use machine::forward::ForwardedCall;
-use machine::{Archived, Event, Service};
+use machine::{Archived, Event, Parcel, Peer, Service};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -92,6 +92,8 @@ impl<S: Service> Core<S> {
         self.cx.stall_detector.begin_turn(self.cx.now.at);
         let mut busy = self.step(Step::Timers, Self::fire_timers);
         busy |= self.step(Step::Commands, Self::handle_commands);
+        // Input is taken first and handled last, so it cannot overtake a message that was sent before it arrived.
+        self.take_completions();
         busy |= self.receive_messages();
         busy |= self.step(Step::Completions, Self::handle_completions);
         self.deliver_pending();
@@ -114,7 +116,8 @@ impl<S: Service> Core<S> {
 
     /// Carries out what was requested: messages, records, children, writes.
     pub(crate) fn flush(&mut self) {
-        self.cx.channels.flush();
+        self.service.on_turn_end(&mut self.cx);
+        self.cx.channels.flush(S::CAUSAL_DELIVERY);
         self.cx.flush_storage();
         self.cx.flush_children();
         self.cx.flush_connections();
@@ -147,7 +150,16 @@ impl<S: Service> Core<S> {
     }
 
     fn receive_messages(&mut self) -> bool {
-        for received in 0..DELIVERIES_MAX {
+        let is_busy = self.receive_deliveries(DELIVERIES_MAX);
+        if is_busy && S::CAUSAL_DELIVERY {
+            // The back-pressure between cores bounds their number.
+            self.receive_deliveries(self.cx.channels.waiting());
+        }
+        is_busy
+    }
+
+    fn receive_deliveries(&mut self, count_max: usize) -> bool {
+        for received in 0..count_max {
             let Some(delivery) = self.cx.channels.receive() else { return received > 0 };
             let is_outdated = |link| self.cx.links.order.is_outdated(delivery.from, link, self.cx.now.at);
             if delivery.link.is_some_and(is_outdated) {
@@ -166,7 +178,12 @@ impl<S: Service> Core<S> {
         }
         let mut count = 0;
         let mut blobs = std::mem::take(&mut delivery.blobs).into_iter();
-        for envelope in delivery.batch.envelopes() {
+        let mut parcels = std::mem::take(&mut delivery.parcels).into_iter().peekable();
+        for (index, envelope) in delivery.batch.envelopes().enumerate() {
+            while let Some((_, parcel)) = parcels.next_if(|(preceding, _)| *preceding == index) {
+                self.deliver_parcel(delivery.from, parcel);
+                count += 1;
+            }
             let blob = if envelope.blob { blobs.next() } else { None };
             // SAFETY: a batch was written by `Message::write` of this very type in this process, or checked when a link brought
             // it, and crossed by moving, so the archive is valid and aligned.
@@ -179,10 +196,19 @@ impl<S: Service> Core<S> {
             }
             count += 1;
         }
+        for (_, parcel) in parcels {
+            self.deliver_parcel(delivery.from, parcel);
+            count += 1;
+        }
         if count > 0 {
             report_timing(&mut self.service, &mut self.cx, Event::Peer, count);
         }
         self.cx.channels.received(&delivery);
+    }
+
+    fn deliver_parcel(&mut self, from: Peer, parcel: Parcel) {
+        let Peer::Core(from) = from else { unreachable!("parcels stay within a node") };
+        self.service.on_parcel(from, parcel, &mut self.cx);
     }
 
     fn deliver_call(&mut self, call: ForwardedCall) {
@@ -195,10 +221,14 @@ impl<S: Service> Core<S> {
         self.cx.forwarded_call = None;
     }
 
-    /// Takes the completions that are there and acts on them. Between turns the loop enters the ring, once.
+    /// Takes the completions that are there. Between turns the loop enters the ring, once.
+    pub(crate) fn take_completions(&mut self) {
+        self.cx.ring.take_completions(&mut self.completions, COMPLETIONS_MAX);
+    }
+
+    /// Acts on the completions that were taken.
     pub(crate) fn handle_completions(&mut self) -> bool {
         let mut completions = std::mem::take(&mut self.completions);
-        self.cx.ring.take_completions(&mut completions, COMPLETIONS_MAX);
         let must_hold = self.must_hold_input();
         let mut busy = !completions.is_empty();
         self.cx.counters.completions += completions.len() as u64;

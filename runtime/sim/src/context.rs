@@ -11,30 +11,35 @@ use machine::message::{Batch, Message};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
     DisconnectReason, Instant, LinkEvent, ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened,
-    Peer, PipeKind, Progress, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, TimerId, Timers,
+    Parcel, Peer, PipeKind, Progress, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, TimerId, Timers,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
 /// One message on its way, as bytes, and the blob that travels with it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct MessageBytes {
     pub(crate) batch: Batch,
     pub(crate) blob: Option<Blob>,
     /// A forwarded call, which takes the place of the message.
     pub(crate) call: Option<ForwardedCall>,
+    /// A parcel, which takes the place of the message.
+    pub(crate) parcel: Option<Parcel>,
 }
 
 impl MessageBytes {
     fn new(said: &impl Message, blob: Option<Blob>) -> Self {
         let mut batch = Batch::new();
         said.write(&mut batch, blob.is_some());
-        Self { batch, blob, call: None }
+        Self { batch, blob, ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
         let call_bytes = self.call.as_ref().map_or(0, |call| call.bytes);
-        self.batch.len() + self.blob.as_ref().map_or(0, |blob| blob.len()) + call_bytes
+        self.batch.len()
+            + self.blob.as_ref().map_or(0, |blob| blob.len())
+            + call_bytes
+            + self.parcel.as_ref().map_or(0, Parcel::bytes)
     }
 }
 
@@ -142,6 +147,8 @@ pub(crate) struct SimContext<M> {
     pub(crate) backlog: bool,
     /// Arrived, by the core that said it.
     pub(crate) heard: Vec<VecDeque<MessageBytes>>,
+    /// With causal delivery, the senders of those messages in the order of their publication.
+    pub(crate) published: VecDeque<CoreId>,
     pub(crate) sends: Vec<(NodeId, CoreId, MessageBytes)>,
     pub(crate) from_links: BTreeMap<NodeId, VecDeque<FromLink>>,
     pub(crate) log: Log,
@@ -175,6 +182,7 @@ impl<M> SimContext<M> {
             lanes: (0..cores).map(|_| Vec::new()).collect(),
             lane_waiting: vec![0; cores],
             backlog: false,
+            published: VecDeque::new(),
             heard: (0..cores).map(|_| VecDeque::new()).collect(),
             sends: Vec::new(),
             from_links: BTreeMap::new(),
@@ -369,13 +377,18 @@ impl<M: Message> Context for SimContext<M> {
         }
     }
 
+    fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
+        self.fanout += 1;
+        self.enter_lane(core, MessageBytes { parcel: Some(parcel), ..MessageBytes::default() });
+    }
+
     fn forwarding_shard(&self) -> Option<ShardInfo> {
         Some(self.seat)
     }
 
     fn forward_call(&mut self, call: ForwardedCall) {
         let owner = call.conn.core(self.seat.cores);
-        self.enter_lane(owner, MessageBytes { batch: Batch::new(), blob: None, call: Some(call) });
+        self.enter_lane(owner, MessageBytes { call: Some(call), ..MessageBytes::default() });
     }
 
     fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {

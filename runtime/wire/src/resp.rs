@@ -15,7 +15,7 @@ mod writer;
 #[doc(hidden)]
 pub use crate::released::resp::Fault;
 pub use error::ParseError;
-pub use fast_path::Plain;
+pub use fast_path::{Plain, split_short};
 pub use number::integer;
 pub use reply::Replies;
 pub use reply::{Elements, Many, Reply, ReplyFault, ReplyLimits};

@@ -3,6 +3,9 @@
 //!
 //! Sending cannot fail and yet memory is bounded: the bytes that wait for each core are counted, and while any count is over
 //! `lane_high` this core takes nothing more from sockets.
+//!
+//! For causal delivery, the deliveries of one turn are published together: a core that receives one of them early waits until the
+//! sender has queued the last one.
 
 use super::wakeup::Wakeup;
 use crate::lifecycle::commands::CoreCommand;
@@ -10,10 +13,10 @@ use crate::timers::clock;
 use flume::{Receiver, Sender};
 use machine::forward::ForwardedCall;
 use machine::message::{Batch, Message};
-use machine::{Blob, CoreId, Instant, Peer};
+use machine::{Blob, CoreId, Instant, Parcel, Peer};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Messages that cross to a core in one piece.
 pub(crate) struct CoreDelivery {
@@ -25,6 +28,10 @@ pub(crate) struct CoreDelivery {
     pub(crate) batch: Batch,
     /// Those of the messages that carry one, in order.
     pub(crate) blobs: Vec<Blob>,
+    /// Parcels in order, each with the number of messages that precede it.
+    pub(crate) parcels: Vec<(usize, Parcel)>,
+    /// The sender's publication that includes this delivery, or 0 if it needs none.
+    publication: u64,
     /// What was counted as waiting for it.
     bytes: usize,
     pub(crate) sent_at: Instant,
@@ -36,6 +43,8 @@ pub(crate) struct SharedState {
     pub(crate) wakeup: Wakeup,
     /// Bytes on their way to this core.
     queued_bytes: AtomicUsize,
+    /// The number of this core's latest complete publication.
+    published: AtomicU64,
     /// Connections it holds, for the distribution of accepted ones.
     pub(crate) connections: AtomicUsize,
 }
@@ -66,6 +75,7 @@ impl CoreHandles {
             let state = SharedState {
                 wakeup: Wakeup::new()?,
                 queued_bytes: AtomicUsize::new(0),
+                published: AtomicU64::new(0),
                 connections: AtomicUsize::new(0),
             };
             let (deliveries, delivered) = flume::unbounded();
@@ -114,13 +124,14 @@ struct Outgoing {
     calls: Vec<ForwardedCall>,
     batch: Batch,
     blobs: Vec<Blob>,
-    /// Bytes of the calls and the blobs.
+    parcels: Vec<(usize, Parcel)>,
+    /// Bytes of the calls, the blobs and the parcels.
     attached_bytes: usize,
 }
 
 impl Outgoing {
     fn is_empty(&self) -> bool {
-        self.batch.is_empty() && self.calls.is_empty()
+        self.batch.is_empty() && self.calls.is_empty() && self.parcels.is_empty()
     }
 
     fn bytes(&self) -> usize {
@@ -162,11 +173,22 @@ impl CoreChannels {
         self.messages += 1;
     }
 
+    pub(crate) fn send_parcel(&mut self, to: CoreId, parcel: Parcel) {
+        let outgoing = &mut self.outgoing[to.index()];
+        if outgoing.is_empty() {
+            self.touched.push(to);
+        }
+        outgoing.attached_bytes += parcel.bytes();
+        outgoing.parcels.push((outgoing.batch.count(), parcel));
+        self.messages += 1;
+    }
+
     /// Sends a call, in order with the messages to that core.
     pub(crate) fn forward(&mut self, to: CoreId, call: ForwardedCall) {
         // The calls of a delivery come first, so earlier messages need a delivery of their own.
-        if !self.outgoing[to.index()].batch.is_empty() {
-            self.flush();
+        let Outgoing { batch, parcels, .. } = &self.outgoing[to.index()];
+        if !batch.is_empty() || !parcels.is_empty() {
+            self.flush(false);
         }
         let outgoing = &mut self.outgoing[to.index()];
         if outgoing.is_empty() {
@@ -183,18 +205,30 @@ impl CoreChannels {
         self.high.saturating_sub(queued + self.outgoing[to.index()].bytes())
     }
 
-    /// Sends what this turn has gathered, in one piece to each core.
-    pub(crate) fn flush(&mut self) {
+    /// Sends what this turn has gathered, in one piece to each core. With `is_causal` all pieces are published together.
+    pub(crate) fn flush(&mut self, is_causal: bool) {
         if self.touched.is_empty() {
             return;
         }
-        let (from, sent_at) = (Peer::Core(self.core), clock::instant());
-        for to in std::mem::take(&mut self.touched) {
+        let from = Peer::Core(self.core);
+        let sent_at = clock::instant();
+        let mut touched = std::mem::take(&mut self.touched);
+        let is_publication = is_causal && touched.len() > 1;
+        let publication =
+            if is_publication { self.own_state().published.load(Ordering::Relaxed) + 1 } else { 0 };
+        for to in &touched {
             let outgoing = std::mem::take(&mut self.outgoing[to.index()]);
             let bytes = outgoing.bytes();
-            let Outgoing { calls, batch, blobs, .. } = outgoing;
-            self.send_delivery(to, CoreDelivery { from, link: None, calls, batch, blobs, bytes, sent_at });
+            let Outgoing { calls, batch, blobs, parcels, .. } = outgoing;
+            let delivery =
+                CoreDelivery { from, link: None, calls, batch, blobs, parcels, publication, bytes, sent_at };
+            self.enqueue(*to, delivery);
         }
+        if is_publication {
+            self.own_state().published.store(publication, Ordering::Release);
+        }
+        touched.drain(..).for_each(|to| self.wake(to));
+        self.touched = touched;
     }
 
     /// Sends what a core of another node sent to one of ours, at once.
@@ -206,23 +240,48 @@ impl CoreChannels {
         blobs: Vec<Blob>,
     ) {
         let bytes = batch.len() + blobs.iter().map(|blob| blob.len()).sum::<usize>();
-        let delivery =
-            CoreDelivery { from, link, calls: Vec::new(), batch, blobs, bytes, sent_at: clock::instant() };
-        self.send_delivery(to, delivery);
+        let delivery = CoreDelivery {
+            from,
+            link,
+            calls: Vec::new(),
+            batch,
+            blobs,
+            parcels: Vec::new(),
+            publication: 0,
+            bytes,
+            sent_at: clock::instant(),
+        };
+        self.enqueue(to, delivery);
+        self.wake(to);
     }
 
-    fn send_delivery(&mut self, to: CoreId, delivery: CoreDelivery) {
+    fn enqueue(&self, to: CoreId, delivery: CoreDelivery) {
         let handle = &self.cores.0[to.index()];
         handle.state.queued_bytes.fetch_add(delivery.bytes, Ordering::Relaxed);
         // The channel is unbounded by design (see above) and only closes when its core has ended.
         let _ = handle.deliveries.send(delivery);
-        if to != self.core {
-            self.wakes += u64::from(handle.state.wakeup.wake());
+    }
+
+    fn wake(&mut self, core: CoreId) {
+        if core != self.core {
+            self.wakes += u64::from(self.cores.state(core).wakeup.wake());
         }
     }
 
     pub(crate) fn receive(&mut self) -> Option<CoreDelivery> {
-        self.arriving.try_recv().ok()
+        let delivery = self.arriving.try_recv().ok()?;
+        if let (Peer::Core(from), 1..) = (delivery.from, delivery.publication) {
+            // The sender only has to queue its other deliveries, so this takes long only if it was preempted.
+            while self.cores.state(from).published.load(Ordering::Acquire) < delivery.publication {
+                std::thread::yield_now();
+            }
+        }
+        Some(delivery)
+    }
+
+    /// The number of deliveries that wait for this core.
+    pub(crate) fn waiting(&self) -> usize {
+        self.arriving.len()
     }
 
     /// Its messages were read to the end.

@@ -69,6 +69,7 @@ impl<S: Service> Core<S> {
                 return;
             }
             self.cx.ring.enter(Some(Duration::from_millis(1)));
+            self.take_completions();
             self.handle_completions();
         }
     }

@@ -1,5 +1,5 @@
 //! The data directory of a node through changes of its number of cores. A *generation* is a directory of logs written by so many
-//! cores, `era-0003-of-8`; a start with another number begins the next one. A service whose records concern more than the core
+//! cores, `era-0003-of-8`; a start with another number, or with a newer log version, begins the next one. A service whose records concern more than the core
 //! that wrote them recovers the logs of all cores: those of earlier generations first, then those of the other cores of this one,
 //! then its own. When every core has written a snapshot in this generation, the earlier ones are removed.
 //!
@@ -7,6 +7,7 @@
 //! barrier until all have read, or until one of them cannot.
 
 use super::directory::{drop_page_cache, has_snapshot};
+use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
 use super::file_names::unusable;
 use super::recovery::{OnRecovered, Source};
 use super::{Log, Opening, Replayed, WalOptions};
@@ -15,7 +16,7 @@ use crate::files::{close_files, create_private_folder, retry_lock};
 use crate::lifecycle::fatal::ExitError;
 use machine::{CoreId, NodeId, Recovered, ShardInfo};
 use std::fs::{self, File, TryLockError};
-use std::io;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,11 +46,17 @@ pub(crate) struct Generations {
 }
 
 impl Generations {
-    /// Finds the generations of a node, and begins one where the last had another number of cores.
+    /// Finds the generations of a node, and begins one where the last had another number of cores or an older
+    /// log version. So a service reads all records of an older version before any of a newer one.
     ///
     /// # Errors
     /// Status 5 when the directory cannot be read or written.
-    pub(crate) fn open(data: &Path, cores: u16, scope: RecoveryScope) -> Result<Arc<Self>, ExitError> {
+    pub(crate) fn open(
+        data: &Path,
+        cores: u16,
+        version: u32,
+        scope: RecoveryScope,
+    ) -> Result<Arc<Self>, ExitError> {
         let wrong = |error: io::Error| unusable(data, error);
         let (mut earlier, mut current, mut lock) = (Vec::new(), data.to_owned(), None);
         if scope == RecoveryScope::All {
@@ -59,7 +66,7 @@ impl Generations {
             // A program on another number of cores has its locks elsewhere.
             generations.iter().try_for_each(Generation::refuse_if_in_use)?;
             remove_superseded(&mut generations, data).map_err(wrong)?;
-            if generations.last().is_none_or(|last| last.cores != cores) {
+            if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
                 let number = generations.last().map_or(1, |last| last.number + 1);
                 let path = data.join(directory_name(number, cores));
                 create_private_folder(&path).map_err(wrong)?;
@@ -217,6 +224,17 @@ impl Generation {
                 // A file system without locks has none that are held.
                 Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
             }
+        })
+    }
+
+    /// Whether any file has an older log version. Files that cannot be read are left to the recovery, which reports them.
+    fn is_older_than(&self, version: u32) -> bool {
+        fs::read_dir(&self.path).into_iter().flatten().flatten().any(|entry| {
+            let mut bytes = [0; HEADER];
+            File::open(entry.path()).and_then(|mut file| file.read_exact(&mut bytes)).is_ok()
+                && [FileKind::Segment, FileKind::Snapshot].into_iter().any(|kind| {
+                    matches!(Header::read(&bytes, kind), ReadHeader::Header(header) if header.version < version)
+                })
         })
     }
 

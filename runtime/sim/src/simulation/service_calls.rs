@@ -27,6 +27,26 @@ impl<S: Service> Simulation<S> {
         event: impl FnOnce(&mut S, &mut SimContext<S::Message>),
     ) {
         self.note(Some((node, core)), what, who, detail);
+        self.lend(node, core, event_of(what), event);
+    }
+
+    /// Makes a call that is not an event, so it is neither traced nor timed.
+    pub(super) fn call_unrecorded(
+        &mut self,
+        node: NodeId,
+        core: CoreId,
+        call: impl FnOnce(&mut S, &mut SimContext<S::Message>),
+    ) {
+        self.lend(node, core, None, call);
+    }
+
+    fn lend(
+        &mut self,
+        node: NodeId,
+        core: CoreId,
+        timed_as: Option<machine::Event>,
+        event: impl FnOnce(&mut S, &mut SimContext<S::Message>),
+    ) {
         let now = self.now_on(node);
         let found = self.core_mut(node, core);
         found.desk.begin(now);
@@ -36,7 +56,7 @@ impl<S: Service> Simulation<S> {
             !self.is_strict || fanout <= FANOUT_MAX,
             "one event sent {fanout} messages on {core:?} of {node:?}, more than FANOUT_MAX ({FANOUT_MAX})"
         );
-        if let Some(event) = event_of(what) {
+        if let Some(event) = timed_as {
             let took = self.time_spent();
             let Core { shard, desk, .. } = self.core_mut(node, core);
             shard.on_event_timed(EventTiming { event, count: 1, took }, desk);

@@ -17,6 +17,7 @@ impl<S: Service> Simulation<S> {
         self.timers(node, core);
         self.peers(node, core);
         self.completions(node, core);
+        self.call_unrecorded(node, core, S::on_turn_end);
         self.flush_lanes(node, core);
         self.flush_links(node, core);
         if self.core_mut(node, core).desk.log.wants_commit() {
@@ -51,6 +52,9 @@ impl<S: Service> Simulation<S> {
     }
 
     fn peers(&mut self, node: NodeId, core: CoreId) {
+        while let Some(from) = self.core_mut(node, core).desk.published.pop_front() {
+            self.hear_core(node, core, from);
+        }
         let bound = self.chance.schedule.between(1, STEP_MAX);
         for _ in 0..bound {
             let desk = &self.core_mut(node, core).desk;
@@ -68,11 +72,17 @@ impl<S: Service> Simulation<S> {
     }
 
     fn hear_core(&mut self, node: NodeId, core: CoreId, from: CoreId) {
-        let Some(parcel) = self.core_mut(node, core).desk.heard[from.index()].pop_front() else { return };
-        let bytes = parcel.len();
-        match parcel.call {
-            Some(call) => self.deliver_call(node, core, call),
-            None => self.hear(node, core, Peer::Core(from), parcel),
+        let Some(mut message) = self.core_mut(node, core).desk.heard[from.index()].pop_front() else {
+            return;
+        };
+        let bytes = message.len();
+        if let Some(call) = message.call.take() {
+            self.deliver_call(node, core, call);
+        } else if let Some(parcel) = message.parcel.take() {
+            let detail = (u64::from(from.0), bytes as u64);
+            self.call(node, core, "on_peer parcel", detail, |shard, out| shard.on_parcel(from, parcel, out));
+        } else {
+            self.hear(node, core, Peer::Core(from), message);
         }
         let speaker = &mut self.core_mut(node, from).desk;
         let was = speaker.backlog;
@@ -149,6 +159,14 @@ impl<S: Service> Simulation<S> {
                 delay += self.some_of(self.setup.faults.slow_lane_max);
             }
             let at = self.time + delay;
+            if S::CAUSAL_DELIVERY {
+                // The messages are there at once, and the delay only postpones the wake-up.
+                let desk = &mut self.core_mut(node, to).desk;
+                desk.published.extend(batch.iter().map(|_| core));
+                desk.heard[core.index()].extend(batch);
+                self.wake(node, to, at);
+                continue;
+            }
             let cores = self.setup.cores;
             let lane = &mut self.node_mut(node).lanes[usize::from(core.0 * cores + to.0)];
             lane.last_at = lane.last_at.max(at);

@@ -56,6 +56,26 @@ impl<'a> Plain<'a> {
     }
 }
 
+/// Splits the request at the front of `bytes` into `words`, and returns their number and the length of the request.
+///
+/// Returns `None` unless the request is complete, is an array of at least one word, fits into `words`, and has no word of
+/// 1,000 bytes or more. The [`Reader`](super::Reader) handles all other input, and clients that have not authenticated.
+#[inline]
+#[must_use]
+pub fn split_short<'a>(bytes: &'a [u8], limits: &Limits, words: &mut [&'a [u8]]) -> Option<(usize, usize)> {
+    if bytes.first() != Some(&b'*') {
+        return None;
+    }
+    let (count, mut used) = short_number(bytes, 1)?;
+    for word in words.get_mut(..count)? {
+        if bytes.get(used) != Some(&b'$') {
+            return None;
+        }
+        (*word, used) = argument(bytes, used + 1, limits)?;
+    }
+    (count > 0 && count <= limits.arguments_max && used <= limits.request_max).then_some((count, used))
+}
+
 /// The argument whose length stands at `at`, and where the next one begins.
 #[inline]
 fn argument<'a>(bytes: &'a [u8], at: usize, limits: &Limits) -> Option<(&'a [u8], usize)> {
@@ -102,6 +122,13 @@ mod tests {
     /// 1 when it was plain.
     fn check(bytes: &[u8]) -> usize {
         for limits in [Limits::default(), Limits { bulk_max: 4, request_max: 30, ..Limits::default() }] {
+            let mut words = [&[][..]; 4];
+            if let Some((count, length)) = split_short(bytes, &limits, &mut words) {
+                let Outcome::Done { value, used } = Reader::new(limits).next(bytes) else {
+                    panic!("the reader does not accept {}", bytes.escape_ascii());
+                };
+                assert_eq!((&words[..count], length), (&value.arguments(0).collect::<Vec<_>>()[..], used));
+            }
             let Some(plain) = Plain::read(bytes, &limits) else { continue };
             let Outcome::Done { value, used } = Reader::new(limits).next(bytes) else {
                 panic!("plain, but not to the reader: {:?}", String::from_utf8_lossy(bytes));

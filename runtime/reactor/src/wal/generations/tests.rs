@@ -17,7 +17,7 @@ impl Data {
 
     /// Starts on so many cores, each of which does this with its log; what each was recovered.
     fn start(&self, cores: u16, work: impl Fn(u8, &mut Log) + Sync) -> Vec<Vec<Vec<u8>>> {
-        let generations = Generations::open(&self.0, cores, RecoveryScope::All).expect("it can be read");
+        let generations = Generations::open(&self.0, cores, 1, RecoveryScope::All).expect("it can be read");
         let core = |core| {
             let mut recovered = Vec::new();
             let shard = ShardInfo { node: NodeId(0), core: CoreId(core), cores };
@@ -101,7 +101,7 @@ fn a_second_program_on_another_number_of_cores_is_refused() {
     let data = Data::new("two");
     data.start(2, |_, _| {
         let refused =
-            Generations::open(&data.0, 1, RecoveryScope::All).map(|_| ()).expect_err("it is in use");
+            Generations::open(&data.0, 1, 1, RecoveryScope::All).map(|_| ()).expect_err("it is in use");
         assert!(refused.sentence.contains("stop it first"), "{refused}");
     });
 }
@@ -140,7 +140,7 @@ fn a_start_reads_the_disk_and_not_what_the_kernel_took_for_written() {
     }
     // The kernel keeps a page that it has at hand for something else just then.
     let is_dropped = (0..TRIES).any(|_| {
-        drop(Generations::open(&data.0, 1, RecoveryScope::All).expect("it can be read"));
+        drop(Generations::open(&data.0, 1, 1, RecoveryScope::All).expect("it can be read"));
         !logs.iter().any(|path| is_cached(path))
     });
     assert!(is_dropped);
