@@ -1,110 +1,150 @@
-//! The books: whatever changes a segment goes through here, so that counts, bytes and hints are always right, a full
-//! segment is split and an empty table let go.
+//! Bookkeeping. Every change of a segment goes through this file, which keeps the counts, the bytes, the hints and the
+//! rosters correct. It also splits full segments, merges sparse ones and releases the tables of empty slots.
 
 use super::large::Large;
 use super::record::NEVER;
+use super::roster::{Scope, SegmentName};
 use super::segment::Segment;
-use super::segment_index::SegmentName;
+use super::size_classes::SizeClasses;
 use super::slot_table::SlotTable;
-use super::{FREED_AT_ONCE_MAX, Table, hash_by, named, of_slot_mut};
+use super::{FREED_AT_ONCE_MAX, Table, hash_by, named_mut, of_slot, of_slot_mut};
 use crate::slot::Slot;
 
 impl Table {
-    /// Finds a segment with room for an entry of that hash, or makes one.
+    /// Returns a segment with room for an entry of this hash, creating one if necessary.
     pub(super) fn make_room(&mut self, slot: Slot, hash: u32) -> u32 {
-        let made = &mut self.tables_made;
         if self.slots.is_empty() {
             self.slots = core::iter::repeat_with(|| None).take(Slot::COUNT).collect();
         }
-        let before = self.slots[slot.index()].as_ref().map_or(0, |table| table.bytes);
-        let is_new = before == 0;
-        let table = self.slots[slot.index()].get_or_insert_with(|| {
-            *made = made.wrapping_add(1);
-            Box::new(SlotTable::new(*made))
-        });
-        let id = table.id;
-        let mut come = None;
-        // Once, unless all 64 fall into the same half.
-        let index = loop {
+        // A second split is needed only if all 64 entries fall into the same half.
+        loop {
+            let table = self.slots[slot.index()].get_or_insert_with(|| {
+                let table = Box::new(SlotTable::new());
+                self.bytes += table.bytes;
+                table
+            });
             let index = table.open_index(hash);
             if !table.segment(index).is_full() {
-                break index;
+                return index;
             }
-            if !table.can_split(index) {
-                break *come.insert(table.follow(index));
-            }
-            let (new, moved) = table.split(hash, |key| hash_by(&self.hasher, key));
-            self.moved += moved as u64;
-            for half in [index, new] {
-                let segment = table.segment_mut(half);
-                let earliest = segment.earliest();
-                self.hints.set(SegmentName { slot, table: id, segment: half }, segment, earliest);
-            }
-            come = Some(new);
-        };
-        self.bytes = self.bytes + table.bytes - before;
-        for segment in is_new.then_some(0).into_iter().chain(come) {
-            self.roster
-                .add(SegmentName { slot, table: id, segment }, |name| named(&self.slots, name).is_some());
+            let before = table.bytes;
+            let new = if table.can_split(index) {
+                let (new, moved) = table.split(hash, |key| hash_by(&self.hasher, key));
+                self.moved += moved as u64;
+                new
+            } else {
+                table.follow(index)
+            };
+            self.bytes = self.bytes + table.bytes - before;
+            self.register(SegmentName { slot, segment: index });
+            self.register(SegmentName { slot, segment: new });
         }
-        index
     }
 
-    /// Takes an entry out and, with the last one, the slot's table. Returns the entry's large, if it has one.
+    /// Removes an entry. Returns its large, if it has one.
     pub(super) fn take(&mut self, slot: Slot, segment: u32, at: usize) -> Option<Large> {
         let deadline = self.deadline_of(slot, segment, at).unwrap_or(NEVER);
         let mut large = None;
-        self.change(slot, segment, NEVER, |segment| {
+        self.change(slot, segment, NEVER, |segment, sizes| {
             let moved;
-            (large, moved) = segment.remove(at);
+            (large, moved) = segment.remove(at, sizes);
             moved
         });
-        self.hint_anew(slot, segment, deadline);
-        self.let_go_if_empty(slot);
+        self.after_removal(SegmentName { slot, segment }, deadline);
         large
     }
 
-    /// Changes a segment, after which an entry in it may have this deadline. Puts the sums and the hint right; the
-    /// change returns how many entries moved.
+    /// Changes a segment, after which an entry in it may have this deadline. `change` returns how many entries moved.
     pub(super) fn change(
         &mut self,
         slot: Slot,
         segment: u32,
         deadline: u64,
-        change: impl FnOnce(&mut Segment) -> usize,
+        change: impl FnOnce(&mut Segment, &mut SizeClasses) -> usize,
     ) {
         let Some(table) = of_slot_mut(&mut self.slots, slot) else { return };
         let (len, expiring, bytes) = (table.len, table.expiring, table.bytes);
-        self.moved += table.change(segment, change) as u64;
+        self.moved += table.change(segment, |segment| change(segment, &mut self.sizes)) as u64;
         self.len = self.len + table.len - len;
         self.expiring = self.expiring + table.expiring - expiring;
         self.bytes = self.bytes + table.bytes - bytes;
-        let name = SegmentName { slot, table: table.id, segment };
+        self.sizes.count_turnover(table.bytes.abs_diff(bytes));
+        let name = SegmentName { slot, segment };
         let segment = table.segment_mut(segment);
-        // None for a segment in which nothing expires any more.
         let walk_at = if segment.expiring() == 0 { NEVER } else { deadline.min(segment.walk_at) };
         self.hints.set(name, segment, walk_at);
+        if !Scope::BOTH.iter().all(|scope| segment.listings[*scope as usize].suits(segment.count(*scope))) {
+            self.list(name, Segment::count);
+        }
     }
 
-    /// Looks up which entry of a segment now expires first, if it was one with this deadline. Expiry would come to it
-    /// by itself; eviction by expiry needs to know now.
-    pub(super) fn hint_anew(&mut self, slot: Slot, segment: u32, deadline: u64) {
-        let Some(table) = of_slot_mut(&mut self.slots, slot) else { return };
-        let name = SegmentName { slot, table: table.id, segment };
-        let segment = table.segment_mut(segment);
+    /// Finishes the removal of entries from a segment. `deadline` is the earliest deadline among them.
+    pub(super) fn after_removal(&mut self, name: SegmentName, deadline: u64) {
+        let segment = named_mut(&mut self.slots, name);
+        // Expiry would correct the hint later, but eviction by expiry needs it now.
         if deadline != NEVER && segment.walk_at == deadline {
             let earliest = segment.earliest();
             self.hints.set(name, segment, earliest);
         }
-    }
-
-    /// Lets go of a slot's table when it is empty.
-    pub(super) fn let_go_if_empty(&mut self, slot: Slot) {
-        let place = self.slots.get_mut(slot.index());
-        let Some(table) = place.and_then(|place| place.take_if(|table| table.len == 0)) else { return };
+        self.merge_while_sparse(name);
+        let Some(table) = self.slots[name.slot.index()].take_if(|table| table.len == 0) else { return };
         self.bytes -= table.bytes;
         if table.segments() > FREED_AT_ONCE_MAX {
-            self.buried.push((slot, table));
+            self.buried.push(table);
+        }
+    }
+
+    /// Merges a segment with its sibling, and the result with its own sibling, as long as they have few entries.
+    fn merge_while_sparse(&mut self, SegmentName { slot, mut segment }: SegmentName) {
+        while let Some(table) = of_slot(&self.slots, slot)
+            && let Some(sibling) = table.sparse_sibling(segment)
+        {
+            let (kept, removed) = (segment.min(sibling), segment.max(sibling));
+            // The last segment takes the index of the removed one.
+            let last = table.segments() as u32 - 1;
+            for segment in [kept, removed, last] {
+                self.unregister(SegmentName { slot, segment });
+            }
+            let Some(table) = of_slot_mut(&mut self.slots, slot) else { return };
+            let before = table.bytes;
+            self.moved += table.merge(kept, removed) as u64;
+            self.bytes = self.bytes + table.bytes - before;
+            self.register(SegmentName { slot, segment: kept });
+            if removed != last {
+                self.register(SegmentName { slot, segment: removed });
+            }
+            segment = kept;
+        }
+    }
+
+    /// Brings a segment's hint and listings up to date.
+    fn register(&mut self, name: SegmentName) {
+        let segment = named_mut(&mut self.slots, name);
+        let earliest = segment.earliest();
+        self.hints.set(name, segment, earliest);
+        self.list(name, Segment::count);
+    }
+
+    /// Removes a segment from the hints and the rosters.
+    pub(super) fn unregister(&mut self, name: SegmentName) {
+        self.hints.set(name, named_mut(&mut self.slots, name), NEVER);
+        self.list(name, |_, _| 0);
+    }
+
+    /// Moves a segment to the level of each roster that suits `count` entries.
+    fn list(&mut self, name: SegmentName, count: fn(&Segment, Scope) -> usize) {
+        for (scope, roster) in Scope::BOTH.into_iter().zip(&mut self.rosters) {
+            let segment = named_mut(&mut self.slots, name);
+            let count = count(segment, scope);
+            let old = segment.listings[scope as usize];
+            if old.suits(count) {
+                continue;
+            }
+            let successor = roster.remove(old);
+            segment.listings[scope as usize] = roster.add(name, count);
+            if let Some(successor) = successor {
+                named_mut(&mut self.slots, successor).listings[scope as usize] = old;
+            }
         }
     }
 }

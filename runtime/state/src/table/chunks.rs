@@ -2,6 +2,8 @@
 //! other can use, and nothing is copied when a segment grows. (Bytes in one piece for each segment were tried: the
 //! dozen sizes they grew through left the allocator with a fifth of all memory in blocks that nobody wanted.)
 
+use super::relocation::Relocator;
+
 /// Bytes in a chunk. Smaller ones waste more at their ends, where no record fits any more, larger ones more in
 /// the last of each segment; of what was measured this wastes the least.
 pub(super) const CHUNK: usize = 384;
@@ -72,6 +74,11 @@ impl Chunks {
         let more =
             self.more.as_ref().map_or(0, |more| size_of_val(&**more) + more.capacity() * size_of::<Chunk>());
         usize::from(self.count) * CHUNK + more
+    }
+
+    pub(super) fn relocate(&mut self, relocator: &mut Relocator) {
+        let more = self.more.iter_mut().flat_map(|more| more.iter_mut());
+        self.first.iter_mut().flatten().chain(more).for_each(|chunk| relocator.boxed(chunk));
     }
 
     fn add_chunk(&mut self) {

@@ -1,5 +1,6 @@
 //! An entry as it is seen from outside: a key, a value on its way in or as it lies, and what else is known.
 
+use super::relocation::Relocator;
 use super::usage::{Track, Usage};
 use core::any::Any;
 use core::fmt::Debug;
@@ -79,6 +80,21 @@ pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 
     /// Returns an independent copy.
     fn duplicate(&self) -> Box<dyn Object>;
+
+    /// The typical size of its heap blocks, in bytes. Compaction counts the whole object in that size class, so a
+    /// new result can start a pass and should be rare. It may change only when that of [`bytes`](Self::bytes) may.
+    fn block_bytes(&self) -> usize {
+        0
+    }
+
+    /// Passes its heap blocks to `relocator`, beginning at the position `from`, which is 0 at first. If the relocator
+    /// is exhausted before the end, it returns a later position at which to continue.
+    ///
+    /// The object may change between calls, so every position must be accepted. [`bytes`](Self::bytes) must not change.
+    fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
+        let _ = (from, relocator);
+        None
+    }
 }
 
 /// An entry as it is shown.

@@ -1,19 +1,18 @@
-//! Eviction: which entry goes when memory is full. Of some entries drawn by chance the one goes that was used the
-//! longest ago, or the least often, as Redis does ("Approximated LRU algorithm" in its documentation): five draws
-//! come near to the real order and cost no list. The entry that expires first need not be drawn: the hints know
-//! its segment.
+//! Eviction: which entry is removed when memory is full.
+//!
+//! LRU and LFU are approximated as in Redis: the victim is the best of a few random entries, so no list has to be
+//! kept. The entry that expires first needs no sampling, because the hints name its segment.
 
+use super::Table;
 use super::entry::Entry;
-use super::segment::{SEGMENT_ENTRIES_MAX, Segment, nth_bit};
-use super::segment_index::SegmentName;
-use super::{Table, of_slot};
+use super::roster::{Scope, SegmentName};
+use super::segment::{Segment, bits};
 use crate::slot::Slot;
-use core::cmp::Reverse;
 use machine::{Rng, WallTime};
 
-/// Places drawn before a draw is given up. Places are two thirds full in a table that grows, and in one that lost
-/// 95 of 100 entries since, one draw of ten is given up.
-const DRAWS_MAX: usize = 64;
+/// The most empty places that a draw skips before it accepts a neighbour of the next. More than a quarter of all
+/// listed places hold an entry, so fewer than one draw in a million gets that far.
+const REDRAWS_MAX: usize = 48;
 
 /// What goes when memory is full. The names in brackets are those of the configuration clients know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,30 +36,20 @@ pub enum Policy {
     VolatileTtl,
 }
 
-/// The whole of the entries or those with an expiry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Of {
-    All,
-    Expiring,
-}
-
 impl Table {
-    /// An entry by chance, each with the same, expired ones included; none of an empty table, and hardly ever none
-    /// of one from which nearly all was removed.
+    /// Returns a uniformly random entry, which may have expired, or `None` if the table is empty.
     pub fn sample(&self, chance: &mut Rng) -> Option<(Slot, Entry<'_>)> {
-        let (name, at) = self.draw(Of::All, chance)?;
-        Some((name.slot, self.entry(name, at)?))
+        self.draw(Scope::All, chance)
     }
 
-    /// An entry with an expiry by chance, expired ones included. Each has the same chance where such entries are
-    /// many; where only few segments have any, those that expire after a pause are likelier.
+    /// Returns a uniformly random entry among those with an expiry, or `None` if there is none. It may have expired.
     pub fn sample_expiring(&self, chance: &mut Rng) -> Option<(Slot, Entry<'_>)> {
-        let (name, at) = self.draw(Of::Expiring, chance)?;
-        Some((name.slot, self.entry(name, at)?))
+        self.draw(Scope::Expiring, chance)
     }
 
-    /// Slot and key of the entry that should go next: the best of `samples` drawn (Redis' default is 5), or under
-    /// `VolatileTtl` the one that expires first. None when there is nothing that may go. The caller removes it.
+    /// Returns the slot and key of the entry to evict next, or `None` if the policy allows none. The caller removes it.
+    ///
+    /// LRU and LFU compare `samples` random entries; the default of Redis is 5.
     #[must_use]
     pub fn evict_candidate(
         &self,
@@ -70,103 +59,66 @@ impl Table {
         samples: usize,
     ) -> Option<(Slot, Vec<u8>)> {
         let idle = |entry: &Entry<'_>| u64::from(entry.idle_seconds(now));
-        let rare = |entry: &Entry<'_>| {
-            // The least count first, and of equal counts the longest idle.
-            u64::from(u8::MAX - entry.usage.count(now)) << 32 | u64::from(entry.idle_seconds(now))
-        };
-        let (name, at) = match policy {
+        // The lowest count wins, and among equal counts the longest idle time.
+        let rare = |entry: &Entry<'_>| u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle(entry);
+        let (slot, entry) = match policy {
             Policy::NoEviction => None,
-            Policy::AllKeysRandom => self.draw(Of::All, chance),
-            Policy::VolatileRandom => self.draw(Of::Expiring, chance),
-            Policy::AllKeysLru => self.best(Of::All, chance, samples, idle),
-            Policy::VolatileLru => self.best(Of::Expiring, chance, samples, idle),
-            Policy::AllKeysLfu => self.best(Of::All, chance, samples, rare),
-            Policy::VolatileLfu => self.best(Of::Expiring, chance, samples, rare),
+            Policy::AllKeysRandom => self.draw(Scope::All, chance),
+            Policy::VolatileRandom => self.draw(Scope::Expiring, chance),
+            Policy::AllKeysLru => self.pick_victim(Scope::All, chance, samples, idle),
+            Policy::VolatileLru => self.pick_victim(Scope::Expiring, chance, samples, idle),
+            Policy::AllKeysLfu => self.pick_victim(Scope::All, chance, samples, rare),
+            Policy::VolatileLfu => self.pick_victim(Scope::Expiring, chance, samples, rare),
             Policy::VolatileTtl => self.first_to_expire(),
         }?;
-        Some((name.slot, self.named(name)?.key(at).to_vec()))
+        Some((slot, entry.key.to_vec()))
     }
 
-    /// Of so many drawn, the one with the highest worth.
-    fn best(
+    /// Returns the entry with the highest score among `samples` random ones.
+    fn pick_victim(
         &self,
-        of: Of,
-        chance: &mut Rng,
+        scope: Scope,
+        rng: &mut Rng,
         samples: usize,
-        worth: impl Fn(&Entry<'_>) -> u64,
-    ) -> Option<(SegmentName, usize)> {
-        let drawn = (0..samples.max(1)).filter_map(|_| self.draw(of, chance));
-        drawn.max_by_key(|(name, at)| self.entry(*name, *at).map(|entry| worth(&entry)))
+        score: impl Fn(&Entry<'_>) -> u64,
+    ) -> Option<(Slot, Entry<'_>)> {
+        (0..samples.max(1)).filter_map(|_| self.draw(scope, rng)).max_by_key(|(_, entry)| score(entry))
     }
 
-    fn entry(&self, name: SegmentName, at: usize) -> Option<Entry<'_>> {
-        Some(self.named(name)?.entry(at, self.track, WallTime::default()))
-    }
-
-    fn draw(&self, of: Of, chance: &mut Rng) -> Option<(SegmentName, usize)> {
-        let mut last = None;
-        for _ in 0..DRAWS_MAX {
-            let name = self.roster.draw(chance)?;
-            let Some(segment) = self.named(name) else { continue };
-            let at = chance.below(SEGMENT_ENTRIES_MAX as u64) as usize;
-            let count = count(of, segment);
-            if at < count {
-                return Some((name, place(of, segment, at)));
+    fn draw(&self, scope: Scope, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
+        let mut redraws = 0;
+        loop {
+            let (name, nth) = self.rosters[scope as usize].draw(rng)?;
+            let segment = self.named(name);
+            let count = segment.count(scope);
+            if nth < count || redraws == REDRAWS_MAX {
+                return Some(self.entry(name, place(scope, segment, nth % count)));
             }
-            if count > 0 {
-                last = Some((name, place(of, segment, at % count)));
-            }
+            redraws += 1;
         }
-        last.or_else(|| match of {
-            Of::All => self.any(chance),
-            Of::Expiring => self.any_expiring(chance),
-        })
     }
 
-    /// An entry of the first slot that has any after one by chance. O([`Slot::COUNT`]): for nearly empty tables.
-    fn any(&self, chance: &mut Rng) -> Option<(SegmentName, usize)> {
-        let start = Slot::new(chance.below(Slot::COUNT as u64) as u16)?;
-        let slot = self.occupied_from(start).or_else(|| self.occupied_from(Slot::default()))?;
-        let table = of_slot(&self.slots, slot)?;
-        let segments = table.segments() as u32;
-        let first = chance.below(u64::from(segments)) as u32;
-        let segment = (first..segments).chain(0..first).find(|index| table.segment(*index).len() > 0)?;
-        let at = chance.below(table.segment(segment).len() as u64) as usize;
-        Some((SegmentName { slot, table: table.id, segment }, at))
+    /// Returns the entry that expires first in the segment with the earliest hint. No entry expires earlier, unless
+    /// the hint is outdated because an expiry in that segment was postponed.
+    fn first_to_expire(&self) -> Option<(Slot, Entry<'_>)> {
+        let name = self.hints.first()?;
+        let segment = self.named(name);
+        let at = bits(segment.expiring).min_by_key(|at| segment.record(*at).deadline())?;
+        Some(self.entry(name, at))
     }
 
-    /// An entry of the segment that expires first after a time by chance: for tables where hardly any expires.
-    fn any_expiring(&self, chance: &mut Rng) -> Option<(SegmentName, usize)> {
-        let (first, last) = self.hints.span()?;
-        let name = self.hints.due_from(chance.between(first, last))?;
-        let segment = self.named(name)?;
-        let count = segment.expiring();
-        (count > 0).then(|| (name, place(Of::Expiring, segment, chance.below(count as u64) as usize)))
-    }
-
-    /// The entry that expires first in the segment that is due first. That is the first of all, unless an entry
-    /// whose expiry was changed to a later one keeps its segment waiting for a walk that comes in vain.
-    fn first_to_expire(&self) -> Option<(SegmentName, usize)> {
-        let (first, _) = self.hints.span()?;
-        let name = self.hints.due_from(first)?;
-        let segment = self.named(name)?;
-        let places = (0..segment.expiring()).map(|nth| place(Of::Expiring, segment, nth));
-        let at = places.max_by_key(|at| Reverse(segment.record(*at).deadline()))?;
-        Some((name, at))
+    fn entry(&self, name: SegmentName, at: usize) -> (Slot, Entry<'_>) {
+        (name.slot, self.named(name).entry(at, self.track, WallTime::default()))
     }
 }
 
-fn count(of: Of, segment: &Segment) -> usize {
-    match of {
-        Of::All => segment.len(),
-        Of::Expiring => segment.expiring(),
-    }
-}
-
-fn place(of: Of, segment: &Segment, nth: usize) -> usize {
-    match of {
-        Of::All => nth,
-        Of::Expiring => nth_bit(segment.expiring, nth),
+/// Returns the place of a segment's `nth` entry of this scope.
+fn place(scope: Scope, segment: &Segment, nth: usize) -> usize {
+    match scope {
+        Scope::All => nth,
+        Scope::Expiring => {
+            bits(segment.expiring).nth(nth).expect("the segment has that many expiring entries")
+        }
     }
 }
 

@@ -3,11 +3,13 @@
 //! a deadline later than its segment's earliest, which is nearly every one, costs nothing here.
 
 use super::record::NEVER;
+use super::roster::SegmentName;
 use super::segment::Segment;
-use super::segment_index::SegmentName;
-use crate::slot::Slot;
 use machine::WallTime;
 use std::collections::BTreeSet;
+
+/// The memory of one hint in a tree whose nodes are two thirds full, in bytes.
+pub(super) const HINT_BYTES: usize = size_of::<(u64, SegmentName)>() * 3 / 2;
 
 /// Segments by when they are to be walked.
 #[derive(Debug, Default)]
@@ -37,26 +39,15 @@ impl Hints {
         segment.walk_at = deadline;
     }
 
-    /// Drops the first hint, whose segment is no more in use.
-    pub(super) fn forget_first(&mut self) {
-        self.by_time.pop_first();
-    }
-
     /// The segment that is due first.
     pub(super) fn due(&self, now: WallTime) -> Option<SegmentName> {
         let (at, name) = self.by_time.first()?;
         (*at <= now.micros()).then_some(*name)
     }
 
-    /// Segments with an expiry, from the one that is due first past a time by chance on.
-    pub(super) fn due_from(&self, at: u64) -> Option<SegmentName> {
-        let least = SegmentName { slot: Slot::default(), table: 0, segment: 0 };
-        self.by_time.range((at, least)..).next().map(|(_, name)| *name)
-    }
-
-    /// When the first and the last segment are due.
-    pub(super) fn span(&self) -> Option<(u64, u64)> {
-        Some((self.by_time.first()?.0, self.by_time.last()?.0))
+    /// The segment with the earliest hint, whether or not it is due.
+    pub(super) fn first(&self) -> Option<SegmentName> {
+        self.by_time.first().map(|(_, name)| *name)
     }
 
     /// How many there are.

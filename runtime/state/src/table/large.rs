@@ -4,7 +4,9 @@
 
 use super::content::Body;
 use super::entry::{Object, Value, View};
+use super::relocation::Relocator;
 use super::room::{make_room, roomy};
+use super::size_classes::{Footprint, SizeClasses};
 use machine::Blob;
 use machine::blob::BLOB_MIN;
 
@@ -99,6 +101,30 @@ impl Large {
         }
     }
 
+    /// Relocates its blocks. Returns the position at which an unfinished object continues.
+    pub(super) fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
+        match self {
+            Self::Bytes { bytes, .. } => relocator.boxed(bytes),
+            Self::Blob(shared) => {
+                let bytes = shared.value.len();
+                let address = |blob: &Blob| blob.as_ptr().addr();
+                relocator.relocate(&mut shared.value, bytes, address, |blob| blob.to_vec().into());
+            }
+            Self::Object(object) => return object.value.relocate(from, relocator),
+        }
+        None
+    }
+
+    #[inline]
+    pub(super) fn footprint(&self) -> Footprint {
+        let block = match self {
+            Self::Bytes { bytes, .. } => bytes.len(),
+            Self::Blob(shared) => shared.value.len(),
+            Self::Object(object) => object.value.block_bytes(),
+        };
+        Footprint { block, bytes: self.cost() }
+    }
+
     /// What it has allocated, in bytes.
     pub(super) fn cost(&self) -> usize {
         match self {
@@ -123,14 +149,31 @@ impl Larges {
     pub(super) fn edit_object<R>(
         &mut self,
         place: usize,
+        sizes: &mut SizeClasses,
         edit: impl FnOnce(&mut dyn Object) -> R,
     ) -> Option<R> {
-        let Large::Object(object) = self.get_mut(place) else { return None };
-        let before = object.value.bytes();
+        let large = self.get_mut(place);
+        let before = large.footprint();
+        let Large::Object(object) = large else { return None };
         let result = edit(&mut *object.value);
-        let after = object.value.bytes();
-        self.bytes = self.bytes + after - before;
+        let after = large.footprint();
+        sizes.remove(before);
+        sizes.add(after);
+        sizes.count_turnover(after.bytes.abs_diff(before.bytes));
+        self.bytes = self.bytes + after.bytes - before.bytes;
         Some(result)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Large> {
+        self.places.iter().flatten()
+    }
+
+    pub(super) fn places_from(&mut self, place: usize) -> &mut [Option<Large>] {
+        self.places.get_mut(place..).unwrap_or_default()
+    }
+
+    pub(super) fn relocate_places(&mut self, relocator: &mut Relocator) {
+        relocator.vec(&mut self.places);
     }
 
     /// Keeps it. Returns where.
@@ -170,7 +213,7 @@ impl Larges {
     /// The same, counted anew.
     #[cfg(test)]
     pub(super) fn recounted(&self) -> usize {
-        let costs: usize = self.places.iter().flatten().map(Large::cost).sum();
+        let costs: usize = self.iter().map(Large::cost).sum();
         size_of::<Self>() + self.places.capacity() * size_of::<Option<Large>>() + costs
     }
 }

@@ -1,7 +1,7 @@
 //! The table of a core: a small table for each slot it owns, in an array of all slots. A slot is thereby the unit
 //! of move, count, snapshot and scan, and growth is nearly free: no call moves more than [`MOVES_MAX`] entries,
 //! however many there are. The hard thing is to keep that promise everywhere: growing splits one segment of a
-//! slot, expiry walks one segment at a time, and what is cleared is only set aside and freed bit by bit.
+//! slot, shrinking merges sparse ones, expiry walks one segment at a time, and what is cleared is only set aside and freed bit by bit.
 //!
 //! The hash of look-ups is keyed at start, because clients choose the keys. The order of a scan follows from seed
 //! and history alone.
@@ -9,6 +9,7 @@
 mod accounting;
 mod cache_line;
 mod chunks;
+mod compaction;
 mod content;
 mod entry;
 mod entry_location;
@@ -18,21 +19,25 @@ mod large;
 mod place;
 mod prefetch;
 mod record;
+mod relocation;
 mod room;
+mod roster;
 mod segment;
-mod segment_index;
+mod size_classes;
 mod slot_table;
 mod usage;
 mod walk;
 
 #[doc(hidden)]
 pub use crate::released::table::*;
+pub use compaction::Compactor;
 pub use content::{Content, Detached, TAG_MAX};
 pub use entry::{ENTRY_OVERHEAD, Entry, Object, Value, View};
 pub use entry_location::EntryLocation;
 pub use evict::Policy;
 pub use place::Place;
 pub use prefetch::{PREFETCH_MAX, Warming};
+pub use relocation::{Relocator, purge_free_pages};
 pub use usage::Track;
 pub use walk::Expired;
 
@@ -42,8 +47,9 @@ use core::hash::{BuildHasher, Hasher};
 use hints::Hints;
 use machine::{Rng, WallTime};
 use record::NEVER;
+use roster::{Roster, SegmentName};
 use segment::{SEGMENT_ENTRIES_MAX, Segment};
-use segment_index::{SegmentIndex, SegmentName};
+use size_classes::SizeClasses;
 use slot_table::SlotTable;
 use usage::Usage;
 
@@ -84,13 +90,15 @@ pub struct Table {
     slots: Box<Slots>,
     hasher: RandomState,
     hints: Hints,
-    roster: SegmentIndex,
+    /// One for each [`roster::Scope`].
+    rosters: [Roster; 2],
     track: Track,
     /// Decides whether a use counts, while frequency is tracked.
     chance: Rng,
-    /// Tables that were cleared and are freed bit by bit, with the slots they had.
-    buried: Vec<(Slot, Box<SlotTable>)>,
-    tables_made: u32,
+    /// Tables that were cleared and are freed bit by bit.
+    #[expect(clippy::vec_box, reason = "the tables are boxed already, and clearing must not copy them")]
+    buried: Vec<Box<SlotTable>>,
+    sizes: SizeClasses,
     len: usize,
     expiring: usize,
     bytes: usize,
@@ -108,11 +116,11 @@ impl Table {
             slots: Box::default(),
             hasher: RandomState::with_seeds(a, b, c, d),
             hints: Hints::default(),
-            roster: SegmentIndex::default(),
+            rosters: Default::default(),
             track: Track::default(),
             chance: keys.clone(),
             buried: Vec::new(),
-            tables_made: 0,
+            sizes: SizeClasses::default(),
             len: 0,
             expiring: 0,
             bytes: 0,
@@ -184,7 +192,9 @@ impl Table {
         self.expired += 1;
         let deadline = Self::deadline_by(expiry, NEVER);
         let used = Usage::fresh(self.track, now);
-        self.change(slot, segment, deadline, |segment| segment.replace(at, key, value, deadline, used));
+        self.change(slot, segment, deadline, |segment, sizes| {
+            segment.replace(at, key, value, deadline, used, sizes)
+        });
         Set::New
     }
 
@@ -199,7 +209,7 @@ impl Table {
     pub fn expire_at(&mut self, slot: Slot, key: &[u8], at: Option<WallTime>, now: WallTime) -> bool {
         let Some((segment, place)) = self.find_live(slot, key, now) else { return false };
         let deadline = at.map_or(NEVER, WallTime::micros);
-        self.change(slot, segment, deadline, |segment| segment.set_deadline(place, deadline));
+        self.change(slot, segment, deadline, |segment, _| segment.set_deadline(place, deadline));
         true
     }
 
@@ -307,9 +317,8 @@ impl Table {
         }
     }
 
-    /// The segment of that name, unless its table was let go.
-    fn named(&self, name: SegmentName) -> Option<&Segment> {
-        named(&self.slots, name)
+    fn named(&self, name: SegmentName) -> &Segment {
+        of_slot(&self.slots, name.slot).expect(NAMED).segment(name.segment)
     }
 }
 
@@ -323,9 +332,10 @@ fn of_slot_mut(slots: &mut Slots, slot: Slot) -> Option<&mut SlotTable> {
     slots.get_mut(slot.index())?.as_deref_mut()
 }
 
-fn named(slots: &Slots, name: SegmentName) -> Option<&Segment> {
-    let table = of_slot(slots, name.slot).filter(|table| table.id == name.table)?;
-    Some(table.segment(name.segment))
+const NAMED: &str = "a segment's name is not kept after the segment is gone";
+
+fn named_mut(slots: &mut Slots, name: SegmentName) -> &mut Segment {
+    of_slot_mut(slots, name.slot).expect(NAMED).segment_mut(name.segment)
 }
 
 fn hash_by(hasher: &RandomState, key: &[u8]) -> u32 {
@@ -334,6 +344,10 @@ fn hash_by(hasher: &RandomState, key: &[u8]) -> u32 {
     (hasher.finish() >> 32) as u32
 }
 
+#[cfg(test)]
+mod merge_tests;
+#[cfg(test)]
+mod place_tests;
 #[cfg(test)]
 #[path = "tests.rs"]
 mod tests;

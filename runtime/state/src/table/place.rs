@@ -6,8 +6,8 @@ use super::content::{Content, Detached};
 use super::entry::{Entry, Object, Value, View};
 use super::large::Large;
 use super::record::NEVER;
+use super::roster::SegmentName;
 use super::segment::Segment;
-use super::segment_index::SegmentName;
 use super::usage::Usage;
 use super::{EntryLocation, Table, of_slot, of_slot_mut};
 use crate::slot::Slot;
@@ -74,7 +74,7 @@ impl Table {
     /// Sets or removes the expiry of an entry.
     pub fn set_expiry(&mut self, place: Place, expiry: Option<WallTime>) {
         let deadline = expiry.map_or(NEVER, WallTime::micros);
-        self.change(place.slot, place.segment, deadline, |segment| {
+        self.change(place.slot, place.segment, deadline, |segment, _| {
             segment.set_deadline(place.at(), deadline)
         });
     }
@@ -91,7 +91,8 @@ impl Table {
     pub fn edit_object<R>(&mut self, place: Place, edit: impl FnOnce(&mut dyn Object) -> R) -> Option<R> {
         let table = of_slot_mut(&mut self.slots, place.slot).expect(OUTDATED);
         let before = table.bytes;
-        let result = table.change(place.segment, |segment| segment.edit_object(place.at(), edit));
+        let result =
+            table.change(place.segment, |segment| segment.edit_object(place.at(), &mut self.sizes, edit));
         self.bytes = self.bytes + table.bytes - before;
         result
     }
@@ -140,7 +141,9 @@ impl Table {
         used: Usage,
     ) {
         let segment = self.make_room(slot, hash);
-        self.change(slot, segment, deadline, |segment| segment.push(hash, key, content, deadline, used));
+        self.change(slot, segment, deadline, |segment, sizes| {
+            segment.push(hash, key, content, deadline, used, sizes)
+        });
     }
 
     /// Replaces a value and keeps its record of use. Bytes of the same length are overwritten in place.
@@ -155,14 +158,16 @@ impl Table {
         deadline: u64,
     ) {
         let table = of_slot_mut(&mut self.slots, slot).expect(OUTDATED);
-        let name = SegmentName { slot, table: table.id, segment };
+        let name = SegmentName { slot, segment };
         let found = table.segment_mut(segment);
         if found.overwrite(at, &content, deadline) {
             self.hints.not_after(name, found, deadline);
             return;
         }
         let used = found.record(at).used();
-        self.change(slot, segment, deadline, |segment| segment.replace(at, key, content, deadline, used));
+        self.change(slot, segment, deadline, |segment, sizes| {
+            segment.replace(at, key, content, deadline, used, sizes)
+        });
     }
 
     #[inline]

@@ -19,6 +19,13 @@ pub(super) fn make_room<T>(items: &mut Vec<T>) {
     }
 }
 
+/// Moves all items into a new vector with this capacity.
+pub(super) fn moved<T>(items: &mut Vec<T>, capacity: usize) -> Vec<T> {
+    let mut moved = Vec::with_capacity(capacity);
+    moved.append(items);
+    moved
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

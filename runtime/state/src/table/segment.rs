@@ -8,14 +8,19 @@
 //! anew without them.
 
 mod lay;
+mod reshape;
+
+pub(super) use reshape::SegmentCursor;
 
 use super::cache_line::prefetch_line;
 use super::chunks::{CHUNK, Chunks};
 use super::content::{Body, Content};
 use super::entry::{Entry, Object, View};
+use super::hints::HINT_BYTES;
 use super::large::{Large, Larges};
 use super::record::{self, Draft, NEVER, Record};
-use super::segment_index::HINT_BYTES;
+use super::roster::{Listing, Scope, SegmentName};
+use super::size_classes::SizeClasses;
 use super::usage::{Track, Usage};
 use machine::WallTime;
 
@@ -56,6 +61,10 @@ pub(super) struct Segment {
     larges: Option<Box<Larges>>,
     /// Which places have an expiry, as bits.
     pub(super) expiring: u64,
+    /// Its position in the roster of each [`Scope`].
+    pub(super) listings: [Listing; 2],
+    /// The leading `depth` bits of its hashes. The other bits are zero.
+    pub(super) prefix: u32,
 }
 
 /// Holes of fewer bytes are let be, so that a segment is not written anew by every other call.
@@ -79,6 +88,8 @@ impl Segment {
             more: [Group::default(); GROUPS_MORE],
             larges: None,
             expiring: 0,
+            listings: Default::default(),
+            prefix: 0,
         }
     }
 
@@ -94,11 +105,19 @@ impl Segment {
         self.expiring.count_ones() as usize
     }
 
+    #[inline]
+    pub(super) const fn count(&self, scope: Scope) -> usize {
+        match scope {
+            Scope::All => self.len(),
+            Scope::Expiring => self.expiring(),
+        }
+    }
+
     /// What it has allocated and what the hint for it takes, in bytes, less half of its holes: they are let be for a
     /// while, but eviction must see at once that it did something.
     pub(super) fn allocated(&self) -> usize {
         let larges = self.larges.as_ref().map_or(0, |larges| larges.allocated());
-        let hint = if self.expiring == 0 { 0 } else { HINT_BYTES };
+        let hint = if self.expiring == 0 { 0 } else { HINT_BYTES + size_of::<SegmentName>() };
         self.chunks.allocated() - usize::from(self.dead) / 2 + larges + hint
     }
 
@@ -246,9 +265,14 @@ impl Segment {
 
     /// Changes the object at a place. Returns `None` if the value is not an object.
     #[inline]
-    pub(super) fn edit_object<R>(&mut self, at: usize, edit: impl FnOnce(&mut dyn Object) -> R) -> Option<R> {
+    pub(super) fn edit_object<R>(
+        &mut self,
+        at: usize,
+        sizes: &mut SizeClasses,
+        edit: impl FnOnce(&mut dyn Object) -> R,
+    ) -> Option<R> {
         let place = self.record(at).outside()?;
-        self.larges.as_mut()?.edit_object(place, edit)
+        self.larges.as_mut()?.edit_object(place, sizes, edit)
     }
 
     /// Notes when the entry at a place was used, as `again` says from when it was before, unless it is expired at
@@ -297,11 +321,12 @@ impl Segment {
         value: Content<'_>,
         deadline: u64,
         used: Usage,
+        sizes: &mut SizeClasses,
     ) -> usize {
         let at = self.len();
         self.set_tag(at, tag(hash));
         self.len += 1;
-        let moved = self.lay(at, key, value, deadline, used, 0);
+        let moved = self.lay(at, key, value, deadline, used, 0, sizes);
         self.note_expiring(at, deadline != NEVER);
         moved
     }
@@ -314,13 +339,14 @@ impl Segment {
         value: Content<'_>,
         deadline: u64,
         used: Usage,
+        sizes: &mut SizeClasses,
     ) -> usize {
         let old = self.record(at);
         let (size, outside) = (old.size(), old.outside());
         if let Some(place) = outside {
-            self.take_large(place);
+            sizes.remove(self.take_large(place).footprint());
         }
-        let moved = self.lay(at, key, value, deadline, used, size);
+        let moved = self.lay(at, key, value, deadline, used, size, sizes);
         self.note_expiring(at, deadline != NEVER);
         moved
     }
@@ -345,28 +371,15 @@ impl Segment {
     }
 
     /// Takes an entry out. Returns its large, if it has one, and how many entries moved.
-    pub(super) fn remove(&mut self, at: usize) -> (Option<Large>, usize) {
-        (self.forget(at), self.tidy())
-    }
-
-    /// Moves every entry whose hash has the bit after the shared ones into `upper`, and the others together. Both
-    /// then share that bit. Returns how many entries moved.
-    pub(super) fn split_into(&mut self, upper: &mut Self, hash_of: impl Fn(&[u8]) -> u32) -> usize {
-        let bit = 1u32 << (31 - self.depth);
-        let lower = Self { next: self.next, walk_at: self.walk_at, ..Self::new(self.depth + 1) };
-        let mut whole = core::mem::replace(self, lower);
-        upper.depth = self.depth;
-        for at in 0..whole.len() {
-            let half = if hash_of(whole.key(at)) & bit == 0 { &mut *self } else { &mut *upper };
-            whole.hand_over(at, half);
-        }
-        whole.len()
+    pub(super) fn remove(&mut self, at: usize, sizes: &mut SizeClasses) -> (Option<Large>, usize) {
+        (self.forget(at, sizes), self.tidy())
     }
 
     /// Takes out all entries that are expired at `now`, telling each key. Returns how many, and how many moved.
     pub(super) fn take_expired(
         &mut self,
         now: WallTime,
+        sizes: &mut SizeClasses,
         mut gone: impl FnMut(&[u8], Option<Box<dyn Object>>),
     ) -> (usize, usize) {
         let mut count = 0;
@@ -376,13 +389,18 @@ impl Segment {
                 if self.record(at).outside().is_none() {
                     gone(self.key(at), None);
                 }
-                if let Some((key, object)) = self.forget(at).map(Large::into_parts) {
+                if let Some((key, object)) = self.forget(at, sizes).map(Large::into_parts) {
                     gone(&key, object);
                 }
                 count += 1;
             }
         }
         (count, if count > 0 { self.tidy() } else { 0 })
+    }
+
+    /// Removes its entries from the size classes, before it is dropped.
+    pub(super) fn write_off(&self, sizes: &mut SizeClasses) {
+        self.larges.iter().flat_map(|larges| larges.iter()).for_each(|large| sizes.remove(large.footprint()));
     }
 
     /// The earliest deadline in it.
@@ -412,15 +430,10 @@ const fn zero_bytes(word: u64) -> u64 {
 }
 
 /// The bits that are set, from the lowest on.
-fn bits(mut word: u64) -> impl Iterator<Item = usize> {
+pub(super) fn bits(mut word: u64) -> impl Iterator<Item = usize> {
     core::iter::from_fn(move || {
         let bit = (word != 0).then(|| word.trailing_zeros() as usize)?;
         word &= word - 1;
         Some(bit)
     })
-}
-
-/// The place of the bit that has `nth` others below it.
-pub(super) fn nth_bit(word: u64, nth: usize) -> usize {
-    bits(word).nth(nth).expect("there are more bits than that")
 }

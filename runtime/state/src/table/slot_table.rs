@@ -5,9 +5,10 @@
 //! more. While there are few segments the directory lies here, which saves a look-up a wait for memory.
 
 use super::cache_line::prefetch_line;
-use super::room::make_room;
-use super::segment::Segment;
-use super::segment_index::SegmentName;
+use super::relocation::Relocator;
+use super::room::{make_room, moved};
+use super::roster::SegmentName;
+use super::segment::{SEGMENT_ENTRIES_MAX, Segment, SegmentCursor};
 use core::num::NonZeroU32;
 
 /// Leading bits that the directory may tell apart: 2^24 segments, some 750 million entries a slot. Past that, a
@@ -20,14 +21,16 @@ const NEAR_DEPTH_MAX: u8 = 5;
 /// Segments that lie in one piece.
 const CHUNK_SEGMENTS: usize = 64;
 
+/// Sibling segments are merged when they have at most this many entries together. It is half of the number at which
+/// they are split, so a slot of steady size does neither.
+const MERGED_ENTRIES_MAX: usize = SEGMENT_ENTRIES_MAX / 2;
+
 /// Entries of one slot. What a look-up reads comes first, and in one line.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct SlotTable {
     depth: u8,
     directory: Directory,
-    /// Tells this table from earlier ones of the same slot.
-    pub(super) id: u32,
     /// In place: while a slot has few entries a look-up has one wait for memory less.
     first: Segment,
     /// The next segments.
@@ -48,11 +51,10 @@ enum Directory {
 }
 
 impl SlotTable {
-    pub(super) fn new(id: u32) -> Self {
+    pub(super) fn new() -> Self {
         let mut table = Self {
             directory: Directory::Near([0; 1 << NEAR_DEPTH_MAX]),
             depth: 0,
-            id,
             first: Segment::new(0),
             near: Vec::new(),
             far: Vec::new(),
@@ -156,14 +158,61 @@ impl SlotTable {
         let moved = self.segment_mut(index).split_into(&mut upper, hash_of);
         let upper_bytes = upper.allocated();
         let new = self.add(upper);
-        let (start, span) = self.span_of(hash, depth);
-        match &mut self.directory {
-            Directory::Near(near) => near[start + span / 2..start + span].fill(new as u8),
-            Directory::Far(far) => far[start + span / 2..start + span].fill(new),
-        }
+        self.point_directory_at(new);
         let after = self.structure() + self.segment(index).allocated() + upper_bytes;
         self.bytes = self.bytes + after - before;
         (new, moved)
+    }
+
+    /// Returns the other half of the split that made this segment, if the two should be merged again.
+    #[inline]
+    pub(super) fn sparse_sibling(&self, index: u32) -> Option<u32> {
+        let segment = self.segment(index);
+        // At the greatest depth, segments may be chained by index, and a merge changes indexes.
+        if segment.len() > MERGED_ENTRIES_MAX / 2 || segment.depth == 0 || self.depth == DEPTH_MAX {
+            return None;
+        }
+        let other = self.index_of(segment.prefix ^ (1 << (32 - segment.depth)));
+        let sibling = self.segment(other);
+        (sibling.depth == segment.depth && segment.len() + sibling.len() <= MERGED_ENTRIES_MAX)
+            .then_some(other)
+    }
+
+    /// Merges two siblings into `kept`, the lower index. The last segment takes the index `removed`. Returns how many
+    /// entries moved.
+    pub(super) fn merge(&mut self, kept: u32, removed: u32) -> usize {
+        let before = self.structure() + self.segment(kept).allocated() + self.segment(removed).allocated();
+        let mut sibling = self.pop().expect("a slot with siblings has two segments");
+        // `shrink_to_fit` would keep the block unless it shrinks by half.
+        let last = self.far.last_mut().unwrap_or(&mut self.near);
+        if last.len() < last.capacity() {
+            *last = moved(last, last.len());
+        }
+        if (removed as usize) < self.segments() {
+            core::mem::swap(self.segment_mut(removed), &mut sibling);
+            self.point_directory_at(removed);
+        }
+        let moved = self.segment_mut(kept).merge(sibling);
+        self.point_directory_at(kept);
+        self.bytes = self.bytes + self.structure() + self.segment(kept).allocated() - before;
+        moved
+    }
+
+    /// Relocates the blocks of a segment from `cursor` on. Returns true if the segment is finished.
+    pub(super) fn relocate(
+        &mut self,
+        index: u32,
+        cursor: &mut SegmentCursor,
+        relocator: &mut Relocator,
+    ) -> bool {
+        // Each vector of segments moves when the pass reaches its first segment.
+        if index as usize % CHUNK_SEGMENTS == 1 && cursor.is_at_start() {
+            match index as usize / CHUNK_SEGMENTS {
+                0 => relocator.vec(&mut self.near),
+                chunk => relocator.vec(&mut self.far[chunk - 1]),
+            }
+        }
+        self.segment_mut(index).relocate(cursor, relocator)
     }
 
     /// Has a full segment that cannot be split followed by an empty one. Returns the index of that.
@@ -194,8 +243,8 @@ impl SlotTable {
         (hash & !rest, hash | rest)
     }
 
-    /// Takes off its last segment; none when only the first is left. Of use only while it is being freed.
-    pub(super) fn free_one(&mut self) -> Option<Segment> {
+    /// Removes the last segment, unless it is the first. The directory and the sums are not updated.
+    pub(super) fn pop(&mut self) -> Option<Segment> {
         let Some(last) = self.far.last_mut() else {
             return self.near.pop();
         };
@@ -237,11 +286,15 @@ impl SlotTable {
         index as u32 + 1
     }
 
-    /// The directory's places for the hashes that share the first `depth` bits with `hash`: start and count.
-    fn span_of(&self, hash: u32, depth: u8) -> (usize, usize) {
-        let prefix = u64::from(hash) >> (32 - depth);
-        let span = 1usize << (self.depth - depth);
-        (prefix as usize * span, span)
+    /// Directs all hashes that have the prefix of a segment to that segment.
+    fn point_directory_at(&mut self, index: u32) {
+        let segment = self.segment(index);
+        let start = (u64::from(segment.prefix) >> (32 - self.depth)) as usize;
+        let span = start..start + (1 << (self.depth - segment.depth));
+        match &mut self.directory {
+            Directory::Near(near) => near[span].fill(index as u8),
+            Directory::Far(far) => far[span].fill(index),
+        }
     }
 
     fn deepen(&mut self) {

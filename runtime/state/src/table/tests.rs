@@ -7,35 +7,43 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Model = BTreeMap<(Slot, Vec<u8>), (Vec<u8>, u64)>;
 
-fn table(seed: u64) -> Table {
+pub(super) fn table(seed: u64) -> Table {
     Table::new(&mut Seed::new(seed).stream("keys"))
 }
 
-fn at(millis: u64) -> WallTime {
+pub(super) fn at(millis: u64) -> WallTime {
     WallTime::from_millis(millis)
 }
 
-fn slot(number: u16) -> Slot {
+pub(super) fn slot(number: u16) -> Slot {
     Slot::new(number).unwrap()
 }
 
-const START: WallTime = WallTime::from_millis(1_000_000);
+pub(super) const START: WallTime = WallTime::from_millis(1_000_000);
 
-fn set(table: &mut Table, slot: Slot, key: &[u8], value: &[u8], expiry: Expiry) -> Set {
+pub(super) fn set(table: &mut Table, slot: Slot, key: &[u8], value: &[u8], expiry: Expiry) -> Set {
     table.set(slot, key, Value::Bytes(value), expiry, START)
 }
 
 /// Recounts everything that is kept as a sum or a hint.
-fn audit(table: &Table) {
-    let (mut len, mut expiring, mut bytes, mut hints, mut segments) = (0, 0, 0, 0, 0);
+pub(super) fn audit(table: &Table) {
+    let (mut len, mut expiring, mut bytes, mut hints) = (0, 0, 0, 0);
+    let mut listed = [0; 2];
+    let mut sizes = SizeClasses::default();
     for slot in Slot::all() {
         let Some(of_slot) = super::of_slot(&table.slots, slot) else { continue };
         assert!(of_slot.len > 0, "an empty table is let go");
         let mut sums = (0, 0, 0);
-        segments += of_slot.segments();
         for index in 0..of_slot.segments() as u32 {
             let segment = of_slot.segment(index);
-            segment.audit();
+            segment.audit(&mut sizes);
+            for scope in roster::Scope::BOTH {
+                let listing = segment.listings[scope as usize];
+                assert!(listing.suits(segment.count(scope)));
+                let name = (segment.count(scope) > 0).then_some(SegmentName { slot, segment: index });
+                assert_eq!(table.rosters[scope as usize].get(listing), name);
+                listed[scope as usize] += usize::from(name.is_some());
+            }
             assert!(segment.walk_at <= segment.earliest(), "walked too late");
             assert_eq!(segment.walk_at == NEVER, segment.expiring() == 0);
             hints += usize::from(segment.walk_at != NEVER);
@@ -52,13 +60,10 @@ fn audit(table: &Table) {
         (len, expiring, bytes) = (len + sums.0, expiring + sums.1, bytes + sums.2);
     }
     assert_eq!((len, expiring, bytes), (table.len(), table.expiring(), table.bytes));
-    let names: BTreeSet<SegmentName> =
-        (0..table.roster.len()).filter_map(|index| table.roster.get(index)).collect();
-    assert_eq!(names.len(), table.roster.len(), "a name stands twice in the roster");
-    let named = names.iter().filter(|name| table.named(**name).is_some()).count();
-    assert_eq!(named, segments, "a segment is not in the roster");
+    assert_eq!(listed, table.rosters.each_ref().map(Roster::len));
+    assert_eq!(hints, table.hints.len(), "one hint for each segment in which something expires");
     if table.buried.is_empty() {
-        assert_eq!(hints, table.hints.len(), "one hint for each segment in which something expires");
+        assert_eq!(sizes.with_structure(bytes), table.sizes.with_structure(bytes));
     }
 }
 
@@ -258,14 +263,14 @@ fn no_call_moves_more_than_the_stated_number() {
         assert!(table.moved() - before <= MOVES_MAX as u64);
     }
     assert!(table.is_empty() && table.bytes() == 0);
-    assert!(!table.buried.is_empty(), "so large a table is not freed at once");
-    while table.free_some(8) {}
+    assert!(table.buried.is_empty(), "the segments were merged and freed one by one");
 }
 
 #[test]
 fn hashes_that_cannot_be_told_apart_still_keep_their_entries() {
     const HASH: u32 = 0xabcd_ef12;
-    let mut table = SlotTable::new(1);
+    let mut table = SlotTable::new();
+    let sizes = &mut SizeClasses::default();
     let mut splits = 0;
     for number in 0..300u32 {
         let key = number.to_le_bytes();
@@ -278,13 +283,14 @@ fn hashes_that_cannot_be_told_apart_still_keep_their_entries() {
         if table.segment(index).is_full() {
             index = table.follow(index);
         }
-        table.change(index, |segment| segment.push(HASH, &key, (&b"v"[..]).into(), NEVER, Usage::default()));
+        let content = Content::bytes(0, Value::Bytes(b"v"));
+        table.change(index, |segment| segment.push(HASH, &key, content, NEVER, Usage::default(), sizes));
     }
     assert_eq!((table.len, splits), (300, 24));
     let places: BTreeSet<_> = (0..300u32).filter_map(|key| table.find(HASH, &key.to_le_bytes())).collect();
     assert_eq!(places.len(), 300);
     let (first, at) = table.find(HASH, &7u32.to_le_bytes()).unwrap();
-    table.change(first, |segment| segment.remove(at));
+    table.change(first, |segment| segment.remove(at, sizes));
     assert_eq!(table.open_index(HASH), first, "room in the first one is used again");
     assert_eq!(table.find(HASH + 1, &8u32.to_le_bytes()), None);
     assert_eq!(table.bytes, recount(&table));

@@ -5,8 +5,10 @@
 
 use super::entry::{Entry, Object};
 use super::entry_location::EntryLocation;
+use super::hints::Hints;
 use super::record::NEVER;
-use super::segment_index::SegmentName;
+use super::roster::SegmentName;
+use super::slot_table::SlotTable;
 use super::{Table, of_slot};
 use crate::slot::Slot;
 use machine::WallTime;
@@ -102,65 +104,66 @@ impl Table {
         Slot::new((from.index() + after) as u16)
     }
 
-    /// Empties a slot at once. The memory is given back by [`Table::free_some`]. Returns how many entries it had.
+    /// Empties a slot, in time proportional to its number of segments. [`Table::free_some`] frees the memory. Returns
+    /// how many entries the slot had.
     pub fn clear_slot(&mut self, slot: Slot) -> usize {
-        let Some(table) = self.slots.get_mut(slot.index()).and_then(Option::take) else { return 0 };
-        let len = table.len;
-        self.len -= len;
-        self.expiring -= table.expiring;
-        self.bytes -= table.bytes;
-        self.buried.push((slot, table));
-        len
-    }
-
-    /// Empties all slots at once: O([`Slot::COUNT`]). The memory is given back by [`Table::free_some`].
-    pub fn clear(&mut self) {
-        for slot in Slot::all() {
-            self.clear_slot(slot);
+        for segment in 0..of_slot(&self.slots, slot).map_or(0, SlotTable::segments) as u32 {
+            self.unregister(SegmentName { slot, segment });
         }
-        self.roster.clear();
+        self.bury(slot)
     }
 
-    /// Frees up to `budget` segments, of at most 64 entries each, of what was cleared or has run
-    /// empty. True when more are left. Call it now and then.
+    /// Empties all slots at once: O([`Slot::COUNT`]). [`Table::free_some`] frees the memory.
+    pub fn clear(&mut self) {
+        self.hints = Hints::default();
+        self.rosters = Default::default();
+        for slot in Slot::all() {
+            self.bury(slot);
+        }
+    }
+
+    /// Frees up to `budget` cleared segments, of at most 64 entries each. Returns true if more are left.
     pub fn free_some(&mut self, budget: usize) -> bool {
         for _ in 0..budget {
-            let Some((slot, table)) = self.buried.last_mut() else { return false };
-            let mut name = SegmentName { slot: *slot, table: table.id, segment: table.segments() as u32 - 1 };
-            match table.free_one() {
-                Some(mut segment) => self.hints.set(name, &mut segment, NEVER),
-                None => {
-                    name.segment = 0;
-                    self.hints.set(name, table.segment_mut(0), NEVER);
-                    self.buried.pop();
-                }
+            let Some(table) = self.buried.last_mut() else { return false };
+            let last = table.segment(table.segments() as u32 - 1);
+            last.write_off(&mut self.sizes);
+            self.sizes.count_turnover(last.allocated());
+            if table.pop().is_none() {
+                self.buried.pop();
             }
         }
         !self.buried.is_empty()
     }
 
-    /// Takes what is expired out of one segment, telling the keys. Returns how many entries were looked at.
+    /// Sets aside the table of a slot whose segments are no longer registered. Returns how many entries it had.
+    fn bury(&mut self, slot: Slot) -> usize {
+        let Some(table) = self.slots.get_mut(slot.index()).and_then(Option::take) else { return 0 };
+        let len = table.len;
+        self.len -= len;
+        self.expiring -= table.expiring;
+        self.bytes -= table.bytes;
+        self.buried.push(table);
+        len
+    }
+
+    /// Removes the expired entries of one segment and passes them to `gone`. Returns how many entries it examined.
     fn walk_expired(
         &mut self,
         name: SegmentName,
         now: WallTime,
         gone: impl FnMut(&[u8], Option<Box<dyn Object>>),
     ) -> usize {
-        let Some(segment) = self.named(name) else {
-            // Of a table that was cleared and is not freed yet.
-            self.hints.forget_first();
-            return 1;
-        };
+        let segment = self.named(name);
         let (walked, deadline) = (segment.len(), segment.walk_at);
         let mut removed = 0;
-        self.change(name.slot, name.segment, NEVER, |segment| {
-            let (count, moved) = segment.take_expired(now, gone);
+        self.change(name.slot, name.segment, NEVER, |segment, sizes| {
+            let (count, moved) = segment.take_expired(now, sizes, gone);
             removed = count;
             moved
         });
         self.expired += removed as u64;
-        self.hint_anew(name.slot, name.segment, deadline);
-        self.let_go_if_empty(name.slot);
+        self.after_removal(name, deadline);
         walked
     }
 }

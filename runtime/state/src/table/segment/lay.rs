@@ -5,6 +5,7 @@ use crate::table::chunks::{CHUNK, Chunks};
 use crate::table::content::{Body, Content};
 use crate::table::large::Large;
 use crate::table::record::{self, Draft, Record};
+use crate::table::size_classes::SizeClasses;
 use crate::table::usage::Usage;
 
 impl Segment {
@@ -17,13 +18,16 @@ impl Segment {
         deadline: u64,
         used: Usage,
         old: usize,
+        sizes: &mut SizeClasses,
     ) -> usize {
         if let Body::Bytes(value) = &body
             && record::fits(key.len(), value.as_bytes().len())
         {
             return self.lay_draft(at, &Draft::inside(tag, key, value.as_bytes(), deadline, used), old);
         }
-        let place = self.larges.get_or_insert_default().put(Large::new(key, body));
+        let large = Large::new(key, body);
+        sizes.add(large.footprint());
+        let place = self.larges.get_or_insert_default().put(large);
         self.lay_draft(at, &Draft::outside(tag, place, deadline, used), old)
     }
 
@@ -71,11 +75,12 @@ impl Segment {
     }
 
     /// Takes an entry out and leaves a hole. The last one takes its place. Returns its large, if it has one.
-    pub(super) fn forget(&mut self, at: usize) -> Option<Large> {
+    pub(super) fn forget(&mut self, at: usize, sizes: &mut SizeClasses) -> Option<Large> {
         let record = self.record(at);
         let (size, outside) = (record.size(), record.outside());
         self.dead += size as u16;
-        let large = outside.map(|place| self.take_large(place));
+        let large =
+            outside.map(|place| self.take_large(place)).inspect(|large| sizes.remove(large.footprint()));
         let last = self.len() - 1;
         self.set_tag(at, self.tag_at(last));
         self.set_offset(at, self.offset(last));
@@ -83,25 +88,6 @@ impl Segment {
         self.note_expiring(last, false);
         self.len -= 1;
         large
-    }
-
-    /// Gives the entry at a place to another segment, where there must be room. It must not be used here any more.
-    pub(super) fn hand_over(&mut self, at: usize, to: &mut Self) {
-        let bytes = self.chunks.at(self.offset(at));
-        let record = Record::at(bytes);
-        let (size, outside) = (record.size(), record.outside());
-        let place = to.len();
-        to.note_expiring(place, record.expires());
-        let offset = to.chunks.take(size);
-        to.set_tag(place, self.tag_at(at));
-        to.set_offset(place, offset);
-        to.len += 1;
-        let there = to.chunks.at_mut(offset);
-        there[..size].copy_from_slice(&bytes[..size]);
-        if let Some(outside) = outside {
-            let large = self.take_large(outside);
-            record::set_outside(there, to.larges.get_or_insert_default().put(large));
-        }
     }
 
     pub(super) fn take_large(&mut self, place: usize) -> Large {
@@ -120,8 +106,8 @@ impl Segment {
 
 #[cfg(test)]
 impl Segment {
-    /// Recounts what is kept as a sum.
-    pub(in crate::table) fn audit(&self) {
+    /// Recounts what is kept as a sum, and adds the entries to `sizes`.
+    pub(in crate::table) fn audit(&self, sizes: &mut SizeClasses) {
         let mut taken: Vec<(u16, usize)> = Vec::new();
         for at in 0..self.len() {
             assert_eq!(self.record(at).expires(), self.expiring & (1 << at) != 0);
@@ -139,6 +125,7 @@ impl Segment {
         assert_eq!(outside > 0, self.larges.is_some());
         if let Some(larges) = &self.larges {
             assert_eq!(larges.recounted(), larges.allocated());
+            larges.iter().for_each(|large| sizes.add(large.footprint()));
         }
     }
 }

@@ -1,0 +1,147 @@
+//! Compaction keeps resident memory close to the size of the data.
+//!
+//! The allocator can reuse a page for another block size, or return it, only when all its blocks are free. After
+//! random removals, a few survivors keep nearly every page resident. The compactor tracks the peak of each
+//! [size class](super::size_classes). When the classes together have fallen far enough below their peaks, it makes a
+//! pass over all entries and [relocates](super::relocation) them. A cache whose value sizes are steady refills its
+//! holes, so it never starts a pass.
+
+use super::relocation::Relocator;
+use super::segment::SegmentCursor;
+use super::size_classes::CLASSES;
+use super::{Table, of_slot_mut};
+use crate::slot::Slot;
+
+/// A pass starts when the waste exceeds this many bytes plus [`WASTE_SHARE`].
+const WASTE_MIN: usize = 2 << 20;
+
+/// The tolerated waste as a fraction of the data: one part in this many.
+const WASTE_SHARE: usize = 16;
+
+/// The classes are summed again when the tables have grown or shrunk by this many bytes.
+const SURVEY_TURNOVER: usize = 128 << 10;
+
+/// The work of a step while the waste is at its threshold: about this many blocks or KiB.
+const STEP_WORK_MIN: usize = 1024;
+
+/// The work of a step once the waste is twice its threshold. Steps grow so that they keep up with fast writers.
+const STEP_WORK_MAX: usize = 32 * STEP_WORK_MIN;
+
+type ByClass = [usize; CLASSES];
+
+/// Compacts the memory of one thread's tables in bounded steps. The tables share allocator pages, so one compactor
+/// serves all of them.
+#[derive(Debug)]
+pub struct Compactor {
+    /// The tables' turnover at the last survey.
+    turnover: usize,
+    /// The most bytes that each class has had since the last complete pass began.
+    peaks: ByClass,
+    /// The estimated free bytes in partly used pages, at the last survey.
+    waste: usize,
+    threshold: usize,
+    pass: Option<Pass>,
+}
+
+#[derive(Debug)]
+struct Pass {
+    relocator: Relocator,
+    /// The most bytes that each class has had since this pass began.
+    peaks: ByClass,
+    table: usize,
+    cursor: Cursor,
+}
+
+/// The position of a pass in a table. Changes between steps can make it skip or repeat entries, which is harmless.
+#[derive(Debug, Default)]
+struct Cursor {
+    slot: u16,
+    segment: u32,
+    within: SegmentCursor,
+}
+
+impl Default for Compactor {
+    fn default() -> Self {
+        Self { turnover: 0, peaks: [0; CLASSES], waste: 0, threshold: WASTE_MIN, pass: None }
+    }
+}
+
+impl Compactor {
+    /// Returns the index of the table that needs the next [`step`](Self::step), or `None` if there is nothing to do.
+    ///
+    /// Call it after each batch of changes, so that it sees the peaks. It usually reads one counter of each table.
+    pub fn next_table<'a>(
+        &mut self,
+        tables: impl ExactSizeIterator<Item = &'a Table> + Clone,
+    ) -> Option<usize> {
+        let finished = self.pass.take_if(|pass| pass.table >= tables.len());
+        if let Some(pass) = &finished {
+            self.peaks = pass.peaks;
+        }
+        let turnover = tables.clone().fold(0, |sum: usize, table| sum.wrapping_add(table.sizes.turnover()));
+        if finished.is_some() || turnover.abs_diff(self.turnover) >= SURVEY_TURNOVER {
+            self.turnover = turnover;
+            self.survey(tables);
+        }
+        self.pass.as_ref().map(|pass| pass.table)
+    }
+
+    /// Compacts a bounded part of the table that [`next_table`](Self::next_table) named.
+    ///
+    /// No entry changes, and every [`Place`](super::Place) stays valid.
+    pub fn step(&mut self, table: &mut Table) {
+        let Some(pass) = &mut self.pass else { return };
+        let excess = self.waste.saturating_sub(self.threshold).min(self.threshold);
+        pass.relocator.begin_step(STEP_WORK_MIN + (STEP_WORK_MAX - STEP_WORK_MIN) * excess / self.threshold);
+        if table.relocate(&mut pass.cursor, &mut pass.relocator) {
+            pass.table += 1;
+            pass.cursor = Cursor::default();
+        }
+    }
+
+    /// Updates the peaks and the waste, and starts a pass if the waste is too large.
+    fn survey<'a>(&mut self, tables: impl Iterator<Item = &'a Table>) {
+        let mut live = [0; CLASSES];
+        for table in tables.filter(|table| !table.slots.is_empty()) {
+            let classes = table.sizes.with_structure(table.bytes);
+            live.iter_mut().zip(classes).for_each(|(sum, bytes)| *sum += bytes);
+        }
+        for peaks in core::iter::once(&mut self.peaks).chain(self.pass.as_mut().map(|pass| &mut pass.peaks)) {
+            peaks.iter_mut().zip(live).for_each(|(peak, bytes)| *peak = bytes.max(*peak));
+        }
+        let total: usize = live.iter().sum();
+        self.waste = self.peaks.iter().sum::<usize>() - total;
+        self.threshold = WASTE_MIN + total / WASTE_SHARE;
+        if self.pass.is_none() && self.waste > self.threshold {
+            let relocator = Relocator::new();
+            self.pass = Some(Pass { relocator, peaks: live, table: 0, cursor: Cursor::default() });
+        }
+    }
+}
+
+impl Table {
+    /// Relocates entries from `cursor` on until the step is exhausted. Returns true at the end of the table.
+    fn relocate(&mut self, cursor: &mut Cursor, relocator: &mut Relocator) -> bool {
+        while let Some(slot) = Slot::new(cursor.slot).and_then(|from| self.occupied_from(from))
+            && let Some(table) = of_slot_mut(&mut self.slots, slot)
+        {
+            if slot.number() != cursor.slot {
+                *cursor = Cursor { slot: slot.number(), ..Cursor::default() };
+            }
+            while (cursor.segment as usize) < table.segments() {
+                if relocator.is_exhausted() || !table.relocate(cursor.segment, &mut cursor.within, relocator)
+                {
+                    return false;
+                }
+                cursor.segment += 1;
+                cursor.within = SegmentCursor::default();
+            }
+            *cursor = Cursor { slot: slot.number() + 1, ..Cursor::default() };
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+#[path = "compaction_tests.rs"]
+mod tests;

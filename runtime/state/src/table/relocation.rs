@@ -1,0 +1,121 @@
+//! Moves blocks out of sparse allocator pages, with ordinary allocations only.
+//!
+//! mimalloc serves each size class from one page until that page is full. So a page that has received a copy during
+//! a pass is full, or soon will be, and its other blocks can stay. Every other block is copied, which fills the holes
+//! of some pages and empties the rest. Copying all blocks would cost more and gain less, because it would open new
+//! holes in the pages that were just filled.
+//!
+//! Addresses only decide whether a block is copied. The work that a step is charged does not depend on them, so
+//! simulations stay deterministic. With another allocator, relocation is harmless but may free less.
+
+use std::sync::Arc;
+
+const KIB: usize = 1024;
+
+/// A larger block has an allocator page to itself, so moving it would gain nothing.
+pub(super) const SHARED_PAGE_BLOCK_MAX: usize = 512 * KIB;
+
+/// The smallest allocator page.
+const PAGE_MIN: usize = 64 * KIB;
+
+/// Bits in the set of filled pages. They cover 64 GiB of addresses; beyond that, pages share a bit, and some blocks
+/// stay that could have moved.
+const PAGE_BITS: usize = 1 << 20;
+
+/// A block costs one unit of work, and one more for this many bytes.
+const BYTES_PER_WORK: usize = KIB;
+
+/// Moves heap blocks during one pass of a [`Compactor`](super::Compactor), and limits the work of each step.
+#[derive(Debug)]
+pub struct Relocator {
+    /// The pages that have received a block, one bit each.
+    filled: Vec<u64>,
+    work_left: usize,
+}
+
+impl Relocator {
+    pub(super) fn new() -> Self {
+        Self { filled: vec![0; PAGE_BITS / 64], work_left: 0 }
+    }
+
+    pub(super) fn begin_step(&mut self, work: usize) {
+        self.work_left = work;
+    }
+
+    pub(super) fn charge(&mut self, work: usize) {
+        self.work_left = self.work_left.saturating_sub(work);
+    }
+
+    /// Whether the current step has used up its work, so that the caller should return.
+    #[must_use]
+    pub const fn is_exhausted(&self) -> bool {
+        self.work_left == 0
+    }
+
+    /// Moves the contents of a box to a new allocation, if that helps to empty a page.
+    pub fn boxed<T: ?Sized>(&mut self, block: &mut Box<T>)
+    where
+        Box<T>: Clone,
+    {
+        let address = |block: &Box<T>| core::ptr::from_ref::<T>(block).addr();
+        self.relocate(block, size_of_val::<T>(block), address, |block| block.clone());
+    }
+
+    /// Moves counted bytes to a new allocation, if that helps to empty a page. Bytes with several owners stay.
+    pub fn counted(&mut self, bytes: &mut Arc<[u8]>) {
+        if Arc::strong_count(bytes) > 1 {
+            return self.charge(1);
+        }
+        let block = 2 * size_of::<usize>() + bytes.len();
+        self.relocate(bytes, block, |bytes| bytes.as_ptr().addr(), |bytes| Arc::from(&bytes[..]));
+    }
+
+    /// Moves the items of a vector to a new allocation of the same capacity, if that helps to empty a page.
+    pub fn vec<T>(&mut self, items: &mut Vec<T>) {
+        let bytes = items.capacity() * size_of::<T>();
+        let address = |items: &Vec<T>| items.as_ptr().addr();
+        self.relocate(items, bytes, address, |items| super::room::moved(items, items.capacity()));
+    }
+
+    /// Replaces the owner of a block of `bytes` with its `copy`, unless the block lies in a filled page.
+    pub(super) fn relocate<T>(
+        &mut self,
+        owner: &mut T,
+        bytes: usize,
+        address: impl Fn(&T) -> usize,
+        copy: impl FnOnce(&mut T) -> T,
+    ) {
+        let Some(page_size) = page_size(bytes) else { return self.charge(1) };
+        self.charge(1 + bytes / BYTES_PER_WORK);
+        let bit_of = |owner: &T| {
+            let page = (address(owner) & !(page_size - 1)) / PAGE_MIN % PAGE_BITS;
+            (page / 64, 1 << (page % 64))
+        };
+        let (word, bit) = bit_of(owner);
+        if self.filled[word] & bit == 0 {
+            *owner = copy(owner);
+            let (word, bit) = bit_of(owner);
+            self.filled[word] |= bit;
+        }
+    }
+}
+
+/// The size and alignment of the pages in which mimalloc 3 keeps such blocks, or `None` if they share no page.
+fn page_size(block: usize) -> Option<usize> {
+    match block {
+        0 => None,
+        _ if block <= 10 * KIB => Some(PAGE_MIN),
+        _ if block <= 80 * KIB => Some(512 * KIB),
+        _ => (block <= SHARED_PAGE_BLOCK_MAX).then_some(4096 * KIB),
+    }
+}
+
+/// Makes the allocator return the pages that have been free for its purge delay to the operating system.
+///
+/// mimalloc does that only when it takes or frees a page, so a process that becomes idle would keep them.
+pub fn purge_free_pages() {
+    // Each allocation purges at least a quarter of the allocator's arenas. The memory is never touched.
+    for _ in 0..4 {
+        core::hint::black_box(Vec::<u8>::with_capacity(2 * SHARED_PAGE_BLOCK_MAX));
+    }
+}

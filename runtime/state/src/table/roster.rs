@@ -1,0 +1,139 @@
+//! The roster: the list of segments from which random entries are drawn.
+//!
+//! A draw picks a segment and one of its places, and repeats until the place holds an entry. Every entry then has the
+//! same probability. To keep the repetitions few in a sparse table, segments are listed by level: a segment on level
+//! `n` offers only `2^n` places, and more than a quarter of them hold an entry.
+
+use super::segment::SEGMENT_ENTRIES_MAX;
+use crate::slot::Slot;
+use machine::Rng;
+
+/// The address of a segment in its table. It is packed because the rosters and the hints each store one per segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(C, packed(2))]
+pub(super) struct SegmentName {
+    pub(super) slot: Slot,
+    pub(super) segment: u32,
+}
+
+/// The entries that a roster covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    All,
+    Expiring,
+}
+
+impl Scope {
+    pub(super) const BOTH: [Self; 2] = [Self::All, Self::Expiring];
+}
+
+const LEVELS: usize = SEGMENT_ENTRIES_MAX.ilog2() as usize;
+const LEVEL_BITS: u32 = 3;
+
+/// Names per allocation, so that adding a name never copies many.
+const CHUNK_NAMES: usize = 4096;
+
+/// The level and index of a segment in a roster. Level 0, the default, means that the segment is not listed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Listing(u32);
+
+impl Listing {
+    const fn level(self) -> usize {
+        self.0 as usize % (1 << LEVEL_BITS)
+    }
+
+    const fn index(self) -> usize {
+        self.0 as usize >> LEVEL_BITS
+    }
+
+    /// Whether a segment with `count` entries may keep this listing. The ranges of the levels overlap, so that a
+    /// segment does not change its level whenever one entry comes and goes.
+    #[inline]
+    pub(super) const fn suits(self, count: usize) -> bool {
+        let places = 1 << self.level();
+        if self.level() == 0 { count == 0 } else { places / 4 < count && count <= places }
+    }
+}
+
+/// The segments that have entries of one [`Scope`].
+#[derive(Debug, Default)]
+pub(super) struct Roster {
+    /// The names on level `n` are at index `n - 1`.
+    levels: [Names; LEVELS],
+}
+
+impl Roster {
+    /// Lists a segment with `count` entries, unless it has none.
+    pub(super) fn add(&mut self, name: SegmentName, count: usize) -> Listing {
+        if count == 0 {
+            return Listing::default();
+        }
+        let level = count.max(2).next_power_of_two().ilog2() as usize;
+        let index = self.levels[level - 1].push(name);
+        Listing(u32::try_from(index << LEVEL_BITS | level).expect("a core has fewer than 2^29 segments"))
+    }
+
+    /// Removes a listing. Returns the segment that takes it over, if there is one.
+    pub(super) fn remove(&mut self, listing: Listing) -> Option<SegmentName> {
+        self.levels[listing.level().checked_sub(1)?].swap_remove(listing.index())
+    }
+
+    /// Returns a uniformly random place and its segment, or `None` if no segment is listed. The place may be empty.
+    pub(super) fn draw(&self, rng: &mut Rng) -> Option<(SegmentName, usize)> {
+        let levels = (1..).zip(&self.levels);
+        let places: usize = levels.clone().map(|(level, names)| names.len << level).sum();
+        let mut place = (places > 0).then(|| rng.below(places as u64) as usize)?;
+        for (level, names) in levels {
+            if place < names.len << level {
+                return Some((names.get(place >> level), place % (1 << level)));
+            }
+            place -= names.len << level;
+        }
+        unreachable!("every place is on some level")
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.levels.iter().map(|names| names.len).sum()
+    }
+
+    #[cfg(test)]
+    pub(super) fn get(&self, listing: Listing) -> Option<SegmentName> {
+        Some(self.levels[listing.level().checked_sub(1)?].get(listing.index()))
+    }
+}
+
+/// An unordered list of names.
+#[derive(Debug, Default)]
+struct Names {
+    chunks: Vec<Vec<SegmentName>>,
+    len: usize,
+}
+
+impl Names {
+    fn get(&self, index: usize) -> SegmentName {
+        self.chunks[index / CHUNK_NAMES][index % CHUNK_NAMES]
+    }
+
+    /// Appends a name and returns its index.
+    fn push(&mut self, name: SegmentName) -> usize {
+        if self.len == self.chunks.len() * CHUNK_NAMES {
+            self.chunks.push(Vec::new());
+        }
+        self.chunks[self.len / CHUNK_NAMES].push(name);
+        self.len += 1;
+        self.len - 1
+    }
+
+    /// Removes a name. Returns the last name if that moved to `index`.
+    fn swap_remove(&mut self, index: usize) -> Option<SegmentName> {
+        self.len -= 1;
+        let last = self.chunks[self.len / CHUNK_NAMES].pop()?;
+        // One empty chunk stays, so that a list that shrinks and grows by one name does not allocate.
+        self.chunks.truncate(self.len / CHUNK_NAMES + 1);
+        (index < self.len).then(|| {
+            self.chunks[index / CHUNK_NAMES][index % CHUNK_NAMES] = last;
+            last
+        })
+    }
+}

@@ -1,0 +1,93 @@
+//! A table's memory by size class of the allocator. A block that is freed in one class cannot be reused by another, so
+//! [compaction](super::compaction) estimates the wasted memory from how far each class has fallen below its peak.
+
+use super::relocation::SHARED_PAGE_BLOCK_MAX;
+
+/// Entries with an allocation of their own are longer than this.
+const BLOCK_MIN: usize = 128;
+
+/// Everything that has no other class. Most of it is chunks.
+const STRUCTURE: usize = 0;
+
+/// The number of classes.
+pub(super) const CLASSES: usize = class_of(usize::MAX) + 1;
+
+/// Returns the class of a block. There are four classes between powers of two, and one for all blocks that have an
+/// allocator page to themselves.
+const fn class_of(block: usize) -> usize {
+    let last_byte = match block {
+        ..=BLOCK_MIN => BLOCK_MIN,
+        SHARED_PAGE_BLOCK_MAX.. => SHARED_PAGE_BLOCK_MAX,
+        _ => block - 1,
+    };
+    let power = last_byte.ilog2();
+    1 + (power - BLOCK_MIN.ilog2()) as usize * 4 + (last_byte >> (power - 2)) % 4
+}
+
+/// The memory of one entry outside the chunks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Footprint {
+    /// The size of the blocks that make up most of it.
+    pub(super) block: usize,
+    pub(super) bytes: usize,
+}
+
+/// The bytes of a table's entries outside the chunks, by class.
+#[derive(Debug)]
+pub(super) struct SizeClasses {
+    turnover: usize,
+    bytes: [usize; CLASSES],
+}
+
+impl Default for SizeClasses {
+    fn default() -> Self {
+        Self { turnover: 0, bytes: [0; CLASSES] }
+    }
+}
+
+impl SizeClasses {
+    #[inline]
+    pub(super) fn add(&mut self, footprint: Footprint) {
+        self.bytes[class_of(footprint.block)] += footprint.bytes;
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, footprint: Footprint) {
+        self.bytes[class_of(footprint.block)] -= footprint.bytes;
+    }
+
+    /// Records that the table has grown or shrunk by this many bytes.
+    #[inline]
+    pub(super) fn count_turnover(&mut self, bytes: usize) {
+        self.turnover = self.turnover.wrapping_add(bytes);
+    }
+
+    /// The sum of all growth and shrinkage of the table, in bytes. It wraps around.
+    #[inline]
+    pub(super) const fn turnover(&self) -> usize {
+        self.turnover
+    }
+
+    /// Returns the bytes of all classes for a table that uses `total` bytes.
+    pub(super) fn with_structure(&self, total: usize) -> [usize; CLASSES] {
+        let mut bytes = self.bytes;
+        // Cleared entries stay in their classes until they are freed, but are no longer part of `total`.
+        bytes[STRUCTURE] = total.saturating_sub(bytes.iter().sum());
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::room::roomy;
+
+    #[test]
+    fn blocks_share_a_class_exactly_if_the_allocator_rounds_them_to_the_same_size() {
+        for block in BLOCK_MIN + 1..SHARED_PAGE_BLOCK_MAX - 1 {
+            let step = usize::from(roomy(block) != roomy(block + 1));
+            assert_eq!(class_of(block + 1), class_of(block) + step, "{block} bytes");
+        }
+        assert_ne!(class_of(0), STRUCTURE);
+    }
+}
