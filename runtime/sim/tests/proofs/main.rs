@@ -11,6 +11,7 @@
 
 mod canaries;
 mod conform;
+mod core_messages;
 mod echo_log;
 mod forward;
 mod pipe;
@@ -31,6 +32,7 @@ fn main() {
     trials.extend(forward::trials());
     trials.extend(pipe::trials());
     trials.extend(echo_log::trials());
+    trials.extend(core_messages::trials());
     trials.extend(canaries::trials());
     // Real processes share two cores: one test at a time keeps each one's waits its own.
     let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
@@ -41,6 +43,7 @@ fn serve(name: &str, word: Option<&String>) -> ! {
     match (name, word) {
         ("probe", data) => conform::serve(data.map(Into::into)),
         ("forward", Some(to)) => forward::serve(to),
+        ("courier", None) => core_messages::serve(),
         ("pipe", None) => pipe::serve(),
         ("echolog", Some(data)) => echo_log::serve(data.into()),
         other => panic!("no such server: {other:?}"),

@@ -128,9 +128,8 @@ where
     let at: Vec<SocketAddr> =
         (0..listeners).map(|_| reserved.reserve(any()).unwrap_or_else(|fatal| fatal::exit(fatal))).collect();
     let mut plan = RuntimeConfig::new(name, config(&at));
-    let allowed = reactor::allowed_cores();
-    assert!(allowed.len() >= cores, "this test needs {cores} cores");
-    plan.cores = allowed[..cores].to_vec();
+    // If there are too few CPUs, several cores share one.
+    plan.cores = reactor::allowed_cores().into_iter().cycle().take(cores).collect();
     plan.listen = reserved;
     plan.data = data;
     plan.supervisor = Some(keeper);

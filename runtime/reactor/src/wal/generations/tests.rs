@@ -17,7 +17,17 @@ impl Data {
 
     /// Starts on so many cores, each of which does this with its log; what each was recovered.
     fn start(&self, cores: u16, work: impl Fn(u8, &mut Log) + Sync) -> Vec<Vec<Vec<u8>>> {
-        let generations = Generations::open(&self.0, cores, 1, RecoveryScope::All).expect("it can be read");
+        self.start_with_version(cores, 1, work)
+    }
+
+    fn start_with_version(
+        &self,
+        cores: u16,
+        version: u32,
+        work: impl Fn(u8, &mut Log) + Sync,
+    ) -> Vec<Vec<Vec<u8>>> {
+        let generations =
+            Generations::open(&self.0, cores, version, RecoveryScope::All).expect("it can be read");
         let core = |core| {
             let mut recovered = Vec::new();
             let shard = ShardInfo { node: NodeId(0), core: CoreId(core), cores };
@@ -25,8 +35,9 @@ impl Data {
             let mut on_recovered = |piece: Recovered<'_>| match piece {
                 Recovered::SnapshotPart(bytes) | Recovered::Record(bytes) => recovered.push(bytes.to_vec()),
             };
-            let (mut log, _) =
-                generations.open_log(shard, "tally", 1, &options, &mut on_recovered).expect("it is whole");
+            let (mut log, _) = generations
+                .open_log(shard, "tally", version, &options, &mut on_recovered)
+                .expect("it is whole");
             work(core as u8, &mut log);
             while !log.is_idle() {
                 for queue in DiskQueue::ALL {
@@ -66,6 +77,21 @@ fn every_core_recovers_all_logs_through_changes_of_their_number_its_own_last() {
     assert_eq!(data.append(1, b"c"), std::slice::from_ref(&first));
     let second: Vec<&[u8]> = [first, vec![b"c\x00"]].concat();
     assert_eq!(data.append(3, b"d"), [second.clone(), second.clone(), second]);
+}
+
+#[test]
+fn a_newer_log_version_begins_a_generation_that_is_recovered_last() {
+    let data = Data::new("version");
+    data.append(2, b"old");
+    data.start_with_version(2, 2, |core, log| {
+        log.append(&[b'n', core]);
+    });
+    let recovered = data.start_with_version(2, 2, |_, _| ());
+    let expected: [[&[u8]; 4]; 2] =
+        [[b"old\x00", b"old\x01", b"n\x01", b"n\x00"], [b"old\x00", b"old\x01", b"n\x00", b"n\x01"]];
+    assert_eq!(recovered, expected);
+    assert!(data.0.join("era-0002-of-2").exists());
+    assert!(!data.0.join("era-0003-of-2").exists(), "the same version continues its generation");
 }
 
 #[test]
