@@ -1,26 +1,32 @@
 //! The clients of this core: their connections, the order of their replies, authentication and limits.
 
-pub mod auth;
-pub(crate) mod client_info;
-pub(crate) mod client_limits;
-pub(crate) mod owned_reply;
+mod client_info;
+mod client_limits;
+mod forwarding;
 mod pace;
 mod reply_order;
 pub(crate) mod session;
-pub(crate) mod slow_readers;
+mod sessions;
+mod slow_readers;
 mod waiting_replies;
 
+use crate::commands::server_command::ClientFilter;
+use crate::config::auth::DEFAULT;
 use crate::config::{Config, Limits};
+use crate::execution::transaction::WatchedKeys;
 use crate::message::{DhtContext, Message};
-use crate::protocol::reply::{Reply, ReplyFormat, ReplyTo, WriteReply};
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::Result;
+use crate::protocol::reply::{Reply, ReplyTo};
 use crate::stats::core_stats::CoreStats;
-use auth::DEFAULT;
-use client_info::{ClientFilter, ClientInfo};
-use client_limits::{ClientCounts, IDLE_INTERVAL, IDLE_TIMER, reject};
+use crate::timer::Timer;
+use client_info::ClientInfo;
+use client_limits::{ClientCounts, IDLE_INTERVAL, reject};
 use core::time::Duration;
-use machine::{Address, ConnId, Context, Input, Instant, ShardInfo, Ticket};
+use machine::{Address, ConnId, Context, Input, Instant, Piece, ShardInfo};
 use reply_order::ReplyWriter;
-use session::{Session, Sessions};
+use session::Session;
+use sessions::Sessions;
 use std::net::SocketAddr;
 
 /// Where a client has connected.
@@ -40,13 +46,14 @@ pub(crate) struct Clients {
     pub(crate) limits: Limits,
     must_authenticate: bool,
     sessions: Sessions,
-    writer: ReplyWriter,
+    pub(crate) writer: ReplyWriter,
     pub(crate) counts: ClientCounts,
     accepted: u64,
     /// The client of SHUTDOWN gets no reply: its connection ends with the process.
     shutdown_requested_by: Option<ReplyTo>,
     /// Connections to other nodes take nothing more, so no framed text is read that may have to be forwarded.
     pub(crate) is_forwarding_blocked: bool,
+    is_log_congested: bool,
     /// Clients that are read on in the next turn.
     next_turn: Vec<ConnId>,
     is_shutting_down: bool,
@@ -66,6 +73,7 @@ impl Clients {
             accepted: 0,
             shutdown_requested_by: None,
             is_forwarding_blocked: false,
+            is_log_congested: false,
             next_turn: Vec::new(),
             is_shutting_down: false,
             has_idle_timer: false,
@@ -145,14 +153,16 @@ impl Clients {
         &self,
         session: &mut Session,
         input: &mut Input<'_>,
-        is_blocked: bool,
         cx: &mut impl Context,
     ) -> bool {
+        if input.bytes().is_empty() {
+            return false;
+        }
         if session.ignores_input(self.is_shutting_down) {
             input.consume(input.bytes().len());
             return false;
         }
-        let has_to_wait = is_blocked || session.pace.has_read_enough(input.bytes().len());
+        let has_to_wait = self.is_blocked(session) || session.pace.has_read_enough(input.bytes().len());
         if has_to_wait {
             session.pause(cx);
         }
@@ -162,39 +172,74 @@ impl Clients {
     /// Whether so much is outstanding for a client that nothing more of it is read.
     #[inline]
     pub(crate) fn is_blocked(&self, session: &Session) -> bool {
-        session.is_blocked(&self.limits) || self.writer.is_full() || self.waits_for_nodes(session)
+        session.is_blocked(&self.limits) || self.writer.is_full() || self.is_held_up(session)
     }
 
-    /// Never another node: what it asks is not forwarded, and two nodes could wait for each other.
+    /// Whether a client waits for the disk or for other nodes. A node never waits for nodes, because two could wait for each other.
     #[inline]
-    fn waits_for_nodes(&self, session: &Session) -> bool {
-        self.is_forwarding_blocked && session.is_framed() && !session.is_node
+    fn is_held_up(&self, session: &Session) -> bool {
+        self.is_log_congested || (self.is_forwarding_blocked && session.is_framed() && !session.is_node)
     }
 
     /// Replies to the request that was just read.
     #[inline]
-    pub(crate) fn reply(
+    pub(crate) fn reply(&mut self, session: &mut Session, write: impl FnOnce(&mut Reply<'_>)) {
+        let _ = self.try_reply(session, |reply| {
+            write(reply);
+            Ok(())
+        });
+    }
+
+    /// The same for a reply that may turn out to be an error, which is returned too.
+    #[inline]
+    pub(crate) fn try_reply(
         &mut self,
         session: &mut Session,
-        reply: impl WriteReply,
-        format: ReplyFormat,
+        write: impl FnOnce(&mut Reply<'_>) -> Result,
+    ) -> Result {
+        let start = self.writer.buffer.end();
+        let result = Reply::write(&mut self.writer.buffer, session.format(), write);
+        self.writer.keep_order(session, start);
+        result
+    }
+
+    /// Adds bytes that are already encoded behind all earlier replies.
+    pub(crate) fn reply_raw(&mut self, session: &mut Session, piece: Piece<'_>) {
+        let start = self.writer.buffer.end();
+        self.writer.buffer.push(piece);
+        self.writer.keep_order(session, start);
+    }
+
+    /// Replies to a request that waits, unless the client is gone.
+    pub(crate) fn reply_late(
+        &mut self,
+        to: ReplyTo,
+        write: impl FnOnce(&mut Reply<'_>) -> Result,
         cx: &mut impl Context,
     ) {
-        self.writer.reply(session, reply, format, cx);
-    }
-
-    /// Replies to a request that waits. False if the client is gone.
-    pub(crate) fn reply_late(&mut self, to: ReplyTo, reply: impl WriteReply, cx: &mut impl Context) -> bool {
-        let Some(mut session) = self.sessions.take(ConnId::from_bits(to.conn)) else { return false };
-        self.writer.reply_late(&mut session, Ticket(to.ticket), reply, to.format, cx);
+        let Some(mut session) = self.sessions.take(to.conn) else { return };
+        let mut reply = Buffer::default();
+        let _ = Reply::write(&mut reply, to.format, write);
+        self.writer.complete(&mut session, to.ticket, &reply, Mark::default(), reply.end());
         self.settle(session, cx);
-        true
     }
 
-    /// A command of this client has asked its last core for locks.
-    pub(crate) fn end_locking(&mut self, to: ReplyTo) {
-        if let Some(session) = self.sessions.get_mut(ConnId::from_bits(to.conn)) {
-            session.is_locking = false;
+    /// Takes a session out. [`settle`](Self::settle) must follow.
+    #[inline]
+    pub(crate) fn take(&mut self, conn: ConnId) -> Option<Box<Session>> {
+        self.sessions.take(conn)
+    }
+
+    /// Returns the watches of a client that has disconnected.
+    #[inline]
+    pub(crate) fn take_abandoned_watches(&mut self) -> Option<(ConnId, WatchedKeys)> {
+        self.sessions.abandoned_watches.pop()
+    }
+
+    /// No request is read while too much waits for the disk.
+    pub(crate) fn set_log_congested(&mut self, is_congested: bool, cx: &mut impl Context) {
+        if core::mem::replace(&mut self.is_log_congested, is_congested) && !is_congested {
+            self.resume_all(cx);
         }
     }
 
@@ -217,7 +262,6 @@ impl Clients {
         let Some(mut session) = self.sessions.take(conn) else { return false };
         session.waiting.send_on(conn, cx);
         self.settle(session, cx);
-        self.publish_count(cx);
         true
     }
 
@@ -226,26 +270,24 @@ impl Clients {
         let Some(mut session) = self.sessions.take(conn) else { return false };
         session.is_read_closed = true;
         self.settle(session, cx);
-        self.publish_count(cx);
         true
     }
 
     /// A connection is gone. Whether it was a client's.
-    pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl DhtContext) -> bool {
+    pub(crate) fn on_close(&mut self, conn: ConnId) -> bool {
         let Some(session) = self.sessions.take(conn) else { return false };
         self.sessions.remove(session);
-        self.publish_count(cx);
         true
     }
 
     /// After anything happened to a session: it is closed, read on, or waits.
-    fn settle(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
+    pub(crate) fn settle(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
         if session.is_finished(self.is_shutting_down) {
             cx.close(session.conn);
             return self.sessions.remove(session);
         }
-        if session.is_paused && session.can_resume(&self.limits) && !self.waits_for_nodes(&session) {
+        if session.is_paused && session.can_resume(&self.limits) && !self.is_held_up(&session) {
             self.read_on(&mut session, cx);
         }
         if !session.waiting.is_empty() {
@@ -276,7 +318,7 @@ impl Clients {
 
     fn watch(&mut self, cx: &mut impl Context) {
         if !core::mem::replace(&mut self.has_idle_timer, true) {
-            cx.set_timer(IDLE_TIMER, IDLE_INTERVAL);
+            cx.set_timer(Timer::IdleClients.id(), IDLE_INTERVAL);
         }
     }
 
@@ -290,11 +332,10 @@ impl Clients {
         }
         let now = cx.now();
         let idle = self.sessions.conns(|session| {
-            let is_idle = session.replies.is_idle() && session.waiting.is_empty();
+            let is_idle = !session.awaits_replies() && session.waiting.is_empty();
             is_idle && !session.is_node && now.since(session.last_request_at) > idle_max
         });
         idle.iter().for_each(|conn| self.disconnect(*conn, cx));
-        self.publish_count(cx);
         idle.len()
     }
 
@@ -307,13 +348,13 @@ impl Clients {
 
     /// The lines of CLIENT LIST, without the session that is taken out.
     pub(crate) fn list(&self, filter: &ClientFilter, now: Instant) -> String {
-        let wanted = self.sessions.iter().filter(|session| filter.matches(&session.info));
+        let wanted = self.sessions.iter().filter(|session| session.info.matches(filter));
         wanted.map(|session| session.describe(now, self.shard.core.0)).collect()
     }
 
     /// CLIENT KILL, without the session that is taken out. Returns how many were closed.
     pub(crate) fn kill(&mut self, filter: &ClientFilter, cx: &mut impl Context) -> usize {
-        let killed = self.sessions.conns(|session| filter.matches(&session.info));
+        let killed = self.sessions.conns(|session| session.info.matches(filter));
         killed.iter().for_each(|conn| self.disconnect(*conn, cx));
         killed.len()
     }
@@ -332,7 +373,7 @@ impl Clients {
 
     /// The same for a client whose request has waited.
     pub(crate) fn shutdown_requested_late(&mut self, by: ReplyTo, cx: &mut impl Context) -> bool {
-        let Some(mut session) = self.sessions.take(ConnId::from_bits(by.conn)) else { return false };
+        let Some(mut session) = self.sessions.take(by.conn) else { return false };
         self.shutdown_requested(&mut session, by);
         self.settle(session, cx);
         true
@@ -341,11 +382,8 @@ impl Clients {
     /// The process ends: requests that were read get their replies, then connections are closed.
     pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
         self.is_shutting_down = true;
-        if let Some(ReplyTo { conn, ticket, .. }) = self.shutdown_requested_by
-            && let Some(mut session) = self.sessions.take(ConnId::from_bits(conn))
-        {
-            self.writer.reply_late(&mut session, Ticket(ticket), Reply::Ok, ReplyFormat::Silent, cx);
-            self.sessions.put_back(session);
+        if let Some(by) = self.shutdown_requested_by {
+            self.reply_late(by, |_| Ok(()), cx);
         }
         for conn in self.sessions.conns(|_| true) {
             if let Some(mut session) = self.sessions.take(conn) {

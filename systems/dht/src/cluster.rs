@@ -1,17 +1,16 @@
 //! The cluster: the owners of slots, how clients are redirected to them, and requests for keys of other nodes.
 
 pub(crate) mod node_connections;
-pub mod nodes;
 pub(crate) mod topology;
 
+use crate::commands::server_command::ClusterQuery;
 use crate::config::Config;
-use crate::protocol::errors::{CROSSSLOT, RequestError};
-use crate::protocol::reply::WriteReply;
-use machine::{CoreId, NodeId, ShardInfo};
-use nodes::Node;
+use crate::config::nodes::{self, Node};
+use crate::protocol::errors::{Error, Result};
+use machine::{Blob, CoreId, NodeId, ShardInfo};
 use state::{Member, Placement, Slot, SlotSet};
 use std::net::IpAddr;
-use topology::{ClusterQuery, ReplyCache, View};
+use topology::{ReplyCache, View};
 use wire::resp::Version;
 
 /// The owners of all slots.
@@ -61,6 +60,11 @@ impl Cluster {
         self.own_slots.contains(slot)
     }
 
+    #[inline]
+    pub(crate) fn is_on_this_node(&self, slot: Slot) -> bool {
+        self.nodes.is_empty() || self.owner(slot).0 == self.shard.node
+    }
+
     pub(crate) fn own_slot_count(&self) -> usize {
         self.placement.slots_of((self.shard.node, self.shard.core)).count()
     }
@@ -74,31 +78,27 @@ impl Cluster {
         is_at_core_port: bool,
         host: Option<IpAddr>,
         version: Version,
-    ) -> impl WriteReply + use<> {
+    ) -> Blob {
         let view = View { placement: &self.placement, config, shard: self.shard, is_at_core_port, host };
         self.cache.reply(view, query, version)
     }
 
-    /// The error for a command with keys in these slots, if this node cannot carry it out. At a core's own port all keys
+    /// Fails if this node cannot execute a command with keys in these slots. With static nodes and at a core's own port, all keys
     /// of a command must be in one slot, as in any cluster.
-    pub(crate) fn check_slots(
-        &self,
-        mut slots: impl Iterator<Item = Slot>,
-        is_at_core_port: bool,
-    ) -> Option<RequestError> {
-        if self.nodes.is_empty() && !is_at_core_port {
-            return None;
+    pub(crate) fn check_slots(&self, slots: &[Slot], is_at_core_port: bool) -> Result {
+        match slots {
+            [first, rest @ ..]
+                if (is_at_core_port || !self.nodes.is_empty()) && rest.iter().any(|slot| slot != first) =>
+            {
+                Err(Error::CROSS_SLOT)
+            }
+            [first, ..] if !self.is_on_this_node(*first) => Err(self.moved(*first, self.owner(*first).0)),
+            _ => Ok(()),
         }
-        let first = slots.next()?;
-        if slots.any(|slot| slot != first) {
-            return Some(CROSSSLOT.into());
-        }
-        let node = self.owner(first).0;
-        (node != self.shard.node).then(|| self.moved(first, node))
     }
 
     /// Redirects a client to the node that owns a slot.
-    pub(crate) fn moved(&self, slot: Slot, node: NodeId) -> RequestError {
+    fn moved(&self, slot: Slot, node: NodeId) -> Error {
         let to = &self.nodes[usize::from(node.0)];
         let slot = slot.number();
         match to.resp {

@@ -1,19 +1,24 @@
 //! The configuration, the same on every core. `systems/serve` reads it from the command line and the environment.
 
+pub mod auth;
+pub(crate) mod eviction_policy;
 pub(crate) mod memory_amount;
+pub mod nodes;
 pub(crate) mod output_limits;
 pub(crate) mod parameters;
 
-use crate::clients::auth::Users;
-use crate::cluster::nodes::Node;
-use crate::keyspace::databases::DATABASES;
-use crate::keyspace::eviction::EvictionPolicy;
+use auth::Users;
+use eviction_policy::EvictionPolicy;
 use memory_amount::MemoryShare;
+use nodes::Node;
 use output_limits::OutputLimits;
 use std::net::{IpAddr, SocketAddr};
 
 /// The version of Redis whose replies and edge cases are followed. Clients decide by it what they may use.
-pub(crate) const REDIS_VERSION: &str = "7.2.4";
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
+
+/// The number of databases, as in Redis.
+pub(crate) const DATABASES: u8 = 16;
 
 /// What a core is configured with.
 #[derive(Clone, Debug, Default)]
@@ -105,11 +110,12 @@ pub struct Limits {
     pub pending_max: usize,
     /// Bytes of replies of one connection that wait behind an earlier request. Over it no more requests are read.
     pub buffered_max: usize,
-    /// Bytes of values in one reply (MGET); more is an error. Less than the runtime's `output_max`.
+    /// Bytes of a reply that can be much longer than the data (MGET, HMGET, HRANDFIELD, KEYS); more is an error.
+    /// Less than the runtime's `output_max`.
     pub reply_max: usize,
-    /// Bytes that keys and values may cost on this node (`maxmemory`), in equal shares for its cores; 0 for no limit. A
-    /// write that would exceed its core's share evicts keys first; if the policy does not allow that, or it would take
-    /// too long, it gets `-OOM command not allowed when used memory > 'maxmemory'.`
+    /// Bytes that keys and values may cost on this node (`maxmemory`); 0 for no limit. A write that would exceed the limit
+    /// evicts keys first. If the policy allows none to be evicted, it gets
+    /// `-OOM command not allowed when used memory > 'maxmemory'.`
     pub memory_max: u64,
     /// Bytes of replies that may wait for one client (`client-output-buffer-limit`).
     pub output: OutputLimits,
@@ -130,7 +136,7 @@ pub struct Limits {
     pub cluster_enabled: bool,
     /// Seconds after which an idle client is closed (`timeout`); 0 for never.
     pub idle_max_s: u32,
-    /// Bytes by which a core's log grows after a snapshot, and no less than that snapshot's, until the next one begins;
+    /// Bytes by which the log grows after a snapshot, and no less than that snapshot's, until the next one begins;
     /// 0 for never. Fewer make a start shorter, and write all keys more often.
     pub snapshot_after: u64,
 }

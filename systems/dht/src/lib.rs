@@ -1,22 +1,19 @@
-//! A distributed hash table for clients of RESP, the protocol of Redis, and of framed text. Every core owns a part of
-//! all keys.
+//! A distributed hash table for clients of RESP, the protocol of Redis, and of framed text. Every core owns a part of all keys.
 //!
-//! A client is connected to some core, and its key is owned by some core. Where they are the same, a request is read,
-//! carried out and replied to within one call, and only the reply is copied. Where they are not, the core with the
-//! client reserves the reply's place, sends the request to the owner, and puts the reply there when it comes. So
-//! replies keep the order of requests, and no core waits for another.
+//! A client is connected to one core, and its key may be owned by another. If they are the same, a request is read, executed and
+//! answered within one call. Otherwise the client's core reserves a place for the reply and sends the request to the owner. So replies
+//! keep the order of requests, and no core waits for another.
 //!
-//! What must stay true:
+//! These invariants hold:
 //!
-//! - Only its owner touches a key. Requests of one connection on one key are executed in their order.
-//! - What a command does to a key is defined once, in `keyspace`. A new command is a line in `commands/table.rs`, a
-//!   function that reads its words, and mostly a `KeyCommand`.
-//! - A connection never makes a core buffer more than its [limits](Limits) allow: further requests are not read until
-//!   replies have been sent.
-//! - Malformed requests get errors, in the words that clients match on.
+//! - Commands and transactions are atomic and strictly serializable, whichever cores own their keys.
+//! - After a crash the data are a prefix of the history, which never ends inside a command or a transaction.
+//! - Each command is implemented once, and changes data only through the methods of `keyspace`.
+//! - Only the core that holds a value touches it.
+//! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! `service.rs` receives all events and gives each to the folder that decides. This crate knows nothing about sockets,
-//! threads, clocks or files.
+//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `config`, `values`, `keyspace`, `commands`,
+//! `stats`, `message`, `log`, `cluster`, `execution`, `clients` and `service`. None knows about sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
 
@@ -24,22 +21,22 @@ mod clients;
 mod cluster;
 mod commands;
 mod config;
+mod execution;
 mod keyspace;
+mod log;
 mod message;
-mod multi_core;
-mod persistence;
 mod protocol;
 mod service;
 mod stats;
+mod timer;
+mod values;
 
-pub use clients::auth;
-pub use cluster::nodes;
+pub use config::eviction_policy::EvictionPolicy;
 pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
-pub use config::{Announce, Config, Durability, Limits};
-pub use keyspace::eviction::EvictionPolicy;
+pub use config::{Announce, Config, Durability, Limits, auth, nodes};
+pub use log::legacy::record::{LogEntry, LogReader};
+pub use log::{LOG_VERSION, export};
 pub use message::Message;
-pub use persistence::export;
-pub use persistence::log_record::{LOG_VERSION, LogEntry, LogReader};
 pub use protocol::framed_text;
 pub use service::Dht;

@@ -1,6 +1,8 @@
-//! What passes between clients and the service: requests in framed text, replies in every protocol, and the texts of
-//! errors. RESP requests are read by the crate `wire`.
+//! The bytes that pass between clients and the service: replies in every protocol, error texts, framed text and glob patterns.
+//! The crate `wire` parses RESP requests.
 
+pub(crate) mod buffer;
 pub(crate) mod errors;
 pub mod framed_text;
+pub(crate) mod glob_pattern;
 pub(crate) mod reply;

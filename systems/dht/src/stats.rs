@@ -11,12 +11,13 @@ pub(crate) mod runtime_stats;
 pub(crate) mod slow_request;
 pub(crate) mod slowlog;
 
-use crate::commands::table::{COMMANDS, Flag};
+use crate::commands::request::Request;
+use crate::commands::row::{Command, FAST, Handler};
+use crate::commands::table::COMMANDS;
 use crate::config::Limits;
-use crate::message::KeyItem;
-use crate::protocol::errors::ExecutionError;
+use crate::protocol::errors::Error;
 use command_times::CommandTimes;
-use core_stats::CoreStats;
+use core_stats::{CoreStats, StoreStats};
 use latency::LatencyMonitor;
 use machine::{ConnId, CoreId, Event, EventTiming, Now, ShardInfo};
 use recent_traffic::Traffic;
@@ -65,6 +66,7 @@ impl Stats {
         stats.hits += before.hits;
         stats.misses += before.misses;
         stats.expired += before.expired;
+        stats.expired_fields += before.expired_fields;
         stats.evicted += before.evicted;
         stats.idle_closed += before.idle_closed;
         stats.overfull_closed += before.overfull_closed;
@@ -81,47 +83,68 @@ impl Stats {
         self.times.reset();
     }
 
-    /// These counters, to which the other parts of the core add theirs.
-    pub(crate) fn report(&self) -> CoreStats {
-        CoreStats { nanos: self.times.nanos.clone(), ..self.counters.clone() }
-    }
-
-    /// A request with this command, by its index in the table, was read.
-    #[inline]
-    pub(crate) fn command_read(&mut self, command: usize) {
-        self.counters.by_command[command] += 1;
-        self.times.count(command as u8);
-    }
-
-    /// A reply with this error, if it is one, is written.
-    #[inline]
-    pub(crate) fn replied(&mut self, error: Option<ExecutionError>) {
-        if let Some(error) = error {
-            self.error(error.text());
+    /// These counters together with those of the store. The other parts of the core add theirs.
+    pub(crate) fn report(&self, StoreStats { databases, bytes, counters }: StoreStats) -> CoreStats {
+        let before = &self.before_reset;
+        CoreStats {
+            nanos: self.times.nanos.clone(),
+            keys: databases.iter().map(|(keys, _)| keys).sum(),
+            databases,
+            bytes,
+            bytes_peak: self.counters.bytes_peak.max(bytes),
+            hits: counters.hits - before.hits,
+            misses: counters.misses - before.misses,
+            expired: counters.expired - before.expired,
+            expired_fields: counters.expired_fields - before.expired_fields,
+            evicted: counters.evicted - before.evicted,
+            ..self.counters.clone()
         }
     }
 
-    /// An error reply was written.
-    #[cold]
-    pub(crate) fn error(&mut self, text: &str) {
-        self.counters.count_errors(text.split(' ').next().unwrap_or_default(), 1);
-    }
-
-    /// Another core's command on one key is about to be carried out.
     #[inline]
-    pub(crate) fn work_for_core(&mut self, command: u8, from: CoreId, key: &[u8], payload: &[u8]) {
-        self.times.count(command);
-        let weight = 1 + key.len() + payload.len();
-        self.slow_request.weigh_work(command, from, weight, core::iter::once((key, payload)));
+    pub(crate) fn command_read(&mut self, command: &Command) {
+        self.counters.by_command[usize::from(command.parent)] += 1;
+        self.times.count(command.parent);
     }
 
-    /// This core's part of a command of several cores is about to be carried out.
-    pub(crate) fn part_for_core(&mut self, command: u8, from: CoreId, items: &[KeyItem]) {
-        self.times.count(command);
-        let items = items.iter().map(|item| (&item.key[..], &item.payload[..]));
-        let bytes: usize = items.clone().map(|(key, payload)| key.len() + payload.len()).sum();
-        let weight = if items.len() == 0 { ALL_KEYS } else { 1 + bytes };
-        self.slow_request.weigh_work(command, from, weight, items);
+    /// A request was refused before it was executed.
+    pub(crate) fn refused(&mut self, command: Option<&Command>, error: &Error) {
+        if let Some(command) = command {
+            self.counters.refused[usize::from(command.parent)] += 1;
+        }
+        self.error(error);
+    }
+
+    /// A command was executed and returned an error.
+    #[cold]
+    pub(crate) fn failed(&mut self, command: &Command, error: &Error) {
+        self.counters.failed[usize::from(command.parent)] += 1;
+        self.error(error);
+    }
+
+    /// An error reply was written.
+    pub(crate) fn error(&mut self, error: &Error) {
+        self.counters.count_errors(error.text().split(' ').next().unwrap_or_default(), 1);
+    }
+
+    /// A request that was read on core `from`, or in an earlier event, is about to be executed.
+    #[inline]
+    pub(crate) fn work_for_core(&mut self, request: &Request<'_>, from: CoreId) {
+        // A request that the current event has read is counted already.
+        if !matches!(self.slow_request.source, Some(Source::Client(_))) {
+            self.times.count(request.command.parent);
+            let weight = if matches!(request.command.handler, Handler::Stores(..)) {
+                ALL_KEYS
+            } else {
+                1 + request.bytes()
+            };
+            self.slow_request.weigh_work(
+                request.command.name,
+                &request.command.own_words(request.words)[1..],
+                from,
+                weight,
+            );
+        }
     }
 
     /// The event before this took so long. `sent` is how many bytes this core has ever sent, `memory` what keys and values
@@ -152,7 +175,7 @@ impl Stats {
             self.log_slow_event(now, took_us, count, last, client);
         }
         if self.latency.is_slow(took_ms) {
-            let is_fast = last.is_some_and(|command| COMMANDS[command].flags.contains(&Flag::Fast));
+            let is_fast = last.is_some_and(|command| COMMANDS[command].has(FAST));
             let event = match (count, timing.event) {
                 (0, Event::Timer) => "expire-cycle",
                 (0, event) => event.name(),

@@ -19,6 +19,24 @@ const TABLE: &[Layers] = &[
     },
     // A unit as a process of its own runs the whole service.
     Layers { folder: "systems/waves/src", parts: &["*", "service", "multiprocess"] },
+    Layers {
+        folder: "systems/dht/src",
+        parts: &[
+            "protocol",
+            "timer",
+            "config",
+            "values",
+            "keyspace",
+            "commands",
+            "stats",
+            "message",
+            "log",
+            "cluster",
+            "execution",
+            "clients",
+            "service",
+        ],
+    },
     // Only the service knows all topics.
     Layers { folder: "systems/*/src", parts: &["*", "service"] },
 ];

@@ -1,7 +1,7 @@
 //! What CLIENT LIST shows of a client, and which clients a CLIENT LIST or CLIENT KILL means.
 
+use crate::commands::server_command::ClientFilter;
 use machine::{Address, Instant};
-use rkyv::{Archive, Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// What is known of a client and seldom needed.
@@ -20,28 +20,15 @@ pub(crate) struct ClientInfo {
     pub(crate) connected_at: Instant,
 }
 
-/// Which clients are meant: those for which everything given here is true.
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientFilter {
-    /// Clients of a type that does not exist here: none.
-    pub is_none: bool,
-    pub ids: Option<Vec<u64>>,
-    pub address: Option<String>,
-    pub listener: Option<String>,
-    pub user: Option<String>,
-    /// Not the client that asks.
-    pub skip_self: bool,
-}
-
-impl ClientFilter {
-    /// Whether this client is meant, if it is not the one that asks.
-    pub(crate) fn matches(&self, client: &ClientInfo) -> bool {
+impl ClientInfo {
+    /// Whether the filter selects this client, unless it is the one that asks.
+    pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
         let is_text =
             |wanted: &Option<String>, text: String| wanted.as_ref().is_none_or(|wanted| *wanted == text);
-        !self.is_none
-            && self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
-            && is_text(&self.address, client.address.to_string())
-            && is_text(&self.listener, client.listener.map_or_else(String::new, |at| at.to_string()))
-            && self.user.as_ref().is_none_or(|user| **user == *client.user)
+        !filter.is_none
+            && filter.ids.as_ref().is_none_or(|ids| ids.contains(&self.id))
+            && is_text(&filter.address, self.address.to_string())
+            && is_text(&filter.listener, self.listener.map_or_else(String::new, |at| at.to_string()))
+            && filter.user.as_ref().is_none_or(|user| **user == *self.user)
     }
 }

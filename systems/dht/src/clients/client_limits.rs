@@ -4,25 +4,15 @@
 //! trip; so every core sends them its numbers whenever one has changed enough to matter.
 
 use crate::config::Limits;
+use crate::message::ClientLoad;
 use core::time::Duration;
-use machine::{ConnId, Context, CoreId, ShardInfo, TimerId};
-use rkyv::{Archive, Deserialize, Serialize};
+use machine::{ConnId, Context, CoreId, ShardInfo};
 
-/// The timer that closes clients that are idle or do not read.
-pub(crate) const IDLE_TIMER: TimerId = TimerId(2);
-/// How often it fires: a client may be idle for so much longer.
+/// How often idle and stuck clients are looked for: a client may be idle for so much longer.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A number is sent when it changed by this part of a core's share.
 const STEPS: usize = 64;
-
-/// What a core tells the others of its clients.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientLoad {
-    pub clients: u32,
-    /// Bytes of replies that wait for them to read.
-    pub waiting: u64,
-}
 
 /// The clients of the node, as this core knows.
 #[derive(Debug)]

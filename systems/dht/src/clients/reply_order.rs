@@ -1,27 +1,25 @@
 //! The order of replies: every client gets them in the order of its requests, whichever is ready first.
 //!
-//! A reply is written at once, is kept behind others that are still to come, or comes late and takes the place that was
-//! reserved for it. The first is the common case and costs one copy: the replies of one event are appended to one
-//! vector, which is written once. [`ReplyQueue`] knows the order, and only this file uses it for writing.
+//! The replies of one event are appended to one buffer, which is written once. A reply that must wait for earlier ones is moved from
+//! there to the session's [`ReplyQueue`](machine::ReplyQueue). A send costs far more than a hop between cores, so the first replies
+//! of a pipeline also wait until its forwarded requests have been answered.
 
 use crate::clients::session::Session;
-use crate::clients::waiting_replies::WaitingReplies;
-use crate::protocol::reply::{ReplyFormat, ReplySink, WriteReply};
-use machine::reply_queue::Piece;
-use machine::{Blob, ConnId, Context, ReplyQueue, Ticket};
+use crate::protocol::buffer::{Buffer, Mark};
+use machine::{Context, Piece, Ticket};
 
-/// The replies of one event that can be written at once.
-#[derive(Debug, Default)]
-pub(super) struct ReplyWriter {
-    bytes: Vec<u8>,
-    /// How many more bytes there may be.
-    room: usize,
-    /// Where other replies are put together.
-    draft: Vec<u8>,
-}
-
-/// Bytes of memory that the vectors keep between events.
+/// The capacity, in bytes, that the buffer keeps between events.
 const CAPACITY_MAX: usize = 1024 * 1024;
+/// Replies of this many bytes are worth a send of their own.
+const WITHHELD_MAX: usize = 16 * 1024;
+
+/// The replies of one event that are next in order.
+#[derive(Debug, Default)]
+pub(crate) struct ReplyWriter {
+    pub(crate) buffer: Buffer,
+    /// The bytes that this event may write.
+    room: usize,
+}
 
 impl ReplyWriter {
     #[inline]
@@ -32,124 +30,52 @@ impl ReplyWriter {
     /// Whether this event has written as much as it may.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.bytes.len() >= self.room
+        self.buffer.len() >= self.room
     }
 
+    /// Puts the reply that was appended from `start` on behind all earlier replies of the session.
     #[inline]
-    fn flush(&mut self, session: &mut Session, cx: &mut impl Context) {
-        if !self.bytes.is_empty() {
-            session.waiting.send(session.conn, Piece::Bytes(&self.bytes), cx);
-            self.room = self.room.saturating_sub(self.bytes.len());
-            self.bytes.clear();
+    pub(crate) fn keep_order(&mut self, session: &mut Session, start: Mark) {
+        if !session.replies.is_idle() {
+            let mut unreachable = |_: Piece<'_>| unreachable!("an earlier reply is missing");
+            self.buffer
+                .pieces(start, self.buffer.end(), |piece| session.replies.reply_now(piece, &mut unreachable));
+            self.buffer.truncate(start);
         }
+    }
+
+    /// Adds the reply for a ticket, which is between two marks of `source`.
+    #[inline]
+    pub(crate) fn complete(
+        &mut self,
+        session: &mut Session,
+        ticket: Ticket,
+        source: &Buffer,
+        start: Mark,
+        end: Mark,
+    ) {
+        let mut release = |piece: Piece<'_>| self.buffer.push(piece);
+        source.pieces(start, end, |piece| session.replies.part(ticket, piece, &mut release));
+        session.replies.complete(ticket, &mut release);
     }
 
     #[inline]
     pub(super) fn end_event(&mut self, session: &mut Session, cx: &mut impl Context) {
-        self.flush(session, cx);
-        if self.bytes.capacity() > CAPACITY_MAX {
-            self.bytes = Vec::new();
-        }
-        if self.draft.capacity() > CAPACITY_MAX {
-            self.draft = Vec::new();
-        }
-    }
-
-    /// Replies to the request that was just read.
-    #[inline]
-    pub(super) fn reply(
-        &mut self,
-        session: &mut Session,
-        reply: impl WriteReply,
-        format: ReplyFormat,
-        cx: &mut impl Context,
-    ) {
-        if session.replies.is_idle() {
-            reply.write(format, &mut Direct { writer: self, session, cx });
+        let Session { conn, replies, waiting, withheld, .. } = session;
+        let is_short = withheld.len() + self.buffer.len() < WITHHELD_MAX && self.buffer.end().blobs == 0;
+        if session.forwarding.is_awaited() && !replies.is_idle() && is_short {
+            withheld.append(&mut self.buffer.bytes);
             return;
         }
-        let mut queued = Queued::new(&mut self.draft, session, None, cx);
-        reply.write(format, &mut queued);
-        queued.flush();
-    }
-
-    /// Replies to a request that waits.
-    pub(super) fn reply_late(
-        &mut self,
-        session: &mut Session,
-        ticket: Ticket,
-        reply: impl WriteReply,
-        format: ReplyFormat,
-        cx: &mut impl Context,
-    ) {
-        let mut queued = Queued::new(&mut self.draft, session, Some(ticket), cx);
-        reply.write(format, &mut queued);
-        queued.flush();
-        let Session { conn, replies, waiting, .. } = session;
-        replies.complete(ticket, &mut |piece| waiting.send(*conn, piece, cx));
-    }
-}
-
-/// To the connection, with the other replies of this event.
-struct Direct<'a, C> {
-    writer: &'a mut ReplyWriter,
-    session: &'a mut Session,
-    cx: &'a mut C,
-}
-
-impl<C: Context> ReplySink for Direct<'_, C> {
-    #[inline]
-    fn bytes(&mut self) -> &mut Vec<u8> {
-        &mut self.writer.bytes
-    }
-
-    fn blob(&mut self, blob: Blob) {
-        self.writer.flush(self.session, self.cx);
-        self.writer.room = self.writer.room.saturating_sub(blob.len());
-        self.session.waiting.send(self.session.conn, Piece::Blob(blob), self.cx);
-    }
-}
-
-/// To a place that was reserved, or behind all replies that are still to come.
-struct Queued<'a, C> {
-    /// Empty between replies.
-    draft: &'a mut Vec<u8>,
-    replies: &'a mut ReplyQueue,
-    waiting: &'a mut WaitingReplies,
-    ticket: Option<Ticket>,
-    conn: ConnId,
-    cx: &'a mut C,
-}
-
-impl<'a, C: Context> Queued<'a, C> {
-    fn new(draft: &'a mut Vec<u8>, session: &'a mut Session, ticket: Option<Ticket>, cx: &'a mut C) -> Self {
-        let Session { conn, replies, waiting, .. } = session;
-        Self { draft, replies, waiting, ticket, conn: *conn, cx }
-    }
-
-    fn flush(&mut self) {
-        let mut bytes = core::mem::take(self.draft);
-        self.put(Piece::Bytes(&bytes));
-        bytes.clear();
-        *self.draft = bytes;
-    }
-
-    fn put(&mut self, piece: Piece<'_>) {
-        let mut write = |piece: Piece<'_>| self.waiting.send(self.conn, piece, self.cx);
-        match self.ticket {
-            Some(ticket) => self.replies.part(ticket, piece, &mut write),
-            None => self.replies.reply_now(piece, &mut write),
+        if !withheld.is_empty() {
+            waiting.send(*conn, Piece::Bytes(withheld), cx);
+            withheld.clear();
+            withheld.shrink_to(512);
         }
-    }
-}
-
-impl<C: Context> ReplySink for Queued<'_, C> {
-    fn bytes(&mut self) -> &mut Vec<u8> {
-        self.draft
-    }
-
-    fn blob(&mut self, blob: Blob) {
-        self.flush();
-        self.put(Piece::Blob(blob));
+        if !self.buffer.is_empty() {
+            self.buffer.pieces(Mark::default(), self.buffer.end(), |piece| waiting.send(*conn, piece, cx));
+            self.buffer.truncate(Mark::default());
+            self.buffer.bytes.shrink_to(CAPACITY_MAX);
+        }
     }
 }

@@ -5,14 +5,18 @@
 //! [`Session::is_finished`] combine them.
 
 use super::Port;
-use crate::clients::auth::DEFAULT;
 use crate::clients::client_info::ClientInfo;
+use crate::clients::forwarding::Forwarding;
 use crate::clients::pace::Pace;
 use crate::clients::waiting_replies::WaitingReplies;
-use crate::commands::table::COMMANDS;
+use crate::commands::row::Command;
+use crate::commands::server_command::ReplyMode;
 use crate::config::Limits;
+use crate::config::auth::DEFAULT;
+use crate::execution::transaction::WatchedKeys;
+use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
-use machine::{ConnId, Context, Instant, ReplyQueue};
+use machine::{ConnId, Context, Instant, ReplyQueue, Ticket};
 use wire::resp::{self, Reader, Version};
 
 /// One connection.
@@ -24,6 +28,9 @@ pub(crate) struct Session {
     pub(super) replies: ReplyQueue,
     /// Replies for which its output had no room.
     pub(super) waiting: WaitingReplies,
+    /// Replies that are next in order, and wait to be sent together with those of forwarded requests.
+    pub(super) withheld: Vec<u8>,
+    pub(crate) forwarding: Forwarding,
     pub(super) pace: Pace,
     /// Nothing more is read, because too much is outstanding.
     pub(super) is_paused: bool,
@@ -38,8 +45,8 @@ pub(crate) struct Session {
     pub(super) is_read_closed: bool,
     /// Nothing more is read, and the connection is closed after its last reply.
     pub(crate) is_closing: bool,
-    /// A command of it has not asked all its cores for locks yet: a later request could overtake it, so none is read.
-    pub(crate) is_locking: bool,
+    /// A transaction of it is under way that a later request could overtake, so none is read.
+    pub(crate) is_in_transaction: bool,
     /// The client is another node, and asks for keys of this one alone.
     pub(crate) is_node: bool,
     pub(crate) is_at_core_port: bool,
@@ -48,12 +55,12 @@ pub(crate) struct Session {
     pub(crate) must_authenticate: bool,
     /// The database that it has selected.
     pub(crate) database: u8,
-    /// Requests since MULTI.
-    pub(crate) queued: Option<u32>,
+    pub(crate) multi: Option<Box<Multi>>,
+    pub(crate) deferred: Option<Box<Deferred>>,
+    pub(crate) watched: WatchedKeys,
     pub(crate) reply_mode: ReplyMode,
     pub(crate) last_request_at: Instant,
-    /// By its index in the table.
-    pub(crate) last_command: Option<usize>,
+    pub(crate) last_command: Option<&'static Command>,
     /// Boxed, because a request does not touch it.
     pub(crate) info: Box<ClientInfo>,
 }
@@ -64,16 +71,24 @@ enum Protocol {
     FramedText,
 }
 
-/// Whether a client gets replies (CLIENT REPLY).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ReplyMode {
-    #[default]
-    On,
-    Off,
-    /// Not to its next request.
-    SkipNext,
-    /// Not to this request.
-    Skip,
+/// The commands that a client has queued since MULTI.
+#[derive(Debug, Default)]
+pub(crate) struct Multi {
+    /// Encoded [requests](crate::commands::request).
+    pub(crate) requests: Buffer,
+    pub(crate) count: usize,
+    /// The database that the next queued command uses.
+    pub(crate) database: u8,
+    /// A command was refused, so EXEC will fail.
+    pub(crate) has_failed: bool,
+}
+
+/// The commands about the connection or the server in an EXEC that is under way.
+#[derive(Debug, Default)]
+pub(crate) struct Deferred {
+    pub(crate) requests: Buffer,
+    /// The start of the next one.
+    pub(crate) position: Mark,
 }
 
 impl Session {
@@ -89,6 +104,8 @@ impl Session {
             protocol,
             replies: ReplyQueue::new(),
             waiting: WaitingReplies::default(),
+            withheld: Vec::new(),
+            forwarding: Forwarding::default(),
             pace: Pace::default(),
             is_paused: false,
             has_unread: false,
@@ -96,12 +113,14 @@ impl Session {
             unread_at_shutdown: 0,
             is_read_closed: false,
             is_closing: false,
-            is_locking: false,
+            is_in_transaction: false,
             is_node: false,
             is_at_core_port: port == Port::Core,
             must_authenticate: false,
             database: 0,
-            queued: None,
+            multi: None,
+            deferred: None,
+            watched: WatchedKeys::new(),
             reply_mode: ReplyMode::On,
             last_request_at: info.connected_at,
             last_command: None,
@@ -123,14 +142,17 @@ impl Session {
         matches!(self.protocol, Protocol::FramedText)
     }
 
-    /// The limits of RESP requests, if plain requests can be read ahead: no request is half read, and nothing about the
-    /// client changes what they mean.
+    /// The limits of RESP requests, if short ones can be read ahead: the client has authenticated, and no request is half read.
     #[inline]
-    pub(crate) fn plain_limits(&self) -> Option<resp::Limits> {
+    pub(crate) fn short_request_limits(&self) -> Option<resp::Limits> {
         let Protocol::Resp { reader, .. } = &self.protocol else { return None };
-        let is_as_usual =
-            !self.must_authenticate && self.queued.is_none() && self.reply_mode == ReplyMode::On;
-        (reader.is_at_start() && is_as_usual).then(|| reader.limits())
+        (reader.is_at_start() && !self.must_authenticate).then(|| reader.limits())
+    }
+
+    /// Whether nothing about the client changes what a request means.
+    #[inline]
+    pub(crate) fn is_ordinary(&self) -> bool {
+        !self.must_authenticate && self.multi.is_none() && self.reply_mode == ReplyMode::On
     }
 
     /// The version of RESP; 2 for framed text.
@@ -151,9 +173,11 @@ impl Session {
     /// How a reply to the current request is written.
     #[inline]
     pub(crate) fn format(&self) -> ReplyFormat {
-        match self.reply_mode {
-            ReplyMode::On | ReplyMode::SkipNext => ReplyFormat::from(self.version()),
-            ReplyMode::Off | ReplyMode::Skip => ReplyFormat::Silent,
+        match (&self.protocol, self.reply_mode) {
+            (Protocol::FramedText, _) => ReplyFormat::Framed,
+            (_, ReplyMode::Off | ReplyMode::Skip) => ReplyFormat::Silent,
+            (Protocol::Resp { version: Version::Two, .. }, _) => ReplyFormat::Resp2,
+            (Protocol::Resp { version: Version::Three, .. }, _) => ReplyFormat::Resp3,
         }
     }
 
@@ -172,17 +196,21 @@ impl Session {
         }
     }
 
-    /// Reserves the place of a reply that comes later.
+    /// The address of a reply to the current request, without a reserved place.
     #[inline]
-    pub(crate) fn reserve_reply(&mut self, format: ReplyFormat) -> ReplyTo {
-        let ticket = self.replies.reserve().0;
-        ReplyTo { conn: self.conn.to_bits(), ticket, format, command: self.command_number() }
+    pub(crate) fn reply_to(&self) -> ReplyTo {
+        ReplyTo { conn: self.conn, ticket: Ticket(u64::MAX), format: self.format() }
     }
 
-    /// The last command as messages between cores have it.
+    /// Reserves the place of a reply that comes later.
     #[inline]
-    pub(crate) fn command_number(&self) -> u8 {
-        self.last_command.map_or(0, |index| index as u8)
+    pub(crate) fn reserve_reply(&mut self) -> ReplyTo {
+        self.reserve_reply_as(self.format())
+    }
+
+    #[inline]
+    pub(crate) fn reserve_reply_as(&mut self, format: ReplyFormat) -> ReplyTo {
+        ReplyTo { conn: self.conn, ticket: self.replies.reserve(), format }
     }
 
     pub(crate) fn require_authentication(&mut self, is_required: bool) {
@@ -199,7 +227,7 @@ impl Session {
 
     /// RESET: the connection is as new.
     pub(crate) fn reset(&mut self, must_authenticate: bool) {
-        (self.queued, self.database) = (None, 0);
+        self.database = 0;
         self.set_version(Version::Two);
         self.reply_mode = ReplyMode::On;
         self.info.name = Box::default();
@@ -211,6 +239,7 @@ impl Session {
     #[inline]
     pub(super) fn begin_reading(&mut self, input: usize, now: Instant) {
         (self.unread, self.has_unread) = (input, false);
+        self.last_request_at = now;
         self.pace.begin_event(input, now);
     }
 
@@ -218,6 +247,7 @@ impl Session {
     #[inline]
     pub(super) fn end_reading(&mut self, before: usize, unread: usize) {
         self.unread = unread;
+        self.forwarding.end_reading();
         self.pace.end_event(before - unread);
         // Without a block these bytes are only a part of a request.
         let left = self.unread_at_shutdown.saturating_sub(before - unread);
@@ -231,7 +261,11 @@ impl Session {
     }
 
     pub(super) fn has_requests_at_shutdown(&self) -> bool {
-        self.unread_at_shutdown > 0 || !self.replies.is_idle()
+        self.unread_at_shutdown > 0 || self.awaits_replies()
+    }
+
+    pub(super) fn awaits_replies(&self) -> bool {
+        self.is_in_transaction || !self.replies.is_idle()
     }
 
     /// Whether whatever comes is thrown away.
@@ -253,21 +287,21 @@ impl Session {
     #[inline]
     pub(super) fn is_blocked(&self, limits: &Limits) -> bool {
         self.is_paused
-            || self.is_locking
-            || self.replies.len() >= limits.pending_max
+            || self.is_in_transaction
+            || self.replies.len() >= limits.pending_max.min(self.forwarding.window())
             || self.replies.buffered_bytes() >= limits.buffered_max
     }
 
     /// Whether so little is outstanding that a paused connection is read again.
     pub(super) fn can_resume(&self, limits: &Limits) -> bool {
-        !self.is_locking
-            && self.replies.len() <= limits.pending_max / 2
+        !self.is_in_transaction
+            && self.replies.len() <= limits.pending_max.min(self.forwarding.window()) / 2
             && self.replies.buffered_bytes() <= limits.buffered_max / 2
     }
 
     /// Whether every request that will ever be read has its reply.
     pub(super) fn is_finished(&self, is_shutting_down: bool) -> bool {
-        self.replies.is_idle()
+        !self.awaits_replies()
             && self.waiting.is_empty()
             && (self.is_closing
                 || (self.is_read_closed && !self.has_unread)
@@ -279,7 +313,11 @@ impl Session {
         let info = &self.info;
         let names = info.name.len() + info.library.len() + info.library_version.len();
         let replies = self.replies.buffered_bytes() + self.waiting.bytes();
-        size_of::<Self>() + size_of::<ClientInfo>() + names + replies
+        size_of::<Self>() + size_of::<ClientInfo>() + names + replies + self.queued_bytes()
+    }
+
+    fn queued_bytes(&self) -> usize {
+        self.multi.as_ref().map_or(0, |multi| multi.requests.len())
     }
 
     /// Its line of CLIENT LIST, with the line end.
@@ -287,14 +325,15 @@ impl Session {
         let info = &self.info;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let seconds = |since: Instant| now.since(since).as_secs();
-        let last = self.last_command.map_or("NULL", |index| COMMANDS[index].name);
+        let last = self.last_command.map_or("NULL", |command| command.name);
+        let flags = if self.multi.is_some() { "x" } else { "N" };
         let resp = match self.version() {
             Version::Two => 2,
             Version::Three => 3,
         };
         format!(
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags=N db={} sub=0 psub=0 ssub=0 multi={} watch=0 \
-             qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 obl={} oll={} omem={} tot-mem={} events=r cmd={last} user={} \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub=0 psub=0 ssub=0 multi={} watch={} \
+             qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} obl={} oll={} omem={} tot-mem={} events=r cmd={last} user={} \
              redir=-1 resp={resp} lib-name={} lib-ver={} pipeline={} core={core}\n",
             info.id,
             info.address,
@@ -303,8 +342,10 @@ impl Session {
             seconds(info.connected_at),
             seconds(self.last_request_at),
             self.database,
-            self.queued.map_or(-1, i64::from),
+            self.multi.as_ref().map_or(-1, |multi| multi.count as i64),
+            self.watched.len(),
             self.unread,
+            self.queued_bytes(),
             self.replies.buffered_bytes(),
             self.waiting.pieces(),
             self.waiting.bytes(),
@@ -314,75 +355,5 @@ impl Session {
             text(&info.library_version),
             self.replies.len(),
         )
-    }
-}
-
-/// The sessions of a core, by the small index of their connections.
-#[derive(Debug, Default)]
-pub(super) struct Sessions {
-    places: Vec<Option<Box<Session>>>,
-    len: usize,
-    waiting_bytes: usize,
-}
-
-impl Sessions {
-    /// How many there are, the one that is taken out for an event included.
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Bytes of replies that wait for all of them but the one that is taken out.
-    #[inline]
-    pub(super) fn waiting_bytes(&self) -> usize {
-        self.waiting_bytes
-    }
-
-    pub(super) fn insert(&mut self, session: Session) {
-        let index = session.conn.index();
-        if index >= self.places.len() {
-            self.places.resize_with(index + 1, || None);
-        }
-        if self.places[index].replace(Box::new(session)).is_none() {
-            self.len += 1;
-        }
-    }
-
-    pub(super) fn get(&self, conn: ConnId) -> Option<&Session> {
-        self.places.get(conn.index())?.as_deref().filter(|session| session.conn == conn)
-    }
-
-    pub(super) fn get_mut(&mut self, conn: ConnId) -> Option<&mut Session> {
-        self.places.get_mut(conn.index())?.as_deref_mut().filter(|session| session.conn == conn)
-    }
-
-    /// Takes one out for an event; [`put_back`](Self::put_back) or [`remove`](Self::remove) must follow.
-    #[inline]
-    pub(super) fn take(&mut self, conn: ConnId) -> Option<Box<Session>> {
-        let place = self.places.get_mut(conn.index())?;
-        let session = if place.as_ref()?.conn == conn { place.take()? } else { return None };
-        self.waiting_bytes -= session.waiting.bytes();
-        Some(session)
-    }
-
-    #[inline]
-    pub(super) fn put_back(&mut self, session: Box<Session>) {
-        let index = session.conn.index();
-        self.waiting_bytes += session.waiting.bytes();
-        self.places[index] = Some(session);
-    }
-
-    /// A session that was taken out does not come back.
-    pub(super) fn remove(&mut self, session: Box<Session>) {
-        drop(session);
-        self.len -= 1;
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Session> {
-        self.places.iter().flatten().map(|session| &**session)
-    }
-
-    /// The connections for which this is true.
-    pub(super) fn conns(&self, wanted: impl Fn(&Session) -> bool) -> Vec<ConnId> {
-        self.iter().filter(|session| wanted(session)).map(|session| session.conn).collect()
     }
 }

@@ -9,11 +9,9 @@ use super::Clients;
 use super::session::Session;
 use crate::config::output_limits::OutputLimit;
 use crate::message::DhtContext;
+use crate::timer::Timer;
 use core::time::Duration;
-use machine::{Context, TimerId};
-
-/// The timer that reads on clients whose turn has ended.
-pub(crate) const TURN_TIMER: TimerId = TimerId(4);
+use machine::Context;
 
 /// Bytes of replies that one event writes before others have their turn; as many as the runtime takes for a connection.
 const REPLIES_PER_EVENT: usize = 256 * 1024;
@@ -59,7 +57,7 @@ impl Clients {
             cx.resume(session.conn);
         } else if !core::mem::replace(&mut session.pace.waits_for_turn, true) {
             self.next_turn.push(session.conn);
-            cx.set_timer(TURN_TIMER, Duration::ZERO);
+            cx.set_timer(Timer::NextTurn.id(), Duration::ZERO);
         }
     }
 
@@ -87,7 +85,6 @@ impl Clients {
                 self.settle(session, cx);
             }
         }
-        self.publish_count(cx);
         if let (Some(warn), Some(first), false) = (self.warn, closed.first(), self.is_shutting_down) {
             let others = match closed.len() - 1 {
                 0 => String::new(),

@@ -8,6 +8,8 @@ use machine::{Blob, ConnId, Context};
 use std::collections::VecDeque;
 
 const PIECE_BYTES: usize = 64 * 1024;
+/// The most bytes that are copied to the runtime in one piece.
+const WRITE_MAX: usize = 1024 * 1024;
 
 /// The replies of one connection. None while nothing waits, which is the common case.
 #[derive(Debug, Default)]
@@ -39,10 +41,15 @@ impl WaitingReplies {
     /// Sends a part of a reply, or keeps it behind those that wait.
     #[inline]
     pub(super) fn send(&mut self, conn: ConnId, piece: Piece<'_>, cx: &mut impl Context) {
-        if self.is_empty() && cx.writable_bytes(conn) > 0 {
-            cx.write_piece(conn, piece);
-        } else {
-            self.0.get_or_insert_default().push(piece);
+        match piece {
+            Piece::Bytes([]) => {}
+            // The runtime would disconnect a client for which too much is written at once.
+            Piece::Bytes(bytes) if bytes.len() > WRITE_MAX => {
+                self.0.get_or_insert_default().push(piece);
+                self.send_on(conn, cx);
+            }
+            _ if self.is_empty() && cx.writable_bytes(conn) > 0 => cx.write_piece(conn, piece),
+            _ => self.0.get_or_insert_default().push(piece),
         }
     }
 

@@ -9,20 +9,17 @@
 //! frame on such a connection is `nodes` with the fingerprint of the list, and credentials where there are users. A
 //! node with another list refuses, and what comes over such a connection is never forwarded.
 
-use crate::clients::auth::Users;
-use crate::cluster::nodes::{Node, fingerprint};
 use crate::config::Config;
-use crate::keyspace::key_command::KeyOperation;
-use crate::protocol::reply::{Reply, ReplyFormat, ReplyTo};
+use crate::config::auth::Users;
+use crate::config::nodes::{Node, fingerprint};
+use crate::protocol::reply::ReplyTo;
+use crate::timer::Timer;
 use core::time::Duration;
 use machine::blob::BLOB_MIN;
-use machine::{Address, ConnId, Context, Dial, Input, Instant, NodeId, TimerId};
-use state::Value;
+use machine::{Address, Blob, ConnId, Context, Dial, Input, Instant, NodeId, Piece};
 use std::collections::VecDeque;
 use wire::{Outcome, frame};
 
-/// Fires when the oldest forwarded request may have waited too long.
-pub(crate) const NODE_TIMER: TimerId = TimerId(1);
 /// How long a dial may take: longer than two lost packets of its handshake cost.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long another node may send nothing while it has requests. After that the connection is cut.
@@ -103,23 +100,27 @@ impl NodeConnections {
         }
     }
 
-    /// Forwards a request to another node.
+    /// Forwards the text of a request to another node. `value` is the end of that text again, if that is long.
     pub(crate) fn forward(
         &mut self,
         to: NodeId,
-        operation: &KeyOperation<'_>,
-        format: ReplyFormat,
+        text: &[u8],
+        value: Option<Blob>,
         reply_to: ReplyTo,
         cx: &mut impl Context,
     ) {
         let conn = self.connect(usize::from(to.0), cx);
-        write(conn, operation, format, cx);
+        cx.write(conn, &frame::header(text.len()));
+        cx.write(conn, &text[..text.len() - value.as_ref().map_or(0, |value| value.len())]);
+        if let Some(value) = value {
+            cx.write_blob(conn, value);
+        }
         let node = &mut self.nodes[usize::from(to.0)];
         node.pending.push_back((reply_to, cx.now()));
         node.is_full |= cx.writable_bytes(conn) == 0;
         self.forwarded += 1;
         if !core::mem::replace(&mut self.has_timer, true) {
-            cx.set_timer(NODE_TIMER, REPLY_TIMEOUT);
+            cx.set_timer(Timer::Nodes.id(), REPLY_TIMEOUT);
         }
     }
 
@@ -149,7 +150,7 @@ impl NodeConnections {
         conn: ConnId,
         input: &mut Input<'i>,
         cx: &mut impl Context,
-    ) -> Option<Result<(ReplyTo, Reply<'i>), LostConnection>> {
+    ) -> Option<Result<(ReplyTo, Piece<'i>), LostConnection>> {
         let index = self.index_of(conn)?;
         loop {
             let node = &mut self.nodes[index];
@@ -157,11 +158,11 @@ impl NodeConnections {
                 Outcome::Done { value, used } if node.is_accepted => match node.pending.pop_front() {
                     Some((reply_to, _)) if value.len() < BLOB_MIN => {
                         input.consume(used);
-                        return Some(Ok((reply_to, Reply::Bulk(value))));
+                        return Some(Ok((reply_to, Piece::Bytes(value))));
                     }
                     Some((reply_to, _)) => {
                         input.consume(frame::HEADER);
-                        return Some(Ok((reply_to, Reply::Blob(input.take(value.len())))));
+                        return Some(Ok((reply_to, Piece::Blob(input.take(value.len())))));
                     }
                     None => "sent a reply that nobody asked for".to_owned(),
                 },
@@ -208,7 +209,7 @@ impl NodeConnections {
         let next = self.nodes.iter().filter_map(due).min();
         self.has_timer = next.is_some();
         if next.is_some() {
-            cx.set_timer_at(NODE_TIMER, next);
+            cx.set_timer_at(Timer::Nodes.id(), next);
         }
         lost
     }
@@ -234,29 +235,4 @@ pub(crate) fn parse_greeting(text: &[u8]) -> Option<(u64, &[u8])> {
     let (digits, line) = text.strip_prefix(GREETING)?.split_at_checked(16)?;
     let line = if line.is_empty() { line } else { line.strip_prefix(b" ")? };
     Some((u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?, line))
-}
-
-/// Writes the request as its client has written it.
-fn write(conn: ConnId, operation: &KeyOperation<'_>, format: ReplyFormat, cx: &mut impl Context) {
-    let (verb, between): (&[u8], &[u8]) = match format {
-        ReplyFormat::Put => (b"put ", b" "),
-        ReplyFormat::Rem => (b"rem ", b""),
-        ReplyFormat::Get | ReplyFormat::Resp2 | ReplyFormat::Resp3 | ReplyFormat::Silent => (b"get ", b""),
-    };
-    let length = verb.len() + operation.key.len() + between.len() + operation.payload.as_bytes().len();
-    let mut bytes = Vec::with_capacity(frame::HEADER + length);
-    bytes.extend_from_slice(&frame::header(length));
-    for part in [verb, operation.key, between] {
-        bytes.extend_from_slice(part);
-    }
-    match &operation.payload {
-        Value::Bytes(value) => {
-            bytes.extend_from_slice(value);
-            cx.write(conn, &bytes);
-        }
-        Value::Blob(blob) => {
-            cx.write(conn, &bytes);
-            cx.write_blob(conn, blob.clone());
-        }
-    }
 }

@@ -12,10 +12,10 @@
 //! With several cores there are some 8,000 ranges of slots, and clients ask for them whenever they connect. So these
 //! replies are made once for each epoch of the placement and each such address.
 
+use crate::commands::server_command::ClusterQuery;
 use crate::config::{Announce, Config};
-use crate::protocol::reply::{RawReply, ReplyFormat, ReplySink, WriteReply, write_field};
+use crate::protocol::reply::write_field;
 use core::fmt::Write as _;
-use machine::blob::BLOB_MIN;
 use machine::{Blob, ShardInfo};
 use state::hash::hash64;
 use state::{Member, Placement, Slot};
@@ -33,21 +33,6 @@ const LINK_PORT_OFFSET: u16 = 10_000;
 
 /// The number of the shared port, where a core would have its own.
 const SHARED: u16 = u16::MAX;
-
-/// What a CLUSTER command asks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClusterQuery<'r> {
-    Info,
-    MyId,
-    /// Ranges of slots, each with its owner.
-    Slots,
-    /// Owners, each with its ranges of slots.
-    Shards,
-    /// The same as lines of text.
-    Nodes,
-    /// The replicas of a node, by its id.
-    Replicas(&'r [u8]),
-}
 
 /// The cluster as one connection sees it.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +60,7 @@ pub(super) struct ReplyCache {
 }
 
 impl ReplyCache {
-    pub(super) fn reply(&mut self, view: View<'_>, query: ClusterQuery<'_>, version: Version) -> CachedReply {
+    pub(super) fn reply(&mut self, view: View<'_>, query: ClusterQuery<'_>, version: Version) -> Blob {
         let make = || {
             let mut bytes = Vec::new();
             view.write(query, &mut Writer::new(&mut bytes, version));
@@ -85,34 +70,21 @@ impl ReplyCache {
             ClusterQuery::Slots => ClusterQuery::Slots,
             ClusterQuery::Shards => ClusterQuery::Shards,
             ClusterQuery::Nodes => ClusterQuery::Nodes,
-            ClusterQuery::Info | ClusterQuery::MyId | ClusterQuery::Replicas(_) => return CachedReply(make()),
+            ClusterQuery::Info | ClusterQuery::MyId | ClusterQuery::Replicas(_) => return make(),
         };
         if self.epoch != view.placement.epoch() {
             *self = Self { epoch: view.placement.epoch(), replies: Vec::new() };
         }
         let key = (query, version, view.is_at_core_port, view.host);
         if let Some((_, reply)) = self.replies.iter().find(|(known, _)| *known == key) {
-            return CachedReply(reply.clone());
+            return reply.clone();
         }
         if self.replies.len() == REPLIES_MAX {
             self.replies.remove(0);
         }
         let reply = make();
         self.replies.push((key, reply.clone()));
-        CachedReply(reply)
-    }
-}
-
-/// A reply that is written as it is.
-pub(crate) struct CachedReply(Blob);
-
-impl WriteReply for CachedReply {
-    fn write(self, format: ReplyFormat, into: &mut impl ReplySink) {
-        if self.0.len() < BLOB_MIN || format == ReplyFormat::Silent {
-            RawReply(&self.0).write(format, into);
-        } else {
-            into.blob(self.0);
-        }
+        reply
     }
 }
 

@@ -1,69 +1,73 @@
 //! CLUSTER and the other commands of cluster clients.
 
-use super::{Command, FixedReply, LocalCommand, ParseFn, Parsed, Subcommand, Words, help, local, subcommand};
-use crate::cluster::topology::ClusterQuery;
-use crate::message::Work;
-use crate::multi_core::combined_reply::Combine;
-use crate::protocol::errors::RequestError;
+use crate::commands::args::Args;
+use crate::commands::help;
+use crate::commands::row::*;
+use crate::commands::scan::write_all;
+use crate::commands::server_command::{ClusterQuery, FixedReply, ServerCommand};
+use crate::keyspace::Keyspace;
+use crate::protocol::errors::Result;
+use crate::protocol::reply::Reply;
 use state::Slot;
 
-pub(super) fn cluster(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: [Subcommand; 12] = [
-        ("info", 1, |_| query(ClusterQuery::Info)),
-        ("myid", 1, |_| query(ClusterQuery::MyId)),
-        ("slots", 1, |_| query(ClusterQuery::Slots)),
-        ("shards", 1, |_| query(ClusterQuery::Shards)),
-        ("nodes", 1, |_| query(ClusterQuery::Nodes)),
-        ("links", 1, |_| local(LocalCommand::Fixed(FixedReply::EmptyArray))),
-        ("replicas", 2, |words| query(ClusterQuery::Replicas(words.at(1)))),
-        ("slaves", 2, |words| query(ClusterQuery::Replicas(words.at(1)))),
-        ("keyslot", 2, key_slot),
-        ("countkeysinslot", 2, count_keys),
-        ("getkeysinslot", 3, get_keys),
-        ("help", 1, |_| local(LocalCommand::Help(help::CLUSTER))),
-    ];
-    if words.limits.cluster_enabled {
-        return subcommand(words, "CLUSTER", &SUBS);
-    }
-    subcommand(words, "CLUSTER", &SUBS.map(|(name, arity, _)| (name, arity, refuse as ParseFn)))
-}
+const CONNECTION: &[&str] = &["connection"];
+const NO_EFFECT: &str = "Has no effect, because every key is served.";
 
-fn refuse(_: Words<'_>) -> Parsed<'_> {
-    Err("ERR This instance has cluster support disabled".into())
-}
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], commands: &[
+    on_server("asking", 1, FAST, |args| enabled(&args, ServerCommand::Ok), NO_EFFECT).in_categories(CONNECTION),
+    container("cluster", "Describes the owners of slots."),
+    on_stores("cluster|countkeysinslot", 3, STALE, Reach::One(store_of_slot), count_keys, "Returns the number of keys in a slot."),
+    on_stores("cluster|getkeysinslot", 4, STALE, Reach::One(store_of_slot), get_keys, "Returns keys of a slot."),
+    on_server("cluster|help", 2, LOADING | STALE, |args| enabled(&args, ServerCommand::Help(help::CLUSTER)), "Lists the subcommands."),
+    on_server("cluster|info", 2, STALE, |args| query(&args, ClusterQuery::Info), "Returns the state of the cluster."),
+    on_server("cluster|keyslot", 3, STALE, key_slot, "Returns the slot of a key."),
+    on_server("cluster|links", 2, STALE, |args| enabled(&args, ServerCommand::Fixed(FixedReply::EmptyArray)), "Returns an empty list."),
+    on_server("cluster|myid", 2, STALE, |args| query(&args, ClusterQuery::MyId), "Returns the id of this node."),
+    on_server("cluster|nodes", 2, STALE, |args| query(&args, ClusterQuery::Nodes), "Returns the nodes and their slots as text."),
+    on_server("cluster|replicas", 3, ADMIN | STALE, |args| query(&args, ClusterQuery::Replicas(args.at(1))), "Returns the replicas of a node."),
+    on_server("cluster|shards", 2, STALE, |args| query(&args, ClusterQuery::Shards), "Returns the nodes, each with its slots."),
+    on_server("cluster|slaves", 3, ADMIN | STALE, |args| query(&args, ClusterQuery::Replicas(args.at(1))), "Returns the replicas of a node."),
+    on_server("cluster|slots", 2, STALE, |args| query(&args, ClusterQuery::Slots), "Returns the ranges of slots, each with its node."),
+    on_server("readonly", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok), NO_EFFECT).in_categories(CONNECTION),
+    on_server("readwrite", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok), NO_EFFECT).in_categories(CONNECTION),
+]};
 
-/// ASKING, READONLY and READWRITE change nothing: every key is served.
-pub(super) fn ignored(words: Words<'_>) -> Parsed<'_> {
-    if words.limits.cluster_enabled { local(LocalCommand::Ok) } else { refuse(words) }
-}
-
-fn query(query: ClusterQuery<'_>) -> Parsed<'_> {
-    local(LocalCommand::Cluster(query))
-}
-
-fn key_slot(words: Words<'_>) -> Parsed<'_> {
-    let slot = Slot::of(words.key(1)?).number();
-    local(LocalCommand::Fixed(FixedReply::Integer(i64::from(slot))))
-}
-
-fn slot(words: &Words<'_>) -> Result<Option<Slot>, RequestError> {
-    Ok(u16::try_from(words.integer(1)?).ok().and_then(Slot::new))
-}
-
-fn count_keys(words: Words<'_>) -> Parsed<'_> {
-    match slot(&words)? {
-        Some(slot) => Ok(Command::AllKeys(Work::CountSlotKeys(slot.number()), Combine::Sum(0))),
-        None => Err("ERR Invalid slot".into()),
+/// Returns `value` unless the server presents itself as a standalone Redis.
+fn enabled<T>(args: &Args<'_>, value: T) -> Result<T> {
+    if args.limits.cluster_enabled {
+        Ok(value)
+    } else {
+        Err("ERR This instance has cluster support disabled".into())
     }
 }
 
-fn get_keys(words: Words<'_>) -> Parsed<'_> {
-    let count = u32::try_from(words.integer(2).and_then(|count| slot(&words).map(|_| count))?).ok();
-    match (slot(&words)?, count) {
-        (Some(slot), Some(count)) => {
-            let work = Work::SlotKeys { slot: slot.number(), count };
-            Ok(Command::AllKeys(work, Combine::Keys(Vec::new())))
-        }
-        _ => Err("ERR Invalid slot or number of keys".into()),
-    }
+fn query<'r>(args: &Args<'r>, query: ClusterQuery<'r>) -> Result<ServerCommand<'r>> {
+    enabled(args, ServerCommand::Cluster(query))
+}
+
+fn key_slot(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    enabled(&args, ServerCommand::Fixed(FixedReply::Integer(Slot::of(args.at(1)).number().into())))
+}
+
+fn slot(args: &Args<'_>) -> Result<Option<Slot>> {
+    enabled(args, ())?;
+    Ok(u16::try_from(args.integer(1)?).ok().and_then(Slot::new))
+}
+
+fn store_of_slot(args: &Args<'_>) -> Option<StoreOf> {
+    slot(args).ok()?.map(StoreOf::Slot)
+}
+
+fn count_keys(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.count(keyspace.count_slot_keys(slot(args)?.ok_or("ERR Invalid slot")?));
+    Ok(())
+}
+
+fn get_keys(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (slot, count) = slot(args)?
+        .zip(usize::try_from(args.integer(2)?).ok())
+        .ok_or("ERR Invalid slot or number of keys")?;
+    write_all(&keyspace.slot_keys(slot, count), reply);
+    Ok(())
 }

@@ -1,72 +1,72 @@
-//! The commands about the connection: AUTH, HELLO, CLIENT and their like.
+//! The commands about connections: AUTH, HELLO, CLIENT and others.
 
-use super::{Command, FixedReply, LocalCommand, Parsed, Subcommand, Words, help, local, shown, subcommand};
-use crate::clients::auth::WORD_MAX;
-use crate::clients::client_info::ClientFilter;
-use crate::clients::session::ReplyMode;
-use crate::message::CoreQuery;
-use crate::multi_core::combined_reply::Combine;
-use crate::protocol::errors::RequestError;
+use crate::commands::args::Args;
+use crate::commands::help;
+use crate::commands::row::*;
+use crate::commands::server_command::{
+    ClientCommand, ClientFilter, Credentials, FixedReply, Hello, Query, ReplyMode, ServerCommand,
+};
+use crate::config::auth::WORD_MAX;
+use crate::protocol::errors::{Error, Result, shown};
 use wire::resp::{Version, integer};
 
-/// The options of HELLO. What is not given stays as it is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hello<'r> {
-    pub(crate) version: Option<Version>,
-    pub(crate) credentials: Option<Credentials<'r>>,
-    pub(crate) name: Option<&'r [u8]>,
-    /// A word that is no option. As in Redis, credentials are checked before that is an error.
-    pub(crate) unknown: Option<&'r [u8]>,
-}
+const OPEN: Flags = NOSCRIPT | LOADING | STALE;
+const HANDSHAKE: Flags = OPEN | FAST | NO_AUTH | ALLOW_BUSY;
 
-/// A user and a password.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Credentials<'r> {
-    /// None for the default user, who may give a password alone.
-    pub(crate) user: Option<&'r [u8]>,
-    pub(crate) secret: &'r [u8],
-}
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family { group: "connection", categories: &["connection"], commands: &[
+    on_server("auth", -2, HANDSHAKE, auth, "Authenticates the connection."),
+    container("client", "Inspects and configures connections."),
+    on_server("client|caching", 3, OPEN, caching, "Is refused, because keys are not tracked."),
+    on_server("client|getname", 2, OPEN, |_| client_command(ClientCommand::GetName), "Returns the name of the connection."),
+    on_server("client|getredir", 2, OPEN, |_| Ok(ServerCommand::Fixed(FixedReply::Integer(-1))), "Returns -1, because keys are not tracked."),
+    on_server("client|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::CLIENT)), "Lists the subcommands."),
+    on_server("client|id", 2, OPEN, |_| client_command(ClientCommand::Id), "Returns the id of the connection."),
+    on_server("client|info", 2, OPEN, |_| client_command(ClientCommand::Info), "Describes the connection."),
+    on_server("client|kill", -3, ADMIN | OPEN, kill, "Closes connections."),
+    on_server("client|list", -2, ADMIN | OPEN, list, "Describes all connections."),
+    on_server("client|maint_notifications", -3, OPEN, ignored_switch, "Has no effect, because this server announces no maintenance."),
+    on_server("client|no-evict", 3, ADMIN | OPEN, ignored_switch, "Has no effect, because clients are never evicted."),
+    on_server("client|no-touch", 3, OPEN, ignored_switch, "Has no effect."),
+    on_server("client|pause", -3, ADMIN | OPEN, pause, "Is refused unless the timeout is 0."),
+    on_server("client|reply", 3, OPEN, reply, "Turns replies off or on."),
+    on_server("client|setinfo", 4, OPEN, set_info, "Sets the name or the version of the client's library."),
+    on_server("client|setname", 3, OPEN, set_name, "Sets the name of the connection."),
+    on_server("client|tracking", -3, OPEN, tracking, "Accepts only OFF, because keys are not tracked."),
+    on_server("client|trackinginfo", 2, OPEN, |_| Ok(ServerCommand::TrackingInfo), "Reports that tracking is off."),
+    on_server("client|unblock", -3, ADMIN | OPEN, unblock, "Returns 0, because no command blocks."),
+    on_server("client|unpause", 2, ADMIN | OPEN, |_| Ok(ServerCommand::Ok), "Has no effect."),
+    on_server("echo", 2, LOADING | STALE | FAST, |args| Ok(ServerCommand::Echo(args.at(1))), "Returns its argument."),
+    on_server("hello", -1, HANDSHAKE, hello, "Selects the protocol version, and can authenticate."),
+    on_server("ping", -1, FAST, ping, "Returns PONG or its argument."),
+    on_server("quit", -1, HANDSHAKE, |_| Ok(ServerCommand::Quit), "Closes the connection."),
+    on_server("reset", 1, HANDSHAKE, |_| Ok(ServerCommand::Reset), "Resets the state of the connection."),
+    on_server("select", 2, LOADING | STALE | FAST, select, "Selects a database."),
+]};
 
-impl core::fmt::Debug for Credentials<'_> {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str("credentials")
+fn ping(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    if args.len() > 2 {
+        return Err(Error::arity("ping"));
     }
+    Ok(ServerCommand::Ping(args.get(1)))
 }
 
-/// CLIENT, about this connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClientCommand<'r> {
-    Id,
-    Info,
-    GetName,
-    SetName(&'r [u8]),
-    SetLibrary(&'r [u8]),
-    SetLibraryVersion(&'r [u8]),
+fn select(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    Ok(ServerCommand::Select(args.database(1)?))
 }
 
-pub(super) fn ping(words: Words<'_>) -> Parsed<'_> {
-    if words.len() > 2 {
-        return Err(RequestError::Arity("ping".into()));
-    }
-    local(LocalCommand::Ping(words.get(1)))
-}
-
-pub(super) fn select(words: Words<'_>) -> Parsed<'_> {
-    local(LocalCommand::Select(words.database_at(1)?))
-}
-
-pub(super) fn auth(words: Words<'_>) -> Parsed<'_> {
-    let credentials = match words.len() {
-        2 => Credentials { user: None, secret: words.at(1) },
-        3 => Credentials { user: Some(words.at(1)), secret: words.at(2) },
-        _ => return Err(RequestError::Syntax),
+fn auth(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let credentials = match args.len() {
+        2 => Credentials { user: None, secret: args.at(1) },
+        3 => Credentials { user: Some(args.at(1)), secret: args.at(2) },
+        _ => return Err(Error::SYNTAX),
     };
-    local(LocalCommand::Auth(credentials))
+    Ok(ServerCommand::Auth(credentials))
 }
 
-pub(super) fn hello(words: Words<'_>) -> Parsed<'_> {
+fn hello(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let mut hello = Hello::default();
-    if let Some(version) = words.get(1) {
+    if let Some(version) = args.get(1) {
         hello.version = Some(match integer(version) {
             Some(2) => Version::Two,
             Some(3) => Version::Three,
@@ -75,28 +75,28 @@ pub(super) fn hello(words: Words<'_>) -> Parsed<'_> {
         });
     }
     let mut index = 2;
-    while index < words.len() {
-        let left = words.len() - index - 1;
-        if words.is(index, "AUTH") && left >= 2 {
-            let (user, secret) = (Some(words.at(index + 1)), words.at(index + 2));
+    while index < args.len() {
+        let left = args.len() - index - 1;
+        if args.is(index, "AUTH") && left >= 2 {
+            let (user, secret) = (Some(args.at(index + 1)), args.at(index + 2));
             hello.credentials = Some(Credentials { user, secret });
             index += 3;
-        } else if words.is(index, "SETNAME") && left >= 1 {
-            hello.name = Some(printable(words.at(index + 1), "Client names")?);
+        } else if args.is(index, "SETNAME") && left >= 1 {
+            hello.name = Some(printable(args.at(index + 1), "Client names")?);
             index += 2;
         } else {
-            hello.unknown = Some(words.at(index));
+            hello.unknown = Some(args.at(index));
             break;
         }
     }
-    local(LocalCommand::Hello(hello))
+    Ok(ServerCommand::Hello(hello))
 }
 
 /// Bytes of the name of a client or a library. Redis has no limit here; this one bounds the memory of a connection.
 const NAME_MAX: usize = 1024;
 
 /// A name that can stand in a line of CLIENT LIST: printable, without spaces.
-fn printable<'r>(name: &'r [u8], what: &str) -> Result<&'r [u8], RequestError> {
+fn printable<'r>(name: &'r [u8], what: &str) -> Result<&'r [u8]> {
     if name.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
         return Err(format!("ERR {what} cannot contain spaces, newlines or special characters.").into());
     }
@@ -106,68 +106,44 @@ fn printable<'r>(name: &'r [u8], what: &str) -> Result<&'r [u8], RequestError> {
     Ok(name)
 }
 
-pub(super) fn client(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[
-        ("id", 1, |_| client_command(ClientCommand::Id)),
-        ("info", 1, |_| client_command(ClientCommand::Info)),
-        ("getname", 1, |_| client_command(ClientCommand::GetName)),
-        ("setname", 2, set_name),
-        ("setinfo", 3, set_info),
-        ("list", -1, list),
-        ("no-evict", 2, ignored_switch),
-        ("no-touch", 2, ignored_switch),
-        ("kill", -2, kill),
-        ("reply", 2, reply),
-        ("pause", -2, pause),
-        ("unpause", 1, |_| local(LocalCommand::Ok)),
-        ("getredir", 1, |_| local(LocalCommand::Fixed(FixedReply::Integer(-1)))),
-        ("tracking", -2, tracking),
-        ("trackinginfo", 1, |_| local(LocalCommand::TrackingInfo)),
-        ("caching", 2, caching),
-        ("unblock", -2, unblock),
-        ("help", 1, |_| local(LocalCommand::Help(help::CLIENT))),
-    ];
-    subcommand(words, "CLIENT", SUBS)
+fn client_command(command: ClientCommand<'_>) -> Result<ServerCommand<'_>> {
+    Ok(ServerCommand::Client(command))
 }
 
-fn client_command(command: ClientCommand<'_>) -> Parsed<'_> {
-    local(LocalCommand::Client(command))
+fn set_name(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    client_command(ClientCommand::SetName(printable(args.at(1), "Client names")?))
 }
 
-fn set_name(words: Words<'_>) -> Parsed<'_> {
-    client_command(ClientCommand::SetName(printable(words.at(1), "Client names")?))
-}
-
-fn set_info(words: Words<'_>) -> Parsed<'_> {
-    if words.is(1, "LIB-NAME") {
-        client_command(ClientCommand::SetLibrary(printable(words.at(2), "lib-name")?))
-    } else if words.is(1, "LIB-VER") {
-        client_command(ClientCommand::SetLibraryVersion(printable(words.at(2), "lib-ver")?))
+fn set_info(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    if args.is(1, "LIB-NAME") {
+        client_command(ClientCommand::SetLibrary(printable(args.at(2), "lib-name")?))
+    } else if args.is(1, "LIB-VER") {
+        client_command(ClientCommand::SetLibraryVersion(printable(args.at(2), "lib-ver")?))
     } else {
-        Err(format!("ERR Unrecognized option '{}'", shown(words.at(1))).into())
+        Err(format!("ERR Unrecognized option '{}'", shown(args.at(1))).into())
     }
 }
 
 /// CLIENT LIST [TYPE NORMAL|MASTER|REPLICA|PUBSUB] | [ID number …]. All clients here are normal ones.
-fn list(words: Words<'_>) -> Parsed<'_> {
-    let filter = match words.len() {
+fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let filter = match args.len() {
         1 => ClientFilter::default(),
-        3 if words.is(1, "TYPE") => {
-            ClientFilter { is_none: is_other_type(words.at(2))?, ..ClientFilter::default() }
+        3 if args.is(1, "TYPE") => {
+            ClientFilter { is_none: is_other_type(args.at(2))?, ..ClientFilter::default() }
         }
-        3.. if words.is(1, "ID") => {
-            let invalid = || RequestError::from("ERR Invalid client ID");
+        3.. if args.is(1, "ID") => {
+            let invalid = || Error::from("ERR Invalid client ID");
             let id = |word| integer(word).and_then(|id| u64::try_from(id).ok()).ok_or_else(invalid);
-            let ids: Result<Vec<u64>, RequestError> = words.from(2).map(id).collect();
+            let ids: Result<Vec<u64>> = args.from(2).map(id).collect();
             ClientFilter { ids: Some(ids?), ..ClientFilter::default() }
         }
-        _ => return Err(RequestError::Syntax),
+        _ => return Err(Error::SYNTAX),
     };
-    Ok(Command::EveryCore(CoreQuery::Clients(filter), Combine::Text(String::new())))
+    Ok(ServerCommand::Query(Query::ListClients(filter)))
 }
 
 /// Whether no client here has this type.
-fn is_other_type(word: &[u8]) -> Result<bool, RequestError> {
+fn is_other_type(word: &[u8]) -> Result<bool> {
     let known = ["NORMAL", "MASTER", "REPLICA", "SLAVE", "PUBSUB"];
     if known.iter().any(|kind| word.eq_ignore_ascii_case(kind.as_bytes())) {
         return Ok(!word.eq_ignore_ascii_case(b"NORMAL"));
@@ -177,75 +153,75 @@ fn is_other_type(word: &[u8]) -> Result<bool, RequestError> {
 
 /// CLIENT KILL address, or CLIENT KILL [ID number] [TYPE type] [USER name] [ADDR address] [LADDR address]
 /// [SKIPME YES|NO]. The first form can close the client itself, the second only with SKIPME NO.
-fn kill(words: Words<'_>) -> Parsed<'_> {
+fn kill(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let text = |word: &[u8]| String::from_utf8_lossy(&word[..word.len().min(WORD_MAX)]).into_owned();
-    if words.len() == 2 {
-        let filter = ClientFilter { address: Some(text(words.at(1))), ..ClientFilter::default() };
-        return Ok(Command::EveryCore(CoreQuery::KillClients(filter), Combine::Killed(0)));
+    if args.len() == 2 {
+        let filter = ClientFilter { address: Some(text(args.at(1))), ..ClientFilter::default() };
+        return Ok(ServerCommand::Query(Query::KillClients { filter, is_old_form: true }));
     }
     let mut filter = ClientFilter { skip_self: true, ..ClientFilter::default() };
-    for index in (1..words.len()).step_by(2) {
-        let Some(value) = words.get(index + 1) else { return Err(RequestError::Syntax) };
+    for index in (1..args.len()).step_by(2) {
+        let Some(value) = args.get(index + 1) else { return Err(Error::SYNTAX) };
         match () {
-            () if words.is(index, "ID") => {
+            () if args.is(index, "ID") => {
                 let id = integer(value).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
-                let too_small = || RequestError::from("ERR client-id should be greater than 0");
+                let too_small = || Error::from("ERR client-id should be greater than 0");
                 filter.ids = Some(vec![id.ok_or_else(too_small)?]);
             }
-            () if words.is(index, "TYPE") => filter.is_none = is_other_type(value)?,
-            () if words.is(index, "ADDR") => filter.address = Some(text(value)),
-            () if words.is(index, "LADDR") => filter.listener = Some(text(value)),
-            () if words.is(index, "USER") => filter.user = Some(text(value)),
-            () if words.is(index, "SKIPME") && words.is(index + 1, "YES") => filter.skip_self = true,
-            () if words.is(index, "SKIPME") && words.is(index + 1, "NO") => filter.skip_self = false,
-            () => return Err(RequestError::Syntax),
+            () if args.is(index, "TYPE") => filter.is_none = is_other_type(value)?,
+            () if args.is(index, "ADDR") => filter.address = Some(text(value)),
+            () if args.is(index, "LADDR") => filter.listener = Some(text(value)),
+            () if args.is(index, "USER") => filter.user = Some(text(value)),
+            () if args.is(index, "SKIPME") && args.is(index + 1, "YES") => filter.skip_self = true,
+            () if args.is(index, "SKIPME") && args.is(index + 1, "NO") => filter.skip_self = false,
+            () => return Err(Error::SYNTAX),
         }
     }
-    Ok(Command::EveryCore(CoreQuery::KillClients(filter), Combine::Sum(0)))
+    Ok(ServerCommand::Query(Query::KillClients { filter, is_old_form: false }))
 }
 
-fn reply(words: Words<'_>) -> Parsed<'_> {
+fn reply(args: Args<'_>) -> Result<ServerCommand<'_>> {
     match () {
-        () if words.is(1, "ON") => local(LocalCommand::SetReplyMode(ReplyMode::On)),
-        () if words.is(1, "OFF") => local(LocalCommand::SetReplyMode(ReplyMode::Off)),
-        () if words.is(1, "SKIP") => local(LocalCommand::SetReplyMode(ReplyMode::SkipNext)),
-        () => Err(RequestError::Syntax),
+        () if args.is(1, "ON") => Ok(ServerCommand::SetReplyMode(ReplyMode::On)),
+        () if args.is(1, "OFF") => Ok(ServerCommand::SetReplyMode(ReplyMode::Off)),
+        () if args.is(1, "SKIP") => Ok(ServerCommand::SetReplyMode(ReplyMode::SkipNext)),
+        () => Err(Error::SYNTAX),
     }
 }
 
 /// CLIENT PAUSE: clients cannot be paused on all cores at one moment.
-fn pause(words: Words<'_>) -> Parsed<'_> {
-    let text = match integer(words.at(1)) {
+fn pause(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let text = match integer(args.at(1)) {
         None => "ERR timeout is not an integer or out of range",
         Some(timeout) if timeout < 0 => "ERR timeout is negative",
-        Some(0) => return local(LocalCommand::Ok),
+        Some(0) => return Ok(ServerCommand::Ok),
         Some(_) => "ERR clients cannot be paused here",
     };
     Err(text.into())
 }
 
 /// CLIENT TRACKING: clients get no message when a key changes.
-fn tracking(words: Words<'_>) -> Parsed<'_> {
+fn tracking(args: Args<'_>) -> Result<ServerCommand<'_>> {
     match () {
-        () if words.is(1, "OFF") => local(LocalCommand::Ok),
-        () if words.is(1, "ON") => Err("ERR keys are not tracked here".into()),
-        () => Err(RequestError::Syntax),
+        () if args.is(1, "OFF") => Ok(ServerCommand::Ok),
+        () if args.is(1, "ON") => Err("ERR keys are not tracked here".into()),
+        () => Err(Error::SYNTAX),
     }
 }
 
-fn caching(_: Words<'_>) -> Parsed<'_> {
+fn caching(_: Args<'_>) -> Result<ServerCommand<'_>> {
     let text = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
                 enabled";
     Err(text.into())
 }
 
 /// CLIENT UNBLOCK: no command here blocks.
-fn unblock(words: Words<'_>) -> Parsed<'_> {
-    words.integer(1)?;
-    local(LocalCommand::Fixed(FixedReply::Integer(0)))
+fn unblock(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    args.integer(1)?;
+    Ok(ServerCommand::Fixed(FixedReply::Integer(0)))
 }
 
-/// ON or OFF, which changes nothing: no client is ever evicted.
-fn ignored_switch(words: Words<'_>) -> Parsed<'_> {
-    if words.is(1, "ON") || words.is(1, "OFF") { local(LocalCommand::Ok) } else { Err(RequestError::Syntax) }
+/// Accepts ON or OFF, and changes nothing.
+fn ignored_switch(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    if args.is(1, "ON") || args.is(1, "OFF") { Ok(ServerCommand::Ok) } else { Err(Error::SYNTAX) }
 }

@@ -1,171 +1,190 @@
-//! COMMAND: the table of commands, as clients read it.
+//! COMMAND: the command table, as clients read it.
 
-mod subcommands;
-
-use super::Words;
-use super::table::{COMMANDS, Entry, Flag, find};
-use crate::keyspace::glob_pattern;
+use crate::commands::args::Args;
+use crate::commands::row::{ADMIN, Command, FAST, FLAG_NAMES, Find, KeySpec, READONLY, WRITE};
+use crate::commands::table::{self, subcommands, top_level};
+use crate::protocol::errors::Result;
+use crate::protocol::glob_pattern;
+use crate::protocol::reply::write_field;
 use wire::resp::Writer;
 
-/// Names that one COMMAND INFO or COMMAND DOCS may have. There are fewer; this bounds the memory of a reply.
+/// The names that one COMMAND INFO or COMMAND DOCS considers. There are fewer commands, and this bounds the reply.
 const NAMES_MAX: usize = 1024;
 
-/// Writes the reply to COMMAND, or to the subcommand with these words.
-pub(crate) fn describe(words: Words<'_>, into: &mut Writer<'_>) {
-    if words.is(0, "COUNT") {
-        into.integer(COMMANDS.len() as i64);
-    } else if words.is(0, "LIST") {
-        list(words, into);
-    } else if words.is(0, "DOCS") {
-        docs(words, into);
-    } else if words.is(0, "GETKEYS") || words.is(0, "GETKEYSANDFLAGS") {
-        get_keys(words, into);
-    } else if words.is(0, "INFO") && words.len() > 1 {
-        into.array(words.from(1).take(NAMES_MAX).len());
-        for name in words.from(1).take(NAMES_MAX) {
-            match find(name).map(|index| COMMANDS[index]).or_else(|| subcommands::find(name)) {
-                Some(entry) => info(&entry, into),
+/// All ACL categories, in the order in which Redis lists them.
+const CATEGORIES: &str =
+    "keyspace read write hash list string admin fast slow dangerous connection transaction";
+
+/// Writes the reply to COMMAND or to one of its subcommands.
+pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {
+    let named: Vec<Option<&Command>> = match args.len() {
+        1 => top_level().map(Some).collect(),
+        _ => args.from(1).take(NAMES_MAX).map(by_full_name).collect(),
+    };
+    if args.is(0, "COUNT") {
+        into.integer(named.len() as i64);
+    } else if args.is(0, "LIST") {
+        list(args, into);
+    } else if args.is(0, "DOCS") {
+        docs(named.into_iter().flatten().collect(), into);
+    } else if args.is(0, "GETKEYS") || args.is(0, "GETKEYSANDFLAGS") {
+        get_keys(&args.words[1..], !args.is(0, "GETKEYS"), into)?;
+    } else {
+        into.array(named.len());
+        for command in named {
+            match command {
+                Some(command) => info(command, into),
                 None => into.null(),
             }
         }
-    } else {
-        into.array(COMMANDS.len());
-        COMMANDS.iter().for_each(|entry| info(entry, into));
+    }
+    Ok(())
+}
+
+fn all() -> impl Iterator<Item = &'static Command> {
+    top_level().flat_map(|command| [command].into_iter().chain(subcommands(command)))
+}
+
+fn by_full_name(name: &[u8]) -> Option<&'static Command> {
+    all().find(|command| name.eq_ignore_ascii_case(command.name.as_bytes()))
+}
+
+fn write_set<'a>(words: impl Iterator<Item = &'a str> + Clone, prefix: &str, into: &mut Writer<'_>) {
+    into.set(words.clone().count());
+    words.for_each(|word| into.simple(&format!("{prefix}{word}")));
+}
+
+/// Writes the ten fields of Redis 7. The tips are left empty.
+fn info(command: &Command, into: &mut Writer<'_>) {
+    into.array(10);
+    into.bulk(command.name.as_bytes());
+    into.integer(command.arity.into());
+    let has_counted_keys = command.keys.iter().any(|spec| matches!(spec.find, Find::Counted { .. }));
+    let flags = FLAG_NAMES.iter().enumerate().filter(|(bit, _)| command.has(1 << bit)).map(|(_, name)| *name);
+    write_set(flags.chain(has_counted_keys.then_some("movablekeys")), "", into);
+    let range: [i64; 3] = match (command.keys.first(), command.keys.last()) {
+        (Some(first), Some(KeySpec { begin, find: Find::One, .. })) => {
+            [first.begin.into(), (*begin).into(), 1]
+        }
+        (Some(first), Some(KeySpec { find: Find::Rest { step }, .. })) => {
+            [first.begin.into(), -1, (*step).into()]
+        }
+        _ => [0; 3],
+    };
+    range.into_iter().for_each(|number| into.integer(number));
+    write_set(categories(command), "@", into);
+    into.set(0);
+    into.set(command.keys.len());
+    command.keys.iter().for_each(|spec| key_specification(spec, into));
+    match command.subcommands {
+        0 => into.set(0),
+        count => into.array(count.into()),
+    }
+    subcommands(command).iter().for_each(|subcommand| info(subcommand, into));
+}
+
+fn key_specification(spec: &KeySpec, into: &mut Writer<'_>) {
+    into.map(3);
+    into.bulk(b"flags");
+    write_set(spec.usage.split(' '), "", into);
+    let mut write = |name: &str, kind: &str, numbers: &[(&str, i64)]| {
+        into.bulk(name.as_bytes());
+        into.map(2);
+        write_field(into, "type", kind);
+        into.bulk(b"spec");
+        into.map(numbers.len());
+        for (name, number) in numbers {
+            into.bulk(name.as_bytes());
+            into.integer(*number);
+        }
+    };
+    write("begin_search", "index", &[("index", spec.begin.into())]);
+    match spec.find {
+        Find::One => write("find_keys", "range", &[("lastkey", 0), ("keystep", 1), ("limit", 0)]),
+        Find::Rest { step } => {
+            write("find_keys", "range", &[("lastkey", -1), ("keystep", step.into()), ("limit", 0)])
+        }
+        Find::Counted { step } => {
+            write("find_keys", "keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", step.into())])
+        }
     }
 }
 
-/// Every command, then every subcommand.
-fn all() -> impl Iterator<Item = Entry> {
-    COMMANDS.iter().copied().chain(subcommands::all())
+fn categories(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
+    CATEGORIES.split(' ').filter(|category| {
+        command.categories.unwrap_or_default().contains(category)
+            || match *category {
+                "read" => command.has(READONLY),
+                "write" => command.has(WRITE),
+                "admin" | "dangerous" => command.has(ADMIN),
+                "fast" => command.has(FAST),
+                "slow" => !command.has(FAST),
+                _ => false,
+            }
+    })
 }
 
-/// Ten fields, as in Redis 7. Tips and key specifications are left empty.
-fn info(entry: &Entry, into: &mut Writer<'_>) {
-    let (first, last, step) = entry.keys;
-    into.array(10);
-    into.bulk(entry.name.as_bytes());
-    into.integer(i64::from(entry.arity));
-    into.set(entry.flags.len());
-    entry.flags.iter().for_each(|flag| into.simple(flag.word()));
-    [first, last, step].into_iter().for_each(|number| into.integer(i64::from(number)));
-    let categories = categories(entry);
-    into.set(categories.len());
-    categories.iter().for_each(|category| into.simple(&format!("@{category}")));
-    into.set(0);
-    into.set(0);
-    match subcommands::of(entry.name).count() {
-        0 => into.set(0),
+fn list(args: &Args<'_>, into: &mut Writer<'_>) {
+    let is_wanted = |command: &&Command| match args.get(3) {
+        None => true,
+        Some(pattern) if args.is(2, "PATTERN") => {
+            glob_pattern::matches(&pattern.to_ascii_lowercase(), command.name.as_bytes())
+        }
+        Some(_) if args.is(2, "ACLCAT") => categories(command).any(|category| args.is(3, category)),
+        Some(_) => false,
+    };
+    into.array(all().filter(is_wanted).count());
+    all().filter(is_wanted).for_each(|command| into.bulk(command.name.as_bytes()));
+}
+
+fn docs(commands: Vec<&Command>, into: &mut Writer<'_>) {
+    into.map(commands.len());
+    for command in commands {
+        into.bulk(command.name.as_bytes());
+        into.map(2 + usize::from(command.subcommands > 0));
+        write_field(into, "summary", command.summary);
+        write_field(into, "group", command.group);
+        if command.subcommands > 0 {
+            into.bulk(b"subcommands");
+            docs(subcommands(command).iter().collect(), into);
+        }
+    }
+}
+
+fn get_keys(words: &[&[u8]], with_flags: bool, into: &mut Writer<'_>) -> Result {
+    let mut command = table::find(words[0]).ok_or("ERR Invalid command specified")?;
+    if let (1.., Some(subcommand)) = (command.subcommands, words.get(1)) {
+        command = by_full_name(&[words[0], subcommand].join(&b'|')).ok_or("ERR Invalid command specified")?;
+    }
+    if command.keys.is_empty() {
+        return Err("ERR The command has no key arguments".into());
+    }
+    if !command.takes(words.len()) {
+        return Err("ERR Invalid number of arguments specified for command".into());
+    }
+    match command.keys_of(words).count() {
+        0 => return Err("ERR Invalid arguments specified for command".into()),
         count => into.array(count),
     }
-    subcommands::of(entry.name).for_each(|entry| info(&entry, into));
-}
-
-/// Its ACL categories in Redis. A command with subcommands has the fewest, because those differ.
-fn categories(entry: &Entry) -> Vec<&'static str> {
-    let has = |flag| entry.flags.contains(&flag);
-    let has_subcommands = entry.flags.is_empty();
-    let mut categories = Vec::new();
-    match entry.group {
-        _ if has_subcommands => {}
-        "string" => categories.push("string"),
-        "generic" if entry.name == "wait" => categories.push("connection"),
-        "generic" => categories.push("keyspace"),
-        "connection" | "cluster" => categories.push("connection"),
-        "server" if entry.name == "command" => categories.push("connection"),
-        "server" if has(Flag::Write) || has(Flag::ReadOnly) => categories.push("keyspace"),
-        _ => {}
-    }
-    let by_flag = [(Flag::Write, "write"), (Flag::ReadOnly, "read"), (Flag::Admin, "admin")];
-    categories.extend(by_flag.into_iter().filter(|(flag, _)| has(*flag)).map(|(_, category)| category));
-    categories.push(if has(Flag::Fast) { "fast" } else { "slow" });
-    let dangerous = ["flushall", "flushdb", "info", "keys", "lastsave", "restore", "role", "swapdb"];
-    if matches!(entry.name, "lastsave" | "role") {
-        categories.push("admin");
-    }
-    if has(Flag::Admin) || dangerous.contains(&entry.name) {
-        categories.push("dangerous");
-    }
-    categories
-}
-
-/// How a command uses its keys, for COMMAND GETKEYSANDFLAGS.
-fn key_flags(entry: &Entry) -> &'static [&'static str] {
-    match entry.name {
-        "set" | "setex" | "psetex" | "mset" => &["OW", "update"],
-        "del" | "unlink" => &["RM", "delete"],
-        "getdel" => &["RW", "access", "delete"],
-        name if name.contains('|') => &["RO"],
-        _ if entry.flags.contains(&Flag::Write) => &["RW", "access", "update"],
-        _ => &["RO", "access"],
-    }
-}
-
-fn list(words: Words<'_>, into: &mut Writer<'_>) {
-    let wanted: Vec<Entry> = all()
-        .filter(|entry| match words.get(3) {
-            None => true,
-            Some(pattern) if words.is(2, "PATTERN") => glob_pattern::matches(pattern, entry.name.as_bytes()),
-            Some(group) if words.is(2, "ACLCAT") => {
-                categories(entry).iter().any(|category| group.eq_ignore_ascii_case(category.as_bytes()))
-            }
-            Some(_) => false,
-        })
-        .collect();
-    into.array(wanted.len());
-    wanted.iter().for_each(|entry| into.bulk(entry.name.as_bytes()));
-}
-
-fn docs(words: Words<'_>, into: &mut Writer<'_>) {
-    let wanted: Vec<&Entry> = if words.len() == 1 {
-        COMMANDS.iter().collect()
-    } else {
-        words.from(1).take(NAMES_MAX).filter_map(find).map(|index| &COMMANDS[index]).collect()
-    };
-    into.map(wanted.len());
-    for entry in wanted {
-        into.bulk(entry.name.as_bytes());
-        into.map(2);
-        into.bulk(b"summary");
-        into.bulk(entry.summary.as_bytes());
-        into.bulk(b"group");
-        into.bulk(entry.group.as_bytes());
-    }
-}
-
-/// The command that a request begins with, or its subcommand if it has any.
-fn find_whole(name: &[u8], next: &[u8]) -> Option<Entry> {
-    let entry = COMMANDS[find(name)?];
-    let mut subcommands = subcommands::of(entry.name).peekable();
-    if subcommands.peek().is_none() {
-        return Some(entry);
-    }
-    subcommands.find(|sub| next.eq_ignore_ascii_case(&sub.name.as_bytes()[entry.name.len() + 1..]))
-}
-
-fn get_keys(words: Words<'_>, into: &mut Writer<'_>) {
-    let Some(entry) = find_whole(words.at(1), words.at(2)) else {
-        return into.error("ERR Invalid command specified");
-    };
-    let (first, last, step) = entry.keys;
-    if first == 0 {
-        return into.error("ERR The command has no key arguments");
-    }
-    let count = words.len() - 1;
-    if !entry.takes(count) {
-        return into.error("ERR Invalid number of arguments specified for command");
-    }
-    let last = if last < 0 { count as isize + isize::from(last) } else { isize::from(last) } as usize;
-    let places: Vec<usize> = (first as usize..=last).step_by(step as usize).collect();
-    into.array(places.len());
-    for place in places {
-        if words.is(0, "GETKEYS") {
-            into.bulk(words.at(1 + place));
-            continue;
+    for (spec, position) in
+        command.keys.iter().flat_map(|spec| spec.positions(words).map(move |at| (spec, at)))
+    {
+        if with_flags {
+            into.array(2);
         }
-        into.array(2);
-        into.bulk(words.at(1 + place));
-        let flags = key_flags(&entry);
-        into.set(flags.len());
-        flags.iter().for_each(|flag| into.simple(flag));
+        into.bulk(words[position]);
+        if with_flags {
+            write_set(usage(spec, words).split(' '), "", into);
+        }
+    }
+    Ok(())
+}
+
+/// Only SET has variable flags: it reads its key if it has the option GET.
+fn usage(spec: &KeySpec, words: &[&[u8]]) -> &'static str {
+    match spec.usage.strip_suffix(" variable_flags") {
+        None => spec.usage,
+        Some(usage) if words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"GET")) => usage,
+        Some(_) => "OW update",
     }
 }

@@ -1,144 +1,202 @@
-//! The commands on keys of any type: DEL, EXPIRE, RENAME, SCAN and their like.
+//! The commands on keys of any type, and on whole databases.
 
-use super::{Command, LocalCommand, MoveCommand, Parsed, Subcommand, Words, help, local, shown, subcommand};
-use crate::commands::strings::ExpiryUnit;
-use crate::keyspace::key_command::{ExpireCondition, KeyCommand, ObjectField};
-use crate::keyspace::scan::{ScanPage, split_cursor};
-use crate::message::Work;
-use crate::multi_core::combined_reply::Combine;
-use crate::protocol::errors::RequestError;
+use crate::commands::args::Args;
+use crate::commands::help;
+use crate::commands::row::*;
+use crate::commands::server_command::ServerCommand;
+use crate::config::DATABASES;
+use crate::keyspace::{Key, Keyspace};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::hash::HashRef;
+use crate::values::list::ListRef;
+use crate::values::{Type, ValueRef};
+use state::Entry;
 
-/// Counts the keys for which the command was done.
-pub(super) fn count(words: Words<'_>, command: KeyCommand) -> Parsed<'_> {
-    if words.len() == 2 { words.on_key(command) } else { words.on_keys(command, 1, Combine::Sum(0)) }
+pub(super) const DANGEROUS: &[&str] = &["keyspace", "dangerous"];
+/// The key of OBJECT and MEMORY USAGE.
+pub(super) const INSPECTS_SECOND: &[KeySpec] = &[key(2, "RO")];
+
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keyspace"], commands: &[
+    on_keys("copy", -3, WRITE | DENYOOM, &[key(1, "RO access"), key(2, "OW update")], copy, "Copies a value to another key."),
+    on_keys("del", -2, WRITE, &[every(1, "RM delete")], del, "Deletes keys."),
+    on_keys("exists", -2, READONLY | FAST, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.inspect(key).is_some()), "Counts the given keys that exist."),
+    on_keys("move", 3, WRITE | FAST, READS_AND_DELETES, move_key, "Moves a key to another database."),
+    container("object", "Inspects a value."),
+    on_keys("object|encoding", 3, READONLY, INSPECTS_SECOND, encoding, "Returns the name that Redis has for a value's representation."),
+    on_keys("object|freq", 3, READONLY, INSPECTS_SECOND, frequency, "Returns the logarithmic access counter of a key."),
+    on_server("object|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::OBJECT)), "Lists the subcommands."),
+    on_keys("object|idletime", 3, READONLY, INSPECTS_SECOND, idle_time, "Returns the seconds since a key was last used."),
+    on_keys("object|refcount", 3, READONLY, INSPECTS_SECOND, reference_count, "Returns the reference count that Redis would have."),
+    on_keys("rename", 3, WRITE, &[key(1, "RW access delete"), key(2, "OW update")], rename, "Renames a key."),
+    on_keys("renamenx", 3, WRITE | FAST, &[key(1, "RW access delete"), key(2, "OW insert")], renamenx, "Renames a key if the new name is free."),
+    on_keys("touch", -2, READONLY | FAST, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.read(key).is_some()), "Marks keys as used."),
+    on_keys("type", 2, READONLY | FAST, INSPECTS, type_of, "Returns the type of a value."),
+    on_keys("unlink", -2, WRITE | FAST, &[every(1, "RM delete")], del, "Deletes keys, as DEL does."),
+    on_stores("flushall", -1, WRITE, Reach::Port, |a, k, r| flush(a, k, r, 0..DATABASES), "Deletes all keys.").in_categories(DANGEROUS).in_group("server"),
+    on_stores("flushdb", -1, WRITE, Reach::Port, |a, k, r| flush(a, k, r, k.database..k.database + 1), "Deletes all keys of the selected database.").in_categories(DANGEROUS).in_group("server"),
+    on_stores("swapdb", 3, WRITE | FAST, Reach::Node, swapdb, "Exchanges two databases.").in_categories(DANGEROUS).in_group("server"),
+]};
+
+const SAME_OBJECT: Error = Error::new("ERR source and destination objects are the same");
+const POLICY_NOTE: &str = "Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
+
+/// Counts the keys for which `visit` returns true.
+fn count(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    visit: fn(&mut Keyspace<'_>, Key<'_>) -> bool,
+) -> Result {
+    let is_counted = |index: &usize| {
+        let key = args.key(*index, keyspace);
+        visit(keyspace, key)
+    };
+    reply.count((1..args.len()).filter(is_counted).count());
+    Ok(())
 }
 
-pub(super) fn object(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[
-        ("encoding", 2, |words| words.on_key(KeyCommand::Object(ObjectField::Encoding))),
-        ("freq", 2, |words| words.on_key(KeyCommand::Object(ObjectField::Frequency))),
-        ("idletime", 2, |words| words.on_key(KeyCommand::Object(ObjectField::IdleTime))),
-        ("refcount", 2, |words| words.on_key(KeyCommand::Object(ObjectField::RefCount))),
-        ("help", 1, |_| local(LocalCommand::Help(help::OBJECT))),
-    ];
-    subcommand(words, "OBJECT", SUBS)
+fn del(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    count(args, keyspace, reply, |keyspace, key| keyspace.remove(key))
 }
 
-/// RENAME, or without `replaces` RENAMENX.
-pub(super) fn rename(words: Words<'_>, replaces: bool) -> Parsed<'_> {
-    let (from, to) = (words.key(1)?, words.key(2)?);
-    let to_database = words.database;
-    Ok(Command::Move(MoveCommand { from, to, to_database, removes: true, replaces, counts: !replaces }))
+fn type_of(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply
+        .resp()
+        .simple(keyspace.inspect(args.key(1, keyspace)).map_or("none", |entry| Type::of(&entry).name()));
+    Ok(())
 }
 
-/// `MOVE key database`.
-pub(super) fn move_key(words: Words<'_>) -> Parsed<'_> {
-    let database = words.database_at(2)?;
-    if database == words.database {
-        return Err(SAME_OBJECT.into());
+fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (from, to) = (args.key(1, keyspace), args.key(2, keyspace));
+    let exists = if from.is(to) { keyspace.exists(from) } else { keyspace.rename(from, to) };
+    exists.then(|| reply.ok()).ok_or(Error::NO_SUCH_KEY)
+}
+
+fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (from, to) = (args.key(1, keyspace), args.key(2, keyspace));
+    if !keyspace.exists(from) {
+        return Err(Error::NO_SUCH_KEY);
     }
-    words.on_key(KeyCommand::Move(database))
+    reply.integer(!keyspace.exists(to) && keyspace.rename(from, to));
+    Ok(())
 }
 
-const SAME_OBJECT: &str = "ERR source and destination objects are the same";
+fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let from = args.key(1, keyspace);
+    let to = from.in_database(args.database(2)?);
+    if from.is(to) {
+        return Err(SAME_OBJECT);
+    }
+    reply.integer(!keyspace.exists(to) && keyspace.rename(from, to));
+    Ok(())
+}
 
 /// `COPY source destination [DB database] [REPLACE]`.
-pub(super) fn copy(words: Words<'_>) -> Parsed<'_> {
-    let (from, to) = (words.key(1)?, words.key(2)?);
-    let (mut to_database, mut replaces) = (words.database, false);
+fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (from, mut to) = (args.key(1, keyspace), args.key(2, keyspace));
+    let mut replaces = false;
     let mut index = 3;
-    while index < words.len() {
-        if words.is(index, "REPLACE") {
+    while index < args.len() {
+        if args.is(index, "REPLACE") {
             replaces = true;
-        } else if words.is(index, "DB") && index + 1 < words.len() {
+        } else if args.is(index, "DB") && index + 1 < args.len() {
             index += 1;
-            to_database = words.database_at(index)?;
+            to = to.in_database(args.database(index)?);
         } else {
-            return Err(RequestError::Syntax);
+            return Err(Error::SYNTAX);
         }
         index += 1;
     }
-    if from == to && to_database == words.database {
-        return Err(SAME_OBJECT.into());
+    if from.is(to) {
+        return Err(SAME_OBJECT);
     }
-    Ok(Command::Move(MoveCommand { from, to, to_database, removes: false, replaces, counts: true }))
+    reply.integer((replaces || !keyspace.exists(to)) && keyspace.copy(from, to));
+    Ok(())
 }
 
-/// Keys that a SCAN looks at by default.
-const COUNT: u64 = 10;
-
-/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
-pub(super) fn scan(words: Words<'_>) -> Parsed<'_> {
-    let cursor = cursor(words.at(1)).ok_or(RequestError::from("ERR invalid cursor"))?;
-    let (core, slot, cursor) = split_cursor(cursor);
-    let mut page =
-        ScanPage { database: words.database, slot, cursor, count: COUNT, pattern: None, is_empty: false };
-    for index in (2..words.len()).step_by(2) {
-        if index + 1 >= words.len() {
-            return Err(RequestError::Syntax);
-        }
-        if words.is(index, "COUNT") {
-            let count = u64::try_from(words.integer(index + 1)?).unwrap_or(0);
-            if count == 0 {
-                return Err(RequestError::Syntax);
-            }
-            page.count = count;
-        } else if words.is(index, "MATCH") {
-            page.pattern = Some(words.at(index + 1).into());
-        } else if words.is(index, "TYPE") {
-            page.is_empty = !words.is(index + 1, "STRING");
-        } else {
-            return Err(RequestError::Syntax);
-        }
+/// The keys are gone at once, and their memory is freed in steps, with SYNC as with ASYNC.
+fn flush(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    databases: core::ops::Range<u8>,
+) -> Result {
+    if args.len() > 1 + usize::from(args.is(1, "SYNC") || args.is(1, "ASYNC")) {
+        return Err(Error::SYNTAX);
     }
-    // No core has the last number: a cursor that was made up gets an empty page.
-    let core = u16::try_from(core).unwrap_or(u16::MAX);
-    Ok(Command::AllKeys(Work::Scan(page), Combine::Page { core, cores: 0, next: 0, keys: Vec::new() }))
+    databases.for_each(|database| keyspace.flush(database));
+    reply.ok();
+    Ok(())
 }
 
-/// As `strtoul` reads it, which Redis uses: a sign is ignored, an empty word is 0, too many digits are an error.
-fn cursor(text: &[u8]) -> Option<u64> {
-    let (negative, digits) = match text {
-        [] => return Some(0),
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        digits => (false, digits),
+fn swapdb(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    for (index, error) in [(1, "ERR invalid first DB index"), (2, "ERR invalid second DB index")] {
+        args.integer(index).ok().and_then(|number| i32::try_from(number).ok()).ok_or(error)?;
+    }
+    let (one, other) = (args.database(1)?, args.database(2)?);
+    if one != other {
+        keyspace.swap(one, other);
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Replies with a number about a key, or with null if the key does not exist.
+pub(super) fn describe_entry(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    describe: impl FnOnce(&Entry<'_>) -> Result<i64>,
+) -> Result {
+    match keyspace.peek(args.key(1, keyspace)) {
+        Some(entry) => reply.integer(describe(&entry)?),
+        None => reply.null(),
+    }
+    Ok(())
+}
+
+fn frequency(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let now = keyspace.now;
+    let untracked = || {
+        format!("ERR An LFU maxmemory policy is not selected, access frequency not tracked. {POLICY_NOTE}")
     };
-    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    let number = digits
-        .iter()
-        .try_fold(0_u64, |number, digit| number.checked_mul(10)?.checked_add(u64::from(digit - b'0')))?;
-    Some(if negative { number.wrapping_neg() } else { number })
+    describe_entry(args, keyspace, reply, |entry| Ok(entry.frequency(now).ok_or_else(untracked)?.into()))
 }
 
-/// EXPIRE and its like. An expiry that is past is allowed, and removes the key.
-pub(super) fn expire<'r>(words: Words<'r>, unit: ExpiryUnit, name: &'static str) -> Parsed<'r> {
-    let condition = expire_condition(&words)?;
-    words.on_key(KeyCommand::Expire { at_ms: words.at_ms(2, unit, name)?, condition })
-}
-
-fn expire_condition(words: &Words<'_>) -> Result<ExpireCondition, RequestError> {
-    let mut condition = ExpireCondition::default();
-    for index in 3..words.len() {
-        if words.is(index, "NX") {
-            condition.absent = true;
-        } else if words.is(index, "XX") {
-            condition.present = true;
-        } else if words.is(index, "GT") {
-            condition.later = true;
-        } else if words.is(index, "LT") {
-            condition.earlier = true;
-        } else {
-            return Err(format!("ERR Unsupported option {}", shown(words.at(index))).into());
+fn idle_time(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let now = keyspace.now;
+    describe_entry(args, keyspace, reply, |entry| match entry.frequency(now) {
+        Some(_) => {
+            Err(format!("ERR An LFU maxmemory policy is selected, idle time not tracked. {POLICY_NOTE}")
+                .into())
         }
-    }
-    if condition.absent && (condition.present || condition.later || condition.earlier) {
-        return Err("ERR NX and XX, GT or LT options at the same time are not compatible".into());
-    }
-    if condition.later && condition.earlier {
-        return Err("ERR GT and LT options at the same time are not compatible".into());
-    }
-    Ok(condition)
+        None => Ok(entry.idle_seconds(now).into()),
+    })
+}
+
+fn reference_count(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    /// Redis shares one object among all keys that have one of these integers.
+    const SHARED: core::ops::Range<i64> = 0..10_000;
+    describe_entry(args, keyspace, reply, |entry| {
+        let number = wire::resp::integer(entry.as_bytes()).filter(|_| Type::of(entry) == Type::String);
+        Ok(if number.is_some_and(|number| SHARED.contains(&number)) { i32::MAX.into() } else { 1 })
+    })
+}
+
+fn encoding(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    /// The longest string that Redis stores together with its header.
+    const EMBEDDED_MAX: usize = 44;
+    let name = keyspace.peek(args.key(1, keyspace)).map(|entry| match ValueRef::of(&entry) {
+        ValueRef::String(value) if wire::resp::integer(value.as_bytes()).is_some() => "int",
+        ValueRef::String(value) if value.as_bytes().len() <= EMBEDDED_MAX => "embstr",
+        ValueRef::String(_) => "raw",
+        ValueRef::Hash(HashRef::Table(_)) => "hashtable",
+        ValueRef::Hash(hash) if hash.next_expiry().is_some() => "listpackex",
+        ValueRef::Hash(_) | ValueRef::List(ListRef::Packed(_)) => "listpack",
+        ValueRef::List(ListRef::Chunked(_)) => "quicklist",
+    });
+    reply.optional(name.map(str::as_bytes));
+    Ok(())
 }

@@ -1,182 +1,165 @@
-//! The commands about the server: INFO, CONFIG, SLOWLOG, SAVE, SHUTDOWN and their like. Those about replicas reply as a
-//! server that has none.
+//! The commands about the server: INFO, CONFIG, SLOWLOG, SAVE, SHUTDOWN and others. Those about replicas reply as a server that has
+//! none.
 
-use super::{Command, FixedReply, LocalCommand, Parsed, Subcommand, Words, help, local, shown, subcommand};
-use crate::keyspace::key_command::{KeyCommand, ObjectField};
-use crate::message::{CoreQuery, Work};
-use crate::multi_core::combined_reply::Combine;
-use crate::persistence::snapshot::SnapshotRequest;
-use crate::protocol::errors::RequestError;
-use crate::stats::info::InfoSections;
-use crate::stats::latency::LatencyQuery;
+use crate::commands::args::Args;
+use crate::commands::help;
+use crate::commands::keys::{INSPECTS_SECOND, describe_entry};
+use crate::commands::row::*;
+use crate::commands::server_command::{
+    FixedReply, InfoSections, LatencyQuery, Query, ServerCommand, SnapshotRequest,
+};
+use crate::keyspace::Keyspace;
+use crate::protocol::errors::{Error, Result, shown};
+use crate::protocol::reply::Reply;
 
-/// FLUSHALL and FLUSHDB [SYNC | ASYNC]. The keys are gone when the reply is sent in any case.
-pub(super) fn flush(words: Words<'_>, database: Option<u8>) -> Parsed<'_> {
-    match words.len() {
-        1 => {}
-        2 if words.is(1, "SYNC") || words.is(1, "ASYNC") => {}
-        _ => return Err(RequestError::Syntax),
-    }
-    Ok(Command::AllKeys(Work::Flush(database), Combine::Ok))
+const ANY_STATE: Flags = LOADING | STALE;
+const OPERATOR: Flags = ADMIN | NOSCRIPT | LOADING | STALE;
+const SNAPSHOT: Flags = ADMIN | NOSCRIPT | NO_ASYNC_LOADING;
+const CONNECTION: &[&str] = &["connection"];
+const DANGEROUS: &[&str] = &["admin", "dangerous"];
+const HELP: &str = "Lists the subcommands.";
+const NO_ISSUES: &str = "Sam, I detected no issues in this instance: what keys, values and connections take is counted \
+                         exactly, and nothing else grows.\n";
+
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family { group: "server", categories: &[], commands: &[
+    container("acl", "Inspects users."),
+    on_server("acl|whoami", 2, NOSCRIPT | ANY_STATE, |_| Ok(ServerCommand::WhoAmI), "Returns the user of the connection."),
+    on_server("bgrewriteaof", 1, SNAPSHOT, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::BgRewriteAof)), "Starts a snapshot, which replaces the log before it."),
+    on_server("bgsave", -1, SNAPSHOT, bgsave, "Starts a snapshot."),
+    on_server("command", -1, ANY_STATE, describe, "Describes all commands.").in_categories(CONNECTION),
+    on_server("command|count", 2, ANY_STATE, describe, "Returns the number of commands.").in_categories(CONNECTION),
+    on_server("command|docs", -2, ANY_STATE, describe, "Returns the summaries of commands.").in_categories(CONNECTION),
+    on_server("command|getkeys", -3, ANY_STATE, describe, "Returns the keys of a request.").in_categories(CONNECTION),
+    on_server("command|getkeysandflags", -3, ANY_STATE, describe, "Returns the keys of a request and how it uses them.").in_categories(CONNECTION),
+    on_server("command|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::COMMAND)), HELP).in_categories(CONNECTION),
+    on_server("command|info", -2, ANY_STATE, describe, "Describes commands.").in_categories(CONNECTION),
+    on_server("command|list", -2, ANY_STATE, list, "Returns the names of commands.").in_categories(CONNECTION),
+    container("config", "Reads and changes parameters."),
+    on_server("config|get", -3, OPERATOR, |args| Ok(ServerCommand::ConfigGet(args)), "Returns the values of parameters."),
+    on_server("config|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::CONFIG)), HELP),
+    on_server("config|resetstat", 2, OPERATOR, |_| query(Query::ResetStats), "Resets the counters of INFO."),
+    on_server("config|rewrite", 2, OPERATOR, |_| Err("ERR CONFIG REWRITE is not supported: edit the configuration file".into()), "Is refused."),
+    on_server("config|set", -4, OPERATOR, config_set, "Changes parameters until the next start or reload."),
+    on_server("debug", -2, OPERATOR, debug, "Is refused."),
+    on_server("info", -1, ANY_STATE, info, "Returns the state and the counters of the server.").in_categories(&["dangerous"]),
+    on_server("lastsave", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::LastSave), "Returns the Unix time of the last snapshot, or else of the start.").in_categories(DANGEROUS),
+    container("latency", "Inspects slow events."),
+    on_server("latency|doctor", 2, OPERATOR, |args| query(Query::Latency(LatencyQuery::Doctor { threshold_ms: args.limits.latency_ms })), "Returns a report about slow events."),
+    on_server("latency|graph", 3, OPERATOR, |args| query(Query::Latency(LatencyQuery::Graph(shown(args.at(1))))), "Draws the samples of an event."),
+    on_server("latency|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::LATENCY)), HELP),
+    on_server("latency|histogram", -2, OPERATOR, |_| fixed(FixedReply::EmptyMap), "Returns an empty map."),
+    on_server("latency|history", 3, OPERATOR, |args| query(Query::Latency(LatencyQuery::History(shown(args.at(1))))), "Returns the samples of an event."),
+    on_server("latency|latest", 2, OPERATOR, |_| query(Query::Latency(LatencyQuery::Latest)), "Returns the latest sample of each event."),
+    on_server("latency|reset", -2, OPERATOR, latency_reset, "Removes samples."),
+    container("memory", "Inspects memory."),
+    on_server("memory|doctor", 2, 0, |_| fixed(FixedReply::Text(NO_ISSUES)), "Returns a fixed text."),
+    on_server("memory|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::MEMORY)), HELP),
+    on_server("memory|malloc-stats", 2, 0, |_| fixed(FixedReply::Text("Stats not supported for the current allocator")), "Returns a fixed text."),
+    on_server("memory|purge", 2, 0, |_| Ok(ServerCommand::Ok), "Has no effect."),
+    on_server("memory|stats", 2, 0, |_| query(Query::MemoryStats), "Returns the memory of keys and of clients."),
+    on_keys("memory|usage", -3, READONLY, INSPECTS_SECOND, memory_usage, "Returns the bytes that a key and its value use."),
+    container("module", "Inspects modules."),
+    on_server("module|list", 2, ADMIN | NOSCRIPT, |_| fixed(FixedReply::EmptyArray), "Returns an empty list."),
+    on_server("replicaof", 3, SNAPSHOT | STALE, replicaof, "Accepts only NO ONE."),
+    on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| Ok(ServerCommand::Role), "Reports a master without replicas.").in_categories(DANGEROUS),
+    on_server("save", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::Save)), "Writes a snapshot and waits for it, while other clients are served."),
+    on_server("shutdown", -1, OPERATOR | NO_MULTI | ALLOW_BUSY, shutdown, "Stops the server."),
+    on_server("slaveof", 3, SNAPSHOT | STALE, replicaof, "Accepts only NO ONE."),
+    container("slowlog", "Inspects slow commands."),
+    on_server("slowlog|get", -2, ADMIN | ANY_STATE, slowlog_get, "Returns the newest entries."),
+    on_server("slowlog|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::SLOWLOG)), HELP),
+    on_server("slowlog|len", 2, ADMIN | ANY_STATE, |_| query(Query::SlowlogLen), "Returns the number of entries."),
+    on_server("slowlog|reset", 2, ADMIN | ANY_STATE, |_| query(Query::ResetSlowlog), "Removes all entries."),
+    on_server("time", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::Time), "Returns the time of the server."),
+    on_server("wait", 3, NOSCRIPT, wait, "Returns 0, because there are no replicas.").in_categories(CONNECTION).in_group("generic"),
+]};
+
+fn query(query: Query) -> Result<ServerCommand<'static>> {
+    Ok(ServerCommand::Query(query))
 }
 
 /// Sections that one INFO may name. There are fewer; this bounds the memory of a request.
 const SECTIONS_MAX: usize = 64;
 
-pub(super) fn info(words: Words<'_>) -> Parsed<'_> {
+fn info(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let names: Vec<String> =
-        words.from(1).take(SECTIONS_MAX).map(|name| shown(name).to_ascii_lowercase()).collect();
+        args.from(1).take(SECTIONS_MAX).map(|name| shown(name).to_ascii_lowercase()).collect();
     let is_all = |name: &String| matches!(name.as_str(), "all" | "everything");
     let sections = match () {
         () if names.is_empty() => InfoSections::Default,
         () if names.iter().any(is_all) => InfoSections::All,
         () => InfoSections::Named(names),
     };
-    Ok(Command::EveryCore(
-        CoreQuery::Stats,
-        Combine::Info { sections, server: Box::default(), cores: Vec::new() },
-    ))
+    query(Query::Info(sections))
 }
 
-pub(super) fn command(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[
-        ("count", 1, describe),
-        ("docs", -1, describe),
-        ("info", -1, describe),
-        ("list", -1, list),
-        ("getkeys", -3, describe),
-        ("getkeysandflags", -3, describe),
-        ("help", 1, |_| local(LocalCommand::Help(help::COMMAND))),
-    ];
-    if words.len() == 1 {
-        return describe(words);
-    }
-    subcommand(words, "COMMAND", SUBS)
+fn describe(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    Ok(ServerCommand::Describe(args))
 }
 
-fn describe(words: Words<'_>) -> Parsed<'_> {
-    local(LocalCommand::Describe(words))
-}
-
-fn fixed(reply: FixedReply) -> Parsed<'static> {
-    local(LocalCommand::Fixed(reply))
+fn fixed(reply: FixedReply) -> Result<ServerCommand<'static>> {
+    Ok(ServerCommand::Fixed(reply))
 }
 
 /// COMMAND LIST [FILTERBY PATTERN pattern | ACLCAT category | MODULE name].
-fn list(words: Words<'_>) -> Parsed<'_> {
+fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let filters = ["PATTERN", "ACLCAT", "MODULE"];
-    match words.len() {
-        1 => describe(words),
-        4 if words.is(1, "FILTERBY") && filters.iter().any(|filter| words.is(2, filter)) => describe(words),
-        _ => Err(RequestError::Syntax),
+    match args.len() {
+        1 => describe(args),
+        4 if args.is(1, "FILTERBY") && filters.iter().any(|filter| args.is(2, filter)) => describe(args),
+        _ => Err(Error::SYNTAX),
     }
-}
-
-pub(super) fn config(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[
-        ("get", -2, |words| local(LocalCommand::ConfigGet(words))),
-        ("set", -3, config_set),
-        ("resetstat", 1, |_| Ok(Command::EveryCore(CoreQuery::ResetStats, Combine::Ok))),
-        ("rewrite", 1, |_| Err("ERR CONFIG REWRITE is not supported: edit the configuration file".into())),
-        ("help", 1, |_| local(LocalCommand::Help(help::CONFIG))),
-    ];
-    subcommand(words, "CONFIG", SUBS)
 }
 
 /// CONFIG SET name value …: all or none.
-fn config_set(words: Words<'_>) -> Parsed<'_> {
-    if words.len().is_multiple_of(2) {
-        return Err(RequestError::Arity("config|set".into()));
+fn config_set(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    if args.len().is_multiple_of(2) {
+        return Err(Error::arity("config|set"));
     }
-    local(LocalCommand::ConfigSet(words))
-}
-
-pub(super) fn memory(words: Words<'_>) -> Parsed<'_> {
-    const NO_ISSUES: &str = "Sam, I detected no issues in this instance: what keys, values and connections take is counted \
-                        exactly, and nothing else grows.\n";
-    const SUBS: &[Subcommand] = &[
-        ("usage", -2, memory_usage),
-        ("stats", 1, |_| Ok(Command::EveryCore(CoreQuery::Stats, Combine::Memory(Vec::new())))),
-        ("doctor", 1, |_| fixed(FixedReply::Text(NO_ISSUES))),
-        ("purge", 1, |_| local(LocalCommand::Ok)),
-        ("malloc-stats", 1, |_| fixed(FixedReply::Text("Stats not supported for the current allocator"))),
-        ("help", 1, |_| local(LocalCommand::Help(help::MEMORY))),
-    ];
-    subcommand(words, "MEMORY", SUBS)
-}
-
-/// MEMORY USAGE key [SAMPLES count]. No value is nested, so none is sampled.
-fn memory_usage(words: Words<'_>) -> Parsed<'_> {
-    for index in (2..words.len()).step_by(2) {
-        if !words.is(index, "SAMPLES") || index + 1 == words.len() || words.integer(index + 1)? < 0 {
-            return Err(RequestError::Syntax);
-        }
-    }
-    words.on_key(KeyCommand::Object(ObjectField::MemoryUsage))
+    Ok(ServerCommand::ConfigSet(args))
 }
 
 /// Entries that SLOWLOG GET shows by default.
 const SLOWLOG_COUNT: u32 = 10;
 
-pub(super) fn slowlog(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[
-        ("get", -1, slowlog_get),
-        ("len", 1, slowlog_len),
-        ("reset", 1, |_| Ok(Command::EveryCore(CoreQuery::ResetSlowlog, Combine::Ok))),
-        ("help", 1, |_| local(LocalCommand::Help(help::SLOWLOG))),
-    ];
-    subcommand(words, "SLOWLOG", SUBS)
-}
-
-fn slowlog_get(words: Words<'_>) -> Parsed<'_> {
-    let count = match words.len() {
+fn slowlog_get(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let count = match args.len() {
         1 => SLOWLOG_COUNT,
-        2 => match words.integer(1) {
-            Ok(-1) => words.limits.slow_max,
-            Ok(count) if count >= 0 => u32::try_from(count).unwrap_or(u32::MAX).min(words.limits.slow_max),
+        2 => match args.integer(1) {
+            Ok(-1) => args.limits.slow_max,
+            Ok(count) if count >= 0 => u32::try_from(count).unwrap_or(u32::MAX).min(args.limits.slow_max),
             Ok(_) | Err(_) => return Err("ERR count should be greater than or equal to -1".into()),
         },
-        _ => return Err(unknown_subcommand(&words, "SLOWLOG")),
+        _ => return Err(unknown_subcommand(&args, "SLOWLOG")),
     };
-    Ok(Command::EveryCore(CoreQuery::Slowlog(count), Combine::Slowlog(Vec::new(), count)))
+    query(Query::Slowlog(count))
 }
 
-fn slowlog_len(words: Words<'_>) -> Parsed<'_> {
-    Ok(Command::EveryCore(CoreQuery::SlowlogLen, Combine::SumUpTo(0, words.limits.slow_max)))
-}
-
-/// The error for a subcommand with too many words.
-fn unknown_subcommand(words: &Words<'_>, container: &str) -> RequestError {
-    let name = String::from_utf8_lossy(words.at(0));
+/// The error for a subcommand with too many arguments.
+fn unknown_subcommand(args: &Args<'_>, container: &str) -> Error {
+    let name = String::from_utf8_lossy(args.at(0));
     format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.").into()
-}
-
-pub(super) fn latency(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[
-        ("latest", 1, |_| latency_query(LatencyQuery::Latest)),
-        ("history", 2, |words| latency_query(LatencyQuery::History(shown(words.at(1))))),
-        ("reset", -1, latency_reset),
-        ("doctor", 1, |words| latency_query(LatencyQuery::Doctor { threshold_ms: words.limits.latency_ms })),
-        ("graph", 2, |words| latency_query(LatencyQuery::Graph(shown(words.at(1))))),
-        ("histogram", -1, |_| fixed(FixedReply::EmptyMap)),
-        ("help", 1, |_| local(LocalCommand::Help(help::LATENCY))),
-    ];
-    subcommand(words, "LATENCY", SUBS)
-}
-
-fn latency_query(query: LatencyQuery) -> Parsed<'static> {
-    Ok(Command::EveryCore(CoreQuery::Latency, Combine::Latency(query, Vec::new())))
-}
-
-fn latency_reset(words: Words<'_>) -> Parsed<'_> {
-    let named = words.from(1).take(EVENTS_MAX).map(shown).collect();
-    Ok(Command::EveryCore(CoreQuery::ResetLatency(named), Combine::Latency(LatencyQuery::Reset, Vec::new())))
 }
 
 /// Kinds of events that one LATENCY RESET may name. There are fewer.
 const EVENTS_MAX: usize = 64;
 
-pub(super) fn debug(_: Words<'_>) -> Parsed<'_> {
+fn latency_reset(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    query(Query::Latency(LatencyQuery::Reset(args.from(1).take(EVENTS_MAX).map(shown).collect())))
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`. The size of a collection is known, so nothing is sampled.
+fn memory_usage(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    for index in (2..args.len()).step_by(2) {
+        if !args.is(index, "SAMPLES") || index + 1 == args.len() || args.integer(index + 1)? < 0 {
+            return Err(Error::SYNTAX);
+        }
+    }
+    describe_entry(args, keyspace, reply, |entry| Ok(entry.cost() as i64))
+}
+
+fn debug(_: Args<'_>) -> Result<ServerCommand<'_>> {
     Err(
         "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a \
          local connection, otherwise you need to set this option in the configuration file, and then restart the \
@@ -187,71 +170,47 @@ pub(super) fn debug(_: Words<'_>) -> Parsed<'_> {
 
 /// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] | ABORT`. Every form finishes requests and stores what the durability
 /// requires; SAVE makes a snapshot first, so that the next start is short.
-pub(super) fn shutdown(words: Words<'_>) -> Parsed<'_> {
+fn shutdown(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let (mut saves, mut is_nosave, mut aborts, mut others) = (false, false, false, false);
-    for index in 1..words.len() {
+    for index in 1..args.len() {
         match () {
-            () if words.is(index, "SAVE") && !is_nosave => saves = true,
-            () if words.is(index, "NOSAVE") && !saves => is_nosave = true,
-            () if words.is(index, "NOW") || words.is(index, "FORCE") => others = true,
-            () if words.is(index, "ABORT") => aborts = true,
-            () => return Err(RequestError::Syntax),
+            () if args.is(index, "SAVE") && !is_nosave => saves = true,
+            () if args.is(index, "NOSAVE") && !saves => is_nosave = true,
+            () if args.is(index, "NOW") || args.is(index, "FORCE") => others = true,
+            () if args.is(index, "ABORT") => aborts = true,
+            () => return Err(Error::SYNTAX),
         }
     }
     match (aborts, saves || is_nosave || others) {
-        (true, true) => Err(RequestError::Syntax),
+        (true, true) => Err(Error::SYNTAX),
         (true, false) => Err("ERR No shutdown in progress.".into()),
-        (false, _) => local(LocalCommand::Shutdown { saves: (saves || is_nosave).then_some(saves) }),
+        (false, _) => Ok(ServerCommand::Shutdown { saves: (saves || is_nosave).then_some(saves) }),
     }
 }
 
 /// WAIT count timeout: there are no replicas to wait for.
-pub(super) fn wait(words: Words<'_>) -> Parsed<'_> {
-    words.integer(1)?;
-    match words.integer(2) {
+fn wait(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    args.integer(1)?;
+    match args.integer(2) {
         Err(_) => Err("ERR timeout is not an integer or out of range".into()),
         Ok(timeout) if timeout < 0 => Err("ERR timeout is negative".into()),
         Ok(_) => fixed(FixedReply::Integer(0)),
     }
 }
 
-pub(super) fn bgsave(words: Words<'_>) -> Parsed<'_> {
-    let is_scheduled = match words.len() {
+fn bgsave(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let is_scheduled = match args.len() {
         1 => false,
-        2 if words.is(1, "SCHEDULE") => true,
-        _ => return Err(RequestError::Syntax),
+        2 if args.is(1, "SCHEDULE") => true,
+        _ => return Err(Error::SYNTAX),
     };
-    local(LocalCommand::Snapshot(SnapshotRequest::BgSave { is_scheduled }))
-}
-
-pub(super) fn swapdb(words: Words<'_>) -> Parsed<'_> {
-    for (index, error) in [(1, "ERR invalid first DB index"), (2, "ERR invalid second DB index")] {
-        words
-            .integer(index)
-            .ok()
-            .and_then(|number| i32::try_from(number).ok())
-            .ok_or(RequestError::from(error))?;
-    }
-    match (words.database_at(1)?, words.database_at(2)?) {
-        (one, other) if one == other => local(LocalCommand::Ok),
-        (one, other) => Ok(Command::AllKeys(Work::SwapDatabases(one, other), Combine::Ok)),
-    }
+    Ok(ServerCommand::Snapshot(SnapshotRequest::BgSave { is_scheduled }))
 }
 
 /// REPLICAOF and SLAVEOF: this server is no replica, and cannot become one.
-pub(super) fn replicaof(words: Words<'_>) -> Parsed<'_> {
-    if words.is(1, "NO") && words.is(2, "ONE") {
-        return local(LocalCommand::Ok);
+fn replicaof(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    if args.is(1, "NO") && args.is(2, "ONE") {
+        return Ok(ServerCommand::Ok);
     }
     Err("ERR REPLICAOF not allowed in cluster mode.".into())
-}
-
-pub(super) fn module(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[("list", 1, |_| fixed(FixedReply::EmptyArray))];
-    subcommand(words, "MODULE", SUBS)
-}
-
-pub(super) fn acl(words: Words<'_>) -> Parsed<'_> {
-    const SUBS: &[Subcommand] = &[("whoami", 1, |_| local(LocalCommand::WhoAmI))];
-    subcommand(words, "ACL", SUBS)
 }

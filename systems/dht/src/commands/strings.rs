@@ -1,160 +1,290 @@
-//! The commands on strings: GET, SET, MGET, INCR and their like.
+//! The commands on strings and counters.
 
-use super::{Command, Parsed, Words};
-use crate::keyspace::key_command::{GetExExpiry, KeyCommand, SetCondition, SetExpiry, SetOptions, SetReply};
-use crate::keyspace::long_double::LongDouble;
-use crate::multi_core::combined_reply::Combine;
-use crate::protocol::errors::{ExecutionError, RequestError};
-use crate::protocol::reply::ReplyMessage;
+use crate::commands::args::{Args, MILLIS, SECONDS, TimeUnit};
+use crate::commands::row::*;
+use crate::commands::set_options::{self, COMPARISONS, Condition, SetOptions, Syntax};
+use crate::keyspace::{Keyspace, expiry_at};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::ValueRef;
+use crate::values::long_double::LongDouble;
+use machine::blob::BLOB_MIN;
+use state::{Expiry, Value, View};
 
-pub(super) fn decrby(words: Words<'_>) -> Parsed<'_> {
-    match words.integer(2)?.checked_neg() {
-        Some(number) => words.on_key(KeyCommand::IncrBy(number)),
-        None => Err("ERR decrement would overflow".into()),
-    }
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family { group: "string", categories: &["string"], commands: &[
+    on_keys("append", 3, WRITE | DENYOOM | FAST, INSERTS, append, "Appends bytes to a string."),
+    on_keys("decr", 2, WRITE | DENYOOM | FAST, READS_AND_UPDATES, |a, k, r| increment(a, k, r, -1), "Subtracts one from an integer."),
+    on_keys("decrby", 3, WRITE | DENYOOM | FAST, READS_AND_UPDATES, decrby, "Subtracts a number from an integer."),
+    on_keys("delex", -2, WRITE | FAST, DELETES, delex, "Deletes a key if its value or its digest meets a condition."),
+    on_keys("delifeq", 3, WRITE | FAST, &[key(1, "RM access delete")], delifeq, "Deletes a key if it has the given value."),
+    on_keys("digest", 2, READONLY | FAST, READS, digest, "Returns the XXH3 hash of a string."),
+    on_keys("get", 2, READONLY | FAST, READS, get, "Returns a string."),
+    on_keys("getdel", 2, WRITE | FAST, READS_AND_DELETES, getdel, "Returns a string and deletes its key."),
+    on_keys("getex", -2, WRITE | FAST, READS_AND_UPDATES, getex, "Returns a string and changes its expiry."),
+    on_keys("getrange", 4, READONLY, READS, getrange, "Returns a part of a string."),
+    on_keys("getset", 3, WRITE | DENYOOM | FAST, READS_AND_UPDATES, getset, "Stores a string and returns the previous one."),
+    on_keys("incr", 2, WRITE | DENYOOM | FAST, READS_AND_UPDATES, |a, k, r| increment(a, k, r, 1), "Adds one to an integer."),
+    on_keys("incrby", 3, WRITE | DENYOOM | FAST, READS_AND_UPDATES, |a, k, r| increment(a, k, r, a.integer(2)?), "Adds a number to an integer."),
+    on_keys("incrbyfloat", 3, WRITE | DENYOOM | FAST, READS_AND_UPDATES, incrbyfloat, "Adds to a floating-point number."),
+    on_keys("mget", -2, READONLY | FAST, &[every(1, "RO access")], mget, "Returns several strings."),
+    on_keys("mset", -3, WRITE | DENYOOM, &[every(2, "OW update")], mset, "Stores several strings."),
+    on_keys("msetex", -4, WRITE | DENYOOM, &[counted(2, "OW update")], msetex, "Stores several strings with one expiry and one condition."),
+    on_keys("msetnx", -3, WRITE | DENYOOM, &[every(2, "OW insert")], msetnx, "Stores several strings if none of the keys exists."),
+    on_keys("psetex", 4, WRITE | DENYOOM, OVERWRITES, |a, k, r| set_expiring(a, k, r, MILLIS), "Stores a string that expires after some milliseconds."),
+    on_keys("set", -3, WRITE | DENYOOM, &[key(1, "RW access update variable_flags")], set, "Stores a string, with an optional condition and expiry."),
+    on_keys("setex", 4, WRITE | DENYOOM, OVERWRITES, |a, k, r| set_expiring(a, k, r, SECONDS), "Stores a string that expires after some seconds."),
+    on_keys("setnx", 3, WRITE | DENYOOM | FAST, &[key(1, "OW insert")], msetnx, "Stores a string if the key does not exist."),
+    on_keys("setrange", 4, WRITE | DENYOOM, UPDATES, setrange, "Overwrites a part of a string."),
+    on_keys("strlen", 2, READONLY | FAST, INSPECTS, strlen, "Returns the length of a string."),
+    on_keys("substr", 4, READONLY, READS, getrange, "Returns a part of a string, as GETRANGE does."),
+]};
+
+fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.value(keyspace.string(args.key(1, keyspace))?);
+    Ok(())
 }
 
-pub(super) fn incrbyfloat(words: Words<'_>) -> Parsed<'_> {
-    let Some(number) = LongDouble::parse(words.at(2)) else {
-        return Err(ExecutionError::NotAFloat.text().into());
+fn set(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    if args.len() > 3 {
+        return set_with_options(args, keyspace, reply);
+    }
+    keyspace.set_string(args.key(1, keyspace), args.value(2), Expiry::Never);
+    reply.ok();
+    Ok(())
+}
+
+fn set_with_options(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    let options = SetOptions::parse(args, 3, Syntax::Set)?;
+    let expiry = options.expiry(args, keyspace.now_ms())?.unwrap_or(Expiry::Never);
+    if options.returns_old {
+        reply.value(keyspace.string(key)?);
+    }
+    let is_allowed = match options.condition {
+        None => true,
+        Some((Condition::Absent, _)) => !keyspace.exists(key),
+        Some((Condition::Present, _)) => keyspace.exists(key),
+        Some((Condition::Compare(comparison), index)) => match keyspace.string_for_update(key)? {
+            Some(value) => comparison.holds(value, args.at(index))?,
+            None => !comparison.wants_equal,
+        },
     };
-    words.on_key(KeyCommand::IncrByFloat(number))
+    if is_allowed {
+        keyspace.set_string(key, args.value(2), expiry);
+    }
+    match (options.returns_old, is_allowed) {
+        (true, _) => {}
+        (false, true) => reply.ok(),
+        (false, false) => reply.null(),
+    }
+    Ok(())
 }
 
-pub(super) fn getrange(words: Words<'_>) -> Parsed<'_> {
-    words.on_key(KeyCommand::GetRange { start: words.integer(2)?, end: words.integer(3)? })
+fn set_expiring(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    unit: TimeUnit,
+) -> Result {
+    let expiry = expiry_at(args.positive_time_ms(2, unit, keyspace.now_ms())?);
+    keyspace.set_string(args.key(1, keyspace), args.value(3), Expiry::At(expiry));
+    reply.ok();
+    Ok(())
 }
 
-pub(super) fn setrange(words: Words<'_>) -> Parsed<'_> {
-    let Ok(offset) = u64::try_from(words.integer(2)?) else {
-        return Err("ERR offset is out of range".into());
+fn getset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    get(args, keyspace, reply)?;
+    keyspace.set_string(args.key(1, keyspace), args.value(2), Expiry::Never);
+    Ok(())
+}
+
+fn getdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    get(args, keyspace, reply)?;
+    keyspace.remove(args.key(1, keyspace));
+    Ok(())
+}
+
+fn getex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    let options = SetOptions::parse(args, 2, Syntax::GetEx)?;
+    get(args, keyspace, reply)?;
+    // As in Redis, a wrong time is an error only if the key exists.
+    let Some(old_expiry) = keyspace.peek(key).map(|entry| entry.expiry) else { return Ok(()) };
+    match options.expiry(args, keyspace.now_ms())? {
+        Some(Expiry::At(expiry)) => keyspace.set_expiry(key, Some(expiry)),
+        Some(Expiry::Never) if old_expiry.is_some() => keyspace.set_expiry(key, None),
+        Some(Expiry::Never | Expiry::Keep) | None => {}
+    }
+    Ok(())
+}
+
+fn delex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    let is_allowed = match args.len() {
+        2 => true,
+        4 => match keyspace.string_for_update(key) {
+            Ok(None) => false,
+            Ok(Some(value)) => {
+                let comparison = args
+                    .choice(2, COMPARISONS)
+                    .ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
+                comparison.holds(value, args.at(3))?
+            }
+            Err(_) => return Err("ERR Key should be of string type if conditions are specified".into()),
+        },
+        _ => return Err(args.wrong_arity()),
     };
-    words.on_key_with(KeyCommand::SetRange(offset), 3)
+    reply.integer(is_allowed && keyspace.remove(key));
+    Ok(())
 }
 
-pub(super) fn getset(words: Words<'_>) -> Parsed<'_> {
-    words.on_key_with(KeyCommand::Set(SetOptions { reply: SetReply::OldValue, ..SetOptions::default() }), 2)
+fn delifeq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    reply.integer(keyspace.string_for_update(key)? == Some(args.at(2)) && keyspace.remove(key));
+    Ok(())
 }
 
-/// SETEX and PSETEX key time value.
-pub(super) fn set_for<'r>(words: Words<'r>, unit: ExpiryUnit, name: &'static str) -> Parsed<'r> {
-    let expiry = SetExpiry::At(unit.expiry(&words, 2, name)?);
-    words.on_key_with(KeyCommand::Set(SetOptions { expiry, ..SetOptions::default() }), 3)
+fn digest(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let digest = keyspace.string(args.key(1, keyspace))?.map(|value| set_options::digest(value.as_bytes()));
+    reply.optional(digest.as_ref().map(String::as_bytes));
+    Ok(())
 }
 
-/// `GETEX key [PERSIST | EX s | PX ms | EXAT s | PXAT ms]`. The owner of the key reports a wrong number, because Redis
-/// looks for the key first.
-pub(super) fn getex(words: Words<'_>) -> Parsed<'_> {
-    let mut expiry = GetExExpiry::Unchanged;
-    let mut given = None;
-    let mut index = 2;
-    while index < words.len() {
-        if words.is(index, "PERSIST") && given.is_none() {
-            expiry = GetExExpiry::Never;
-        } else if let Some(unit) = ExpiryUnit::of(&words, index)
-            && expiry == GetExExpiry::Unchanged
-            && given.is_none_or(|(before, _)| before == unit)
-            && index + 1 < words.len()
-        {
-            index += 1;
-            given = Some((unit, index));
-        } else {
-            return Err(RequestError::Syntax);
+fn mget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.array(args.len() - 1);
+    for index in 1..args.len() {
+        match keyspace.read(args.key(index, keyspace)) {
+            Some(ValueRef::String(value)) => reply.value(Some(value)),
+            Some(_) | None => reply.null(),
         }
-        index += 1;
+        reply.check_length(args.limits.reply_max)?;
     }
-    if let Some((unit, index)) = given {
-        expiry = match unit.expiry(&words, index, "getex") {
-            Ok(at_ms) => GetExExpiry::At(at_ms),
-            Err(RequestError::NotAnInteger) => GetExExpiry::Invalid(ExecutionError::NotAnInteger),
-            Err(_) => GetExExpiry::Invalid(ExecutionError::InvalidExpiry),
-        };
-    }
-    words.on_key(KeyCommand::GetEx(expiry))
+    Ok(())
 }
 
-pub(super) fn setnx(words: Words<'_>) -> Parsed<'_> {
-    let (condition, reply) = (SetCondition::Absent, SetReply::Count);
-    words.on_key_with(KeyCommand::Set(SetOptions { condition, reply, ..SetOptions::default() }), 2)
+fn mset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    set_pairs(args, keyspace, 1..args.len(), None, Expiry::Never)?;
+    reply.ok();
+    Ok(())
 }
 
-pub(super) fn mget(words: Words<'_>) -> Parsed<'_> {
-    words.on_keys(KeyCommand::Get, 1, Combine::Values(vec![ReplyMessage::Nil; words.len() - 1]))
+fn msetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.integer(set_pairs(args, keyspace, 1..args.len(), Some(Condition::Absent), Expiry::Never)?);
+    Ok(())
 }
 
-/// MSET, or with `if_absent` MSETNX.
-pub(super) fn mset<'r>(words: Words<'r>, name: &'static str, if_absent: bool) -> Parsed<'r> {
-    if words.len().is_multiple_of(2) {
-        return Err(RequestError::Arity(name.into()));
+fn msetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let count = args.count(1, 1, "ERR invalid numkeys value")?;
+    if count > (args.len() - 2) / 2 {
+        return Err("ERR wrong number of key-value pairs".into());
     }
-    let combine = if if_absent { Combine::Sum(0) } else { Combine::Ok };
-    let mut command = words.on_keys(KeyCommand::Set(SetOptions::default()), 2, combine)?;
-    if let Command::Keys(keys) = &mut command {
-        keys.if_absent = if_absent;
-    }
-    Ok(command)
+    let pairs = 2..2 + 2 * count;
+    let options = SetOptions::parse(args, pairs.end, Syntax::MSetEx)?;
+    let expiry = options.expiry(args, keyspace.now_ms())?.unwrap_or(Expiry::Never);
+    reply.integer(set_pairs(
+        args,
+        keyspace,
+        pairs,
+        options.condition.map(|(condition, _)| condition),
+        expiry,
+    )?);
+    Ok(())
 }
 
-/// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`, in any order. As in Redis, an
-/// option may be repeated.
-pub(super) fn set(words: Words<'_>) -> Parsed<'_> {
-    let mut options = SetOptions::default();
-    let mut given = None;
-    let mut index = 3;
-    while index < words.len() {
-        let unit = ExpiryUnit::of(&words, index);
-        if words.is(index, "NX") && options.condition != SetCondition::Present {
-            options.condition = SetCondition::Absent;
-        } else if words.is(index, "XX") && options.condition != SetCondition::Absent {
-            options.condition = SetCondition::Present;
-        } else if words.is(index, "GET") {
-            options.reply = SetReply::OldValue;
-        } else if words.is(index, "KEEPTTL") && given.is_none() {
-            options.expiry = SetExpiry::Keep;
-        } else if let Some(unit) = unit
-            && options.expiry == SetExpiry::Never
-            && given.is_none_or(|(before, _)| before == unit)
-            && index + 1 < words.len()
-        {
-            index += 1;
-            given = Some((unit, index));
-        } else {
-            return Err(RequestError::Syntax);
+/// Stores the keys and values in a range of words if all keys meet the condition. Returns whether it did.
+fn set_pairs(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    pairs: core::ops::Range<usize>,
+    condition: Option<Condition>,
+    expiry: Expiry,
+) -> Result<bool> {
+    if !pairs.len().is_multiple_of(2) {
+        return Err(args.wrong_arity());
+    }
+    let is_allowed = condition.is_none_or(|condition| {
+        let must_exist = condition == Condition::Present;
+        pairs.clone().step_by(2).all(|index| keyspace.exists(args.key(index, keyspace)) == must_exist)
+    });
+    if is_allowed {
+        pairs
+            .step_by(2)
+            .for_each(|index| keyspace.set_string(args.key(index, keyspace), args.value(index + 1), expiry));
+    }
+    Ok(is_allowed)
+}
+
+fn strlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.count(keyspace.string(args.key(1, keyspace))?.map_or(0, |value| value.as_bytes().len()));
+    Ok(())
+}
+
+fn getrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (first, last) = (args.integer(2)?, args.integer(3)?);
+    let value = keyspace.string(args.key(1, keyspace))?.unwrap_or(View::Bytes(b""));
+    let length = value.as_bytes().len();
+    let offset = |index: i64| {
+        usize::try_from(index).unwrap_or_else(|_| length.saturating_sub(index.unsigned_abs() as usize))
+    };
+    let range = offset(first)..offset(last).saturating_add(1).min(length);
+    match value {
+        _ if range.is_empty() || (last < first && first < 0) => reply.bulk(b""),
+        View::Blob(blob) if range.len() >= BLOB_MIN => reply.blob(blob.slice(range)),
+        View::Blob(_) | View::Bytes(_) => reply.bulk(&value.as_bytes()[range]),
+    }
+    Ok(())
+}
+
+fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    let old_length = keyspace.string_for_update(key)?.map(<[u8]>::len);
+    let length = old_length.unwrap_or(0) + args.at(2).len();
+    match old_length {
+        _ if length > args.limits.value_max => return Err(Error::VALUE_TOO_LONG),
+        Some(offset) => keyspace.patch_string(key, offset, args.at(2)),
+        None => keyspace.set_string(key, args.value(2), Expiry::Never),
+    }
+    reply.count(length);
+    Ok(())
+}
+
+fn setrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    let offset = usize::try_from(args.integer(2)?).map_err(|_| "ERR offset is out of range")?;
+    let mut length = keyspace.string_for_update(key)?.map_or(0, <[u8]>::len);
+    if !args.at(3).is_empty() {
+        let end = offset.saturating_add(args.at(3).len());
+        if end > args.limits.value_max {
+            return Err(Error::VALUE_TOO_LONG);
         }
-        index += 1;
+        keyspace.patch_string(key, offset, args.at(3));
+        length = length.max(end);
     }
-    // Read last: a syntax error comes before a wrong number.
-    if let Some((unit, index)) = given {
-        options.expiry = SetExpiry::At(unit.expiry(&words, index, "set")?);
-    }
-    words.on_key_with(KeyCommand::Set(options), 2)
+    reply.count(length);
+    Ok(())
 }
 
-/// How an expiry is given.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ExpiryUnit {
-    Seconds,
-    Millis,
-    AtSeconds,
-    AtMillis,
+fn decrby(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    increment(args, keyspace, reply, args.integer(2)?.checked_neg().ok_or("ERR decrement would overflow")?)
 }
 
-impl ExpiryUnit {
-    fn of(words: &Words<'_>, index: usize) -> Option<Self> {
-        let units = [
-            ("EX", Self::Seconds),
-            ("PX", Self::Millis),
-            ("EXAT", Self::AtSeconds),
-            ("PXAT", Self::AtMillis),
-        ];
-        units.into_iter().find(|(name, _)| words.is(index, name)).map(|(_, unit)| unit)
-    }
+fn increment(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, by: i64) -> Result {
+    let key = args.key(1, keyspace);
+    let old =
+        keyspace.string_for_update(key)?.map_or(Some(0), wire::resp::integer).ok_or(Error::NOT_AN_INTEGER)?;
+    let sum = old.checked_add(by).ok_or(Error::OVERFLOW)?;
+    keyspace.set_string(key, Value::Bytes(itoa::Buffer::new().format(sum).as_bytes()), Expiry::Keep);
+    reply.integer(sum);
+    Ok(())
+}
 
-    /// [`Words::at_ms`] of a number that must be positive.
-    fn expiry(self, words: &Words<'_>, index: usize, name: &'static str) -> Result<i64, RequestError> {
-        if words.integer(index)? <= 0 {
-            return Err(RequestError::InvalidExpiry(name));
-        }
-        words.at_ms(index, self, name)
-    }
+fn incrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    let old = keyspace.string_for_update(key)?.map_or(Some(LongDouble::default()), LongDouble::parse);
+    let (old, by) = old.zip(LongDouble::parse(args.at(2))).ok_or(Error::NOT_A_FLOAT)?;
+    let sum = old.plus(by).ok_or(Error::NOT_FINITE)?.text();
+    keyspace.set_string(key, Value::Bytes(sum.as_bytes()), Expiry::Keep);
+    reply.bulk(sum.as_bytes());
+    Ok(())
 }

@@ -3,11 +3,11 @@
 //! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. For any other parameter
 //! it succeeds only if the value is already in effect, because applications often set one at start-up to be sure.
 
+use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
 use crate::config::memory_amount::MemoryShare;
 use crate::config::output_limits::OutputLimits;
 use crate::config::{Config, Durability, Limits};
-use crate::keyspace::eviction::{EvictionPolicy, SAMPLES};
-use crate::protocol::errors::RequestError;
+use crate::protocol::errors::{Error, Result};
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::parse_bytes;
 
@@ -87,7 +87,7 @@ pub(crate) fn all(config: &Config, unix_socket: &str) -> Vec<(&'static str, Stri
 }
 
 /// Reads the arguments of `CONFIG SET name value …`. One error refuses all of it.
-pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<ConfigChange>, RequestError> {
+pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<ConfigChange>> {
     let known = all(config, "");
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
@@ -120,12 +120,7 @@ const SLOW_MAX: u32 = 65_536;
 const NAME_MAX: usize = 128;
 
 /// Returns `None` for a parameter that cannot change, if `value` is already in effect.
-fn parse_one(
-    name: &str,
-    value: &[u8],
-    current: &str,
-    limits: &Limits,
-) -> Result<Option<ConfigChange>, RequestError> {
+fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result<Option<ConfigChange>> {
     let text = String::from_utf8_lossy(value);
     let not_memory = || failed(name, "argument must be a memory value");
     Ok(Some(match name {
@@ -152,7 +147,7 @@ fn parse_one(
     }))
 }
 
-fn unknown_policy() -> RequestError {
+fn unknown_policy() -> Error {
     failed(
         "maxmemory-policy",
         "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, \
@@ -160,7 +155,7 @@ fn unknown_policy() -> RequestError {
     )
 }
 
-fn number<N>(name: &str, value: &[u8], least: N, most: N) -> Result<N, RequestError>
+fn number<N>(name: &str, value: &[u8], least: N, most: N) -> Result<N>
 where
     N: TryFrom<i64> + PartialOrd + core::fmt::Display + Copy,
 {
@@ -173,7 +168,7 @@ where
     }
 }
 
-fn failed(name: &str, why: &str) -> RequestError {
+fn failed(name: &str, why: &str) -> Error {
     format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
 }
 
@@ -184,9 +179,9 @@ mod tests {
     #[test]
     fn several_parameters_are_set_or_none_is() {
         #[track_caller]
-        fn check(line: &str, expected: Result<Vec<ConfigChange>, &str>) {
+        fn check(line: &str, expected: core::result::Result<Vec<ConfigChange>, &str>) {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let found = parse_changes(&words, &Config::default()).map_err(|error| error.text().into_owned());
+            let found = parse_changes(&words, &Config::default()).map_err(|error| error.text().to_owned());
             assert_eq!(found, expected.map_err(str::to_owned), "{line}");
         }
         #[track_caller]

@@ -1,57 +1,69 @@
-//! The numbered databases of a core, as SELECT names them: a table for each. The slot of a key does not depend on its
-//! database, so all databases of a key lie on one core.
+//! The numbered databases of a core, each with its own table. The slot of a key does not depend on its database, so one core owns
+//! a key in all databases.
 
-use machine::Rng;
-use state::{Table, Track};
+use crate::config::DATABASES;
+use machine::{Rng, WallTime};
+use state::{Entry, Slot, Table, Track};
 
-/// How many there are, as in Redis.
-pub(crate) const DATABASES: u8 = 16;
+/// A time at which nothing has expired. Snapshots and recovery use it, because they must see every stored entry.
+pub(crate) const BEFORE_ANY_EXPIRY: WallTime = WallTime::from_micros(0);
 
-/// The tables of all databases. One that was never used costs next to nothing.
+/// The tables of all databases. An unused table costs almost nothing.
 #[derive(Debug)]
 pub(crate) struct Databases {
     tables: [Table; DATABASES as usize],
-    /// No later one was ever used: what is summed up over all stops here.
+    /// No database with this or a greater number was ever used.
     used: usize,
+    /// All tables hash with the same keys, so a key has the same location in each.
+    hash_keys: Rng,
+    track: Track,
 }
 
 impl Databases {
-    /// The hashes of their keys are seeded from `random`.
-    pub(crate) fn new(random: &mut Rng) -> Self {
-        Self { tables: core::array::from_fn(|_| Table::new(random)), used: 1 }
+    pub(crate) fn new(hash_keys: Rng) -> Self {
+        let tables = core::array::from_fn(|_| Table::new(&mut hash_keys.clone()));
+        Self { tables, used: 1, hash_keys, track: Track::default() }
     }
 
     #[inline]
-    pub(crate) fn get(&self, database: u8) -> &Table {
+    pub(crate) fn table(&self, database: u8) -> &Table {
         &self.tables[usize::from(database)]
     }
 
     #[inline]
-    pub(crate) fn get_mut(&mut self, database: u8) -> &mut Table {
+    pub(crate) fn table_mut(&mut self, database: u8) -> &mut Table {
         self.used = self.used.max(usize::from(database) + 1);
         &mut self.tables[usize::from(database)]
     }
 
-    /// Those that were ever used, by their number.
+    /// The numbers of the databases that may have keys.
+    pub(crate) fn numbers(&self) -> core::ops::Range<u8> {
+        0..self.used as u8
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u8, &Table)> {
-        (0..).zip(&self.tables[..self.used])
+        self.numbers().zip(&self.tables)
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Table> {
-        self.tables[..self.used].iter_mut()
+    /// Replaces a table with an empty one, and returns it.
+    pub(super) fn take(&mut self, database: u8) -> Table {
+        let mut empty = Table::new(&mut self.hash_keys.clone());
+        empty.track(self.track);
+        core::mem::replace(self.table_mut(database), empty)
     }
 
-    pub(crate) fn swap(&mut self, one: u8, other: u8) {
+    pub(super) fn swap(&mut self, one: u8, other: u8) {
         self.used = self.used.max(usize::from(one.max(other)) + 1);
         self.tables.swap(usize::from(one), usize::from(other));
     }
 
-    /// Says for all of them what is noted at each use of a key.
+    /// Chooses what the tables record at each use of a key.
     pub(crate) fn track(&mut self, track: Track) {
+        self.track = track;
         self.tables.iter_mut().for_each(|table| table.track(track));
     }
 
-    /// What all entries cost in memory, in bytes.
+    /// The memory that all entries use, in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.tables[..self.used].iter().map(Table::bytes).sum()
@@ -59,5 +71,13 @@ impl Databases {
 
     pub(crate) fn len(&self) -> usize {
         self.iter().map(|(_, table)| table.len()).sum()
+    }
+}
+
+/// Visits all entries of a slot, including expired ones.
+pub(crate) fn visit_slot(table: &Table, slot: Slot, mut visit: impl FnMut(Entry<'_>)) {
+    let mut cursor = table.scan(slot, 0, BEFORE_ANY_EXPIRY, &mut visit);
+    while cursor > 0 {
+        cursor = table.scan(slot, cursor, BEFORE_ANY_EXPIRY, &mut visit);
     }
 }

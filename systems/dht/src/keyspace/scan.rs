@@ -1,144 +1,105 @@
-//! All keys of a core: SCAN, KEYS, RANDOMKEY and the keys of a slot.
-//!
-//! A client's cursor holds the core, the slot and the slot's own cursor, so no core remembers a scan. With up to 128
-//! cores it is under 2^53, beyond which some clients' numbers are no longer exact.
+//! Commands' access to all keys: SCAN, KEYS, DBSIZE, RANDOMKEY and the keys of a slot.
 
 use super::Keyspace;
-use crate::keyspace::glob_pattern;
-use machine::{Rng, WallTime};
-use rkyv::{Archive, Deserialize, Serialize};
-use state::Slot;
+use state::{Entry, Slot};
 
-/// Bytes of keys after which a page of SCAN ends early.
-const PAGE_BYTES_MAX: usize = 1024 * 1024;
-
-/// Entries drawn until one is found that has not expired; those that have are removed.
+/// The draws of RANDOMKEY before it gives up. Each expired key that it draws is removed.
 const DRAWS_MAX: usize = 1024;
 
-/// Where the parts of a cursor begin: 32 bits of the slot's own cursor, 14 of the slot, then the core.
+/// A position in the keys of a node.
+///
+/// As a number it has 32 bits for the slot's own cursor, 14 for the slot, and then the core, so no core has to remember a scan.
+/// With up to 128 cores it stays below 2^53, beyond which the numbers of some clients are not exact.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    pub(crate) core: u64,
+    pub(crate) slot: Slot,
+    pub(crate) within_slot: u64,
+}
+
 const SLOT_AT: u32 = 32;
 const CORE_AT: u32 = SLOT_AT + 14;
 
-/// The core, the slot and the slot's cursor that a client's cursor means.
-pub(crate) fn split_cursor(cursor: u64) -> (u64, u16, u64) {
-    let slot = (cursor >> SLOT_AT) as u16 & (Slot::COUNT - 1) as u16;
-    (cursor >> CORE_AT, slot, cursor & u64::from(u32::MAX))
-}
-
-/// The client's cursor for going on at a slot and its cursor; without these with the next core, and 0 after the last.
-pub(crate) fn join_cursor(core: u16, cores: u16, place: Option<(u16, u64)>) -> u64 {
-    match place {
-        Some((slot, cursor)) => u64::from(core) << CORE_AT | u64::from(slot) << SLOT_AT | cursor,
-        None if core + 1 < cores => u64::from(core + 1) << CORE_AT,
-        None => 0,
+impl From<u64> for Cursor {
+    fn from(number: u64) -> Self {
+        let slot = Slot::new((number >> SLOT_AT) as u16 % Slot::COUNT as u16).unwrap_or_default();
+        Self { core: number >> CORE_AT, slot, within_slot: number & u64::from(u32::MAX) }
     }
 }
 
-/// The page that a SCAN asks for.
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct ScanPage {
-    pub database: u8,
-    /// From this slot on, and this cursor of the slot.
-    pub slot: u16,
-    pub cursor: u64,
-    /// About how many keys to look at.
-    pub count: u64,
-    /// Only keys that match.
-    pub pattern: Option<Vec<u8>>,
-    /// No keys: a type was named that no value has.
-    pub is_empty: bool,
+impl From<Cursor> for u64 {
+    fn from(cursor: Cursor) -> Self {
+        cursor.core << CORE_AT | u64::from(cursor.slot.number()) << SLOT_AT | cursor.within_slot
+    }
 }
 
-impl Keyspace {
-    /// The keys of a page, and the slot and its cursor where to go on; None at the end.
-    pub(crate) fn scan(&self, page: &ScanPage, now: WallTime) -> (Vec<Vec<u8>>, Option<(u16, u64)>) {
-        let Some(slot) = Slot::new(page.slot) else { return (Vec::new(), None) };
-        let (mut keys, mut bytes) = (Vec::new(), 0);
-        let next = self.visit(page.database, slot, page.cursor, page.count, now, |key| {
-            let matches = page.pattern.as_ref().is_none_or(|pattern| glob_pattern::matches(pattern, key));
-            if matches && !page.is_empty {
-                bytes += key.len();
-                keys.push(key.to_vec());
+impl Keyspace<'_> {
+    /// Visits keys from `cursor` on, and stops soon after `visit` has returned false. Returns the next cursor, or `None` at
+    /// the end. A key that exists during a whole scan is visited exactly once.
+    pub(crate) fn scan(&self, cursor: Cursor, mut visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
+        let mut goes_on = true;
+        for store in self.stores.iter().filter(|store| u64::from(store.core.0) >= cursor.core) {
+            let core = u64::from(store.core.0);
+            let table = store.databases.table(self.database);
+            let mut next = if core == cursor.core { cursor } else { Cursor { core, ..Cursor::default() } };
+            while let Some(slot) = table.occupied_from(next.slot) {
+                next = if slot == next.slot { next } else { Cursor { core, slot, within_slot: 0 } };
+                if !goes_on {
+                    return Some(next);
+                }
+                next.within_slot =
+                    table.scan(slot, next.within_slot, self.now, |entry| goes_on &= visit(&entry));
+                if next.within_slot == 0 {
+                    let Some(slot) = Slot::new(slot.number() + 1) else { break };
+                    next.slot = slot;
+                }
             }
-            bytes <= PAGE_BYTES_MAX
-        });
-        (keys, next.map(|(slot, cursor)| (slot.number(), cursor)))
+        }
+        let core = self.stores.last().map_or(0, |store| u64::from(store.core.0)).max(cursor.core) + 1;
+        (core < self.scan_end.into()).then_some(Cursor { core, ..Cursor::default() })
     }
 
-    /// KEYS: all keys that match; None if they have more than `bytes_max` bytes.
-    pub(crate) fn keys(
-        &self,
-        database: u8,
-        pattern: &[u8],
-        bytes_max: usize,
-        now: WallTime,
-    ) -> Option<Vec<Vec<u8>>> {
-        let (mut keys, mut bytes) = (Vec::new(), 0);
-        self.visit(database, Slot::default(), 0, u64::MAX, now, |key| {
-            if bytes <= bytes_max && glob_pattern::matches(pattern, key) {
-                bytes += key.len();
-                keys.push(key.to_vec());
-            }
-            bytes <= bytes_max
-        });
-        (bytes <= bytes_max).then_some(keys)
+    /// The number of keys in the selected database. Expired keys count only if there are very many of them.
+    pub(crate) fn count_keys(&mut self) -> usize {
+        (0..self.stores.len()).for_each(|store| self.expire_keys(store, self.database));
+        self.stores.iter().map(|store| store.databases.table(self.database).len()).sum()
     }
 
-    /// RANDOMKEY.
-    pub(crate) fn random_key(&mut self, database: u8, random: &mut Rng, now: WallTime) -> Option<Vec<u8>> {
-        let table = self.store.databases.get_mut(database);
+    pub(crate) fn random_key(&mut self) -> Option<Vec<u8>> {
+        let mut random = self.random();
         for _ in 0..DRAWS_MAX {
-            let (slot, entry) = table.sample(random)?;
-            let key = entry.key.to_vec();
-            if table.get(slot, &key, now).is_some() {
-                return Some(key);
+            let tables = || self.stores.iter().map(|store| store.databases.table(self.database));
+            let mut index =
+                random.below(tables().map(|table| table.len() as u64).sum::<u64>().max(1)) as usize;
+            let table =
+                tables().find(|table| index.checked_sub(table.len()).map(|rest| index = rest).is_none())?;
+            if let Some(name) = table.sample(&mut random).map(|(_, entry)| entry.key.to_vec())
+                && self.exists(self.key(&name))
+            {
+                return Some(name);
             }
         }
         None
     }
 
-    /// Keys of a slot, at most so many. Clusters have only database 0.
-    pub(crate) fn slot_keys(&self, slot: Slot, count: usize, now: WallTime) -> Vec<Vec<u8>> {
+    /// The number of keys of a slot. A cluster has only database 0.
+    pub(crate) fn count_slot_keys(&self, slot: Slot) -> usize {
+        self.stores.iter().map(|store| store.databases.table(0).slot_len(slot)).sum()
+    }
+
+    /// Returns at most `count` keys of a slot.
+    pub(crate) fn slot_keys(&self, slot: Slot, count: usize) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
-        let mut cursor = 0;
-        while keys.len() < count {
-            cursor =
-                self.store.databases.get(0).scan(slot, cursor, now, |entry| keys.push(entry.key.to_vec()));
-            if cursor == 0 {
-                break;
+        for table in self.stores.iter().map(|store| store.databases.table(0)) {
+            let mut cursor = 0;
+            while keys.len() < count {
+                cursor = table.scan(slot, cursor, self.now, |entry| keys.push(entry.key.to_vec()));
+                if cursor == 0 {
+                    break;
+                }
             }
         }
         keys.truncate(count);
         keys
-    }
-
-    /// Calls `visit` with about `count` keys until it returns false, and returns where to go on; None at the end. A key
-    /// that exists during the whole scan is visited exactly once, whatever changes meanwhile.
-    fn visit(
-        &self,
-        database: u8,
-        mut slot: Slot,
-        mut cursor: u64,
-        count: u64,
-        now: WallTime,
-        mut visit: impl FnMut(&[u8]) -> bool,
-    ) -> Option<(Slot, u64)> {
-        let table = self.store.databases.get(database);
-        let (mut seen, mut goes_on) = (0, true);
-        loop {
-            if cursor == 0 {
-                slot = table.occupied_from(slot)?;
-            }
-            cursor = table.scan(slot, cursor, now, |entry| {
-                seen += 1;
-                goes_on = visit(entry.key);
-            });
-            if cursor == 0 {
-                slot = Slot::new(slot.number() + 1)?;
-            }
-            if seen >= count || !goes_on {
-                return Some((slot, cursor));
-            }
-        }
     }
 }

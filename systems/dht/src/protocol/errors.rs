@@ -1,134 +1,117 @@
-//! Errors, in the exact words that clients match on.
-//!
-//! There are two kinds: what is wrong with a request is a [`RequestError`] of the core that read it; what goes wrong
-//! while it is carried out is an [`ExecutionError`], which may come from another core and so is a plain value.
+//! Error replies. Clients match on their exact text, whose first word is the error code.
 
 use rkyv::{Archive, Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// To a client that has not authenticated.
-pub(crate) const NOAUTH: &str = "NOAUTH Authentication required.";
-/// To wrong credentials.
-pub(crate) const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-/// To a command whose keys are in different slots, where each slot has its own node.
-pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+/// The reason why a command was refused or failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Error(Cow<'static, str>);
 
-/// Why a command failed.
+pub(crate) type Result<T = ()> = core::result::Result<T, Error>;
+
+pub(crate) const NOAUTH: &str = "NOAUTH Authentication required.";
+pub(crate) const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+
+impl Error {
+    pub(crate) const CROSS_SLOT: Self = Self::new("CROSSSLOT Keys in request don't hash to the same slot");
+    pub(crate) const NOT_AN_INTEGER: Self = Self::new("ERR value is not an integer or out of range");
+    pub(crate) const NOT_A_FLOAT: Self = Self::new("ERR value is not a valid float");
+    pub(crate) const NOT_FINITE: Self = Self::new("ERR increment would produce NaN or Infinity");
+    pub(crate) const NO_SUCH_KEY: Self = Self::new("ERR no such key");
+    pub(crate) const OUT_OF_MEMORY: Self =
+        Self::new("OOM command not allowed when used memory > 'maxmemory'.");
+    pub(crate) const OVERFLOW: Self = Self::new("ERR increment or decrement would overflow");
+    pub(crate) const REPLY_TOO_LONG: Self =
+        Self::new("ERR the values of this answer are too long together; ask for fewer keys at once");
+    pub(crate) const SYNTAX: Self = Self::new("ERR syntax error");
+    pub(crate) const VALUE_TOO_LONG: Self =
+        Self::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+    pub(crate) const WRONG_TYPE: Self =
+        Self::new("WRONGTYPE Operation against a key holding the wrong kind of value");
+
+    pub(crate) const fn new(text: &'static str) -> Self {
+        Self(Cow::Borrowed(text))
+    }
+
+    pub(crate) fn arity(command: &str) -> Self {
+        format!("ERR wrong number of arguments for '{command}' command").into()
+    }
+
+    pub(crate) fn invalid_expiry(command: &str) -> Self {
+        format!("ERR invalid expire time in '{command}' command").into()
+    }
+
+    /// The error of an EXEC that is refused for this reason.
+    pub(crate) fn aborts_exec(&self) -> Self {
+        let reason = self.text();
+        format!(
+            "EXECABORT Transaction discarded because of: {}",
+            reason.strip_prefix("ERR ").unwrap_or(reason)
+        )
+        .into()
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<&'static str> for Error {
+    fn from(text: &'static str) -> Self {
+        Self::new(text)
+    }
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Self {
+        Self(text.into())
+    }
+}
+
+/// The reason why a write or a snapshot cannot be stored.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExecutionError {
-    /// The value is not a decimal integer of 64 bits.
-    NotAnInteger,
-    /// The sum does not fit 64 bits.
-    Overflow,
-    /// The value or the increment is not a decimal number.
-    NotAFloat,
-    /// The sum is infinite.
-    NotFinite,
-    /// The expiry that GETEX asks for is out of range.
-    InvalidExpiry,
-    NoSuchKey,
-    /// The memory limit does not allow what would be stored.
-    OutOfMemory,
-    /// OBJECT FREQ: the frequency of use is not counted.
-    NoFrequency,
-    /// Too many commands of this core wait for locked keys.
-    TooManyWaiting,
-    /// The value would exceed `value_max`.
-    ValueTooLong,
-    /// The values of one reply would exceed `reply_max` together.
-    ReplyTooLong,
+pub enum StorageError {
     DiskFull,
     DiskFailed,
-    /// The server has no directory for snapshots.
     NoDataDirectory,
     SnapshotInProgress,
     /// The disk has no space for a snapshot, or its file cannot be created.
     NoSpaceForSnapshot,
-    /// All keys were removed again and again while the snapshot was being written.
-    SnapshotOutrun,
 }
 
-impl ExecutionError {
-    /// The text of the error reply; its first word is the code.
-    pub(crate) const fn text(self) -> &'static str {
-        match self {
-            Self::NotAnInteger => "ERR value is not an integer or out of range",
-            Self::Overflow => "ERR increment or decrement would overflow",
-            Self::NotAFloat => "ERR value is not a valid float",
-            Self::NotFinite => "ERR increment would produce NaN or Infinity",
-            Self::InvalidExpiry => "ERR invalid expire time in 'getex' command",
-            Self::NoSuchKey => "ERR no such key",
-            Self::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
-            Self::NoFrequency => {
-                "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
-                 switching between policies at runtime LRU and LFU data will take some time to adjust."
-            }
-            Self::TooManyWaiting => {
-                "ERR too many requests wait for keys that are being changed together; try again"
-            }
-            Self::ValueTooLong => "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
-            Self::ReplyTooLong => {
-                "ERR the values of this answer are too long together; ask for fewer keys at once"
-            }
-            Self::DiskFull => {
+impl From<StorageError> for Error {
+    fn from(error: StorageError) -> Self {
+        Self::new(match error {
+            StorageError::DiskFull => {
                 "MISCONF the disk is full: writes are refused until there is room; one that waited for the disk may or \
                  may not outlive a restart"
             }
-            Self::DiskFailed => {
+            StorageError::DiskFailed => {
                 "MISCONF the disk failed: writes are refused until a restart; one that waited for the disk may or may \
                  not outlive it"
             }
-            Self::NoDataDirectory => "ERR there is nowhere to save to: start the server with --data DIR",
-            Self::SnapshotInProgress => "ERR Background save already in progress",
-            Self::NoSpaceForSnapshot => {
+            StorageError::NoDataDirectory => {
+                "ERR there is nowhere to save to: start the server with --data DIR"
+            }
+            StorageError::SnapshotInProgress => "ERR Background save already in progress",
+            StorageError::NoSpaceForSnapshot => {
                 "ERR there is no room on the disk for a snapshot, or its file cannot be created: the server's log has the \
                  cause, and the previous snapshot is kept"
             }
-            Self::SnapshotOutrun => {
-                "ERR no snapshot was made: everything was removed again and again before it was whole; try again"
-            }
-        }
+        })
     }
 }
 
-/// Why a request is not carried out at all.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RequestError {
-    /// The wrong number of arguments for this command.
-    Arity(Cow<'static, str>),
-    Syntax,
-    /// An argument is not a decimal integer of 64 bits.
-    NotAnInteger,
-    /// An expiry is out of range, for this command.
-    InvalidExpiry(&'static str),
-    /// A key is longer than `key_max`, which is this.
-    KeyTooLong(usize),
-    /// Any other text, its code first.
-    Other(Cow<'static, str>),
+/// The bytes of a client's argument that an error quotes, as in Redis.
+pub(crate) const SHOWN_MAX: usize = 128;
+
+/// Returns the beginning of an argument, for an error message.
+pub(crate) fn shown(word: &[u8]) -> String {
+    shown_up_to(SHOWN_MAX, word)
 }
 
-impl RequestError {
-    /// The text of the error reply; its first word is the code.
-    pub(crate) fn text(&self) -> Cow<'_, str> {
-        match self {
-            Self::Arity(name) => format!("ERR wrong number of arguments for '{name}' command").into(),
-            Self::Syntax => "ERR syntax error".into(),
-            Self::NotAnInteger => "ERR value is not an integer or out of range".into(),
-            Self::InvalidExpiry(name) => format!("ERR invalid expire time in '{name}' command").into(),
-            Self::KeyTooLong(key_max) => format!("ERR key is too long (maximum is {key_max} bytes)").into(),
-            Self::Other(text) => Cow::Borrowed(text),
-        }
-    }
-}
-
-impl From<&'static str> for RequestError {
-    fn from(text: &'static str) -> Self {
-        Self::Other(text.into())
-    }
-}
-
-impl From<String> for RequestError {
-    fn from(text: String) -> Self {
-        Self::Other(text.into())
-    }
+/// Returns at most `length` bytes of an argument and, as in Redis, none after a zero byte.
+pub(crate) fn shown_up_to(length: usize, word: &[u8]) -> String {
+    let text = word[..word.len().min(length)].split(|byte| *byte == 0).next().unwrap_or_default();
+    String::from_utf8_lossy(text).into_owned()
 }

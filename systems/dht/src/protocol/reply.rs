@@ -1,192 +1,187 @@
-//! Replies: what a command came to, and how that is written in the protocol of the client.
+//! Writes the reply to one request in the client's protocol.
 //!
-//! A reply that comes from another core is written as its request asked for, even if the connection has changed its
-//! protocol version since: the [`ReplyFormat`] travels with the request and comes back with the reply.
+//! The core that executes a command also writes its reply. The [`ReplyFormat`] travels with the request, so the reply is right
+//! even if the connection has changed its protocol version in the meantime.
 
-use crate::keyspace::key_command::{ShortBytes, ValueType};
-use crate::protocol::errors::ExecutionError;
-use machine::Blob;
-use rkyv::with::Skip;
-use rkyv::{Archive, Deserialize, Serialize};
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::{Error, Result};
+use machine::{Blob, ConnId, Piece, Ticket};
+use state::View;
 use wire::frame;
 use wire::resp::{Version, Writer};
 
-/// What a command came to.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub enum AnyReply<B> {
-    Ok,
-    /// No such value, or not done.
-    Nil,
-    Integer(i64),
-    /// A short value.
-    Bulk(B),
-    /// A long value. Between cores it travels beside the message.
-    Blob(#[rkyv(with = Skip)] Blob),
-    Type(ValueType),
-    Error(ExecutionError),
-}
-
-/// A reply that borrows its short value from the keyspace.
-pub(crate) type Reply<'a> = AnyReply<&'a [u8]>;
-
-/// A reply that borrows nothing: on its way between cores, or kept for later.
-pub(crate) type ReplyMessage = AnyReply<ShortBytes>;
-
-impl<B> AnyReply<B> {
-    pub(crate) fn error(&self) -> Option<ExecutionError> {
-        if let Self::Error(error) = self { Some(*error) } else { None }
-    }
-
-    /// What travels beside the message with this reply.
-    pub(crate) fn blob(&self) -> Option<Blob> {
-        if let Self::Blob(blob) = self { Some(blob.clone()) } else { None }
-    }
-}
-
-impl From<Reply<'_>> for ReplyMessage {
-    fn from(reply: Reply<'_>) -> Self {
-        match reply {
-            Reply::Ok => Self::Ok,
-            Reply::Nil => Self::Nil,
-            Reply::Integer(number) => Self::Integer(number),
-            Reply::Bulk(bytes) => Self::Bulk(ShortBytes::from_slice(bytes)),
-            Reply::Blob(blob) => Self::Blob(blob),
-            Reply::Type(value_type) => Self::Type(value_type),
-            Reply::Error(error) => Self::Error(error),
-        }
-    }
-}
-
-/// How a reply is written.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplyFormat {
+/// The protocol of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplyFormat {
     Resp2,
     Resp3,
-    /// Framed text, to a `put`.
-    Put,
-    /// Framed text, to a `get`.
-    Get,
-    /// Framed text, to a `rem`.
-    Rem,
-    /// Not at all: CLIENT REPLY OFF.
+    /// No reply is written, as after CLIENT REPLY OFF.
     Silent,
+    /// Framed text, which has only the replies of GET, SET and DEL.
+    Framed,
 }
 
 impl ReplyFormat {
-    /// The version of RESP; 2 for framed text, where it decides nothing.
+    /// The inverse of `format as u8`.
+    #[inline]
+    pub(crate) const fn from_byte(byte: u8) -> Self {
+        [Self::Resp2, Self::Resp3, Self::Silent, Self::Framed][byte as usize % 4]
+    }
+
+    #[inline]
     pub(crate) const fn version(self) -> Version {
-        match self {
-            Self::Resp3 => Version::Three,
-            Self::Resp2 | Self::Put | Self::Get | Self::Rem | Self::Silent => Version::Two,
-        }
+        if matches!(self, Self::Resp3) { Version::Three } else { Version::Two }
     }
 }
 
-impl From<Version> for ReplyFormat {
-    fn from(version: Version) -> Self {
-        match version {
-            Version::Two => Self::Resp2,
-            Version::Three => Self::Resp3,
-        }
-    }
+/// The place of a reply that comes later, on the core that has the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReplyTo {
+    pub(crate) conn: ConnId,
+    pub(crate) ticket: Ticket,
+    pub(crate) format: ReplyFormat,
 }
 
-/// Where the reply to a waiting request belongs, on the core that has its client.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplyTo {
-    /// The connection, as bits.
-    pub conn: u64,
-    /// The request's place among the connection's replies.
-    pub ticket: u64,
-    pub format: ReplyFormat,
-    /// The command, by its index in the table: the core that carries it out counts its time.
-    pub command: u8,
+/// One reply that is being appended to a buffer.
+#[derive(Debug)]
+pub(crate) struct Reply<'a> {
+    buffer: &'a mut Buffer,
+    format: ReplyFormat,
+    start: Mark,
+    length_before: usize,
 }
 
-/// Where a reply is written to: one vector, and blobs, which are sent uncopied after what the vector holds.
-pub(crate) trait ReplySink {
-    fn bytes(&mut self) -> &mut Vec<u8>;
-    fn blob(&mut self, blob: Blob);
-}
-
-/// Something that can be written as a reply.
-pub(crate) trait WriteReply {
-    fn write(self, format: ReplyFormat, into: &mut impl ReplySink);
-}
-
-impl<B: AsRef<[u8]>> WriteReply for AnyReply<B> {
+impl<'a> Reply<'a> {
+    /// Appends the reply that `write` produces. If `write` fails, its error replaces whatever it had written, and is returned.
     #[inline]
-    fn write(self, format: ReplyFormat, into: &mut impl ReplySink) {
-        match format {
-            ReplyFormat::Resp2 | ReplyFormat::Resp3 => write_resp(self, format.version(), into),
-            ReplyFormat::Put | ReplyFormat::Get | ReplyFormat::Rem => write_framed(self, format, into),
-            ReplyFormat::Silent => {}
+    pub(crate) fn write(
+        buffer: &'a mut Buffer,
+        format: ReplyFormat,
+        write: impl FnOnce(&mut Self) -> Result,
+    ) -> Result {
+        let mut reply = Self { start: buffer.end(), length_before: buffer.len(), buffer, format };
+        let result = write(&mut reply);
+        if let Err(error) = &result {
+            reply.fail(error);
+        }
+        if format == ReplyFormat::Silent {
+            reply.buffer.truncate(reply.start);
+        }
+        result
+    }
+
+    #[cold]
+    fn fail(&mut self, error: &Error) {
+        self.buffer.truncate(self.start);
+        let text = error.text();
+        match self.format {
+            ReplyFormat::Framed => {
+                self.frame(frame::Reply::Failure(text.strip_prefix("ERR ").unwrap_or(text).as_bytes()))
+            }
+            _ => self.resp().error(text),
         }
     }
-}
 
-/// A reply in RESP that this function writes.
-pub(crate) struct RespReply<F>(pub(crate) F);
-
-impl<F: FnOnce(&mut Writer<'_>)> WriteReply for RespReply<F> {
+    /// Returns a writer for the RESP types that have no method here.
     #[inline]
-    fn write(self, format: ReplyFormat, into: &mut impl ReplySink) {
-        if format == ReplyFormat::Silent {
-            return;
+    pub(crate) fn resp(&mut self) -> Writer<'_> {
+        Writer::new(&mut self.buffer.bytes, self.format.version())
+    }
+
+    #[inline]
+    pub(crate) fn version(&self) -> Version {
+        self.format.version()
+    }
+
+    /// Fails if this reply has more than `length_max` bytes so far.
+    pub(crate) fn check_length(&self, length_max: usize) -> Result {
+        if self.buffer.len() - self.length_before > length_max { Err(Error::REPLY_TOO_LONG) } else { Ok(()) }
+    }
+
+    #[inline]
+    pub(crate) fn ok(&mut self) {
+        match self.format {
+            ReplyFormat::Framed => self.frame(frame::Reply::Success),
+            _ => self.resp().ok(),
         }
-        (self.0)(&mut Writer::new(into.bytes(), format.version()));
+    }
+
+    #[inline]
+    pub(crate) fn null(&mut self) {
+        match self.format {
+            ReplyFormat::Framed => self.frame(frame::Reply::None),
+            _ => self.resp().null(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn integer(&mut self, number: impl Into<i64>) {
+        match (self.format, number.into()) {
+            (ReplyFormat::Framed, 0) => self.null(),
+            (ReplyFormat::Framed, _) => self.ok(),
+            (_, number) => self.resp().integer(number),
+        }
+    }
+
+    /// Writes a count or a length as an integer.
+    #[inline]
+    pub(crate) fn count(&mut self, count: usize) {
+        self.integer(count as i64);
+    }
+
+    #[inline]
+    pub(crate) fn array(&mut self, count: usize) {
+        self.resp().array(count);
+    }
+
+    #[inline]
+    pub(crate) fn bulk(&mut self, bytes: &[u8]) {
+        match self.format {
+            ReplyFormat::Framed => self.frame(frame::Reply::Value(bytes)),
+            _ => self.resp().bulk(bytes),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn optional(&mut self, bytes: Option<&[u8]>) {
+        match bytes {
+            Some(bytes) => self.bulk(bytes),
+            None => self.null(),
+        }
+    }
+
+    /// Writes a string value or null. A blob is not copied.
+    #[inline]
+    pub(crate) fn value(&mut self, value: Option<View<'_>>) {
+        match value {
+            Some(View::Bytes(bytes)) => self.bulk(bytes),
+            Some(View::Blob(blob)) => self.blob(blob.clone()),
+            None => self.null(),
+        }
+    }
+
+    pub(crate) fn blob(&mut self, blob: Blob) {
+        if self.format == ReplyFormat::Framed {
+            self.raw(Piece::Bytes(&frame::header(blob.len())));
+            return self.raw(Piece::Blob(blob));
+        }
+        self.resp().bulk_header(blob.len());
+        self.raw(Piece::Blob(blob));
+        self.resp().bulk_end();
+    }
+
+    /// Appends bytes that are already encoded.
+    pub(crate) fn raw(&mut self, piece: Piece<'_>) {
+        self.buffer.push(piece);
+    }
+
+    #[cold]
+    fn frame(&mut self, reply: frame::Reply<'_>) {
+        frame::write_reply(&mut self.buffer.bytes, reply);
     }
 }
 
-/// A reply that is bytes already.
-pub(crate) struct RawReply<'a>(pub(crate) &'a [u8]);
-
-impl WriteReply for RawReply<'_> {
-    fn write(self, format: ReplyFormat, into: &mut impl ReplySink) {
-        if format == ReplyFormat::Silent {
-            return;
-        }
-        into.bytes().extend_from_slice(self.0);
-    }
-}
-
-#[inline]
-fn write_resp<B: AsRef<[u8]>>(reply: AnyReply<B>, version: Version, into: &mut impl ReplySink) {
-    let mut writer = Writer::new(into.bytes(), version);
-    match reply {
-        AnyReply::Ok => writer.ok(),
-        AnyReply::Nil => writer.null(),
-        AnyReply::Integer(number) => writer.integer(number),
-        AnyReply::Bulk(bytes) => writer.bulk(bytes.as_ref()),
-        AnyReply::Type(value_type) => writer.simple(value_type.name()),
-        AnyReply::Error(error) => writer.error(error.text()),
-        AnyReply::Blob(blob) => {
-            writer.bulk_header(blob.len());
-            into.blob(blob);
-            Writer::new(into.bytes(), version).bulk_end();
-        }
-    }
-}
-
-fn write_framed<B: AsRef<[u8]>>(reply: AnyReply<B>, format: ReplyFormat, into: &mut impl ReplySink) {
-    use frame::Reply::{Failure, None, Success, Value};
-    let framed = match (reply, format) {
-        (AnyReply::Blob(blob), _) => {
-            into.bytes().extend_from_slice(&frame::header(blob.len()));
-            return into.blob(blob);
-        }
-        (AnyReply::Nil, _) | (AnyReply::Integer(0), ReplyFormat::Rem) => None,
-        (AnyReply::Bulk(bytes), _) => return frame::write_reply(into.bytes(), Value(bytes.as_ref())),
-        (AnyReply::Error(error), _) => {
-            let text = error.text();
-            Failure(text.strip_prefix("ERR ").unwrap_or(text).as_bytes())
-        }
-        (AnyReply::Ok | AnyReply::Integer(_) | AnyReply::Type(_), _) => Success,
-    };
-    frame::write_reply(into.bytes(), framed);
-}
-
-/// Writes a field of a map in RESP.
+/// Writes a field of a RESP map.
 pub(crate) fn write_field(into: &mut Writer<'_>, name: &str, value: &str) {
     into.bulk(name.as_bytes());
     into.bulk(value.as_bytes());
@@ -195,43 +190,41 @@ pub(crate) fn write_field(into: &mut Writer<'_>, name: &str, value: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ReplyFormat::{Framed, Resp2, Resp3, Silent};
 
-    struct Plain(Vec<u8>);
-
-    impl ReplySink for Plain {
-        fn bytes(&mut self) -> &mut Vec<u8> {
-            &mut self.0
-        }
-        fn blob(&mut self, blob: Blob) {
-            self.0.extend_from_slice(&blob);
-        }
-    }
-
-    fn check(reply: Reply<'_>, format: ReplyFormat, expected: &str) {
-        let mut plain = Plain(Vec::new());
-        reply.clone().write(format, &mut plain);
-        assert_eq!(String::from_utf8_lossy(&plain.0), expected, "{reply:?} as {format:?}");
+    #[track_caller]
+    fn check(format: ReplyFormat, write: impl FnOnce(&mut Reply<'_>), error: Option<Error>, expected: &str) {
+        let mut buffer = Buffer::default();
+        buffer.push(Piece::Bytes(b"earlier "));
+        let _ = Reply::write(&mut buffer, format, |reply| {
+            write(reply);
+            error.map_or(Ok(()), Err)
+        });
+        let mut bytes = Vec::new();
+        buffer.pieces(Mark::default(), buffer.end(), |piece| match piece {
+            Piece::Bytes(more) => bytes.extend_from_slice(more),
+            Piece::Blob(more) => bytes.extend_from_slice(&more),
+        });
+        assert_eq!(String::from_utf8_lossy(&bytes), format!("earlier {expected}"));
+        assert_eq!(buffer.len(), bytes.len());
     }
 
     #[test]
-    fn replies_are_written_in_the_protocol_of_the_request() {
-        use ReplyFormat::{Get, Put, Rem, Resp2, Resp3};
-        check(Reply::Ok, Resp2, "+OK\r\n");
-        check(Reply::Nil, Resp2, "$-1\r\n");
-        check(Reply::Nil, Resp3, "_\r\n");
-        check(Reply::Integer(-7), Resp3, ":-7\r\n");
-        check(Reply::Type(ValueType::String), Resp2, "+string\r\n");
-        check(Reply::Bulk(b"v"), Resp2, "$1\r\nv\r\n");
-        check(Reply::Blob(Blob::from(b"long".to_vec())), Resp3, "$4\r\nlong\r\n");
-        let text = "increment or decrement would overflow";
-        check(Reply::Error(ExecutionError::Overflow), Resp2, &format!("-ERR {text}\r\n"));
-        check(Reply::Ok, Put, "\0\0\0\u{7}SUCCESS");
-        check(Reply::Nil, Get, "\0\0\0\u{4}NONE");
-        check(Reply::Bulk(b"a b"), Get, "\0\0\0\u{3}a b");
-        check(Reply::Blob(Blob::from(b"long".to_vec())), Get, "\0\0\0\u{4}long");
-        check(Reply::Integer(0), Rem, "\0\0\0\u{4}NONE");
-        check(Reply::Integer(1), Rem, "\0\0\0\u{7}SUCCESS");
-        let text = "string exceeds maximum allowed size (proto-max-bulk-len)";
-        check(Reply::Error(ExecutionError::ValueTooLong), Put, &format!("\0\0\0@FAILURE {text}"));
+    fn a_reply_is_written_in_the_protocol_of_its_request() {
+        let blob = |reply: &mut Reply<'_>| reply.blob(b"long".to_vec().into());
+        check(Resp2, |reply| reply.null(), None, "$-1\r\n");
+        check(Resp3, |reply| reply.null(), None, "_\r\n");
+        check(Resp3, blob, None, "$4\r\nlong\r\n");
+        check(Silent, blob, None, "");
+        check(Framed, blob, None, "\0\0\0\u{4}long");
+        check(Framed, |reply| reply.integer(0), None, "\0\0\0\u{4}NONE");
+        check(Framed, |reply| reply.integer(1), None, "\0\0\0\u{7}SUCCESS");
+    }
+
+    #[test]
+    fn an_error_replaces_a_partial_reply() {
+        let blob = |reply: &mut Reply<'_>| reply.blob(b"long".to_vec().into());
+        check(Resp2, blob, Some(Error::SYNTAX), "-ERR syntax error\r\n");
+        check(Framed, blob, Some(Error::SYNTAX), "\0\0\0\u{14}FAILURE syntax error");
     }
 }

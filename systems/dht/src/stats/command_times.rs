@@ -12,7 +12,7 @@ use core::time::Duration;
 pub(super) struct CommandTimes {
     pub(super) nanos: Vec<u64>,
     /// What was done in the event at hand, by command: requests that were read, and work for other cores.
-    in_event: Vec<(u8, u64)>,
+    in_event: Vec<(u16, u64)>,
 }
 
 impl CommandTimes {
@@ -27,7 +27,7 @@ impl CommandTimes {
 
     /// Counts one command of the event at hand. An event has few different ones, and mostly one.
     #[inline]
-    pub(super) fn count(&mut self, command: u8) {
+    pub(super) fn count(&mut self, command: u16) {
         match self.in_event.iter_mut().rev().find(|(known, _)| *known == command) {
             Some((_, count)) => *count += 1,
             None => self.in_event.push((command, 1)),
@@ -58,22 +58,22 @@ impl CommandTimes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::table::index_of;
+    use crate::commands::table::id_of;
 
     #[test]
     fn time_is_shared_by_the_commands_of_an_event() {
         let mut times = CommandTimes::new();
-        let (get, set) = (index_of("get"), index_of("set"));
-        (0..3).for_each(|_| times.count(get as u8));
-        times.count(set as u8);
-        times.count(set as u8);
+        let (get, set) = (id_of("get"), id_of("set"));
+        (0..3).for_each(|_| times.count(get as u16));
+        times.count(set as u16);
+        times.count(set as u16);
         assert_eq!(times.end_event(Duration::from_nanos(1000)), (5, Some(set)));
         assert_eq!((times.nanos[get], times.nanos[set]), (600, 400));
         assert_eq!(times.end_event(Duration::from_nanos(1000)), (0, None), "nothing more was done");
-        times.count(get as u8);
+        times.count(get as u16);
         assert_eq!(times.end_event(Duration::from_nanos(7)), (1, Some(get)));
         assert_eq!(times.nanos[get], 607);
-        times.count(get as u8);
+        times.count(get as u16);
         times.reset();
         assert_eq!(times.end_event(Duration::from_nanos(9)), (0, None), "what was reset takes no time");
         assert_eq!(times.nanos[get], 0);

@@ -1,6 +1,7 @@
 //! The counters of one core, as they are sent to the core that was asked for INFO.
 
 use crate::commands::table::COMMANDS;
+use crate::keyspace::store::{Counters, Store};
 use crate::stats::recent_traffic::RecentTraffic;
 use machine::CoreId;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -27,6 +28,7 @@ pub struct CoreStats {
     pub hits: u64,
     pub misses: u64,
     pub expired: u64,
+    pub expired_fields: u64,
     /// Requests to other cores, those to other nodes, and of the latter those that failed on the way.
     pub forwarded_to_core: u64,
     pub forwarded: u64,
@@ -69,6 +71,8 @@ pub struct CoreStats {
     pub by_command: Vec<u64>,
     /// Of those, refused with an error before they were carried out.
     pub refused: Vec<u64>,
+    /// Of those, carried out with an error as their reply.
+    pub failed: Vec<u64>,
     /// Time that requests took, by command, in nanoseconds.
     pub nanos: Vec<u64>,
     /// The most bytes that keys and values ever cost.
@@ -77,11 +81,33 @@ pub struct CoreStats {
     pub errors: Vec<(String, u64)>,
 }
 
+/// The part of the statistics that a store keeps. Its counters are never reset.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoreStats {
+    pub(super) databases: Vec<(u64, u64)>,
+    pub(crate) bytes: u64,
+    pub(super) counters: Counters,
+}
+
+impl StoreStats {
+    pub(crate) fn of(store: &Store) -> Self {
+        let databases =
+            store.databases.iter().map(|(_, table)| (table.len() as u64, table.expiring() as u64)).collect();
+        Self { databases, bytes: store.databases.bytes() as u64, counters: store.counters }
+    }
+}
+
 impl CoreStats {
     /// Zeros, for each command too.
     pub(crate) fn new(core: CoreId) -> Self {
         let zeros = vec![0; COMMANDS.len()];
-        Self { core: core.0, by_command: zeros.clone(), refused: zeros, ..Self::default() }
+        Self {
+            core: core.0,
+            by_command: zeros.clone(),
+            failed: zeros.clone(),
+            refused: zeros,
+            ..Self::default()
+        }
     }
 
     /// Counts error replies whose first word is `code`.

@@ -1,5 +1,6 @@
 //! INFO and MEMORY STATS: the state of the server, in the lines that tools read.
 
+use crate::commands::server_command::InfoSections;
 use crate::commands::table::COMMANDS;
 use crate::config::{Durability, Limits, REDIS_VERSION};
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
@@ -41,16 +42,6 @@ pub(crate) struct SnapshotInfo {
     pub(crate) finished: u64,
     pub(crate) last_took_ms: u64,
     pub(crate) has_last_failed: bool,
-}
-
-/// The sections of INFO that a client asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum InfoSections {
-    /// All but those about single commands and errors.
-    Default,
-    All,
-    /// Those with these names, in small letters.
-    Named(Vec<String>),
 }
 
 impl InfoSections {
@@ -203,6 +194,7 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "instantaneous_output_kbps", kilobytes(bytes_out));
     line(text, "rejected_connections", sum(cores, |stats| stats.rejected));
     line(text, "expired_keys", sum(cores, |stats| stats.expired));
+    line(text, "expired_subkeys", sum(cores, |stats| stats.expired_fields));
     line(text, "evicted_keys", sum(cores, |stats| stats.evicted));
     line(text, "evicted_clients", 0);
     line(text, "client_query_buffer_limit_disconnections", 0);
@@ -288,11 +280,12 @@ fn commands(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
         if read > 0 {
             let calls = read.saturating_sub(refused);
             let usec = of(|stats| &stats.nanos) as f64 / 1000.0;
+            let failed = of(|stats| &stats.failed);
             let each = usec / calls.max(1) as f64;
             let _ = write!(
                 text,
                 "cmdstat_{}:calls={calls},usec={usec:.0},usec_per_call={each:.2},rejected_calls={refused},\
-                 failed_calls=0\r\n",
+                 failed_calls={failed}\r\n",
                 entry.name
             );
         }

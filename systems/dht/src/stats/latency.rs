@@ -1,6 +1,7 @@
 //! LATENCY: events that took longer than `latency-monitor-threshold`, by kind and second, in the words and forms of
 //! Redis.
 
+use crate::commands::server_command::LatencyQuery;
 use core::fmt::Write as _;
 use machine::WallTime;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -81,19 +82,6 @@ pub(crate) fn merge(into: &mut Vec<LatencySeries>, more: Vec<LatencySeries>) {
     }
 }
 
-/// What a LATENCY command asks about the series of all cores.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LatencyQuery {
-    Latest,
-    History(String),
-    Graph(String),
-    Doctor {
-        threshold_ms: u64,
-    },
-    /// RESET, which has removed these series.
-    Reset,
-}
-
 /// Columns and rows of a graph.
 const COLUMNS_MAX: usize = 80;
 const ROWS: u64 = 4;
@@ -119,7 +107,7 @@ pub(crate) fn write(query: &LatencyQuery, all: &[LatencySeries], into: &mut Writ
         LatencyQuery::Doctor { threshold_ms } => {
             into.verbatim(*b"txt", report(*threshold_ms, all).as_bytes());
         }
-        LatencyQuery::Reset => into.integer(all.len() as i64),
+        LatencyQuery::Reset(_) => into.integer(all.len() as i64),
     }
 }
 
@@ -210,7 +198,7 @@ mod tests {
         let history = reply(&LatencyQuery::History("command".into()), &all);
         assert_eq!(history, "*2\r\n*2\r\n:5\r\n:10\r\n*2\r\n:7\r\n:40\r\n");
         assert_eq!(reply(&LatencyQuery::History("x".into()), &all), "*0\r\n");
-        assert_eq!(reply(&LatencyQuery::Reset, &all), ":1\r\n");
+        assert_eq!(reply(&LatencyQuery::Reset(Vec::new()), &all), ":1\r\n");
         let unknown = reply(&LatencyQuery::Graph("x".into()), &all);
         assert_eq!(unknown, "-ERR No samples available for event 'x'\r\n");
         let picture = graph(&all[0]);

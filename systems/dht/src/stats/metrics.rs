@@ -1,14 +1,14 @@
 //! The metrics of this service in `/metrics`.
 
-use crate::commands::table::COMMANDS;
+use crate::commands::table;
 use crate::stats::core_stats::CoreStats;
 use machine::Metrics;
 
 /// Writes the counters of this core. Their names stay as they are: dashboards use them.
 pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
-    for (entry, count) in COMMANDS.iter().zip(&stats.by_command) {
+    for entry in table::top_level() {
         let name = format!("ringwise_dht_commands_total{{command=\"{}\"}}", entry.name);
-        into.counter(name, "requests read, by command", *count);
+        into.counter(name, "requests read, by command", stats.by_command[usize::from(entry.id)]);
     }
     let errors = stats.errors.iter().map(|(_, count)| count).sum();
     let (overfull, to_core, failures) =

@@ -2,7 +2,7 @@
 //! is the longest, or one on all keys. Its first bytes are copied while the event runs, and parsed only if they are
 //! needed.
 
-use crate::commands::table::{COMMANDS, index_of};
+use crate::commands::table::{COMMANDS, id_of};
 use machine::{ConnId, CoreId};
 
 /// Words of a request that are shown, and bytes of each, as in Redis.
@@ -13,10 +13,10 @@ const COPY_MAX: usize = 256;
 /// The same for a request that is likely to be slow.
 const LONG_COPY_MAX: usize = 8 * 1024;
 /// The weight of a request on all keys: more than any request is long.
-pub(crate) const ALL_KEYS: usize = usize::MAX;
+pub(super) const ALL_KEYS: usize = usize::MAX;
 
-const AUTH: usize = index_of("auth");
-const HELLO: usize = index_of("hello");
+const AUTH: usize = id_of("auth");
+const HELLO: usize = id_of("hello");
 
 /// Who sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,26 +66,14 @@ impl SlowRequest {
         self.bytes.extend_from_slice(&bytes[..bytes.len().min(LONG_COPY_MAX)]);
     }
 
-    /// Work for another core: the command, with keys and their payloads. Of a request of this core's own client the
-    /// words are known better.
+    /// A request of another core is about to be executed.
     #[inline]
-    pub(super) fn weigh_work<'a>(
-        &mut self,
-        command: u8,
-        from: CoreId,
-        weight: usize,
-        items: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-    ) {
-        if weight <= self.weight || matches!(self.source, Some(Source::Client(_))) {
-            return;
-        }
-        self.replace(Source::Core(from), Encoding::Words, weight);
-        self.word(COMMANDS.get(usize::from(command)).map_or("", |entry| entry.name).as_bytes());
-        for (key, payload) in items.take(WORDS_MAX) {
-            self.word(key);
-            if !payload.is_empty() {
-                self.word(payload);
-            }
+    pub(super) fn weigh_work(&mut self, command: &str, arguments: &[&[u8]], from: CoreId, weight: usize) {
+        // Among short requests the first one stands for all.
+        if self.source.is_none() || weight > self.weight.max(COPY_MAX) {
+            self.replace(Source::Core(from), Encoding::Words, weight);
+            self.word(command.as_bytes());
+            arguments.iter().take(WORDS_MAX).for_each(|argument| self.word(argument));
         }
     }
 
@@ -239,7 +227,7 @@ mod tests {
         let mut frame = Vec::new();
         wire::frame::write(&mut frame, &[b"put key some value"]);
         let mut request = SlowRequest::new();
-        request.weigh_work(0, CoreId(0), 204, [(&b"key"[..], &[b'v'; 200][..])].into_iter());
+        request.weigh_work("set", &[b"key", &[b'v'; 200]], CoreId(0), 204);
         let copied = request.bytes.clone();
         for (encoding, bytes) in [(Encoding::Resp, resp), (Encoding::Frame, frame), (Encoding::Words, copied)]
         {

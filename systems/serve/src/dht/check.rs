@@ -3,7 +3,6 @@
 
 use clap::Args;
 use dht::export::Restored;
-use dht::{LogEntry, LogReader};
 use machine::{NodeId, Recovered};
 use reactor::ExitError;
 use std::io::Write as _;
@@ -25,16 +24,9 @@ pub struct Options {
 /// # Errors
 /// Status 5, with a sentence, for what cannot be read.
 pub fn run(asked: &Options) -> Result<(), ExitError> {
-    let (mut restored, mut snapshot) = (Restored::default(), None);
-    let mut tell = |_: u16, kept: Recovered<'_>| {
-        if let Recovered::SnapshotPart(bytes) = kept
-            && let Some(LogEntry::Snapshot { number }) = LogReader::new(bytes).next()
-        {
-            snapshot = snapshot.max(Some(number));
-        }
-        restored.take(kept);
-    };
-    let looked = reactor::inspect_logs(&asked.data, NodeId(asked.id), "dht", dht::LOG_VERSION, &mut tell)?;
+    let mut restored = Restored::default();
+    let mut take = |_: u16, stored: Recovered<'_>| restored.take(stored);
+    let looked = reactor::inspect_logs(&asked.data, NodeId(asked.id), "dht", dht::LOG_VERSION, &mut take)?;
     if looked.is_empty() {
         let sentence = format!("{} holds no logs: name what --data named", asked.data.display());
         return Err(ExitError::unreadable(sentence));
@@ -48,8 +40,9 @@ pub fn run(asked: &Options) -> Result<(), ExitError> {
             writeln!(out, "{} core {}: {parts} snapshot parts, {records} records{torn}", log.era, log.core);
     }
     let unread = restored.end();
-    let number =
-        snapshot.map_or("no snapshot".to_owned(), |number| format!("the last snapshot is number {number}"));
+    let number = restored
+        .last_snapshot()
+        .map_or("no snapshot".to_owned(), |number| format!("the last snapshot is number {number}"));
     let _ = writeln!(out, "{} keys in all; {number}", restored.len());
     if unread > 0 {
         return Err(ExitError::unreadable(format!("{unread} records hold what this program does not know")));

@@ -1,6 +1,6 @@
 use super::super::Cluster;
 use super::*;
-use crate::cluster::nodes::Node;
+use crate::config::nodes::Node;
 use machine::{CoreId, NodeId};
 
 const SHARD: ShardInfo = ShardInfo { node: NodeId(0), core: CoreId(1), cores: 3 };

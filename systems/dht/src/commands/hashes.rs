@@ -1,0 +1,231 @@
+//! The commands on hashes, except those about the expiry of fields.
+
+use crate::commands::args::Args;
+use crate::commands::row::*;
+use crate::commands::scan::{ScanOptions, parse_cursor};
+use crate::keyspace::Keyspace;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::hash::{Field, HashRef};
+use crate::values::long_double::LongDouble;
+use machine::Rng;
+use std::collections::BTreeSet;
+use wire::resp::Version;
+
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"], commands: &[
+    on_keys("hdel", -3, WRITE | FAST, DELETES, hdel, "Deletes fields of a hash."),
+    on_keys("hexists", 3, READONLY | FAST, INSPECTS, hexists, "Returns whether a hash has a field."),
+    on_keys("hget", 3, READONLY | FAST, READS, hget, "Returns the value of a field."),
+    on_keys("hgetall", 2, READONLY, READS, hgetall, "Returns all fields and values of a hash."),
+    on_keys("hincrby", 4, WRITE | DENYOOM | FAST, READS_AND_UPDATES, hincrby, "Adds a number to the integer in a field."),
+    on_keys("hincrbyfloat", 4, WRITE | DENYOOM | FAST, READS_AND_UPDATES, hincrbyfloat, "Adds to the floating-point number in a field."),
+    on_keys("hkeys", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| field.name), "Returns the names of all fields."),
+    on_keys("hlen", 2, READONLY | FAST, INSPECTS, hlen, "Returns the number of fields."),
+    on_keys("hmget", -3, READONLY | FAST, READS, hmget, "Returns the values of several fields."),
+    on_keys("hmset", -4, WRITE | DENYOOM | FAST, UPDATES, hmset, "Sets fields of a hash, as HSET does."),
+    on_keys("hrandfield", -2, READONLY, READS, hrandfield, "Returns random fields of a hash."),
+    on_keys("hscan", -3, READONLY, READS, hscan, "Iterates over the fields of a hash."),
+    on_keys("hset", -4, WRITE | DENYOOM | FAST, UPDATES, hset, "Sets fields of a hash."),
+    on_keys("hsetnx", 4, WRITE | DENYOOM | FAST, INSERTS, hsetnx, "Sets a field if it does not exist."),
+    on_keys("hstrlen", 3, READONLY | FAST, INSPECTS, hstrlen, "Returns the length of a field's value."),
+    on_keys("hvals", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| field.value), "Returns the values of all fields."),
+]};
+
+/// Returns the value of the field that word 2 names.
+#[inline]
+fn value<'k>(args: &Args<'_>, keyspace: &'k mut Keyspace<'_>) -> Result<Option<&'k [u8]>> {
+    Ok(keyspace.hash(args.key(1, keyspace))?.get(args.at(2)).map(|field| field.value))
+}
+
+fn hget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.optional(value(args, keyspace)?);
+    Ok(())
+}
+
+fn hexists(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.integer(value(args, keyspace)?.is_some());
+    Ok(())
+}
+
+fn hstrlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.count(value(args, keyspace)?.map_or(0, <[u8]>::len));
+    Ok(())
+}
+
+fn hlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.count(keyspace.hash(args.key(1, keyspace))?.len());
+    Ok(())
+}
+
+fn hmget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let hash = keyspace.hash(args.key(1, keyspace))?;
+    reply.array(args.len() - 2);
+    args.from(2).try_for_each(|name| {
+        reply.optional(hash.get(name).map(|field| field.value));
+        reply.check_length(args.limits.reply_max)
+    })
+}
+
+fn hgetall(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let hash = keyspace.hash(args.key(1, keyspace))?;
+    reply.resp().map(hash.len());
+    hash.iter().for_each(|field| {
+        reply.bulk(field.name);
+        reply.bulk(field.value);
+    });
+    Ok(())
+}
+
+fn all_fields(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    part: fn(Field<'_>) -> &[u8],
+) -> Result {
+    let hash = keyspace.hash(args.key(1, keyspace))?;
+    reply.array(hash.len());
+    hash.iter().for_each(|field| reply.bulk(part(field)));
+    Ok(())
+}
+
+fn hset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.count(set_fields(args, keyspace)?);
+    Ok(())
+}
+
+fn hmset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    set_fields(args, keyspace)?;
+    reply.ok();
+    Ok(())
+}
+
+/// Returns the number of new fields.
+fn set_fields(args: &Args<'_>, keyspace: &mut Keyspace<'_>) -> Result<usize> {
+    let (pairs, []) = args.words[2..].as_chunks() else { return Err(args.wrong_arity()) };
+    keyspace.edit_hash(args.key(1, keyspace), |hash| {
+        pairs.iter().filter(|[name, value]| hash.set(Field { name, value, expiry: None })).count()
+    })
+}
+
+fn hsetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let field = Field { name: args.at(2), value: args.at(3), expiry: None };
+    reply.integer(
+        keyspace
+            .edit_hash(args.key(1, keyspace), |hash| hash.get(field.name).is_none() && hash.set(field))?,
+    );
+    Ok(())
+}
+
+fn hdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply
+        .count(keyspace.edit_hash(args.key(1, keyspace), |hash| {
+            args.from(2).filter(|name| hash.remove(name)).count()
+        })?);
+    Ok(())
+}
+
+fn hincrby(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let name = args.at(2);
+    let by = args.integer(3)?;
+    keyspace.edit_hash(args.key(1, keyspace), |hash| {
+        let old = hash.get(name);
+        let number = old
+            .map_or(Some(0), |old| wire::resp::integer(old.value))
+            .ok_or("ERR hash value is not an integer")?;
+        let sum = number.checked_add(by).ok_or(Error::OVERFLOW)?;
+        let expiry = old.and_then(|old| old.expiry);
+        hash.set(Field { name, value: itoa::Buffer::new().format(sum).as_bytes(), expiry });
+        reply.integer(sum);
+        Ok(())
+    })?
+}
+
+fn hincrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let name = args.at(2);
+    let by = LongDouble::parse(args.at(3)).ok_or(Error::NOT_A_FLOAT)?;
+    let zero = LongDouble::default();
+    zero.plus(by).ok_or("ERR value is NaN or Infinity")?;
+    keyspace.edit_hash(args.key(1, keyspace), |hash| {
+        let old = hash.get(name);
+        let number = old
+            .map_or(Some(zero), |old| LongDouble::parse(old.value))
+            .ok_or("ERR hash value is not a float")?;
+        let sum = number.plus(by).ok_or(Error::NOT_FINITE)?.text();
+        let expiry = old.and_then(|old| old.expiry);
+        hash.set(Field { name, value: sum.as_bytes(), expiry });
+        reply.bulk(sum.as_bytes());
+        Ok(())
+    })?
+}
+
+fn hscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let cursor = parse_cursor(args.at(2))?;
+    let hash = keyspace.hash(args.key(1, keyspace))?;
+    // As in Redis, the options are not checked if the key does not exist.
+    let options = if hash.len() > 0 { ScanOptions::parse(args, 3)? } else { ScanOptions::default() };
+    let mut found = Vec::new();
+    let next = hash.scan(cursor, options.count, |field| {
+        if options.matches(field.name) {
+            found.push(field.name);
+            found.extend((!options.without_values).then_some(field.value));
+        }
+    });
+    ScanOptions::write_page(next, &found, reply);
+    Ok(())
+}
+
+/// `HRANDFIELD key [count [WITHVALUES]]`. A negative count allows repetitions.
+fn hrandfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let mut random = keyspace.random();
+    if args.len() == 2 {
+        reply.optional(keyspace.hash(args.key(1, keyspace))?.random(&mut random).map(|field| field.name));
+        return Ok(());
+    }
+    let count = args.negatable_integer(2)?;
+    let with_values = args.len() > 3;
+    if with_values && (args.len() > 4 || !args.is(3, "WITHVALUES")) {
+        return Err(Error::SYNTAX);
+    }
+    if with_values && count.abs() > i64::MAX / 2 {
+        return Err("ERR value is out of range".into());
+    }
+    let hash = keyspace.hash(args.key(1, keyspace))?;
+    let is_nested = with_values && reply.version() == Version::Three;
+    let length = if count < 0 && hash.len() > 0 {
+        count.unsigned_abs() as usize
+    } else {
+        hash.len().min(count as usize)
+    };
+    reply.array(if with_values && !is_nested { 2 * length } else { length });
+    let distinct = if count > 0 { distinct_fields(hash, length, &mut random) } else { Vec::new() };
+    for field in distinct.into_iter().chain(core::iter::from_fn(|| hash.random(&mut random))).take(length) {
+        if is_nested {
+            reply.array(2);
+        }
+        reply.bulk(field.name);
+        if with_values {
+            reply.bulk(field.value);
+        }
+        if count < 0 {
+            reply.check_length(args.limits.reply_max)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `count` different fields, chosen at random. The hash has at least that many.
+fn distinct_fields<'h>(hash: HashRef<'h>, count: usize, random: &mut Rng) -> Vec<Field<'h>> {
+    if count * 3 < hash.len() {
+        let mut seen = BTreeSet::new();
+        return core::iter::from_fn(|| hash.random(random))
+            .filter(|field| seen.insert(field.name))
+            .take(count)
+            .collect();
+    }
+    let mut fields: Vec<Field<'h>> = hash.iter().collect();
+    while fields.len() > count {
+        fields.swap_remove(random.below(fields.len() as u64) as usize);
+    }
+    fields
+}

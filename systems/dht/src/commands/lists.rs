@@ -1,0 +1,230 @@
+//! The commands on lists that do not block.
+
+use crate::commands::args::Args;
+use crate::commands::row::*;
+use crate::keyspace::Keyspace;
+use crate::keyspace::lists::ListEditor;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::list::End::{self, Back, Front};
+use crate::values::list::ListRef;
+use core::ops::Range;
+
+const MOVES: &[KeySpec] = &[key(1, "RW access delete"), key(2, "RW insert")];
+
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family { group: "list", categories: &["list"], commands: &[
+    on_keys("lindex", 3, READONLY, READS, lindex, "Returns the element at an index."),
+    on_keys("linsert", 5, WRITE | DENYOOM, INSERTS, linsert, "Inserts an element before or after another one."),
+    on_keys("llen", 2, READONLY | FAST, INSPECTS, llen, "Returns the length of a list."),
+    on_keys("lmove", 5, WRITE | DENYOOM, MOVES, |a, k, r| move_element(a, k, r, end(a, 3)?, end(a, 4)?), "Moves an element from an end of one list to an end of another."),
+    on_keys("lmpop", -4, WRITE, &[counted(1, "RW access delete")], lmpop, "Removes and returns elements of the first list that is not empty."),
+    on_keys("lpop", -2, WRITE | FAST, READS_AND_DELETES, |a, k, r| pop(a, k, r, Front), "Removes and returns the first elements of a list."),
+    on_keys("lpos", -3, READONLY, READS, lpos, "Returns the indexes of matching elements."),
+    on_keys("lpush", -3, WRITE | DENYOOM | FAST, INSERTS, |a, k, r| push(a, k, r, Front, true), "Adds elements to the front of a list."),
+    on_keys("lpushx", -3, WRITE | DENYOOM | FAST, INSERTS, |a, k, r| push(a, k, r, Front, false), "Adds elements to the front of a list that exists."),
+    on_keys("lrange", 4, READONLY, READS, lrange, "Returns a range of elements."),
+    on_keys("lrem", 4, WRITE, DELETES, lrem, "Removes elements that have a given value."),
+    on_keys("lset", 4, WRITE | DENYOOM, UPDATES, lset, "Replaces the element at an index."),
+    on_keys("ltrim", 4, WRITE, DELETES, ltrim, "Keeps only a range of elements."),
+    on_keys("rpop", -2, WRITE | FAST, READS_AND_DELETES, |a, k, r| pop(a, k, r, Back), "Removes and returns the last elements of a list."),
+    on_keys("rpoplpush", 3, WRITE | DENYOOM, MOVES, |a, k, r| move_element(a, k, r, Back, Front), "Moves the last element of one list to the front of another."),
+    on_keys("rpush", -3, WRITE | DENYOOM | FAST, INSERTS, |a, k, r| push(a, k, r, Back, true), "Adds elements to the back of a list."),
+    on_keys("rpushx", -3, WRITE | DENYOOM | FAST, INSERTS, |a, k, r| push(a, k, r, Back, false), "Adds elements to the back of a list that exists."),
+]};
+
+fn end(args: &Args<'_>, index: usize) -> Result<End> {
+    args.choice(index, &[("LEFT", Front), ("RIGHT", Back)]).ok_or(Error::SYNTAX)
+}
+
+/// Resolves an index that counts from the back if it is negative.
+fn position(index: i64, length: usize) -> Option<usize> {
+    usize::try_from(if index < 0 { index + length as i64 } else { index }).ok()
+}
+
+/// Resolves two inclusive indexes.
+fn range(first: i64, last: i64, length: usize) -> Range<usize> {
+    let start = position(first, length).unwrap_or(0).min(length);
+    start..position(last, length).map_or(0, |last| last + 1).clamp(start, length)
+}
+
+fn llen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.count(keyspace.list(args.key(1, keyspace))?.len());
+    Ok(())
+}
+
+#[inline]
+fn push(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    end: End,
+    creates: bool,
+) -> Result {
+    keyspace.edit_list(args.key(1, keyspace), |list| {
+        if creates || list.len() > 0 {
+            args.from(2).for_each(|element| list.push(end, element));
+        }
+        reply.count(list.len());
+    })
+}
+
+#[inline]
+fn pop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, end: End) -> Result {
+    let count = match args.len() {
+        2 => None,
+        3 => Some(args.count(2, 0, "ERR value is out of range, must be positive")?),
+        _ => return Err(args.wrong_arity()),
+    };
+    keyspace.edit_list(args.key(1, keyspace), |list| match count {
+        None => {
+            reply.optional(list.list().peek(end));
+            list.trim(end, 1);
+        }
+        Some(_) if list.len() == 0 => reply.resp().null_array(),
+        Some(count) => pop_many(list, end, count, reply),
+    })
+}
+
+fn pop_many(list: &mut ListEditor<'_, '_>, end: End, count: usize, reply: &mut Reply<'_>) {
+    reply.array(count.min(list.len()));
+    ListRef::Chunked(list.list()).iter_at(end).take(count).for_each(|element| reply.bulk(element));
+    list.trim(end, count);
+}
+
+/// `LMPOP numkeys key … LEFT|RIGHT [COUNT count]`.
+fn lmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let keys = 2..args.count(1, 1, "ERR numkeys should be greater than 0")?.saturating_add(2);
+    let end = end(args, keys.end)?;
+    let has_count = args.is(keys.end + 1, "COUNT") && keys.end + 2 < args.len();
+    let count =
+        if has_count { args.count(keys.end + 2, 1, "ERR count should be greater than 0")? } else { 1 };
+    if args.len() != keys.end + if has_count { 3 } else { 1 } {
+        return Err(Error::SYNTAX);
+    }
+    for index in keys {
+        let key = args.key(index, keyspace);
+        if keyspace.exists(key) {
+            reply.array(2);
+            reply.bulk(key.name);
+            return keyspace.edit_list(key, |list| pop_many(list, end, count, reply));
+        }
+    }
+    reply.resp().null_array();
+    Ok(())
+}
+
+fn move_element(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    from: End,
+    to: End,
+) -> Result {
+    let source = args.key(1, keyspace);
+    let element = keyspace.edit_list(source, |list| list.list().peek(from).map(<[u8]>::to_vec))?;
+    if let Some(element) = &element {
+        // The push comes first. It may fail for the type, and a list that is rotated must never become empty and lose its expiry.
+        let destination = args.key(2, keyspace);
+        keyspace.edit_list(destination, |list| list.push(to, element))?;
+        keyspace.edit_list(source, |list| list.trim(from, 1))?;
+    }
+    reply.optional(element.as_deref());
+    Ok(())
+}
+
+fn lindex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let list = keyspace.list(args.key(1, keyspace))?;
+    let index = if list.len() > 0 { position(args.integer(2)?, list.len()) } else { None };
+    reply.optional(index.and_then(|index| list.iter_from(index).next()));
+    Ok(())
+}
+
+fn lrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (first, last) = (args.integer(2)?, args.integer(3)?);
+    let list = keyspace.list(args.key(1, keyspace))?;
+    let range = range(first, last, list.len());
+    reply.array(range.len());
+    list.iter_from(range.start).take(range.len()).for_each(|element| reply.bulk(element));
+    Ok(())
+}
+
+fn ltrim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (first, last) = (args.integer(2)?, args.integer(3)?);
+    keyspace.edit_list(args.key(1, keyspace), |list| {
+        let kept = range(first, last, list.len());
+        list.trim(Back, list.len() - kept.end);
+        list.trim(Front, kept.start);
+        reply.ok();
+    })
+}
+
+fn lset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    keyspace.edit_list(args.key(1, keyspace), |list| {
+        if list.len() == 0 {
+            return Err(Error::NO_SUCH_KEY);
+        }
+        if !position(args.integer(2)?, list.len()).is_some_and(|index| list.set(index, args.at(3))) {
+            return Err("ERR index out of range".into());
+        }
+        reply.ok();
+        Ok(())
+    })?
+}
+
+fn linsert(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let offset = args.choice(2, &[("BEFORE", 0), ("AFTER", 1)]).ok_or(Error::SYNTAX)?;
+    keyspace.edit_list(args.key(1, keyspace), |list| {
+        let pivot = ListRef::Chunked(list.list()).iter().position(|element| element == args.at(3));
+        match pivot {
+            Some(pivot) => list.insert(pivot + offset, args.at(4)),
+            None if list.len() > 0 => return reply.integer(-1),
+            None => {}
+        }
+        reply.count(list.len());
+    })
+}
+
+fn lrem(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let count = args.negatable_integer(2)?;
+    let end = if count < 0 { Back } else { Front };
+    let count_max = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
+    keyspace
+        .edit_list(args.key(1, keyspace), |list| reply.count(list.remove_equal(end, count_max, args.at(3))))
+}
+
+/// `LPOS key element [RANK rank] [COUNT count] [MAXLEN length]`.
+fn lpos(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    const ZERO_RANK: &str = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
+                             negative to start from the end of the list";
+    let or_unlimited = |count: usize| if count == 0 { usize::MAX } else { count };
+    let (mut rank, mut count, mut length_max) = (1, None, 0);
+    for index in (3..args.len()).step_by(2) {
+        args.get(index + 1).ok_or(Error::SYNTAX)?;
+        if args.is(index, "RANK") {
+            rank = Some(args.negatable_integer(index + 1)?).filter(|rank| *rank != 0).ok_or(ZERO_RANK)?;
+        } else if args.is(index, "COUNT") {
+            count = Some(args.count(index + 1, 0, "ERR COUNT can't be negative")?);
+        } else if args.is(index, "MAXLEN") {
+            length_max = args.count(index + 1, 0, "ERR MAXLEN can't be negative")?;
+        } else {
+            return Err(Error::SYNTAX);
+        }
+    }
+    let list = keyspace.list(args.key(1, keyspace))?;
+    let length = list.len();
+    let elements = list.iter_at(if rank < 0 { Back } else { Front }).take(or_unlimited(length_max));
+    let indexes: Vec<usize> = (elements.enumerate())
+        .filter(|(_, element)| *element == args.at(2))
+        .map(|(step, _)| if rank < 0 { length - 1 - step } else { step })
+        .skip(rank.unsigned_abs() as usize - 1)
+        .take(count.map_or(1, or_unlimited))
+        .collect();
+    match count {
+        Some(_) => reply.array(indexes.len()),
+        None if indexes.is_empty() => reply.null(),
+        None => {}
+    }
+    indexes.into_iter().for_each(|index| reply.count(index));
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! A request whose command is known, and its encoding for the way to another core or for the queue of a transaction.
+//!
+//! The encoding never leaves the process. It is a fixed header followed by the words, each with a 32-bit length. A long last word
+//! is a blob of the buffer.
+
+use crate::commands::args::Args;
+use crate::commands::row::Command;
+use crate::commands::table::COMMANDS;
+use crate::config::Limits;
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use core::ops::Range;
+use machine::{Blob, ConnId, Piece, Ticket};
+use state::Slot;
+use state::table::EntryLocation;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Request<'r> {
+    pub(crate) command: &'static Command,
+    pub(crate) words: &'r [&'r [u8]],
+    /// The last word again, if it is long.
+    pub(crate) blob: Option<&'r Blob>,
+    pub(crate) database: u8,
+    /// The slot of the key, if there is exactly one.
+    pub(crate) slot: Slot,
+    /// The ticket is valid only once a place for the reply has been reserved.
+    pub(crate) reply_to: ReplyTo,
+}
+
+const HEADER: usize = 27;
+
+impl<'r> Request<'r> {
+    #[inline]
+    pub(crate) fn args(&self, limits: &'r Limits, first_key: Option<EntryLocation>) -> Args<'r> {
+        Args { words: self.command.own_words(self.words), blob: self.blob, first_key, limits }
+    }
+
+    /// The bytes of all words.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.words.iter().map(|word| word.len()).sum()
+    }
+
+    #[inline]
+    pub(crate) fn encode(&self, into: &mut Buffer) {
+        let copied = &self.words[..self.words.len() - usize::from(self.blob.is_some())];
+        let mut header = [0; HEADER];
+        header[0..8].copy_from_slice(&self.reply_to.conn.to_bits().to_le_bytes());
+        header[8..16].copy_from_slice(&self.reply_to.ticket.0.to_le_bytes());
+        header[16..20].copy_from_slice(&(copied.len() as u32).to_le_bytes());
+        header[20..22].copy_from_slice(&self.command.id.to_le_bytes());
+        header[22..24].copy_from_slice(&self.slot.number().to_le_bytes());
+        header[24..].copy_from_slice(&[
+            self.database,
+            self.reply_to.format as u8,
+            self.blob.is_some().into(),
+        ]);
+        into.bytes.extend_from_slice(&header);
+        for word in copied {
+            into.bytes.extend_from_slice(&(word.len() as u32).to_le_bytes());
+            into.bytes.extend_from_slice(word);
+        }
+        if let Some(blob) = self.blob {
+            into.push(Piece::Blob(blob.clone()));
+        }
+    }
+}
+
+/// A decoded request whose words are in a list that it shares with others.
+#[derive(Clone, Debug)]
+pub(crate) struct Decoded<'r> {
+    without_words: Request<'r>,
+    words: Range<usize>,
+}
+
+impl<'r> Decoded<'r> {
+    /// Decodes the request at `position`, appends its words to `words`, and advances the position.
+    #[inline]
+    pub(crate) fn next(buffer: &'r Buffer, position: &mut Mark, words: &mut Vec<&'r [u8]>) -> Option<Self> {
+        let (header, mut rest) = buffer.bytes[position.bytes..].split_first_chunk::<HEADER>()?;
+        let first = words.len();
+        for _ in 0..u32::from_le_bytes(field(header, 16)) {
+            let (length, after) = rest.split_first_chunk()?;
+            let word;
+            (word, rest) = after.split_at(u32::from_le_bytes(*length) as usize);
+            words.push(word);
+        }
+        let blob = (header[26] != 0).then(|| buffer.blob(position.blobs));
+        words.extend(blob.map(|blob| &blob[..]));
+        *position = Mark {
+            bytes: buffer.bytes.len() - rest.len(),
+            blobs: position.blobs + usize::from(blob.is_some()),
+        };
+        let reply_to = ReplyTo {
+            conn: ConnId::from_bits(u64::from_le_bytes(field(header, 0))),
+            ticket: Ticket(u64::from_le_bytes(field(header, 8))),
+            format: ReplyFormat::from_byte(header[25]),
+        };
+        let command = &COMMANDS[usize::from(u16::from_le_bytes(field(header, 20)))];
+        let slot = Slot::new(u16::from_le_bytes(field(header, 22)))?;
+        let without_words = Request { command, words: &[], blob, database: header[24], slot, reply_to };
+        Some(Self { without_words, words: first..words.len() })
+    }
+
+    #[inline]
+    pub(crate) fn request<'w>(&self, words: &'w [&'w [u8]]) -> Request<'w>
+    where
+        'r: 'w,
+    {
+        Request { words: &words[self.words.clone()], ..self.without_words }
+    }
+}
+
+/// Calls `visit` with each request of a buffer.
+pub(crate) fn for_each(buffer: &Buffer, mut visit: impl FnMut(&Request<'_>)) {
+    let mut position = Mark::default();
+    let mut words = Vec::new();
+    while let Some(decoded) = Decoded::next(buffer, &mut position, &mut words) {
+        visit(&decoded.request(&words));
+        words.clear();
+    }
+}
+
+/// Returns `N` bytes of a header.
+#[inline]
+pub(crate) fn field<const N: usize>(header: &[u8], start: usize) -> [u8; N] {
+    header[start..start + N].try_into().expect("the range has N bytes")
+}

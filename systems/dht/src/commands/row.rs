@@ -1,0 +1,282 @@
+//! A row of the command table: everything that checks, routing, COMMAND and the manual need to know about a command.
+
+use crate::commands::args::Args;
+use crate::commands::server_command::ServerCommand;
+use crate::keyspace::Keyspace;
+use crate::protocol::errors::Result;
+use crate::protocol::reply::Reply;
+use core::iter::StepBy;
+use core::ops::Range;
+use state::Slot;
+
+/// Executes a data command. An error replaces any partial reply, but does not undo changes.
+pub(crate) type Execute = fn(&Args<'_>, &mut Keyspace<'_>, &mut Reply<'_>) -> Result;
+pub(crate) type Parse = for<'r> fn(Args<'r>) -> Result<ServerCommand<'r>>;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Command {
+    /// The name in lower case. A subcommand is named `command|subcommand`, and its row follows that of its command.
+    pub(crate) name: &'static str,
+    /// The number of words including the name: exactly so many, or at least so many if it is negative.
+    pub(crate) arity: i8,
+    pub(crate) flags: Flags,
+    pub(crate) keys: &'static [KeySpec],
+    pub(crate) handler: Handler,
+    pub(crate) summary: &'static str,
+    /// The ACL categories that do not follow from the flags.
+    pub(crate) categories: Option<&'static [&'static str]>,
+    pub(crate) group: &'static str,
+    /// The index in the table. The table sets this and the following fields.
+    pub(crate) id: u16,
+    /// The index of the command that a subcommand belongs to, or else `id`. Statistics are kept by it.
+    pub(crate) parent: u16,
+    pub(crate) subcommands: u8,
+    /// It is a data command whose only key is word 1.
+    pub(crate) has_one_key: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Handler {
+    /// A data command on the keys that its row declares.
+    Keys(Execute),
+    /// A data command on whole stores.
+    Stores(Execute, Reach),
+    Server(Parse),
+    /// Only its subcommands can be executed.
+    Container,
+}
+
+/// The stores that a command needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Reach {
+    /// Those of all cores.
+    Node,
+    /// The same, but only the core's own store at its own port, because a cluster client adds up the replies of all ports.
+    Port,
+    /// The store that the arguments select.
+    One(fn(&Args<'_>) -> Option<StoreOf>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum StoreOf {
+    /// The core that a scan has reached. At a core's own port, that core takes its place.
+    Scan(u64),
+    Slot(Slot),
+}
+
+/// The commands of one file, with their group and their default ACL categories.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Family {
+    pub(super) group: &'static str,
+    pub(super) categories: &'static [&'static str],
+    pub(super) commands: &'static [Command],
+}
+
+const fn row(
+    name: &'static str,
+    arity: i8,
+    flags: Flags,
+    handler: Handler,
+    summary: &'static str,
+) -> Command {
+    let (id, parent, subcommands, has_one_key) = (0, 0, 0, false);
+    Command {
+        name,
+        arity,
+        flags,
+        keys: &[],
+        handler,
+        summary,
+        categories: None,
+        group: "",
+        id,
+        parent,
+        subcommands,
+        has_one_key,
+    }
+}
+
+/// The row of a data command on keys.
+pub(super) const fn on_keys(
+    name: &'static str,
+    arity: i8,
+    flags: Flags,
+    keys: &'static [KeySpec],
+    execute: Execute,
+    summary: &'static str,
+) -> Command {
+    row(name, arity, flags, Handler::Keys(execute), summary).with_keys(keys)
+}
+
+/// The row of a data command on whole stores.
+pub(super) const fn on_stores(
+    name: &'static str,
+    arity: i8,
+    flags: Flags,
+    reach: Reach,
+    execute: Execute,
+    summary: &'static str,
+) -> Command {
+    row(name, arity, flags, Handler::Stores(execute, reach), summary)
+}
+
+/// The row of a command about the connection or the server.
+pub(super) const fn on_server(
+    name: &'static str,
+    arity: i8,
+    flags: Flags,
+    parse: Parse,
+    summary: &'static str,
+) -> Command {
+    row(name, arity, flags, Handler::Server(parse), summary)
+}
+
+pub(super) const fn container(name: &'static str, summary: &'static str) -> Command {
+    row(name, -2, 0, Handler::Container, summary).in_categories(&[])
+}
+
+impl Command {
+    /// Replaces the ACL categories of the family.
+    pub(super) const fn in_categories(self, categories: &'static [&'static str]) -> Self {
+        Self { categories: Some(categories), ..self }
+    }
+
+    /// Replaces the group of the family.
+    pub(super) const fn in_group(self, group: &'static str) -> Self {
+        Self { group, ..self }
+    }
+
+    pub(super) const fn with_keys(self, keys: &'static [KeySpec]) -> Self {
+        Self { keys, ..self }
+    }
+
+    #[inline]
+    pub(crate) const fn has(&self, flags: Flags) -> bool {
+        self.flags & flags != 0
+    }
+
+    /// Whether a request may have this many words.
+    #[inline]
+    pub(crate) fn takes(&self, count: usize) -> bool {
+        let bound = usize::from(self.arity.unsigned_abs());
+        if self.arity < 0 { count >= bound } else { count == bound }
+    }
+
+    /// Returns the words that the handler gets: all but the name of a subcommand's container.
+    #[inline]
+    pub(crate) fn own_words<'r>(&self, words: &'r [&'r [u8]]) -> &'r [&'r [u8]] {
+        &words[usize::from(self.id != self.parent)..]
+    }
+
+    /// Returns the keys of a request that has the right arity.
+    pub(crate) fn keys_of<'r>(&self, words: &'r [&'r [u8]]) -> impl Iterator<Item = &'r [u8]> + use<'r> {
+        self.keys.iter().flat_map(|spec| spec.positions(words)).map(|position| words[position])
+    }
+}
+
+/// A set of the flags below.
+pub(crate) type Flags = u16;
+
+pub(crate) const WRITE: Flags = 1;
+pub(crate) const READONLY: Flags = 1 << 1;
+/// It may need more memory, so it is refused at the memory limit.
+pub(crate) const DENYOOM: Flags = 1 << 2;
+pub(crate) const ADMIN: Flags = 1 << 3;
+pub(crate) const NOSCRIPT: Flags = 1 << 4;
+pub(crate) const LOADING: Flags = 1 << 5;
+pub(crate) const STALE: Flags = 1 << 6;
+pub(crate) const SKIP_SLOWLOG: Flags = 1 << 7;
+pub(crate) const FAST: Flags = 1 << 8;
+/// A client can use it before it has authenticated.
+pub(crate) const NO_AUTH: Flags = 1 << 9;
+pub(crate) const NO_ASYNC_LOADING: Flags = 1 << 10;
+pub(crate) const NO_MULTI: Flags = 1 << 11;
+pub(crate) const ALLOW_BUSY: Flags = 1 << 12;
+/// Only the service sends it. Clients can neither use it nor see it.
+pub(crate) const INTERNAL: Flags = 1 << 13;
+
+/// The names of the flags in COMMAND, in the order of their bits.
+pub(super) const FLAG_NAMES: [&str; 13] = [
+    "write",
+    "readonly",
+    "denyoom",
+    "admin",
+    "noscript",
+    "loading",
+    "stale",
+    "skip_slowlog",
+    "fast",
+    "no_auth",
+    "no_async_loading",
+    "no_multi",
+    "allow_busy",
+];
+
+/// Describes which words are keys, as a key specification of Redis does.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeySpec {
+    /// The index of the first key, or of the word that counts the keys.
+    pub(super) begin: u8,
+    pub(super) find: Find,
+    /// How the command uses the keys, such as `RW access update`.
+    pub(super) usage: &'static str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Find {
+    One,
+    /// Every `step` words up to the end.
+    Rest {
+        step: u8,
+    },
+    /// The word at `begin` is the number of keys. They follow it, one every `step` words.
+    Counted {
+        step: u8,
+    },
+}
+
+/// One key at an index.
+pub(super) const fn key(begin: u8, usage: &'static str) -> KeySpec {
+    KeySpec { begin, find: Find::One, usage }
+}
+
+/// A key every `step` words, from word 1 to the end.
+pub(super) const fn every(step: u8, usage: &'static str) -> KeySpec {
+    KeySpec { begin: 1, find: Find::Rest { step }, usage }
+}
+
+/// As many keys as word 1 says, one every `step` words.
+pub(super) const fn counted(step: u8, usage: &'static str) -> KeySpec {
+    KeySpec { begin: 1, find: Find::Counted { step }, usage }
+}
+
+// The specifications of commands whose only key is word 1.
+pub(super) const INSPECTS: &[KeySpec] = &[key(1, "RO")];
+pub(super) const READS: &[KeySpec] = &[key(1, "RO access")];
+pub(super) const OVERWRITES: &[KeySpec] = &[key(1, "OW update")];
+pub(super) const UPDATES: &[KeySpec] = &[key(1, "RW update")];
+pub(super) const INSERTS: &[KeySpec] = &[key(1, "RW insert")];
+pub(super) const DELETES: &[KeySpec] = &[key(1, "RW delete")];
+pub(super) const READS_AND_UPDATES: &[KeySpec] = &[key(1, "RW access update")];
+pub(super) const READS_AND_DELETES: &[KeySpec] = &[key(1, "RW access delete")];
+
+impl KeySpec {
+    /// Whether word 1 is a key.
+    pub(crate) fn begins_with_key(&self) -> bool {
+        self.begin == 1 && !matches!(self.find, Find::Counted { .. })
+    }
+
+    /// Returns the indexes of the keys. An invalid count gives none, and the command's function reports it.
+    pub(super) fn positions(&self, words: &[&[u8]]) -> StepBy<Range<usize>> {
+        let begin = usize::from(self.begin);
+        match self.find {
+            Find::One => (begin..begin + 1).step_by(1),
+            Find::Rest { step } => (begin..words.len()).step_by(step.into()),
+            Find::Counted { step } => {
+                let count = wire::resp::integer(words[begin]).and_then(|count| usize::try_from(count).ok());
+                let end = count.and_then(|count| count.checked_mul(step.into())?.checked_add(begin + 1));
+                (begin + 1..end.filter(|end| *end <= words.len()).unwrap_or(0)).step_by(step.into())
+            }
+        }
+    }
+}

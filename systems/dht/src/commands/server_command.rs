@@ -1,0 +1,185 @@
+//! The parsed form of commands about the connection or the server.
+
+use crate::commands::args::Args;
+use crate::config::parameters::ConfigChange;
+use rkyv::{Archive, Deserialize, Serialize};
+use wire::resp::Version;
+
+/// A command that the client's own core carries out.
+#[derive(Debug)]
+pub(crate) enum ServerCommand<'r> {
+    /// It replies OK and changes nothing.
+    Ok,
+    Fixed(FixedReply),
+    /// The lines of a HELP subcommand.
+    Help(&'static [&'static str]),
+    Ping(Option<&'r [u8]>),
+    Echo(&'r [u8]),
+    Hello(Hello<'r>),
+    Auth(Credentials<'r>),
+    Select(u8),
+    Quit,
+    Reset,
+    Client(ClientCommand<'r>),
+    SetReplyMode(ReplyMode),
+    TrackingInfo,
+    WhoAmI,
+    Multi,
+    Exec,
+    Discard,
+    Watch(&'r [&'r [u8]]),
+    Unwatch,
+    /// COMMAND and its subcommands.
+    Describe(Args<'r>),
+    Cluster(ClusterQuery<'r>),
+    ConfigGet(Args<'r>),
+    ConfigSet(Args<'r>),
+    Role,
+    Time,
+    LastSave,
+    Snapshot(SnapshotRequest),
+    Shutdown {
+        /// SAVE or NOSAVE. Without either, the durability decides.
+        saves: Option<bool>,
+    },
+    Query(Query),
+}
+
+/// A reply that never differs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FixedReply {
+    Integer(i64),
+    Text(&'static str),
+    EmptyArray,
+    EmptyMap,
+}
+
+/// The options of HELLO. Anything that is not given stays as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hello<'r> {
+    pub(crate) version: Option<Version>,
+    pub(crate) credentials: Option<Credentials<'r>>,
+    pub(crate) name: Option<&'r [u8]>,
+    /// A word that is not an option. As in Redis, credentials are checked before this is reported.
+    pub(crate) unknown: Option<&'r [u8]>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Credentials<'r> {
+    /// `None` for the default user, who may give a password alone.
+    pub(crate) user: Option<&'r [u8]>,
+    pub(crate) secret: &'r [u8],
+}
+
+impl core::fmt::Debug for Credentials<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("credentials")
+    }
+}
+
+/// A CLIENT subcommand about the client's own connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientCommand<'r> {
+    Id,
+    Info,
+    GetName,
+    SetName(&'r [u8]),
+    SetLibrary(&'r [u8]),
+    SetLibraryVersion(&'r [u8]),
+}
+
+/// Whether a client gets replies (CLIENT REPLY).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    #[default]
+    On,
+    Off,
+    /// The next request gets no reply.
+    SkipNext,
+    /// The current request gets no reply.
+    Skip,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClusterQuery<'r> {
+    Info,
+    MyId,
+    /// Ranges of slots, each with its owner.
+    Slots,
+    /// Owners, each with its ranges of slots.
+    Shards,
+    /// The same as lines of text.
+    Nodes,
+    /// The replicas of the node with this id.
+    Replicas(&'r [u8]),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SnapshotRequest {
+    /// SAVE replies when the snapshot is complete.
+    Save,
+    /// BGSAVE replies when the snapshot has begun.
+    BgSave {
+        /// SCHEDULE: if a snapshot is in progress, another one follows it.
+        is_scheduled: bool,
+    },
+    /// The same as BGSAVE, with another reply.
+    BgRewriteAof,
+    /// SHUTDOWN SAVE ends the process when the snapshot is complete.
+    Shutdown,
+}
+
+/// A command that every core answers about itself.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub enum Query {
+    Info(InfoSections),
+    MemoryStats,
+    ResetStats,
+    ListClients(ClientFilter),
+    KillClients {
+        filter: ClientFilter,
+        /// The form with only an address, which replies OK or an error instead of a count.
+        is_old_form: bool,
+    },
+    Configure(Vec<ConfigChange>),
+    /// The newest entries of the SLOWLOG, at most this many.
+    Slowlog(u32),
+    SlowlogLen,
+    ResetSlowlog,
+    Latency(LatencyQuery),
+}
+
+/// The sections of INFO that a client asks for.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub enum InfoSections {
+    /// All but the one about single commands.
+    Default,
+    All,
+    /// The names are in lower case.
+    Named(Vec<String>),
+}
+
+/// Selects the clients that meet all the given conditions.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientFilter {
+    /// It names a type of client that does not exist here.
+    pub is_none: bool,
+    pub ids: Option<Vec<u64>>,
+    pub address: Option<String>,
+    pub listener: Option<String>,
+    pub user: Option<String>,
+    /// It excludes the client that asks.
+    pub skip_self: bool,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub enum LatencyQuery {
+    Latest,
+    History(String),
+    Graph(String),
+    Doctor {
+        threshold_ms: u64,
+    },
+    /// Removes the samples of these events, or of all events if none is named.
+    Reset(Vec<String>),
+}

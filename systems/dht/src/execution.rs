@@ -1,0 +1,254 @@
+//! Executes data commands on the cores that own their keys.
+//!
+//! A command on one key is executed at once if this core owns the key, and is otherwise added to the turn's batch for the owner.
+//! Everything else is a [transaction](transaction): a command on several cores, an EXEC, or a command that finds its slot locked.
+//! This layer does not know sessions. Its replies are addressed by connection and ticket, and go through the [outbox](outbox).
+
+mod durability;
+mod forwarded;
+mod locks;
+mod maintenance;
+mod memory;
+pub(crate) mod outbox;
+pub(crate) mod replies;
+mod snapshot;
+mod stops;
+pub(crate) mod transaction;
+
+use crate::cluster::Cluster;
+use crate::commands::request::Request;
+use crate::commands::row::{DENYOOM, Handler, WRITE};
+use crate::config::{Config, Limits};
+use crate::keyspace::Keyspace;
+use crate::keyspace::journal::Journal;
+use crate::keyspace::store::Store;
+use crate::log::SEQUENCER;
+use crate::log::recovery::{Recovery, Summary};
+use crate::log::sequencer::Sequencer;
+use crate::message::{DhtContext, LogState};
+use crate::protocol::buffer::Buffer;
+use crate::protocol::errors::Result;
+use crate::protocol::reply::Reply;
+use crate::stats::Stats;
+use crate::stats::core_stats::{CoreStats, StoreStats};
+use durability::HeldReplies;
+use locks::Locks;
+use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
+use maintenance::Maintenance;
+use memory::MemoryLimit;
+use outbox::{Outbox, Shipment};
+use snapshot::SnapshotCopy;
+use state::Slot;
+use state::table::EntryLocation;
+use transaction::Transaction;
+
+/// One core's data, and everything that executes commands on it.
+#[derive(Debug)]
+pub(crate) struct Engine {
+    shard: ShardInfo,
+    limits: Limits,
+    pub(crate) cluster: Cluster,
+    /// `None` while a transaction has borrowed it. The whole core is locked then.
+    store: Option<Box<Store>>,
+    /// The store's statistics as they were when it was last lent.
+    lent_stats: StoreStats,
+    journal: Journal,
+    /// The time that commands see. It never goes back.
+    now: WallTime,
+    locks: Locks<Box<Transaction>>,
+    pub(crate) outbox: Outbox,
+    memory: MemoryLimit,
+    maintenance: Maintenance,
+    held: HeldReplies,
+    log_state: LogState,
+    /// The value of the journal's change counter at the last batch.
+    changes_sent: u64,
+    /// Present on core 0 after the recovery.
+    sequencer: Option<Sequencer>,
+    snapshot: SnapshotCopy,
+    recovery: Recovery,
+    recovered: Summary,
+    pub(crate) stats: Stats,
+}
+
+impl Engine {
+    pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
+        let cluster = Cluster::new(config, shard);
+        Self {
+            shard,
+            limits: config.limits,
+            store: Some(Box::new(Store::new(shard.core, cluster.own_slots.clone(), seed))),
+            lent_stats: StoreStats::default(),
+            cluster,
+            journal: Journal::new(config.durability),
+            now: WallTime::default(),
+            locks: Locks::default(),
+            outbox: Outbox::new(shard),
+            memory: MemoryLimit::new(shard),
+            maintenance: Maintenance::default(),
+            held: HeldReplies::default(),
+            log_state: LogState::Open,
+            changes_sent: 0,
+            sequencer: None,
+            snapshot: SnapshotCopy::default(),
+            recovery: Recovery::default(),
+            recovered: Summary::default(),
+            stats: Stats::new(shard),
+        }
+    }
+
+    pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
+        self.recovery.read(stored, self.store.as_mut().expect(AT_HOME));
+    }
+
+    /// Ends the recovery.
+    pub(crate) fn start(&mut self, config: &Config, cx: &mut impl DhtContext) {
+        self.recovered = core::mem::take(&mut self.recovery).finish(self.store.as_mut().expect(AT_HOME));
+        if self.recovered.unreadable > 0 {
+            cx.fail("the log holds records that this program does not know; `dht check` counts them");
+        }
+        self.sequencer = (self.shard.core == SEQUENCER).then(|| Sequencer::new(config, &self.recovered));
+    }
+
+    pub(crate) fn configure(&mut self, limits: &Limits) {
+        self.limits = *limits;
+        self.stats.configure(limits);
+        self.configure_store();
+    }
+
+    fn configure_store(&mut self) {
+        if let Some(store) = &mut self.store {
+            store.databases.track(self.limits.policy.track());
+        }
+    }
+
+    /// Must be called at the start of every event that may execute a command.
+    #[inline]
+    pub(crate) fn advance_time(&mut self, now: WallTime) {
+        self.now = self.now.max(now);
+    }
+
+    /// The store, unless it is lent.
+    #[inline]
+    pub(crate) fn store(&self) -> Option<&Store> {
+        self.store.as_deref()
+    }
+
+    /// Panics on any core but that of the sequencer.
+    pub(crate) fn sequencer(&mut self) -> &mut Sequencer {
+        self.sequencer.as_mut().expect("only core 0 gets the work of the sequencer")
+    }
+
+    /// Whether this core can execute a request on one key now.
+    #[inline]
+    pub(crate) fn can_execute(&self, request: &Request<'_>) -> bool {
+        self.cluster.is_own(request.slot) && self.locks.allows(request.slot, request.command.has(WRITE))
+    }
+
+    /// Whether this core can execute a request on these slots now.
+    pub(crate) fn can_execute_on(&self, slots: &[Slot]) -> bool {
+        self.locks.is_idle() && slots.iter().all(|slot| self.cluster.is_own(*slot))
+    }
+
+    /// Executes a request whose keys are here and not locked, and appends its reply.
+    ///
+    /// Returns whether the reply must be [held](Self::hold) until the log is durable.
+    #[inline]
+    pub(crate) fn execute(
+        &mut self,
+        request: &Request<'_>,
+        first_key: Option<EntryLocation>,
+        into: &mut Buffer,
+    ) -> bool {
+        let command = request.command;
+        let result = Reply::write(into, request.reply_to.format, |reply| {
+            if command.has(WRITE) {
+                self.admit_write(command.has(DENYOOM).then_some(|| request.bytes()))?;
+            }
+            let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+            call(request, &self.limits, first_key, &mut keyspace, reply)
+        });
+        if let Err(error) = result {
+            self.stats.failed(command, &error);
+        }
+        self.must_hold()
+    }
+
+    /// Checks that the log takes writes and, for a write that needs memory, makes room for so many bytes.
+    #[inline]
+    fn admit_write(&mut self, bytes: Option<impl FnOnce() -> usize>) -> Result {
+        match (self.log_state, bytes) {
+            (LogState::Refusing(error), _) => Err(error.into()),
+            (_, Some(bytes)) if self.limits.memory_max > 0 => self.make_room(bytes() as u64),
+            _ => Ok(()),
+        }
+    }
+
+    /// Handles a shipment. Replies are returned, because they are for the clients of this core.
+    pub(crate) fn on_shipment(
+        &mut self,
+        from: CoreId,
+        shipment: Shipment,
+        cx: &mut impl DhtContext,
+    ) -> Option<Buffer> {
+        match shipment {
+            Shipment::Replies(replies) => return Some(replies),
+            Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
+            Shipment::Transaction(transaction) => self.submit(transaction),
+            Shipment::Release(release) => self.on_release(*release),
+            Shipment::Log(input) => self.sequencer().on_input(from, input, cx),
+        }
+        None
+    }
+
+    /// Sends everything that the turn has gathered.
+    pub(crate) fn end_turn(&mut self, cx: &mut impl DhtContext) {
+        self.schedule_snapshot_step(cx);
+        self.send_effects();
+        while let Some(shipment) = self.outbox.take_own() {
+            let replies = self.on_shipment(self.shard.core, shipment, cx);
+            assert!(replies.is_none(), "replies to this core are delivered at the end of their event");
+        }
+        if let Some(sequencer) = &mut self.sequencer {
+            sequencer.on_turn_end(self.limits.snapshot_after, cx);
+        }
+        self.outbox.flush(cx);
+        self.publish_memory_use(cx);
+        self.schedule_maintenance(cx);
+    }
+
+    /// The counters of everything in this layer and below.
+    pub(crate) fn report(&self) -> CoreStats {
+        let mut stats =
+            self.stats.report(self.store().map_or_else(|| self.lent_stats.clone(), StoreStats::of));
+        stats.slots = self.cluster.own_slot_count() as u64;
+        stats.log_held = self.held.len() as u64;
+        stats.log_undone = self.recovered.undone;
+        stats.is_log_refused = matches!(self.log_state, LogState::Refusing(_));
+        self.snapshot.report(self.journal.changes, &mut stats);
+        if let Some(sequencer) = &self.sequencer {
+            stats.log_replayed = self.recovered.pieces;
+            sequencer.report(&mut stats);
+        }
+        stats
+    }
+}
+
+const AT_HOME: &str = "the store is not lent while its core is unlocked";
+
+/// Calls the function of a data command. Clients and transactions all come through here.
+#[inline]
+fn call(
+    request: &Request<'_>,
+    limits: &Limits,
+    first_key: Option<EntryLocation>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Result {
+    let (Handler::Keys(execute) | Handler::Stores(execute, _)) = request.command.handler else {
+        unreachable!("the service carries out {}", request.command.name)
+    };
+    keyspace.database = request.database;
+    keyspace.client = request.reply_to.conn.to_bits();
+    execute(&request.args(limits, first_key), keyspace, reply)
+}

@@ -1,0 +1,112 @@
+//! This core's side of the log: it sends each turn's effects to the sequencer and, under `sync`, holds the replies that a power cut
+//! could make wrong.
+
+use super::Engine;
+use crate::commands::request::Request;
+use crate::commands::row::WRITE;
+use crate::execution::outbox::Shipment;
+use crate::execution::replies::{self, Header, Kind};
+use crate::log::SEQUENCER;
+use crate::log::sequencer::LogInput;
+use crate::message::LogState;
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::errors::StorageError;
+use crate::protocol::reply::Reply;
+use machine::CoreId;
+use std::collections::VecDeque;
+
+/// Encoded replies that wait for the disk, in the order of their batches.
+#[derive(Debug, Default)]
+pub(super) struct HeldReplies(VecDeque<Held>);
+
+#[derive(Debug)]
+struct Held {
+    batch: u64,
+    /// The core that has the clients.
+    home: CoreId,
+    replies: Buffer,
+}
+
+impl HeldReplies {
+    pub(super) fn len(&self) -> usize {
+        self.0.iter().map(|held| replies::entries(&held.replies).count()).sum()
+    }
+
+    fn buffer(&mut self, batch: u64, home: CoreId) -> &mut Buffer {
+        let from_back =
+            self.0.iter().rev().take_while(|held| held.batch == batch).position(|held| held.home == home);
+        if from_back.is_none() {
+            self.0.push_back(Held { batch, home, replies: Buffer::default() });
+        }
+        let index = self.0.len() - 1 - from_back.unwrap_or(0);
+        &mut self.0[index].replies
+    }
+}
+
+impl Engine {
+    /// Whether the reply to the command that was just executed must wait. While writes are refused, reads never wait.
+    #[inline]
+    pub(super) fn must_hold(&mut self) -> bool {
+        self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_))
+    }
+
+    /// Takes the reply to a client of this core, which is the end of `buffer` from `start` on, and delivers it to the request's
+    /// ticket when the log is durable.
+    pub(crate) fn hold(&mut self, request: &Request<'_>, buffer: &mut Buffer, start: Mark) {
+        let header = Header { to: request.reply_to, kind: Kind::Reply, is_write: request.command.has(WRITE) };
+        let held = self.held.buffer(self.journal.last_batch(), self.shard.core);
+        replies::write(header, held, |held| buffer.move_tail(start, held));
+    }
+
+    /// The same for encoded entries.
+    pub(super) fn hold_entries(&mut self, home: CoreId, buffer: &mut Buffer, start: Mark) {
+        buffer.move_tail(start, self.held.buffer(self.journal.last_batch(), home));
+    }
+
+    pub(super) fn send_effects(&mut self) {
+        if self.journal.has_batch() {
+            let (number, effects) = self.journal.take_batch();
+            let changes =
+                self.journal.changes - core::mem::replace(&mut self.changes_sent, self.journal.changes);
+            self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::Batch { number, effects, changes }));
+        }
+    }
+
+    pub(crate) fn on_durable(&mut self, batch: u64) {
+        self.journal.set_durable(batch);
+        while let Some(held) = self.held.0.pop_front_if(|held| held.batch <= batch) {
+            self.outbox.add_replies(held.home, held.replies);
+        }
+    }
+
+    pub(crate) fn on_log_state(&mut self, state: LogState) {
+        self.log_state = state;
+        if let LogState::Refusing(error) = state {
+            for held in core::mem::take(&mut self.held.0) {
+                self.outbox.add_replies(held.home, fail_writes(&held.replies, error));
+            }
+        }
+    }
+}
+
+/// Replaces the acknowledgements of writes with an error, because it is not known whether those writes will survive.
+fn fail_writes(held: &Buffer, error: StorageError) -> Buffer {
+    let mut failed = Buffer::default();
+    for entry in replies::entries(held) {
+        let header = entry.header;
+        match (header.kind, header.is_write) {
+            (Kind::Unblock, _) | (_, false) => {
+                replies::write(header, &mut failed, |into| {
+                    held.pieces(entry.start, entry.end, |piece| into.push(piece))
+                });
+            }
+            (Kind::Reply | Kind::BeginExec, true) => {
+                let _ = replies::write(header, &mut failed, |into| {
+                    Reply::write(into, header.to.format, |_| Err(error.into()))
+                });
+            }
+            (Kind::ContinueExec, true) => {}
+        }
+    }
+    failed
+}

@@ -1,0 +1,77 @@
+//! Requests on one key that another core owns. With many cores nearly every request takes this path.
+
+use super::Engine;
+use crate::commands::request::{Decoded, Request};
+use crate::commands::row::WRITE;
+use crate::execution::replies::{self, Header, Kind};
+use crate::protocol::buffer::{Buffer, Mark};
+use machine::CoreId;
+use smallvec::SmallVec;
+use state::table::{EntryLocation, PREFETCH_MAX, Warming};
+
+impl Engine {
+    /// Passes on a request on one key that cannot be executed here and now. A place for its reply has been reserved.
+    #[inline]
+    pub(crate) fn forward(&mut self, request: &Request<'_>) {
+        let owner = self.cluster.core_of(request.slot);
+        if owner == self.shard.core {
+            return self.wait_for_lock(owner, request);
+        }
+        self.stats.counters.forwarded_to_core += 1;
+        request.encode(self.outbox.requests(owner));
+    }
+
+    /// Executes the requests of another core in groups, and prefetches the entries of each group first.
+    pub(super) fn execute_forwarded(&mut self, from: CoreId, requests: &Buffer) {
+        let mut position = Mark::default();
+        let mut words = Vec::with_capacity(4 * PREFETCH_MAX);
+        let mut group: SmallVec<[Decoded<'_>; PREFETCH_MAX]> = SmallVec::new();
+        let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
+        let mut replies = core::mem::take(self.outbox.replies(from));
+        while position != requests.end() {
+            let mut warming = Warming::default();
+            let mut table = None;
+            while group.len() < PREFETCH_MAX
+                && let Some(decoded) = Decoded::next(requests, &mut position, &mut words)
+            {
+                let request = decoded.request(&words);
+                table = self.store.as_ref().map(|store| store.databases.table(request.database));
+                if let Some(table) = table {
+                    locations.push(table.aim(request.slot, request.words[1]));
+                    table.warm_along(&locations, &mut warming);
+                }
+                group.push(decoded);
+            }
+            if let Some(table) = table {
+                table.warm_rest(&locations, warming);
+            }
+            for (index, decoded) in group.drain(..).enumerate() {
+                self.execute_for(from, &decoded.request(&words), locations.get(index).copied(), &mut replies);
+            }
+            words.clear();
+            locations.clear();
+        }
+        self.outbox.add_replies(from, replies);
+    }
+
+    /// Executes a request on one key of this core for a client of core `home`, or lets it wait for its lock.
+    #[inline]
+    fn execute_for(
+        &mut self,
+        home: CoreId,
+        request: &Request<'_>,
+        location: Option<EntryLocation>,
+        into: &mut Buffer,
+    ) {
+        let is_write = request.command.has(WRITE);
+        if !self.locks.allows(request.slot, is_write) {
+            return self.wait_for_lock(home, request);
+        }
+        self.stats.work_for_core(request, home);
+        let start = into.end();
+        let header = Header { to: request.reply_to, kind: Kind::Reply, is_write };
+        if replies::write(header, into, |into| self.execute(request, location, into)) {
+            self.hold_entries(home, into, start);
+        }
+    }
+}

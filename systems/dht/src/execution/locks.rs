@@ -1,0 +1,229 @@
+//! Locks on the slots of this core, which a transaction holds while it visits other cores.
+//!
+//! A transaction locks its cores in ascending order. On each core it joins the queues of all its slots in one step. So it waits only
+//! for earlier transactions on this core and for higher cores, and there can be no deadlock. A lock on the whole store waits at a
+//! gate until all earlier locks are released, and all later ones wait behind it.
+//!
+//! Slots are locked instead of keys because that needs no copies, hashing or comparisons. Two keys share a slot by a chance of one in
+//! 16,384, or because they have the same hash tag and so are used together anyway.
+
+use machine::Slab;
+use machine::id::Key;
+use state::Slot;
+use std::collections::{BTreeMap, VecDeque};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Access {
+    /// Others may read the slots too.
+    Shared,
+    Exclusive,
+    /// Nothing else may use the store.
+    Store,
+}
+
+/// The locks of a core. Each has a waiter of type `T` until it is granted.
+///
+/// Every lock belongs to a request that has a place in its connection's reply queue, which bounds their number.
+#[derive(Debug)]
+pub(super) struct Locks<T> {
+    locks: Slab<Lock<T>>,
+    /// By slot. It is allocated for the first lock.
+    slots: Vec<SlotLock>,
+    /// The locks that wait for a slot, in the order of their arrival.
+    queues: BTreeMap<Slot, VecDeque<Key>>,
+    /// It begins with a lock on the store, which is followed by every later lock.
+    gate: VecDeque<Key>,
+    granted: VecDeque<Key>,
+}
+
+#[derive(Debug)]
+struct Lock<T> {
+    access: Access,
+    slots: Vec<Slot>,
+    /// The number of slots that it still waits for. A lock at the gate waits for one thing.
+    missing: usize,
+    waiter: Option<T>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct SlotLock {
+    holders: u32,
+    is_exclusive: bool,
+    has_queue: bool,
+}
+
+impl SlotLock {
+    #[inline]
+    fn admits(self, is_exclusive: bool) -> bool {
+        self.holders == 0 || !(is_exclusive || self.is_exclusive)
+    }
+
+    fn acquire(&mut self, is_exclusive: bool) {
+        self.holders += 1;
+        self.is_exclusive = is_exclusive;
+    }
+}
+
+impl<T> Default for Locks<T> {
+    fn default() -> Self {
+        Self {
+            locks: Slab::new(),
+            slots: Vec::new(),
+            queues: BTreeMap::new(),
+            gate: VecDeque::new(),
+            granted: VecDeque::new(),
+        }
+    }
+}
+
+impl<T> Locks<T> {
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    /// Whether a slot can be used now, without a lock and without overtaking a waiter.
+    #[inline]
+    pub(super) fn allows(&self, slot: Slot, is_exclusive: bool) -> bool {
+        self.is_idle() || (self.gate.is_empty() && self.is_free(slot, is_exclusive))
+    }
+
+    /// Whether a transaction holds a slot.
+    pub(super) fn is_held(&self, slot: Slot) -> bool {
+        self.slots.get(slot.index()).is_some_and(|lock| lock.holders > 0)
+    }
+
+    #[inline]
+    fn is_free(&self, slot: Slot, is_exclusive: bool) -> bool {
+        self.slots.get(slot.index()).is_none_or(|lock| !lock.has_queue && lock.admits(is_exclusive))
+    }
+
+    /// Requests a lock on distinct slots. [`next_granted`](Self::next_granted) returns the waiter when it has the lock.
+    pub(super) fn request(&mut self, access: Access, slots: Vec<Slot>, waiter: T) {
+        let key = self.locks.insert(Lock { access, slots, missing: 1, waiter: Some(waiter) });
+        self.gate.push_back(key);
+        self.open_gate();
+    }
+
+    pub(super) fn next_granted(&mut self) -> Option<(Key, T)> {
+        let key = self.granted.pop_front()?;
+        Some((key, self.locks.get_mut(key)?.waiter.take()?))
+    }
+
+    pub(super) fn release(&mut self, key: Key) {
+        let lock = self.locks.remove(key).expect("a lock is released once");
+        if lock.access == Access::Store {
+            assert_eq!(
+                self.gate.pop_front(),
+                Some(key),
+                "a lock on the store is granted at the front of the gate"
+            );
+        } else {
+            for slot in lock.slots {
+                self.slots[slot.index()].holders -= 1;
+                self.advance_queue(slot);
+            }
+        }
+        self.open_gate();
+    }
+
+    /// Lets locks through the gate up to the next lock on the store, which is granted when it is the oldest lock.
+    fn open_gate(&mut self) {
+        while let Some(&key) = self.gate.front() {
+            let is_oldest = self.locks.len() == self.gate.len();
+            let lock = self.locks.get_mut(key).expect("the gate has only existing locks");
+            if lock.access == Access::Store {
+                if is_oldest && core::mem::take(&mut lock.missing) > 0 {
+                    self.granted.push_back(key);
+                }
+                return;
+            }
+            self.gate.pop_front();
+            self.slots.resize(Slot::COUNT, SlotLock::default());
+            lock.missing = 0;
+            for slot in &lock.slots {
+                let state = &mut self.slots[slot.index()];
+                if !state.has_queue && state.admits(lock.access == Access::Exclusive) {
+                    state.acquire(lock.access == Access::Exclusive);
+                } else {
+                    state.has_queue = true;
+                    self.queues.entry(*slot).or_default().push_back(key);
+                    lock.missing += 1;
+                }
+            }
+            if lock.missing == 0 {
+                self.granted.push_back(key);
+            }
+        }
+    }
+
+    /// Gives a slot to the waiters at the front of its queue that can hold it now.
+    fn advance_queue(&mut self, slot: Slot) {
+        let state = &mut self.slots[slot.index()];
+        let Some(queue) = state.has_queue.then(|| self.queues.get_mut(&slot)).flatten() else { return };
+        while let Some(&key) = queue.front() {
+            let lock = self.locks.get_mut(key).expect("a queue has only existing locks");
+            if !state.admits(lock.access == Access::Exclusive) {
+                return;
+            }
+            state.acquire(lock.access == Access::Exclusive);
+            queue.pop_front();
+            lock.missing -= 1;
+            if lock.missing == 0 {
+                self.granted.push_back(key);
+            }
+        }
+        state.has_queue = false;
+        self.queues.remove(&slot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::Seed;
+
+    fn conflict(one: &(Access, Vec<Slot>), other: &(Access, Vec<Slot>)) -> bool {
+        let access = one.0.max(other.0);
+        access == Access::Store
+            || (access == Access::Exclusive && one.1.iter().any(|slot| other.1.contains(slot)))
+    }
+
+    #[test]
+    fn a_lock_is_granted_exactly_when_no_earlier_lock_conflicts_with_it() {
+        for seed in 0..200 {
+            let mut random = Seed::new(seed).stream("locks");
+            let mut locks = Locks::default();
+            let mut requests = BTreeMap::new();
+            let mut held = BTreeMap::new();
+            for number in 0..100 {
+                if random.below(2) == 0 && !held.is_empty() {
+                    let released = *held.keys().nth(random.below(held.len() as u64) as usize).unwrap();
+                    locks.release(held.remove(&released).unwrap());
+                    requests.remove(&released);
+                } else {
+                    let access = [Access::Store, Access::Shared, Access::Exclusive]
+                        [random.below(15).div_ceil(7) as usize];
+                    let slots: Vec<Slot> =
+                        (0..6).filter(|_| random.below(3) == 0).filter_map(Slot::new).collect();
+                    requests.insert(number, (access, slots.clone()));
+                    locks.request(access, slots, number);
+                }
+                held.extend(core::iter::from_fn(|| locks.next_granted()).map(|(key, number)| (number, key)));
+                for (number, request) in &requests {
+                    let is_free = !requests.range(..number).any(|(_, earlier)| conflict(earlier, request));
+                    assert_eq!(
+                        held.contains_key(number),
+                        is_free,
+                        "seed {seed}, request {number} of {requests:?}"
+                    );
+                }
+                let read = (Access::Shared, vec![Slot::default()]);
+                assert_eq!(
+                    locks.allows(Slot::default(), false),
+                    !requests.values().any(|other| conflict(other, &read))
+                );
+            }
+        }
+    }
+}

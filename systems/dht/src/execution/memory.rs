@@ -1,0 +1,128 @@
+//! The memory limit of the node.
+//!
+//! Each core tells the others how much it uses whenever that has changed by a small part of the limit, so every core knows the sum
+//! without asking. Redis evicts from all keys alike. To come close to that, the cores with the most evictable keys do the evicting,
+//! even if one large value on another core is most of the data.
+
+use super::Engine;
+use crate::keyspace::Keyspace;
+use crate::message::{DhtContext, MemoryUse, Message};
+use crate::protocol::errors::{Error, Result};
+use machine::{CoreId, ShardInfo};
+
+/// A core publishes its use when that has changed by this part of its equal share of the limit.
+const PUBLISH_STEPS: u64 = 256;
+/// The bytes that a write may need besides its arguments.
+const WRITE_OVERHEAD: u64 = 64;
+/// Once the node exceeds its limit by this part of it, every core that writes also evicts.
+const EXCESS_SHARE: u64 = 64;
+
+#[derive(Debug)]
+pub(super) struct MemoryLimit {
+    /// The last published use of each core. The entry of this core stays zero.
+    cores: Vec<MemoryUse>,
+    /// The sum of `cores`.
+    others: MemoryUse,
+    published: MemoryUse,
+    /// The memory of this core's keys that transactions have borrowed.
+    pub(super) lent_bytes: u64,
+}
+
+impl MemoryLimit {
+    pub(super) fn new(shard: ShardInfo) -> Self {
+        let none = MemoryUse::default();
+        Self { cores: vec![none; shard.cores.into()], others: none, published: none, lent_bytes: 0 }
+    }
+}
+
+impl Engine {
+    pub(crate) fn on_memory_use(&mut self, core: CoreId, now: MemoryUse) {
+        let before = core::mem::replace(&mut self.memory.cores[core.index()], now);
+        let others = &mut self.memory.others;
+        others.bytes = others.bytes + now.bytes - before.bytes;
+        others.evictable = others.evictable + now.evictable - before.evictable;
+    }
+
+    #[inline]
+    pub(super) fn publish_memory_use(&mut self, cx: &mut impl DhtContext) {
+        if self.limits.memory_max == 0 || self.shard.cores == 1 {
+            return;
+        }
+        let now = MemoryUse { bytes: self.own_bytes(), evictable: self.own_evictable() };
+        let before = self.memory.published;
+        let step = self.limits.memory_max / PUBLISH_STEPS / u64::from(self.shard.cores);
+        if now.bytes.abs_diff(before.bytes) > step
+            || now.evictable.abs_diff(before.evictable) > before.evictable / 16
+        {
+            self.memory.published = now;
+            self.shard.other_cores().for_each(|core| cx.send_to_core(core, Message::MemoryUse(now)));
+        }
+    }
+
+    #[inline]
+    fn own_bytes(&self) -> u64 {
+        match &self.store {
+            Some(store) => store.databases.bytes() as u64 + self.memory.lent_bytes,
+            None => self.lent_stats.bytes,
+        }
+    }
+
+    fn own_evictable(&self) -> u64 {
+        self.store
+            .as_ref()
+            .map_or(self.memory.published.evictable, |store| store.evictable(self.limits.policy))
+    }
+
+    /// The bytes by which the node would exceed its limit with `more` bytes.
+    #[inline]
+    fn excess(&self, more: u64) -> u64 {
+        (self.own_bytes() + self.memory.others.bytes + more).saturating_sub(self.limits.memory_max)
+    }
+
+    /// Whether this core has about the average number of evictable keys or more. That is always true of some core.
+    fn has_most_evictable(&self) -> bool {
+        let own = self.own_evictable();
+        own > 0 && own * u64::from(self.shard.cores) * 8 >= (own + self.memory.others.evictable) * 7
+    }
+
+    /// Fails if a write of so many bytes exceeds the limit and eviction cannot help.
+    pub(crate) fn check_memory(&self, bytes: u64) -> Result {
+        let needed = bytes + WRITE_OVERHEAD;
+        let is_hopeless =
+            || needed > self.limits.memory_max || self.own_evictable() + self.memory.others.evictable == 0;
+        if self.limits.memory_max > 0 && self.excess(needed) > 0 && is_hopeless() {
+            Err(Error::OUT_OF_MEMORY)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Evicts keys for a write of so many bytes.
+    ///
+    /// A write frees at most twice its own size and leaves the rest to the maintenance timer. So writes cannot outrun eviction, and
+    /// none of them waits long after the limit was lowered.
+    pub(super) fn make_room(&mut self, bytes: u64) -> Result {
+        let needed = bytes + WRITE_OVERHEAD;
+        let excess = self.excess(needed);
+        if excess == 0 {
+            return Ok(());
+        }
+        self.check_memory(bytes)?;
+        if excess > self.limits.memory_max / EXCESS_SHARE || self.has_most_evictable() {
+            let enough = self.own_bytes().saturating_sub(excess.min(2 * needed));
+            while self.own_bytes() > enough && self.evict() {}
+        }
+        self.check_memory(bytes)
+    }
+
+    /// Whether the maintenance timer should evict keys of this core.
+    pub(super) fn must_evict(&self) -> bool {
+        self.limits.memory_max > 0 && self.excess(0) > 0 && self.has_most_evictable()
+    }
+
+    /// Evicts one key. Returns false if none could be found.
+    pub(super) fn evict(&mut self) -> bool {
+        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        keyspace.evict(self.limits.policy, |slot| self.locks.is_held(slot))
+    }
+}

@@ -1,0 +1,156 @@
+//! Everything that this core sends in a turn, gathered into one parcel for each destination.
+
+use crate::execution::transaction::{Release, Transaction};
+use crate::log::sequencer::LogInput;
+use crate::message::{DhtContext, Message};
+use crate::protocol::buffer::Buffer;
+use machine::{CoreId, Parcel, ShardInfo};
+use std::collections::VecDeque;
+
+/// A part of a parcel. The shipments from one core to another keep their order.
+#[derive(Debug)]
+pub(crate) enum Shipment {
+    /// Encoded [requests](crate::commands::request) on one key each, which the receiver owns.
+    Requests(Buffer),
+    /// Encoded [replies](crate::execution::replies) for clients of the receiver.
+    Replies(Buffer),
+    /// The receiver is the transaction's next stop.
+    Transaction(Box<Transaction>),
+    Release(Box<Release>),
+    Log(LogInput),
+}
+
+/// The contents of a parcel.
+pub(crate) type Shipments = VecDeque<Shipment>;
+
+impl Shipment {
+    /// The bytes that count towards the back-pressure between cores. Lent values are not new memory, so they do not count.
+    fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Requests(buffer) | Self::Replies(buffer) => buffer.len(),
+                Self::Transaction(transaction) => transaction.requests.len(),
+                Self::Log(LogInput::Batch { effects, .. } | LogInput::SnapshotChunk { effects, .. }) => {
+                    effects.len()
+                }
+                Self::Release(_) | Self::Log(LogInput::SnapshotPoint(_)) => 0,
+            }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Outbox {
+    own: CoreId,
+    destinations: Vec<Destination>,
+    /// The other cores for which something may have been gathered.
+    touched: Vec<CoreId>,
+}
+
+#[derive(Debug, Default)]
+struct Destination {
+    shipments: Shipments,
+    /// The requests that follow the shipments.
+    requests: Buffer,
+    replies: Buffer,
+    is_touched: bool,
+}
+
+/// The capacity with which a buffer starts, so that it seldom has to grow.
+const BUFFER_BYTES: usize = 1024;
+
+impl Destination {
+    fn close_requests(&mut self) {
+        if !self.requests.is_empty() {
+            self.shipments.push_back(Shipment::Requests(core::mem::take(&mut self.requests)));
+        }
+    }
+
+    fn close_replies(&mut self) {
+        if !self.replies.is_empty() {
+            self.shipments.push_back(Shipment::Replies(core::mem::take(&mut self.replies)));
+        }
+    }
+}
+
+impl Outbox {
+    pub(super) fn new(shard: ShardInfo) -> Self {
+        Self {
+            own: shard.core,
+            destinations: shard.all_cores().map(|_| Destination::default()).collect(),
+            touched: Vec::new(),
+        }
+    }
+
+    #[inline]
+    fn to(&mut self, core: CoreId) -> &mut Destination {
+        let destination = &mut self.destinations[core.index()];
+        if core != self.own && !core::mem::replace(&mut destination.is_touched, true) {
+            self.touched.push(core);
+        }
+        destination
+    }
+
+    #[inline]
+    pub(super) fn requests(&mut self, core: CoreId) -> &mut Buffer {
+        preallocated(&mut self.to(core).requests)
+    }
+
+    #[inline]
+    pub(super) fn replies(&mut self, core: CoreId) -> &mut Buffer {
+        preallocated(&mut self.to(core).replies)
+    }
+
+    /// Adds encoded replies behind those that were gathered.
+    pub(super) fn add_replies(&mut self, core: CoreId, replies: Buffer) {
+        let destination = self.to(core);
+        destination.close_replies();
+        destination.replies = replies;
+    }
+
+    pub(super) fn ship(&mut self, core: CoreId, shipment: Shipment) {
+        let destination = self.to(core);
+        destination.close_requests();
+        destination.shipments.push_back(shipment);
+    }
+
+    /// Sends a message behind everything that was gathered for its destination.
+    pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
+        if core != self.own {
+            self.flush_to(core, cx);
+        }
+        cx.send_to_core(core, message);
+    }
+
+    /// Returns the next shipment that this core has addressed to itself.
+    #[inline]
+    pub(crate) fn take_own(&mut self) -> Option<Shipment> {
+        let destination = &mut self.destinations[self.own.index()];
+        destination.close_replies();
+        destination.shipments.pop_front()
+    }
+
+    pub(super) fn flush(&mut self, cx: &mut impl DhtContext) {
+        while let Some(core) = self.touched.pop() {
+            self.destinations[core.index()].is_touched = false;
+            self.flush_to(core, cx);
+        }
+    }
+
+    fn flush_to(&mut self, core: CoreId, cx: &mut impl DhtContext) {
+        let destination = &mut self.destinations[core.index()];
+        destination.close_requests();
+        destination.close_replies();
+        if !destination.shipments.is_empty() {
+            let bytes = destination.shipments.iter().map(Shipment::bytes).sum();
+            cx.send_parcel(core, Parcel::new(core::mem::take(&mut destination.shipments), bytes));
+        }
+    }
+}
+
+#[inline]
+fn preallocated(buffer: &mut Buffer) -> &mut Buffer {
+    if buffer.bytes.capacity() == 0 {
+        buffer.bytes.reserve_exact(BUFFER_BYTES);
+    }
+    buffer
+}

@@ -1,0 +1,86 @@
+//! The encoding of replies on their way to the core that has the client: a fixed header, and then the bytes for the client.
+
+use crate::commands::request::field;
+use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use machine::{ConnId, Ticket};
+
+const HEADER: usize = 31;
+
+/// The meaning of an entry for the client's core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// The reply for a ticket.
+    Reply,
+    /// The start of the reply to an EXEC that contains commands about the connection or the server. It has no ticket, because
+    /// the client is blocked.
+    BeginExec,
+    /// The client's core carries out the next of those commands, and then continues the reply with these bytes.
+    ContinueExec,
+    /// The client's transaction has been executed, so its next request cannot overtake it. There are no bytes.
+    Unblock,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Header {
+    pub(crate) to: ReplyTo,
+    pub(crate) kind: Kind,
+    /// It acknowledges a write, so it becomes an error if the log fails first.
+    pub(crate) is_write: bool,
+}
+
+/// A decoded entry, whose bytes are between two marks of its buffer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Entry {
+    pub(crate) header: Header,
+    pub(crate) start: Mark,
+    pub(crate) end: Mark,
+}
+
+/// Begins an entry. Its bytes are appended next, and then [`finish`] is called with the returned mark.
+#[inline]
+pub(super) fn begin(header: Header, into: &mut Buffer) -> Mark {
+    let mut bytes = [0; HEADER];
+    bytes[0..8].copy_from_slice(&header.to.conn.to_bits().to_le_bytes());
+    bytes[8..16].copy_from_slice(&header.to.ticket.0.to_le_bytes());
+    bytes[16..19].copy_from_slice(&[header.to.format as u8, header.kind as u8, header.is_write.into()]);
+    into.bytes.extend_from_slice(&bytes);
+    into.end()
+}
+
+#[inline]
+pub(super) fn finish(start: Mark, into: &mut Buffer) {
+    let end = into.end();
+    let lengths = &mut into.bytes[start.bytes - 12..start.bytes];
+    lengths[..8].copy_from_slice(&((end.bytes - start.bytes) as u64).to_le_bytes());
+    lengths[8..].copy_from_slice(&((end.blobs - start.blobs) as u32).to_le_bytes());
+}
+
+/// Appends an entry whose bytes `write` appends.
+#[inline]
+pub(super) fn write<R>(header: Header, into: &mut Buffer, write: impl FnOnce(&mut Buffer) -> R) -> R {
+    let start = begin(header, into);
+    let result = write(into);
+    finish(start, into);
+    result
+}
+
+#[inline]
+pub(crate) fn entries(buffer: &Buffer) -> impl Iterator<Item = Entry> {
+    let mut position = Mark::default();
+    core::iter::from_fn(move || {
+        let bytes: &[u8; HEADER] = buffer.bytes[position.bytes..].first_chunk()?;
+        let to = ReplyTo {
+            conn: ConnId::from_bits(u64::from_le_bytes(field(bytes, 0))),
+            ticket: Ticket(u64::from_le_bytes(field(bytes, 8))),
+            format: ReplyFormat::from_byte(bytes[16]),
+        };
+        let kind = [Kind::Reply, Kind::BeginExec, Kind::ContinueExec, Kind::Unblock][usize::from(bytes[17])];
+        let start = Mark { bytes: position.bytes + HEADER, ..position };
+        position = Mark {
+            bytes: start.bytes + u64::from_le_bytes(field(bytes, 19)) as usize,
+            blobs: start.blobs + u32::from_le_bytes(field(bytes, 27)) as usize,
+        };
+        Some(Entry { header: Header { to, kind, is_write: bytes[18] != 0 }, start, end: position })
+    })
+}

@@ -1,0 +1,137 @@
+//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer as far as it has credit.
+
+use super::Engine;
+use crate::execution::outbox::Shipment;
+use crate::execution::transaction::{SnapshotStart, Transaction};
+use crate::keyspace::store::Store;
+use crate::log::SEQUENCER;
+use crate::log::sequencer::LogInput;
+use crate::message::DhtContext;
+use crate::stats::core_stats::CoreStats;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{LogPosition, StorageEvent};
+
+/// The entries and bytes of a step. It takes some tens of microseconds, so that requests behind it hardly wait.
+const STEP_ENTRIES: usize = 128;
+const STEP_BYTES: usize = 32 * 1024;
+/// The pause between steps, which leaves clients nearly all of the core's time and copies some 500,000 keys per second.
+const STEP_INTERVAL: Duration = Duration::from_micros(250);
+/// The chunks that a core may send before it hears from the sequencer.
+const CREDIT: i64 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct SnapshotCopy {
+    current: Option<SnapshotStart>,
+    /// The number of the last snapshot that has ended. That message may arrive before the store is back from its start.
+    ended: u64,
+    /// It is negative if changes have forced more keys to be copied than the disk takes.
+    credit: i64,
+    has_timer: bool,
+    /// The journal's change counter at the start of the latest snapshot, and at that of the last committed one.
+    changes_at_start: u64,
+    changes_saved: u64,
+    /// This core's own, empty log has a snapshot.
+    has_own_snapshot: bool,
+    keys: u64,
+    keys_ahead: u64,
+    memory_peak: u64,
+}
+
+impl SnapshotCopy {
+    pub(super) fn begin(&mut self, start: SnapshotStart, changes: u64) {
+        self.current = Some(start);
+        self.credit = CREDIT;
+        self.changes_at_start = changes;
+        (self.keys, self.keys_ahead, self.memory_peak) = (0, 0, 0);
+    }
+
+    pub(super) fn report(&self, changes: u64, stats: &mut CoreStats) {
+        stats.unsaved = changes - self.changes_saved;
+        stats.snapshot_keys = self.keys;
+        stats.snapshot_keys_ahead = self.keys_ahead;
+        stats.snapshot_memory = self.memory_peak;
+    }
+}
+
+impl Engine {
+    pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) {
+        self.submit(Transaction::for_snapshot(SnapshotStart { number, is_urgent }, self.shard));
+    }
+
+    /// Begins the copy in the stores of all cores, and marks this moment in the log.
+    pub(super) fn begin_snapshot_on(&mut self, stores: &mut [Box<Store>], start: SnapshotStart) {
+        for store in stores {
+            store.end_snapshot();
+            store.snapshot = Some(Box::default());
+        }
+        self.send_effects();
+        self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::SnapshotPoint(start.number)));
+        self.snapshot.begin(start, self.journal.changes);
+    }
+
+    /// At the end of a turn: sends what was copied, and sets the timer for the next step.
+    #[inline]
+    pub(super) fn schedule_snapshot_step(&mut self, cx: &mut impl DhtContext) {
+        let (Some(start), Some(store)) = (self.snapshot.current, &mut self.store) else { return };
+        let copy = &mut self.snapshot;
+        let Some(snapshot) = store.snapshot.as_mut().filter(|_| start.number > copy.ended) else {
+            copy.current = None;
+            return store.end_snapshot();
+        };
+        (copy.keys, copy.keys_ahead) = (snapshot.output.keys, snapshot.keys_ahead);
+        copy.memory_peak = copy.memory_peak.max(snapshot.memory() as u64);
+        let is_last = snapshot.is_complete();
+        if is_last || snapshot.output.effects.len() >= STEP_BYTES {
+            let effects = core::mem::take(&mut snapshot.output.effects);
+            self.outbox.ship(
+                SEQUENCER,
+                Shipment::Log(LogInput::SnapshotChunk { number: start.number, effects, is_last }),
+            );
+            copy.credit -= 1;
+        }
+        if is_last {
+            copy.current = None;
+            store.end_snapshot();
+        } else if copy.credit > 0 && !core::mem::replace(&mut copy.has_timer, true) {
+            cx.set_timer(
+                Timer::SnapshotStep.id(),
+                if start.is_urgent { Duration::ZERO } else { STEP_INTERVAL },
+            );
+        }
+    }
+
+    pub(crate) fn on_snapshot_timer(&mut self) {
+        self.snapshot.has_timer = false;
+        if let Some(Store { snapshot: Some(snapshot), databases, .. }) = self.store.as_deref_mut() {
+            snapshot.copy_some(databases, STEP_ENTRIES, STEP_BYTES);
+        }
+    }
+
+    pub(crate) fn on_snapshot_credit(&mut self, number: u64) {
+        self.snapshot.credit += i64::from(self.snapshot.current.is_some_and(|start| start.number == number));
+    }
+
+    pub(crate) fn on_snapshot_ended(&mut self, number: u64, is_committed: bool, cx: &mut impl DhtContext) {
+        self.snapshot.ended = number;
+        if !is_committed {
+            return;
+        }
+        self.snapshot.changes_saved = self.snapshot.changes_at_start;
+        // The runtime removes the logs of earlier core counts and formats once every core's log has a snapshot.
+        if self.shard.core != SEQUENCER && !core::mem::replace(&mut self.snapshot.has_own_snapshot, true) {
+            cx.commit_snapshot(LogPosition::default());
+        }
+    }
+
+    pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
+        match &mut self.sequencer {
+            Some(sequencer) => sequencer.on_storage(event, cx),
+            None if event == StorageEvent::SnapshotAborted => {
+                cx.abort_snapshot();
+                self.snapshot.has_own_snapshot = false;
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Applies logged effects to a store, through the same methods that produced them.
+
+use super::{Key, Keyspace};
+use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
+use crate::keyspace::effect::{self, Effect};
+use crate::keyspace::journal::Journal;
+use crate::keyspace::store::Store;
+use state::{Expiry, Value};
+
+/// No string is longer, whatever `--max-value` was when it was written.
+const STRING_MAX: u64 = 1 << 32;
+
+/// Applies those effects that concern the store's slots. Returns `None` at the first effect that is invalid.
+///
+/// Nothing expires here: an expiry happens where the log has its deletion.
+pub(crate) fn apply(mut effects: &[u8], store: &mut Box<Store>) -> Option<()> {
+    let mut journal = Journal::default();
+    let mut keyspace = Keyspace::new(core::slice::from_mut(store), &mut journal, BEFORE_ANY_EXPIRY);
+    let mut key = None;
+    while !effects.is_empty() {
+        match Effect::read(&mut effects)? {
+            Effect::Key { database, slot, name } => {
+                let is_own = keyspace.stores[0].slots.contains(slot);
+                key = is_own.then(|| keyspace.key_in_slot(name, slot).in_database(database));
+            }
+            Effect::Flush { database, slots } => {
+                let table = keyspace.stores[0].databases.table_mut(database);
+                effect::slots_of(slots).for_each(|slot| _ = table.clear_slot(slot));
+                table.free_some(usize::MAX);
+            }
+            Effect::Swap(one, other) => keyspace.swap(one, other),
+            effect => key.map_or(Some(()), |key| apply_to_key(effect, key, &mut keyspace))?,
+        }
+    }
+    while store.free_some() {}
+    Some(())
+}
+
+fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -> Option<()> {
+    match effect {
+        Effect::Delete => _ = keyspace.remove(key),
+        Effect::Expiry(expiry) => keyspace.set_expiry(key, expiry),
+        Effect::Set { value, expiry } => {
+            keyspace.set_string(key, Value::Bytes(value), expiry.map_or(Expiry::Never, Expiry::At));
+        }
+        Effect::Patch { offset: offset @ ..STRING_MAX, bytes } => {
+            keyspace.string_for_update(key).ok()?;
+            keyspace.patch_string(key, offset as usize, bytes);
+        }
+        Effect::SetField(field) => _ = keyspace.edit_hash(key, |hash| hash.set(field)).ok()?,
+        Effect::RemoveField(name) => _ = keyspace.edit_hash(key, |hash| hash.remove(name)).ok()?,
+        Effect::FieldExpiry { name, expiry } => {
+            keyspace.edit_hash(key, |hash| hash.set_expiry(name, expiry)).ok()?
+        }
+        Effect::Push(end, element) => keyspace.edit_list(key, |list| list.push(end, element)).ok()?,
+        Effect::Trim(end, count) => keyspace.edit_list(key, |list| list.trim(end, count as usize)).ok()?,
+        Effect::SetElement(index, element) => {
+            return keyspace.edit_list(key, |list| list.set(index as usize, element)).ok()?.then_some(());
+        }
+        Effect::InsertElement(index, element) => {
+            keyspace.edit_list(key, |list| list.insert(index as usize, element)).ok()?;
+        }
+        Effect::RemoveEqual(end, count, element) => {
+            keyspace.edit_list(key, |list| list.remove_equal(end, count as usize, element)).ok()?;
+        }
+        Effect::Patch { .. } | Effect::Key { .. } | Effect::Flush { .. } | Effect::Swap(..) => return None,
+    }
+    Some(())
+}

@@ -1,0 +1,86 @@
+//! The part of changing a collection that does not depend on its type.
+
+use super::{Key, Keyspace};
+use crate::keyspace::effect::Effect;
+use crate::keyspace::journal::Journal;
+use crate::protocol::errors::{Error, Result};
+use crate::values::{Collection, Type};
+use core::any::Any;
+use state::Value;
+use state::table::Content;
+
+/// Records the effects on one collection.
+#[derive(Debug)]
+pub(super) struct KeyJournal<'a> {
+    journal: &'a mut Journal,
+    key: Key<'a>,
+    has_changed: bool,
+}
+
+impl KeyJournal<'_> {
+    #[inline(always)]
+    pub(super) fn record(&mut self, effect: &Effect<'_>) {
+        if !core::mem::replace(&mut self.has_changed, true) {
+            self.journal.begin_key(self.key.database, self.key.location.slot(), self.key.name);
+        }
+        self.journal.record(effect);
+    }
+}
+
+impl Keyspace<'_> {
+    /// Lets `edit` change a collection. A missing key is an empty collection, and a collection that ends up empty is removed.
+    #[inline]
+    pub(super) fn edit<C: Collection, R>(
+        &mut self,
+        key: Key<'_>,
+        edit: impl FnOnce(&mut C, &mut KeyJournal<'_>) -> R,
+    ) -> Result<R> {
+        let place = self.find_and_touch(key);
+        let store = &mut *self.stores[usize::from(key.store)];
+        store.preserve(key.database, key.location);
+        let table = store.databases.table_mut(key.database);
+        let entry = place.map(|place| table.entry_at(place, self.now));
+        if entry.is_some_and(|entry| Type::of(&entry) != C::TYPE) {
+            return Err(Error::WRONG_TYPE);
+        }
+        let mut journal = KeyJournal { journal: self.journal, key, has_changed: false };
+        let edit = |collection: &mut C, journal: &mut KeyJournal<'_>| {
+            (edit(collection, journal), collection.is_empty(), collection.next_expiry())
+        };
+        let (result, is_empty, next_expiry) = match place.zip(entry) {
+            Some((place, entry)) if entry.object().is_some() => table
+                .edit_object(place, |object| {
+                    edit(
+                        (object as &mut dyn Any).downcast_mut().expect("the tag names the type"),
+                        &mut journal,
+                    )
+                })
+                .expect("the value is an object"),
+            _ => {
+                let expiry = entry.and_then(|entry| entry.expiry);
+                let mut collection = entry.map_or_else(C::default, |entry| C::unpack(entry.as_bytes()));
+                let outcome = edit(&mut collection, &mut journal);
+                if journal.has_changed && !collection.is_empty() {
+                    let content = match collection.packed() {
+                        Some(bytes) => Content::bytes(C::TYPE as u8, Value::Bytes(bytes)),
+                        None => Content::object(C::TYPE as u8, Box::new(collection)),
+                    };
+                    table.put((key.location, key.name), place, content, expiry, self.now);
+                }
+                outcome
+            }
+        };
+        if journal.has_changed {
+            store.watches.touch(key.database, key.name);
+        }
+        match place {
+            // Applying the effects empties the collection too, so the removal needs no effect of its own.
+            Some(place) if is_empty => store.remove(key.database, key.name, place),
+            _ if C::TYPE == Type::Hash => {
+                store.field_expiries[usize::from(key.database)].set(key.name, next_expiry)
+            }
+            _ => {}
+        }
+        Ok(result)
+    }
+}

@@ -1,0 +1,252 @@
+//! Effects: the changes of the data, as the log and snapshots of format 3 store them.
+//!
+//! An effect describes a result and not a command, so applying it does not depend on the time or on random numbers. Its encoding is
+//! one byte for its kind, followed by its fields. Numbers are varints, and byte strings have their length in front.
+
+use crate::config::DATABASES;
+use crate::values::hash::Field;
+use crate::values::list::End;
+use crate::values::{ValueRef, varint};
+use machine::WallTime;
+use state::{Entry, Slot, SlotSet};
+
+/// The length of a set of slots with one bit for each.
+const BITMAP_BYTES: usize = Slot::COUNT / 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect<'a> {
+    /// Names the key that the following effects change. The slot lets recovery skip other cores' keys without hashing them.
+    Key {
+        database: u8,
+        slot: Slot,
+        name: &'a [u8],
+    },
+    Delete,
+    Expiry(Option<WallTime>),
+    /// The key is now this string, whatever it was before.
+    Set {
+        value: &'a [u8],
+        expiry: Option<WallTime>,
+    },
+    /// These bytes overwrite or extend the string, with zeros in any gap.
+    Patch {
+        offset: u64,
+        bytes: &'a [u8],
+    },
+    SetField(Field<'a>),
+    RemoveField(&'a [u8]),
+    FieldExpiry {
+        name: &'a [u8],
+        expiry: Option<u64>,
+    },
+    Push(End, &'a [u8]),
+    /// This number of elements is removed from one end.
+    Trim(End, u64),
+    SetElement(u64, &'a [u8]),
+    InsertElement(u64, &'a [u8]),
+    /// This number of equal elements is removed, as seen from one end.
+    RemoveEqual(End, u64, &'a [u8]),
+    /// All keys of these slots are removed from a database.
+    Flush {
+        database: u8,
+        slots: &'a [u8; BITMAP_BYTES],
+    },
+    Swap(u8, u8),
+}
+
+// These numbers are stored on disk, so they never change.
+const KEY: u8 = 1;
+const DELETE: u8 = 2;
+const EXPIRY: u8 = 3;
+const SET: u8 = 4;
+const PATCH: u8 = 5;
+const FLUSH: u8 = 6;
+const SWAP: u8 = 7;
+const SET_FIELD: u8 = 8;
+const REMOVE_FIELD: u8 = 9;
+const FIELD_EXPIRY: u8 = 10;
+const PUSH: u8 = 11;
+const TRIM: u8 = 12;
+const SET_ELEMENT: u8 = 13;
+const INSERT_ELEMENT: u8 = 14;
+const REMOVE_EQUAL: u8 = 15;
+
+impl<'a> Effect<'a> {
+    /// Always inlined, because most callers know the variant.
+    #[inline(always)]
+    pub(crate) fn write(&self, into: &mut Vec<u8>) {
+        // No stored expiry is 0, so 0 stands for none.
+        let micros = |expiry: Option<WallTime>| expiry.map_or(0, WallTime::micros);
+        match *self {
+            Self::Key { database, slot, name } => {
+                let [low, high] = slot.number().to_le_bytes();
+                write(&[KEY, database, low, high], &[], &[name], into);
+            }
+            Self::Delete => into.push(DELETE),
+            Self::Expiry(expiry) => write(&[EXPIRY], &[micros(expiry)], &[], into),
+            Self::Set { value, expiry } => write(&[SET], &[micros(expiry)], &[value], into),
+            Self::Patch { offset, bytes } => write(&[PATCH], &[offset], &[bytes], into),
+            Self::SetField(field) => {
+                write(&[SET_FIELD], &[field.expiry.unwrap_or(0)], &[field.name, field.value], into)
+            }
+            Self::RemoveField(name) => write(&[REMOVE_FIELD], &[], &[name], into),
+            Self::FieldExpiry { name, expiry } => {
+                write(&[FIELD_EXPIRY], &[expiry.unwrap_or(0)], &[name], into)
+            }
+            Self::Push(end, element) => write(&[PUSH, end as u8], &[], &[element], into),
+            Self::Trim(end, count) => write(&[TRIM, end as u8], &[count], &[], into),
+            Self::SetElement(index, element) => write(&[SET_ELEMENT], &[index], &[element], into),
+            Self::InsertElement(index, element) => write(&[INSERT_ELEMENT], &[index], &[element], into),
+            Self::RemoveEqual(end, count, element) => {
+                write(&[REMOVE_EQUAL, end as u8], &[count], &[element], into)
+            }
+            Self::Flush { database, slots } => write(&[FLUSH, database], &[], &[slots], into),
+            Self::Swap(one, other) => into.extend_from_slice(&[SWAP, one, other]),
+        }
+    }
+
+    /// Reads the effect at the front of `bytes` and advances past it. Returns `None` if the bytes are not a valid effect.
+    #[inline]
+    pub(crate) fn read(bytes: &mut &'a [u8]) -> Option<Self> {
+        let mut reader = Reader(bytes);
+        let effect = match reader.byte()? {
+            KEY => Self::Key {
+                database: reader.database()?,
+                slot: Slot::new(u16::from_le_bytes([reader.byte()?, reader.byte()?]))?,
+                name: reader.bytes()?,
+            },
+            DELETE => Self::Delete,
+            EXPIRY => Self::Expiry(reader.optional()?.map(WallTime::from_micros)),
+            SET => {
+                Self::Set { expiry: reader.optional()?.map(WallTime::from_micros), value: reader.bytes()? }
+            }
+            PATCH => Self::Patch { offset: reader.number()?, bytes: reader.bytes()? },
+            SET_FIELD => Self::SetField(Field {
+                expiry: reader.optional()?,
+                name: reader.bytes()?,
+                value: reader.bytes()?,
+            }),
+            REMOVE_FIELD => Self::RemoveField(reader.bytes()?),
+            FIELD_EXPIRY => Self::FieldExpiry { expiry: reader.optional()?, name: reader.bytes()? },
+            PUSH => Self::Push(reader.end()?, reader.bytes()?),
+            TRIM => Self::Trim(reader.end()?, reader.number()?),
+            SET_ELEMENT => Self::SetElement(reader.number()?, reader.bytes()?),
+            INSERT_ELEMENT => Self::InsertElement(reader.number()?, reader.bytes()?),
+            REMOVE_EQUAL => Self::RemoveEqual(reader.end()?, reader.number()?, reader.bytes()?),
+            FLUSH => Self::Flush { database: reader.database()?, slots: reader.bytes()?.try_into().ok()? },
+            SWAP => Self::Swap(reader.database()?, reader.database()?),
+            _ => return None,
+        };
+        *bytes = reader.0;
+        Some(effect)
+    }
+}
+
+#[inline(always)]
+fn write(head: &[u8], numbers: &[u64], strings: &[&[u8]], into: &mut Vec<u8>) {
+    into.extend_from_slice(head);
+    for number in numbers {
+        varint::write(*number, into);
+    }
+    for string in strings {
+        varint::write(string.len() as u64, into);
+        into.extend_from_slice(string);
+    }
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn byte(&mut self) -> Option<u8> {
+        self.0.split_off_first().copied()
+    }
+
+    fn database(&mut self) -> Option<u8> {
+        self.byte().filter(|database| *database < DATABASES)
+    }
+
+    fn end(&mut self) -> Option<End> {
+        [End::Front, End::Back].get(usize::from(self.byte()?)).copied()
+    }
+
+    fn number(&mut self) -> Option<u64> {
+        let (number, length) = varint::read(self.0)?;
+        self.0 = &self.0[length..];
+        Some(number)
+    }
+
+    fn optional(&mut self) -> Option<Option<u64>> {
+        self.number().map(|number| (number != 0).then_some(number))
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = usize::try_from(self.number()?).ok()?;
+        self.0.split_off(..length)
+    }
+}
+
+/// Writes the effects that give a key without a value the value and expiry of `entry`.
+pub(super) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
+    match ValueRef::of(entry) {
+        ValueRef::String(value) => {
+            return Effect::Set { value: value.as_bytes(), expiry: entry.expiry }.write(into);
+        }
+        ValueRef::Hash(hash) => hash.iter().for_each(|field| Effect::SetField(field).write(into)),
+        ValueRef::List(list) => list.iter().for_each(|element| Effect::Push(End::Back, element).write(into)),
+    }
+    if entry.expiry.is_some() {
+        Effect::Expiry(entry.expiry).write(into);
+    }
+}
+
+pub(crate) fn bitmap(slots: &SlotSet) -> [u8; BITMAP_BYTES] {
+    let mut bits = [0; BITMAP_BYTES];
+    for slot in Slot::all().filter(|slot| slots.contains(*slot)) {
+        bits[slot.index() / 8] |= 1 << (slot.index() % 8);
+    }
+    bits
+}
+
+/// The inverse of [`bitmap`].
+pub(crate) fn slots_of(bits: &[u8]) -> impl Iterator<Item = Slot> {
+    Slot::all().filter(|slot| bits[slot.index() / 8] >> (slot.index() % 8) & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_effect_is_read_as_written_and_a_truncated_one_is_invalid() {
+        let expiry = Some(WallTime::from_micros(u64::MAX - 1));
+        let slots = bitmap(&[0, 9, 16_383].into_iter().filter_map(Slot::new).collect());
+        assert!(slots_of(&slots).map(Slot::number).eq([0, 9, 16_383]));
+        let effects = [
+            Effect::Key { database: 15, slot: Slot::of(b"key"), name: b"key" },
+            Effect::Delete,
+            Effect::Expiry(None),
+            Effect::Set { value: &[7; 300], expiry },
+            Effect::Patch { offset: 1 << 20, bytes: b"" },
+            Effect::SetField(Field { name: b"name", value: b"value", expiry: Some(5) }),
+            Effect::RemoveField(b"name"),
+            Effect::FieldExpiry { name: b"name", expiry: None },
+            Effect::Push(End::Back, b"element"),
+            Effect::Trim(End::Front, 200),
+            Effect::SetElement(1, b"element"),
+            Effect::InsertElement(2, b"element"),
+            Effect::RemoveEqual(End::Back, 3, b"element"),
+            Effect::Flush { database: 3, slots: &slots },
+            Effect::Swap(1, 2),
+        ];
+        for effect in effects {
+            let mut bytes = Vec::new();
+            effect.write(&mut bytes);
+            let mut rest = &bytes[..];
+            assert_eq!((Effect::read(&mut rest), rest.len()), (Some(effect), 0));
+            assert!(
+                (0..bytes.len()).all(|length| Effect::read(&mut &bytes[..length]).is_none()),
+                "{effect:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Reading and changing hashes. Expired fields are removed first, so commands never see them.
+
+use super::{Key, Keyspace};
+use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::effect::Effect;
+use crate::protocol::errors::{Error, Result};
+use crate::values::hash::{Field, Hash, HashRef};
+use crate::values::{Collection, ValueRef};
+
+/// A hash whose changes are recorded.
+#[derive(Debug)]
+pub(crate) struct HashEditor<'a, 'j> {
+    hash: &'a mut Hash,
+    journal: &'a mut KeyJournal<'j>,
+    seed: u64,
+}
+
+impl HashEditor<'_, '_> {
+    #[inline]
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
+        self.hash.as_ref().get(name)
+    }
+
+    /// Stores a field, and returns whether it is new.
+    #[inline]
+    pub(crate) fn set(&mut self, field: Field<'_>) -> bool {
+        self.journal.record(&Effect::SetField(field));
+        self.hash.set(field, self.seed)
+    }
+
+    /// Returns whether the field existed.
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let existed = self.hash.remove(name);
+        if existed {
+            self.journal.record(&Effect::RemoveField(name));
+        }
+        existed
+    }
+
+    /// Sets or removes the expiry of a field, if the field exists.
+    pub(crate) fn set_expiry(&mut self, name: &[u8], expiry: Option<u64>) {
+        let Some(value) = self.get(name).map(|field| field.value.to_vec()) else { return };
+        self.journal.record(&Effect::FieldExpiry { name, expiry });
+        self.hash.set(Field { name, value: &value, expiry }, self.seed);
+    }
+}
+
+impl Keyspace<'_> {
+    /// Returns a hash, which is empty if the key does not exist. It counts as a hit or a miss.
+    #[inline]
+    pub(crate) fn hash(&mut self, key: Key<'_>) -> Result<HashRef<'_>> {
+        let now_ms = self.now.millis();
+        let first_due = self.store(key).field_expiries[usize::from(key.database)].first();
+        if first_due.is_some_and(|(due, _)| *due <= now_ms)
+            && let Some(ValueRef::Hash(hash)) = self.peek(key).as_ref().map(ValueRef::of)
+            && hash.next_expiry().is_some_and(|due| due <= now_ms)
+        {
+            self.edit_hash(key, |_| ())?;
+        }
+        match self.read(key) {
+            Some(ValueRef::Hash(hash)) => Ok(hash),
+            Some(_) => Err(Error::WRONG_TYPE),
+            None => Ok(HashRef::EMPTY),
+        }
+    }
+
+    /// Lets `edit` change a hash, which is empty if the key does not exist.
+    #[inline]
+    pub(crate) fn edit_hash<R>(
+        &mut self,
+        key: Key<'_>,
+        edit: impl FnOnce(&mut HashEditor<'_, '_>) -> R,
+    ) -> Result<R> {
+        self.expire_fields_and_edit(key, usize::MAX, edit)
+    }
+
+    /// Removes the expired fields of at most `segments_max` segments, and then calls `edit`.
+    #[inline]
+    pub(super) fn expire_fields_and_edit<R>(
+        &mut self,
+        key: Key<'_>,
+        segments_max: usize,
+        edit: impl FnOnce(&mut HashEditor<'_, '_>) -> R,
+    ) -> Result<R> {
+        let now_ms = self.now.millis();
+        let seed = self.store(key).hash_seed;
+        let mut expired = 0;
+        let result = self.edit(key, |hash: &mut Hash, journal| {
+            if hash.next_expiry().is_some_and(|due| due <= now_ms) {
+                hash.remove_expired(now_ms, segments_max, |name| {
+                    journal.record(&Effect::RemoveField(name));
+                    expired += 1;
+                });
+            }
+            edit(&mut HashEditor { hash, journal, seed })
+        });
+        self.store(key).counters.expired_fields += expired;
+        result
+    }
+}

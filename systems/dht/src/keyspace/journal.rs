@@ -1,0 +1,138 @@
+//! The effects of this core that have not yet been sent to the log, and the knowledge of which ones are durable.
+//!
+//! Effects leave in numbered batches. Under `sync` the journal remembers the last batch that changed each slot, so a reply waits
+//! for the disk only if its command wrote, or used a slot with a write that is not durable yet.
+
+use crate::config::Durability;
+use crate::keyspace::effect::{self, Effect};
+use state::{Entry, Slot};
+
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    is_enabled: bool,
+    effects: Vec<u8>,
+    /// The number of changes since the start, whether or not they are logged.
+    pub(crate) changes: u64,
+    /// The number of the last batch that was taken.
+    taken: u64,
+    /// The number of the last durable batch.
+    durable: u64,
+    /// Under `sync`, the last batch that each slot depends on. It is empty otherwise.
+    batch_of_slot: Box<[u64]>,
+    /// The last batch that all slots depend on.
+    batch_of_all: u64,
+    /// The next batch must be sent even if it is empty.
+    is_barrier: bool,
+    /// Something that is not durable was used since the last [`take_must_wait`](Self::take_must_wait).
+    must_wait: bool,
+}
+
+impl Journal {
+    pub(crate) fn new(durability: Durability) -> Self {
+        let slots = if durability == Durability::Sync { Slot::COUNT } else { 0 };
+        Self {
+            is_enabled: durability != Durability::Memory,
+            batch_of_slot: vec![0; slots].into(),
+            ..Self::default()
+        }
+    }
+
+    /// Notes that a command has used a slot, even if only to find a key absent.
+    #[inline]
+    pub(crate) fn observe(&mut self, slot: Slot) {
+        if let Some(batch) = self.batch_of_slot.get(slot.index()) {
+            self.must_wait |= (*batch).max(self.batch_of_all) > self.durable;
+        }
+    }
+
+    /// Notes that a command has used all slots.
+    pub(crate) fn observe_all(&mut self) {
+        self.must_wait |= !self.batch_of_slot.is_empty() && self.last_batch() > self.durable;
+    }
+
+    /// Makes a slot, or with `None` all slots, depend on effects that another core has already sent to the log.
+    ///
+    /// The next batch of this core follows those effects in the log, so it is enough to wait for that batch.
+    pub(crate) fn add_barrier(&mut self, slot: Option<Slot>) {
+        if self.batch_of_slot.is_empty() {
+            return;
+        }
+        self.is_barrier = true;
+        match slot {
+            Some(slot) => self.batch_of_slot[slot.index()] = self.taken + 1,
+            None => self.batch_of_all = self.taken + 1,
+        }
+    }
+
+    /// Makes the current reply wait for everything that other cores have already sent to the log.
+    pub(crate) fn wait_for_other_cores(&mut self) {
+        self.is_barrier = true;
+        self.must_wait = true;
+    }
+
+    /// Returns whether the reply to the commands since the last call must wait until [`last_batch`](Self::last_batch) is durable.
+    #[inline]
+    pub(crate) fn take_must_wait(&mut self) -> bool {
+        core::mem::take(&mut self.must_wait)
+    }
+
+    /// Begins the effects on one key.
+    #[inline]
+    pub(super) fn begin_key(&mut self, database: u8, slot: Slot, name: &[u8]) {
+        if let Some(batch) = self.batch_of_slot.get_mut(slot.index()) {
+            *batch = self.taken + 1;
+            self.must_wait = true;
+        }
+        if self.is_enabled {
+            Effect::Key { database, slot, name }.write(&mut self.effects);
+        }
+    }
+
+    /// Adds an effect on the key that was begun last.
+    #[inline(always)]
+    pub(super) fn record(&mut self, effect: &Effect<'_>) {
+        self.changes += 1;
+        if self.is_enabled {
+            effect.write(&mut self.effects);
+        }
+    }
+
+    /// Adds a whole value for the key that was begun last.
+    pub(super) fn record_value(&mut self, entry: &Entry<'_>) {
+        if self.is_enabled {
+            effect::write_value(entry, &mut self.effects);
+        }
+    }
+
+    /// Adds an effect on whole databases, which changes `count` keys.
+    pub(super) fn record_for_all(&mut self, count: usize, effect: &Effect<'_>) {
+        self.record(effect);
+        self.changes += count.saturating_sub(1) as u64;
+        self.add_barrier(None);
+        self.observe_all();
+    }
+
+    #[inline]
+    pub(crate) fn has_batch(&self) -> bool {
+        !self.effects.is_empty() || self.is_barrier
+    }
+
+    /// The number of the batch that has, or will have, the latest effect.
+    pub(crate) fn last_batch(&self) -> u64 {
+        self.taken + u64::from(self.has_batch())
+    }
+
+    /// Ends the current batch, and returns its number and its effects.
+    pub(crate) fn take_batch(&mut self) -> (u64, Vec<u8>) {
+        /// The next batch starts with the capacity of this one, up to this many bytes.
+        const CAPACITY_MAX: usize = 64 * 1024;
+        self.taken += 1;
+        self.is_barrier = false;
+        let next = Vec::with_capacity(self.effects.len().min(CAPACITY_MAX));
+        (self.taken, core::mem::replace(&mut self.effects, next))
+    }
+
+    pub(crate) fn set_durable(&mut self, batch: u64) {
+        self.durable = batch;
+    }
+}

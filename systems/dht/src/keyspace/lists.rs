@@ -1,0 +1,91 @@
+//! Reading and changing lists.
+
+use super::{Key, Keyspace};
+use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::effect::Effect;
+use crate::protocol::errors::{Error, Result};
+use crate::values::ValueRef;
+use crate::values::list::{End, List, ListRef};
+
+/// A list whose changes are recorded.
+#[derive(Debug)]
+pub(crate) struct ListEditor<'a, 'j> {
+    list: &'a mut List,
+    journal: &'a mut KeyJournal<'j>,
+}
+
+impl ListEditor<'_, '_> {
+    #[inline]
+    pub(crate) fn list(&self) -> &List {
+        self.list
+    }
+
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.list.len()
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, end: End, element: &[u8]) {
+        self.journal.record(&Effect::Push(end, element));
+        self.list.push(end, element);
+    }
+
+    /// Removes up to `count` elements from one end.
+    #[inline]
+    pub(crate) fn trim(&mut self, end: End, count: usize) {
+        let count = count.min(self.len());
+        if count > 0 {
+            self.journal.record(&Effect::Trim(end, count as u64));
+            self.list.trim(end, count);
+        }
+    }
+
+    /// Replaces an element. Returns false if the index is out of range.
+    pub(crate) fn set(&mut self, index: usize, element: &[u8]) -> bool {
+        let is_in_range = index < self.len();
+        if is_in_range {
+            self.journal.record(&Effect::SetElement(index as u64, element));
+            self.list.set(index, element);
+        }
+        is_in_range
+    }
+
+    /// Inserts an element, at the end if the index is out of range.
+    pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
+        let index = index.min(self.len());
+        self.journal.record(&Effect::InsertElement(index as u64, element));
+        self.list.insert(index, element);
+    }
+
+    /// Removes the first `count_max` elements that equal `element`, as seen from one end. Returns their number.
+    pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
+        let count = self.list.remove_equal(end, count_max, element);
+        if count > 0 {
+            self.journal.record(&Effect::RemoveEqual(end, count as u64, element));
+        }
+        count
+    }
+}
+
+impl Keyspace<'_> {
+    /// Returns a list, which is empty if the key does not exist. It counts as a hit or a miss.
+    #[inline]
+    pub(crate) fn list(&mut self, key: Key<'_>) -> Result<ListRef<'_>> {
+        match self.read(key) {
+            Some(ValueRef::List(list)) => Ok(list),
+            Some(_) => Err(Error::WRONG_TYPE),
+            None => Ok(ListRef::EMPTY),
+        }
+    }
+
+    /// Lets `edit` change a list, which is empty if the key does not exist.
+    #[inline]
+    pub(crate) fn edit_list<R>(
+        &mut self,
+        key: Key<'_>,
+        edit: impl FnOnce(&mut ListEditor<'_, '_>) -> R,
+    ) -> Result<R> {
+        self.edit(key, |list: &mut List, journal| edit(&mut ListEditor { list, journal }))
+    }
+}

@@ -1,0 +1,63 @@
+//! Keys that travel to the core which executes a command, and back.
+//!
+//! A loan has the key's entries in all databases, because MOVE, COPY and a SELECT inside MULTI can use any of them. The executing
+//! core stores them as guests in its own tables, so a command function cannot tell them from local keys.
+
+use crate::keyspace::store::Store;
+use crate::keyspace::watches::Watch;
+use machine::WallTime;
+use smallvec::SmallVec;
+use state::Slot;
+use state::table::Detached;
+
+/// One key of a command that involves several cores.
+#[derive(Debug)]
+pub(crate) struct Loan {
+    pub(crate) slot: Slot,
+    pub(crate) key: SmallVec<[u8; 32]>,
+    entries: SmallVec<[(u8, Detached); 1]>,
+    watches: Vec<Watch>,
+}
+
+impl Loan {
+    /// Returns an empty loan for a key.
+    pub(crate) fn new(slot: Slot, key: &[u8]) -> Self {
+        Self { slot, key: SmallVec::from_slice(key), entries: SmallVec::new(), watches: Vec::new() }
+    }
+}
+
+impl Store {
+    /// Moves a key's entries and watches into its loan. This is not a change of the data, so nothing is logged.
+    pub(crate) fn lend(&mut self, loan: &mut Loan) {
+        let location = self.locate(loan.slot, &loan.key);
+        for database in self.databases.numbers() {
+            if let Some(place) = self.databases.table(database).place_of(location, &loan.key) {
+                self.preserve(database, location);
+                loan.entries.push((database, self.detach(database, &loan.key, place)));
+            }
+        }
+        loan.watches = self.watches.take(&loan.key);
+    }
+
+    /// Copies a key's entries into its loan, for a command that only reads.
+    pub(crate) fn lend_copy(&mut self, loan: &mut Loan, now: WallTime) {
+        let location = self.locate(loan.slot, &loan.key);
+        for database in self.databases.numbers() {
+            let table = self.databases.table_mut(database);
+            if let Some(place) = table.place_of(location, &loan.key) {
+                table.touch(place, now);
+                loan.entries.push((database, table.duplicate(place)));
+            }
+        }
+    }
+
+    /// Moves the contents of a loan into this store.
+    pub(crate) fn accept(&mut self, loan: &mut Loan) {
+        let location = self.locate(loan.slot, &loan.key);
+        for (database, entry) in loan.entries.drain(..) {
+            self.preserve(database, location);
+            self.attach(database, location, &loan.key, entry);
+        }
+        self.watches.restore(&loan.key, core::mem::take(&mut loan.watches));
+    }
+}

@@ -1,0 +1,106 @@
+//! Removals that no client asks for: active expiry and eviction. Both are logged as deletions.
+
+use super::Keyspace;
+use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
+use crate::keyspace::effect::Effect;
+use crate::keyspace::store::Store;
+use machine::WallTime;
+use state::{Slot, Table};
+
+/// The entries of a table that one step of expiry looks at, which takes some tens of microseconds.
+const EXPIRY_ENTRIES: usize = 1024;
+/// The segments of hashes, each with at most 128 fields, that one step looks at in a database.
+const EXPIRY_SEGMENTS: usize = 32;
+/// How often a victim is drawn for one eviction while the chosen ones are locked.
+const DRAWS_MAX: usize = 16;
+
+impl Store {
+    /// A time before which no key and no field expires.
+    pub(crate) fn next_expiry(&self) -> Option<WallTime> {
+        let of_database = |(database, table): (u8, &Table)| {
+            let of_keys = if table.expiring() > 0 { table.next_expiry() } else { None };
+            let of_fields = self.field_expiries[usize::from(database)].first();
+            [of_keys, of_fields.map(|(due, _)| WallTime::from_millis(*due))]
+        };
+        self.databases.iter().flat_map(of_database).flatten().min()
+    }
+
+    /// Whether removed data waits for [`free_some`](Self::free_some).
+    pub(crate) fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
+    }
+
+    /// The number of keys that a policy may evict.
+    pub(crate) fn evictable(&self, policy: EvictionPolicy) -> u64 {
+        self.databases.iter().map(|(_, table)| evictable(table, policy)).sum()
+    }
+}
+
+fn evictable(table: &Table, policy: EvictionPolicy) -> u64 {
+    match policy {
+        EvictionPolicy::NoEviction => 0,
+        _ if policy.is_volatile() => table.expiring() as u64,
+        _ => table.len() as u64,
+    }
+}
+
+impl Keyspace<'_> {
+    /// Removes a bounded number of expired keys and fields from the first store.
+    pub(crate) fn expire_some(&mut self) {
+        for database in self.stores[0].databases.numbers() {
+            self.expire_keys(0, database);
+            self.expire_fields(database);
+        }
+    }
+
+    /// A snapshot in progress may miss these keys, which is harmless because they have expired.
+    pub(super) fn expire_keys(&mut self, store: usize, database: u8) {
+        let Store { databases, field_expiries, watches, counters, garbage, .. } = &mut *self.stores[store];
+        databases.table_mut(database).take_expired(self.now, EXPIRY_ENTRIES, |slot, key, object| {
+            self.journal.begin_key(database, slot, key);
+            self.journal.record(&Effect::Delete);
+            watches.touch(database, key);
+            field_expiries[usize::from(database)].set(key, None);
+            garbage.add(object);
+            counters.expired += 1;
+        });
+    }
+
+    fn expire_fields(&mut self, database: u8) {
+        for _ in 0..EXPIRY_SEGMENTS {
+            let first = self.stores[0].field_expiries[usize::from(database)].first();
+            let Some((_, name)) = first.filter(|(due, _)| *due <= self.now.millis()).cloned() else { return };
+            let key = self.key(&name).in_database(database);
+            if self.expire_fields_and_edit(key, 1, |_| ()).is_err() {
+                // A recovered flush leaves its keys in the index, and one of them now has another type.
+                self.stores[0].field_expiries[usize::from(database)].set(&name, None);
+            }
+        }
+    }
+
+    /// Evicts one key of the first store that is not in a locked slot. Returns false if it found none.
+    pub(crate) fn evict(&mut self, policy: EvictionPolicy, is_locked: impl Fn(Slot) -> bool) -> bool {
+        for _ in 0..DRAWS_MAX {
+            let store = &mut *self.stores[0];
+            let count = store.evictable(policy);
+            if count == 0 {
+                return false;
+            }
+            // Each database is chosen in proportion to its evictable keys.
+            let mut drawn = store.random.below(count);
+            let is_chosen = |(_, table): &(u8, &Table)| {
+                drawn.checked_sub(evictable(table, policy)).map(|rest| drawn = rest).is_none()
+            };
+            let (database, table) =
+                store.databases.iter().find(is_chosen).expect("the draw is below the sum");
+            let victim = table.evict_candidate(policy.of_table(), &mut store.random, self.now, SAMPLES);
+            if let Some((slot, name)) = victim.filter(|(slot, _)| !is_locked(*slot)) {
+                // A victim that had expired counts as expired.
+                let existed = self.remove(self.key_in_slot(&name, slot).in_database(database));
+                self.stores[0].counters.evicted += u64::from(existed);
+                return true;
+            }
+        }
+        false
+    }
+}

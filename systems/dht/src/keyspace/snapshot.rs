@@ -1,0 +1,227 @@
+//! A copy of a core's tables as they were at one moment, made in steps while they go on changing.
+//!
+//! The copy proceeds by database, slot and hash. A key that is about to change before its turn is copied first. Such keys are
+//! remembered only by database, slot and hash, so all keys with that hash are copied together and skipped later. A large
+//! collection is duplicated, which shares its chunks, and is then written in steps too. A flushed table is handed over as a whole.
+
+use crate::config::DATABASES;
+use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
+use crate::keyspace::effect::{self, Effect};
+use crate::values::ValueRef;
+use crate::values::list::{End, List};
+use core::any::Any;
+use machine::WallTime;
+use state::table::{EntryLocation, Object};
+use state::{Entry, Slot, Table};
+use std::collections::BTreeSet;
+
+/// A collection of this many bytes is written in steps.
+const LARGE_MIN: usize = 64 * 1024;
+
+#[derive(Debug)]
+pub(crate) struct Snapshot {
+    /// The current table of each database of the snapshot's moment.
+    sources: [Source; DATABASES as usize],
+    /// The [position](position_of) from which nothing has been copied yet.
+    next: u64,
+    /// The positions that were copied ahead of their turn.
+    ahead: BTreeSet<u64>,
+    pub(crate) output: Output,
+    pub(crate) keys_ahead: u64,
+}
+
+#[derive(Debug)]
+enum Source {
+    /// The table is in use, under this number.
+    Live(u8),
+    Flushed(Box<Table>),
+}
+
+/// The part of a snapshot that was copied and not yet taken.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    pub(crate) effects: Vec<u8>,
+    large: Vec<LargeValue>,
+    pub(crate) keys: u64,
+}
+
+#[derive(Debug)]
+struct LargeValue {
+    /// The encoded [`Effect::Key`].
+    key: Vec<u8>,
+    object: Box<dyn Object>,
+    expiry: Option<WallTime>,
+    /// The scan cursor of a hash.
+    cursor: u64,
+}
+
+impl Default for Snapshot {
+    /// Begins a snapshot of the tables as they are now.
+    fn default() -> Self {
+        let sources = core::array::from_fn(|database| Source::Live(database as u8));
+        Self { sources, next: 0, ahead: BTreeSet::new(), output: Output::default(), keys_ahead: 0 }
+    }
+}
+
+impl Snapshot {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.has_walked_all() && self.output.large.is_empty()
+    }
+
+    fn has_walked_all(&self) -> bool {
+        self.next >= position_of(DATABASES, Slot::default(), 0)
+    }
+
+    /// The memory that it uses, in bytes, without chunks that it shares or once shared.
+    pub(crate) fn memory(&self) -> usize {
+        self.output.effects.len() + self.ahead.len() * size_of::<u64>() * 3 / 2
+    }
+
+    /// Returns the number that the table which is now `database` had at the snapshot's moment.
+    fn origin_of(&self, database: u8) -> Option<u8> {
+        let is_it = |source: &Source| matches!(source, Source::Live(live) if *live == database);
+        self.sources.iter().position(is_it).map(|origin| origin as u8)
+    }
+
+    /// Copies the keys at a location of `table`, which is now `database`, unless they have been copied.
+    pub(super) fn preserve(&mut self, database: u8, table: &Table, location: EntryLocation) {
+        let Some(origin) = self.origin_of(database) else { return };
+        let position = position_of(origin, location.slot(), location.hash());
+        if position >= self.next && self.ahead.insert(position) {
+            table.twins(location, BEFORE_ANY_EXPIRY, |entry| {
+                self.output.add(origin, location.slot(), &entry);
+                self.keys_ahead += 1;
+            });
+        }
+    }
+
+    /// Takes over a table that was flushed. Returns it if the snapshot does not need it.
+    pub(super) fn adopt(&mut self, database: u8, table: Table) -> Option<Table> {
+        let Some(origin) = self.origin_of(database) else { return Some(table) };
+        self.sources[usize::from(origin)] = Source::Flushed(Box::new(table));
+        None
+    }
+
+    pub(super) fn into_adopted(self) -> impl Iterator<Item = Table> {
+        self.sources
+            .into_iter()
+            .filter_map(|source| if let Source::Flushed(table) = source { Some(*table) } else { None })
+    }
+
+    pub(super) fn swap(&mut self, one: u8, other: u8) {
+        for (origin, database) in [(self.origin_of(one), other), (self.origin_of(other), one)] {
+            if let Some(origin) = origin {
+                self.sources[usize::from(origin)] = Source::Live(database);
+            }
+        }
+    }
+
+    /// Goes on until it has looked at about `entries_max` entries or has added about `bytes_max` bytes.
+    pub(crate) fn copy_some(&mut self, databases: &Databases, entries_max: usize, bytes_max: usize) {
+        let length_max = self.output.effects.len() + bytes_max;
+        if let Some(large) = self.output.large.last_mut() {
+            if large.write_some(length_max, &mut self.output.effects) {
+                self.output.large.pop();
+            }
+            return;
+        }
+        let mut seen = 0;
+        while seen < entries_max && self.output.effects.len() < length_max && !self.has_walked_all() {
+            // Each segment costs a cache miss, even one with few entries.
+            seen += 1 + self.copy_segment(databases);
+        }
+    }
+
+    /// Returns the number of entries that it looked at.
+    fn copy_segment(&mut self, databases: &Databases) -> usize {
+        let database = (self.next >> DATABASE_AT) as u8;
+        let table = match &self.sources[usize::from(database)] {
+            Source::Live(live) => databases.table(*live),
+            Source::Flushed(table) => table,
+        };
+        let from = Slot::new((self.next >> SLOT_AT) as u16 % Slot::COUNT as u16).unwrap_or_default();
+        let Some(slot) = table.occupied_from(from) else {
+            self.next = position_of(database + 1, Slot::default(), 0);
+            return 0;
+        };
+        let start = position_of(database, slot, 0);
+        let mut seen = 0;
+        let cursor = table.scan(slot, self.next.saturating_sub(start), BEFORE_ANY_EXPIRY, |entry| {
+            seen += 1;
+            let position = || position_of(database, slot, table.aim(slot, entry.key).hash());
+            if self.ahead.is_empty() || !self.ahead.contains(&position()) {
+                self.output.add(database, slot, &entry);
+            }
+        });
+        self.next = start + if cursor == 0 { 1 << SLOT_AT } else { cursor };
+        if cursor == 0 {
+            self.ahead = self.ahead.split_off(&self.next);
+        }
+        seen
+    }
+}
+
+impl Output {
+    fn add(&mut self, database: u8, slot: Slot, entry: &Entry<'_>) {
+        self.keys += 1;
+        let key_effect = Effect::Key { database, slot, name: entry.key };
+        match entry.object().filter(|object| object.bytes() >= LARGE_MIN) {
+            Some(object) => {
+                let mut key = Vec::new();
+                key_effect.write(&mut key);
+                self.large.push(LargeValue {
+                    key,
+                    object: object.duplicate(),
+                    expiry: entry.expiry,
+                    cursor: 0,
+                });
+            }
+            None => {
+                key_effect.write(&mut self.effects);
+                effect::write_value(entry, &mut self.effects);
+            }
+        }
+    }
+}
+
+impl LargeValue {
+    /// Writes elements until `into` has about `length_max` bytes. Returns whether the value is complete.
+    fn write_some(&mut self, length_max: usize, into: &mut Vec<u8>) -> bool {
+        into.extend_from_slice(&self.key);
+        let is_complete = match ValueRef::of_object(&*self.object) {
+            ValueRef::Hash(hash) => loop {
+                self.cursor = hash.scan(self.cursor, 16, |field| Effect::SetField(field).write(into));
+                if self.cursor == 0 || into.len() >= length_max {
+                    break self.cursor == 0;
+                }
+            },
+            ValueRef::List(list) => {
+                let mut elements = list.iter();
+                let mut count = 0;
+                while let Some(element) = elements.next().filter(|_| count == 0 || into.len() < length_max) {
+                    Effect::Push(End::Back, element).write(into);
+                    count += 1;
+                }
+                drop(elements);
+                // Removing the written elements frees shared chunks early, and keeps the next step from searching.
+                let object: &mut dyn Any = &mut *self.object;
+                let list: &mut List = object.downcast_mut().expect("the object is a list");
+                list.trim(End::Front, count);
+                list.len() == 0
+            }
+            ValueRef::String(_) => unreachable!("a string is not an object"),
+        };
+        if is_complete && self.expiry.is_some() {
+            Effect::Expiry(self.expiry).write(into);
+        }
+        is_complete
+    }
+}
+
+const SLOT_AT: u32 = 32;
+const DATABASE_AT: u32 = SLOT_AT + 14;
+
+/// A position in the order in which keys are copied.
+fn position_of(database: u8, slot: Slot, hash: u32) -> u64 {
+    u64::from(database) << DATABASE_AT | u64::from(slot.number()) << SLOT_AT | u64::from(hash)
+}

@@ -1,0 +1,170 @@
+//! Everything that one core keeps about its keys. A command on all keys borrows the whole store from each core.
+
+use crate::config::DATABASES;
+use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
+use crate::keyspace::field_expiries::FieldExpiries;
+use crate::keyspace::snapshot::Snapshot;
+use crate::keyspace::watches::Watches;
+use crate::values::{self, ValueRef};
+use machine::{CoreId, Rng, Seed};
+use state::table::{Detached, EntryLocation, Object, Place};
+use state::{Slot, SlotSet, Table};
+
+/// A removed object of this many bytes is freed in steps.
+const FREE_LATER_MIN: usize = 256 * 1024;
+/// The segments of a removed table that one step frees. Each has at most 64 entries.
+const FREE_SEGMENTS: usize = 128;
+
+/// Counts since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counters {
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+    pub(crate) expired: u64,
+    pub(crate) expired_fields: u64,
+    pub(crate) evicted: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) core: CoreId,
+    /// The slots that the core owns.
+    pub(crate) slots: SlotSet,
+    pub(crate) databases: Databases,
+    pub(super) field_expiries: [FieldExpiries; DATABASES as usize],
+    pub(super) watches: Watches,
+    /// The snapshot that is being copied, if there is one.
+    pub(crate) snapshot: Option<Box<Snapshot>>,
+    pub(crate) counters: Counters,
+    pub(super) random: Rng,
+    /// Keys the tables of large hashes.
+    pub(super) hash_seed: u64,
+    pub(super) garbage: Garbage,
+}
+
+/// Removed data that is freed in steps.
+#[derive(Debug, Default)]
+pub(super) struct Garbage {
+    objects: Vec<Box<dyn Object>>,
+    tables: Vec<Table>,
+}
+
+impl Garbage {
+    pub(super) fn add(&mut self, object: Option<Box<dyn Object>>) {
+        self.objects.extend(object.filter(|object| object.bytes() >= FREE_LATER_MIN));
+    }
+
+    fn add_table(&mut self, mut table: Table) {
+        table.clear();
+        self.tables.push(table);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.objects.is_empty() && self.tables.is_empty()
+    }
+}
+
+impl Store {
+    pub(crate) fn new(core: CoreId, slots: SlotSet, seed: Seed) -> Self {
+        Self {
+            core,
+            slots,
+            databases: Databases::new(seed.stream("look-ups")),
+            field_expiries: Default::default(),
+            watches: Watches::default(),
+            snapshot: None,
+            counters: Counters::default(),
+            random: seed.stream("samples"),
+            hash_seed: seed.stream("fields").next_u64(),
+            garbage: Garbage::default(),
+        }
+    }
+
+    /// Returns the location of a key, which is the same in all databases.
+    #[inline]
+    pub(crate) fn locate(&self, slot: Slot, key: &[u8]) -> EntryLocation {
+        self.databases.table(0).aim(slot, key)
+    }
+
+    /// Lets the snapshot in progress copy a key before it changes.
+    #[inline]
+    pub(super) fn preserve(&mut self, database: u8, location: EntryLocation) {
+        if let Some(snapshot) = &mut self.snapshot
+            && self.slots.contains(location.slot())
+        {
+            snapshot.preserve(database, self.databases.table(database), location);
+        }
+    }
+
+    pub(super) fn remove(&mut self, database: u8, key: &[u8], place: Place) {
+        self.field_expiries[usize::from(database)].set(key, None);
+        self.garbage.add(self.databases.table_mut(database).remove_at(place));
+    }
+
+    pub(super) fn detach(&mut self, database: u8, key: &[u8], place: Place) -> Detached {
+        self.field_expiries[usize::from(database)].set(key, None);
+        self.databases.table_mut(database).detach(place)
+    }
+
+    /// Stores an entry under a key that has none.
+    pub(super) fn attach(
+        &mut self,
+        database: u8,
+        location: EntryLocation,
+        key: &[u8],
+        entry: Detached,
+    ) -> Place {
+        let table = self.databases.table_mut(database);
+        table.attach(location, key, entry);
+        let place = table.place_of(location, key).expect("the entry was just stored");
+        if let ValueRef::Hash(hash) = ValueRef::of(&table.entry_at(place, BEFORE_ANY_EXPIRY)) {
+            self.field_expiries[usize::from(database)].set(key, hash.next_expiry());
+        }
+        place
+    }
+
+    pub(crate) fn flush(&mut self, database: u8) {
+        let table = self.databases.take(database);
+        self.watches.touch_all(database, |key| contains(&table, key));
+        self.field_expiries[usize::from(database)] = FieldExpiries::default();
+        let unused = match &mut self.snapshot {
+            Some(snapshot) => snapshot.adopt(database, table),
+            None => Some(table),
+        };
+        unused.into_iter().for_each(|table| self.garbage.add_table(table));
+    }
+
+    pub(super) fn swap(&mut self, one: u8, other: u8) {
+        let exists =
+            |key: &[u8]| [one, other].iter().any(|database| contains(self.databases.table(*database), key));
+        self.watches.touch_all(one, exists);
+        self.watches.touch_all(other, exists);
+        self.databases.swap(one, other);
+        self.field_expiries.swap(usize::from(one), usize::from(other));
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.swap(one, other);
+        }
+    }
+
+    /// Ends the snapshot in progress, whether or not it is complete.
+    pub(crate) fn end_snapshot(&mut self) {
+        let tables = self.snapshot.take().into_iter().flat_map(|snapshot| snapshot.into_adopted());
+        tables.for_each(|table| self.garbage.add_table(table));
+    }
+
+    /// Frees a bounded amount of removed data. Returns whether more is left.
+    pub(crate) fn free_some(&mut self) -> bool {
+        let Garbage { objects, tables } = &mut self.garbage;
+        objects.pop_if(|object| !values::free_some(&mut **object));
+        tables.pop_if(|table| !table.free_some(FREE_SEGMENTS));
+        let mut has_more = !self.garbage.is_empty();
+        for database in self.databases.numbers() {
+            has_more |= self.databases.table_mut(database).free_some(FREE_SEGMENTS);
+        }
+        has_more
+    }
+}
+
+fn contains(table: &Table, key: &[u8]) -> bool {
+    table.peek(Slot::of(key), key, BEFORE_ANY_EXPIRY).is_some()
+}

@@ -1,0 +1,92 @@
+//! Reading and changing strings.
+
+use super::{Key, Keyspace};
+use crate::keyspace::effect::Effect;
+use crate::protocol::errors::{Error, Result};
+use crate::values::{Type, ValueRef};
+use machine::Blob;
+use machine::blob::BLOB_MIN;
+use state::table::{Content, Place};
+use state::{Expiry, Value, View};
+
+impl Keyspace<'_> {
+    /// Returns a string, and counts a hit or a miss.
+    #[inline]
+    pub(crate) fn string(&mut self, key: Key<'_>) -> Result<Option<View<'_>>> {
+        match self.read(key) {
+            Some(ValueRef::String(value)) => Ok(Some(value)),
+            Some(_) => Err(Error::WRONG_TYPE),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns a string that the command is about to change.
+    #[inline]
+    pub(crate) fn string_for_update(&mut self, key: Key<'_>) -> Result<Option<&[u8]>> {
+        match self.peek(key) {
+            Some(entry) if Type::of(&entry) != Type::String => Err(Error::WRONG_TYPE),
+            entry => Ok(entry.map(|entry| entry.as_bytes())),
+        }
+    }
+
+    /// Stores a string in place of any value. An expiry in the past removes the key instead.
+    #[inline]
+    pub(crate) fn set_string(&mut self, key: Key<'_>, value: Value<'_>, expiry: Expiry) {
+        let mut place = self.find_and_touch(key);
+        let old = place.map(|place| self.entry(key, place));
+        let is_collection = old.is_some_and(|old| Type::of(&old) != Type::String);
+        let expiry = match expiry {
+            Expiry::Never => None,
+            Expiry::Keep => old.and_then(|old| old.expiry),
+            Expiry::At(expiry) if expiry > self.now => Some(expiry),
+            Expiry::At(_) => return place.map_or((), |place| self.remove_at(key, place)),
+        };
+        self.record(key, &Effect::Set { value: value.as_bytes(), expiry });
+        if let Some(place) = place.take_if(|_| is_collection) {
+            self.store(key).remove(key.database, key.name, place);
+        }
+        self.put_string(key, place, value, expiry);
+    }
+
+    /// Overwrites or extends a string from `offset` on, and fills any gap with zeros. The key must not have another type.
+    pub(crate) fn patch_string(&mut self, key: Key<'_>, offset: usize, bytes: &[u8]) {
+        let place = self.find_and_touch(key);
+        self.record(key, &Effect::Patch { offset: offset as u64, bytes });
+        let range = offset..offset + bytes.len();
+        let in_place = place.and_then(|place| self.table_mut(key).bytes_mut(place));
+        if let Some(part) = in_place.and_then(|value| value.get_mut(range.clone())) {
+            return part.copy_from_slice(bytes);
+        }
+        let old = place.map(|place| self.entry(key, place));
+        let expiry = old.and_then(|old| old.expiry);
+        let mut value = match old.map(|old| old.value) {
+            Some(View::Blob(blob)) => {
+                // Without the table's reference this is usually the only one. The blob then grows like a vector, so a value can
+                // be appended to a million times.
+                let blob = blob.clone();
+                self.put_string(key, place, Value::Bytes(b""), expiry);
+                blob.into_vec()
+            }
+            Some(View::Bytes(bytes)) => bytes.to_vec(),
+            None => Vec::new(),
+        };
+        value.resize(value.len().max(range.end), 0);
+        value[range].copy_from_slice(bytes);
+        let value =
+            if value.len() < BLOB_MIN { Value::Bytes(&value) } else { Value::Blob(Blob::from(value)) };
+        self.put_string(key, place, value, expiry);
+    }
+
+    #[inline]
+    fn put_string(
+        &mut self,
+        key: Key<'_>,
+        place: Option<Place>,
+        value: Value<'_>,
+        expiry: Option<machine::WallTime>,
+    ) {
+        let now = self.now;
+        let content = Content::bytes(Type::String as u8, value);
+        self.table_mut(key).put((key.location, key.name), place, content, expiry, now);
+    }
+}

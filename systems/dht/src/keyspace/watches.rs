@@ -1,0 +1,64 @@
+//! The keys that clients watch, and whether each has changed since.
+
+use std::collections::BTreeMap;
+
+/// One client's watch of a key in one database.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Watch {
+    client: u64,
+    database: u8,
+    has_changed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Watches(BTreeMap<Box<[u8]>, Vec<Watch>>);
+
+impl Watches {
+    /// The client must not be watching this key already.
+    pub(super) fn add(&mut self, client: u64, database: u8, key: &[u8]) {
+        self.0.entry(key.into()).or_default().push(Watch { client, database, has_changed: false });
+    }
+
+    /// Ends a watch, and returns whether the key has changed.
+    pub(super) fn remove(&mut self, client: u64, database: u8, key: &[u8]) -> bool {
+        let Some(watches) = self.0.get_mut(key) else { return false };
+        let index = watches.iter().position(|watch| watch.client == client && watch.database == database);
+        let has_changed = index.is_some_and(|index| watches.swap_remove(index).has_changed);
+        if watches.is_empty() {
+            self.0.remove(key);
+        }
+        has_changed
+    }
+
+    #[inline]
+    pub(super) fn touch(&mut self, database: u8, key: &[u8]) {
+        if !self.0.is_empty()
+            && let Some(watches) = self.0.get_mut(key)
+        {
+            mark(watches, database);
+        }
+    }
+
+    /// Marks every watched key of a database for which `is_affected` is true.
+    pub(super) fn touch_all(&mut self, database: u8, is_affected: impl Fn(&[u8]) -> bool) {
+        self.0
+            .iter_mut()
+            .filter(|(key, _)| is_affected(key))
+            .for_each(|(_, watches)| mark(watches, database));
+    }
+
+    /// Removes all watches of a key, so that they can travel with its value.
+    pub(super) fn take(&mut self, key: &[u8]) -> Vec<Watch> {
+        self.0.remove(key).unwrap_or_default()
+    }
+
+    pub(super) fn restore(&mut self, key: &[u8], watches: Vec<Watch>) {
+        if !watches.is_empty() {
+            self.0.insert(key.into(), watches);
+        }
+    }
+}
+
+fn mark(watches: &mut [Watch], database: u8) {
+    watches.iter_mut().for_each(|watch| watch.has_changed |= watch.database == database);
+}

@@ -1,0 +1,204 @@
+//! Writes records of format 2, so that tests can check how they are read.
+
+use crate::log::legacy::record::*;
+use machine::{CoreId, WallTime};
+use state::Slot;
+
+/// Bytes of a part before its entries.
+const PART_HEAD: usize = 1 + 8 + 2 + 8 + 2 + 2 + 4;
+
+/// Writes entries.
+#[derive(Debug, Default)]
+pub(crate) struct LogWriter {
+    pub(super) bytes: Vec<u8>,
+    /// What follows concerns this database.
+    database: u8,
+    /// Where the part that is being written begins, and the database before it.
+    part: Option<(usize, u8)>,
+}
+
+impl LogWriter {
+    pub(crate) fn change(&mut self, database: u8, change: &KeyChange<'_>) {
+        if database != self.database {
+            self.database = database;
+            self.bytes.extend_from_slice(&[DATABASE, database]);
+        }
+        match *change {
+            KeyChange::Put { key, value, expiry } => {
+                self.head(PUT, key);
+                self.time(expiry);
+                self.text(value);
+            }
+            KeyChange::Value { key, value } => {
+                self.head(VALUE, key);
+                self.text(value);
+            }
+            KeyChange::Patch { key, offset, bytes } => {
+                self.head(PATCH, key);
+                self.number(offset);
+                self.text(bytes);
+            }
+            KeyChange::Expiry { key, expiry } => {
+                self.head(EXPIRY, key);
+                self.time(expiry);
+            }
+            KeyChange::Del { key } => self.head(DEL, key),
+            KeyChange::Flush(Slots(bits)) => {
+                self.bytes.push(FLUSH);
+                self.bytes.extend_from_slice(bits);
+            }
+            KeyChange::Swap { with, slots: Slots(bits) } => {
+                self.bytes.extend_from_slice(&[SWAP, with]);
+                self.bytes.extend_from_slice(bits);
+            }
+        }
+    }
+
+    /// All keys of these slots are removed from a database, or from all.
+    pub(crate) fn flush(&mut self, database: Option<u8>, slots: impl Iterator<Item = Slot>) {
+        self.change(database.unwrap_or(ALL_DATABASES), &KeyChange::Flush(Slots(&slot_bits(slots))));
+    }
+
+    /// The keys of these slots are exchanged between two databases.
+    pub(crate) fn swap(&mut self, one: u8, other: u8, slots: impl Iterator<Item = Slot>) {
+        self.change(one, &KeyChange::Swap { with: other, slots: Slots(&slot_bits(slots)) });
+    }
+
+    /// What is added from here to [`end_part`](Self::end_part) is a part of a transaction.
+    pub(crate) fn begin_part(&mut self, id: TransactionId, parts: u16, at: CoreId) {
+        self.part = Some((self.bytes.len(), core::mem::take(&mut self.database)));
+        self.bytes.push(PART);
+        self.id(id);
+        self.bytes.extend_from_slice(&parts.to_le_bytes());
+        self.bytes.extend_from_slice(&at.0.to_le_bytes());
+        self.bytes.extend_from_slice(&[0; 4]);
+    }
+
+    pub(crate) fn end_part(&mut self) {
+        let Some((begin, database)) = self.part.take() else { return };
+        self.database = database;
+        let entries = begin + PART_HEAD;
+        let length = (self.bytes.len() - entries) as u32;
+        self.bytes[entries - 4..entries].copy_from_slice(&length.to_le_bytes());
+    }
+
+    pub(crate) fn undone(&mut self, id: TransactionId) {
+        self.bytes.push(UNDONE);
+        self.id(id);
+    }
+
+    pub(crate) fn begin_snapshot(&mut self, number: u64, core: CoreId) {
+        self.bytes.push(SNAPSHOT_POINT);
+        self.number(number);
+        self.bytes.extend_from_slice(&core.0.to_le_bytes());
+        self.database = 0;
+    }
+
+    /// Opens the snapshot itself.
+    pub(crate) fn snapshot(&mut self, number: u64) {
+        self.bytes.push(SNAPSHOT);
+        self.number(number);
+    }
+
+    fn head(&mut self, kind: u8, key: &[u8]) {
+        self.bytes.push(kind);
+        self.text(key);
+    }
+
+    fn text(&mut self, text: &[u8]) {
+        self.bytes.extend_from_slice(&(text.len() as u32).to_le_bytes());
+        self.bytes.extend_from_slice(text);
+    }
+
+    fn id(&mut self, id: TransactionId) {
+        self.number(id.incarnation);
+        self.bytes.extend_from_slice(&id.core.to_le_bytes());
+        self.number(id.command);
+    }
+
+    fn number(&mut self, number: u64) {
+        self.bytes.extend_from_slice(&number.to_le_bytes());
+    }
+
+    /// Microseconds; the greatest number for never.
+    fn time(&mut self, time: Option<WallTime>) {
+        self.number(time.map_or(u64::MAX, WallTime::micros));
+    }
+}
+
+fn slot_bits(slots: impl Iterator<Item = Slot>) -> [u8; SLOT_BYTES] {
+    let mut bits = [0; SLOT_BYTES];
+    for slot in slots {
+        bits[usize::from(slot.number() / 8)] |= 1 << (slot.number() % 8);
+    }
+    bits
+}
+
+mod tests {
+    use super::*;
+
+    fn all() -> LogWriter {
+        let mut entries = LogWriter::default();
+        let expiry = Some(WallTime::from_micros(77));
+        entries.change(0, &KeyChange::Put { key: b"k", value: b"value", expiry });
+        entries.change(0, &KeyChange::Put { key: b"", value: b"", expiry: None });
+        entries.change(0, &KeyChange::Value { key: b"k", value: b"v" });
+        entries.begin_part(TransactionId { incarnation: 1, core: 2, command: 3 }, 4, CoreId(5));
+        entries.change(0, &KeyChange::Patch { key: b"k", offset: 9, bytes: b"x" });
+        entries.change(0, &KeyChange::Expiry { key: b"k", expiry: None });
+        entries.end_part();
+        entries.change(0, &KeyChange::Del { key: b"k" });
+        entries.flush(Some(3), [0, 7, 8, 16_383].into_iter().filter_map(Slot::new));
+        entries.swap(3, 0, [5].into_iter().filter_map(Slot::new));
+        entries.begin_snapshot(5, CoreId(1));
+        entries.undone(TransactionId { incarnation: 4, core: 5, command: 6 });
+        entries.snapshot(6);
+        entries
+    }
+
+    #[test]
+    fn what_is_written_is_read() {
+        let entries = all();
+        let mut reader = LogReader::new(&entries.bytes);
+        let (mut read, mut databases) = (Vec::new(), Vec::new());
+        while let Some(entry) = reader.next() {
+            read.push(entry);
+            databases.push(reader.database());
+        }
+        assert!(reader.is_whole());
+        assert_eq!(databases, [0, 0, 0, 0, 0, 3, 3, 3, 3, 3].map(Some));
+        let LogEntry::Part { id, parts: 4, at: CoreId(5), entries: inside } = &read[3] else {
+            panic!("{read:?}")
+        };
+        assert_eq!(*id, TransactionId { incarnation: 1, core: 2, command: 3 });
+        assert_eq!(LogReader::new(inside).count(), 2);
+        let LogEntry::Change(KeyChange::Flush(slots)) = &read[5] else { panic!("{read:?}") };
+        assert_eq!(slots.iter().map(Slot::number).collect::<Vec<_>>(), [0, 7, 8, 16_383]);
+        assert_eq!(read[9], LogEntry::Snapshot { number: 6 });
+    }
+
+    #[test]
+    fn a_cut_is_never_read_as_more_than_what_was_there() {
+        let entries = all();
+        let whole: Vec<LogEntry<'_>> = LogReader::new(&entries.bytes).collect();
+        for cut in 0..entries.bytes.len() {
+            let mut reader = LogReader::new(&entries.bytes[..cut]);
+            let read: Vec<LogEntry<'_>> = reader.by_ref().collect();
+            assert_eq!(read, whole[..read.len()], "cut at {cut}");
+            assert!(read.len() < whole.len());
+        }
+    }
+
+    #[test]
+    fn changed_bytes_are_read_within_their_bounds() {
+        let entries = all();
+        for byte in 0..entries.bytes.len().min(200) {
+            for value in [0, 1, 127, 128, 255] {
+                let mut changed = entries.bytes.clone();
+                changed[byte] = value;
+                let mut reader = LogReader::new(&changed);
+                assert!(reader.by_ref().count() <= changed.len());
+            }
+        }
+    }
+}

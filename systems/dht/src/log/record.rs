@@ -1,0 +1,127 @@
+//! The framing of format 3. A record, or a part of a snapshot, is one byte for its kind followed by
+//! [effects](crate::keyspace::effect).
+//!
+//! The first byte of formats 1 and 2 is below 128, so the formats can be told apart. Effects that are too long for one record are
+//! split into pieces, which count only if the last piece is found.
+
+const WHOLE: u8 = 128;
+const FIRST_PIECE: u8 = 129;
+const MIDDLE_PIECE: u8 = 130;
+const LAST_PIECE: u8 = 131;
+/// It is followed by the number of the snapshot in eight bytes, and no effects.
+const SNAPSHOT_START: u8 = 132;
+
+/// The most bytes of effects in one record.
+const PIECE_MAX: usize = 16 * 1024 * 1024;
+
+/// Effects that are gathered for one record.
+#[derive(Debug)]
+pub(super) struct RecordWriter {
+    /// The first byte is reserved for the kind.
+    bytes: Vec<u8>,
+}
+
+impl Default for RecordWriter {
+    fn default() -> Self {
+        Self { bytes: vec![WHOLE] }
+    }
+}
+
+impl RecordWriter {
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len() - 1
+    }
+
+    pub(super) fn add(&mut self, effects: &[u8]) {
+        self.bytes.extend_from_slice(effects);
+    }
+
+    /// Passes the record, or its pieces, to `write`, and starts the next record.
+    pub(super) fn finish(&mut self, write: impl FnMut(&[u8])) {
+        self.finish_in_pieces(PIECE_MAX, write);
+    }
+
+    fn finish_in_pieces(&mut self, piece_max: usize, mut write: impl FnMut(&[u8])) {
+        let length = self.len();
+        for start in (0..length.max(1)).step_by(piece_max) {
+            let end = length.min(start + piece_max);
+            // The kind overwrites the last byte of the previous piece.
+            self.bytes[start] = match (start == 0, end == length) {
+                (true, true) => WHOLE,
+                (true, false) => FIRST_PIECE,
+                (false, false) => MIDDLE_PIECE,
+                (false, true) => LAST_PIECE,
+            };
+            write(&self.bytes[start..=end]);
+        }
+        self.bytes.truncate(1);
+        self.bytes.shrink_to(2 * 1024 * 1024);
+    }
+}
+
+/// The first part of a snapshot.
+pub(super) fn snapshot_start(number: u64) -> Vec<u8> {
+    [&[SNAPSHOT_START][..], &number.to_le_bytes()].concat()
+}
+
+pub(super) fn is_legacy(record: &[u8]) -> bool {
+    record.first().is_none_or(|kind| *kind < WHOLE)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Record<'a> {
+    Effects(&'a [u8]),
+    /// More pieces are needed.
+    Incomplete,
+    /// The following parts replace all earlier data.
+    SnapshotStart(u64),
+}
+
+/// Joins the pieces of records.
+#[derive(Debug, Default)]
+pub(super) struct RecordReader {
+    pieces: Vec<u8>,
+}
+
+impl RecordReader {
+    /// Returns `None` if the record is not valid in format 3.
+    pub(super) fn read<'a>(&'a mut self, record: &'a [u8]) -> Option<Record<'a>> {
+        let (kind, rest) = record.split_first()?;
+        if !matches!(*kind, MIDDLE_PIECE | LAST_PIECE) {
+            // Earlier pieces have been used, or a crash has cut off their last one.
+            self.pieces = Vec::new();
+        }
+        match *kind {
+            WHOLE => Some(Record::Effects(rest)),
+            SNAPSHOT_START => Some(Record::SnapshotStart(u64::from_le_bytes(rest.try_into().ok()?))),
+            FIRST_PIECE | MIDDLE_PIECE | LAST_PIECE => {
+                self.pieces.extend_from_slice(rest);
+                Some(if *kind == LAST_PIECE { Record::Effects(&self.pieces) } else { Record::Incomplete })
+            }
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_count_only_together() {
+        for length in 0..10 {
+            let effects: Vec<u8> = (0..length).collect();
+            let mut writer = RecordWriter::default();
+            let mut records = Vec::new();
+            writer.add(&effects);
+            writer.finish_in_pieces(3, |record| records.push(record.to_vec()));
+            let (last, earlier) = records.split_last().expect("there is a record");
+            let mut reader = RecordReader::default();
+            // A crash cuts off the first attempt before its last piece.
+            for record in earlier.iter().chain(earlier) {
+                assert_eq!(reader.read(record), Some(Record::Incomplete));
+            }
+            assert_eq!(reader.read(last), Some(Record::Effects(&effects)));
+        }
+    }
+}

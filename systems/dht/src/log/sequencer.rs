@@ -1,0 +1,213 @@
+//! The one writer of a node's log. It orders the batches of all cores, appends them in groups, and reports which are durable.
+//!
+//! It copies bytes and parses nothing. While the disk is slow or full, it tells all cores to stop reading requests or to refuse
+//! writes, so the effects that wait here are bounded.
+
+use crate::config::{Config, Durability};
+use crate::log::record::RecordWriter;
+use crate::log::recovery::Summary;
+use crate::log::snapshots::Snapshots;
+use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
+use crate::protocol::errors::StorageError;
+use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{CoreId, LogPosition, StorageEvent};
+use std::collections::VecDeque;
+
+/// How long effects may wait to be appended under [`Durability::Batch`]. The disk takes a little longer.
+const BATCH_TIME: Duration = Duration::from_millis(5);
+/// Effects of this many bytes are appended without waiting.
+const BATCH_BYTES: usize = 1024 * 1024;
+/// The log is congested from this many bytes that are not durable, until half of them are.
+const CONGESTED_BYTES: usize = 16 * 1024 * 1024;
+
+/// Work for the sequencer that must keep its order.
+#[derive(Debug)]
+pub(crate) enum LogInput {
+    /// The effects of one turn of the sender. `changes` is their number.
+    Batch {
+        number: u64,
+        effects: Vec<u8>,
+        changes: u64,
+    },
+    /// The snapshot with this number has the data as they are after all earlier batches.
+    SnapshotPoint(u64),
+    SnapshotChunk {
+        number: u64,
+        effects: Vec<u8>,
+        is_last: bool,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Sequencer {
+    durability: Durability,
+    record: RecordWriter,
+    /// Describes the contents of `record`.
+    pending: Group,
+    /// The records that are not durable yet, each with the position after it.
+    appended: VecDeque<(LogPosition, Group)>,
+    /// The bytes in `appended`.
+    appended_bytes: usize,
+    has_timer: bool,
+    state: LogState,
+    snapshots: Snapshots,
+    records: u64,
+    /// Groups of changes that became durable together, by the logarithm of their size.
+    groups: [u64; LOG_GROUPS],
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    /// Under `sync`, the last batch of each core that has one here.
+    batches: Vec<(CoreId, u64)>,
+    changes: u64,
+    bytes: usize,
+}
+
+impl Sequencer {
+    pub(crate) fn new(config: &Config, recovered: &Summary) -> Self {
+        Self {
+            durability: config.durability,
+            record: RecordWriter::default(),
+            pending: Group::default(),
+            appended: VecDeque::new(),
+            appended_bytes: 0,
+            has_timer: false,
+            state: LogState::Open,
+            snapshots: Snapshots::new(config, recovered),
+            records: 0,
+            groups: [0; LOG_GROUPS],
+        }
+    }
+
+    pub(crate) fn on_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
+        match input {
+            LogInput::Batch { .. } if self.state == LogState::Refusing(StorageError::DiskFailed) => {}
+            LogInput::Batch { number, effects, changes } => {
+                self.record.add(&effects);
+                self.pending.changes += changes;
+                if self.durability == Durability::Sync {
+                    self.pending.batches.retain(|(core, _)| *core != from);
+                    self.pending.batches.push((from, number));
+                }
+            }
+            LogInput::SnapshotPoint(number) => {
+                let point = match self.state {
+                    LogState::Refusing(error) => Err(error),
+                    LogState::Open | LogState::Congested => Ok(self.append(cx)),
+                };
+                self.snapshots.on_point(number, point, cx);
+            }
+            LogInput::SnapshotChunk { number, effects, is_last } => {
+                self.snapshots.on_chunk(from, number, &effects, is_last, cx);
+            }
+        }
+    }
+
+    pub(crate) fn on_message(&mut self, from: CoreId, message: ToSequencer, cx: &mut impl DhtContext) {
+        self.snapshots.on_message(from, message, cx);
+    }
+
+    /// Appends the effects of this turn, or lets them wait for more. `snapshot_after` is the limit of that name.
+    #[inline]
+    pub(crate) fn on_turn_end(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
+        self.snapshots.begin_if_due(snapshot_after, cx);
+        let is_empty = self.record.len() == 0;
+        if (is_empty && self.pending.batches.is_empty()) || matches!(self.state, LogState::Refusing(_)) {
+            return;
+        }
+        if is_empty {
+            // These batches are barriers, which are durable together with whatever precedes them.
+            let batches = core::mem::take(&mut self.pending.batches);
+            match self.appended.back_mut() {
+                Some((_, group)) => group.batches.extend(batches),
+                None => acknowledge(batches, cx),
+            }
+        } else if self.durability == Durability::Sync
+            || self.record.len() >= BATCH_BYTES
+            || self.snapshots.is_stopping()
+        {
+            self.append(cx);
+        } else if !core::mem::replace(&mut self.has_timer, true) {
+            cx.set_timer(Timer::Log.id(), BATCH_TIME);
+        }
+    }
+
+    pub(crate) fn on_log_timer(&mut self, cx: &mut impl DhtContext) {
+        self.has_timer = false;
+        if self.record.len() > 0 && !matches!(self.state, LogState::Refusing(_)) {
+            self.append(cx);
+        }
+    }
+
+    pub(crate) fn on_credit_timer(&mut self, cx: &mut impl DhtContext) {
+        self.snapshots.grant_credit(cx);
+    }
+
+    pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
+        match event {
+            StorageEvent::LogDurable(position) => self.on_durable(position, cx),
+            // Effects that arrive now may have been acknowledged under `batch`. They wait here, or the log would have a gap.
+            StorageEvent::DiskFull => self.set_state(LogState::Refusing(StorageError::DiskFull), cx),
+            StorageEvent::DiskFailed => self.set_state(LogState::Refusing(StorageError::DiskFailed), cx),
+            StorageEvent::SnapshotCommitted(_) | StorageEvent::SnapshotAborted => {}
+        }
+        self.snapshots.on_storage(event, cx);
+    }
+
+    /// Appends the pending effects, even if there are none. Returns the position after them.
+    fn append(&mut self, cx: &mut impl DhtContext) -> LogPosition {
+        let group = Group { bytes: self.record.len(), ..core::mem::take(&mut self.pending) };
+        let mut position = LogPosition::default();
+        self.record.finish(|record| position = cx.append_record(record));
+        self.records += 1;
+        self.appended_bytes += group.bytes;
+        self.snapshots.log_bytes += group.bytes as u64;
+        self.appended.push_back((position, group));
+        if self.appended_bytes >= CONGESTED_BYTES {
+            self.set_state(LogState::Congested, cx);
+        }
+        position
+    }
+
+    fn on_durable(&mut self, durable: LogPosition, cx: &mut impl DhtContext) {
+        let mut changes = 0;
+        let mut batches = Vec::new();
+        while let Some((_, group)) = self.appended.pop_front_if(|(position, _)| *position <= durable) {
+            changes += group.changes;
+            self.appended_bytes -= group.bytes;
+            batches.extend(group.batches);
+        }
+        acknowledge(batches, cx);
+        if changes > 0 {
+            self.groups[(changes.ilog2() as usize).min(LOG_GROUPS - 1)] += 1;
+        }
+        if self.state != LogState::Open {
+            let is_congested = self.appended_bytes >= CONGESTED_BYTES / 2;
+            self.set_state(if is_congested { LogState::Congested } else { LogState::Open }, cx);
+        }
+    }
+
+    fn set_state(&mut self, state: LogState, cx: &mut impl DhtContext) {
+        if core::mem::replace(&mut self.state, state) != state {
+            cx.send_to_all_cores(Message::FromSequencer(FromSequencer::State(state)));
+        }
+    }
+
+    pub(crate) fn report(&self, stats: &mut CoreStats) {
+        stats.log_runs = self.records;
+        stats.log_groups = self.groups.to_vec();
+        self.snapshots.report(stats);
+    }
+}
+
+/// Tells each core the last of its batches that are durable.
+fn acknowledge(mut batches: Vec<(CoreId, u64)>, cx: &mut impl DhtContext) {
+    batches.sort_unstable_by(|one, other| other.cmp(one));
+    batches.dedup_by_key(|(core, _)| *core);
+    for (core, batch) in batches {
+        cx.send_to_core(core, Message::FromSequencer(FromSequencer::Durable(batch)));
+    }
+}

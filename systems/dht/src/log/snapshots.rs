@@ -1,0 +1,256 @@
+//! The sequencer's side of snapshots, of which there is one at a time.
+//!
+//! A transaction on all stores begins the copy on every core and sends the snapshot's point, which is a position in the log. The
+//! cores then send their chunks, which are written to one file. When all chunks are there and the log is durable up to the point,
+//! the snapshot is committed and replaces the log before it. If anything fails, the previous snapshot stays.
+
+use crate::config::{Config, Durability};
+use crate::log::SEQUENCER;
+use crate::log::record::{self, RecordWriter};
+use crate::log::recovery::Summary;
+use crate::message::{DhtContext, FromSequencer, Message, RequestOutcome, ToSequencer};
+use crate::protocol::errors::{Error, StorageError};
+use crate::stats::core_stats::CoreStats;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{CoreId, Instant, LogPosition, StorageEvent};
+
+/// After a failure, only a client can start a snapshot for this long.
+const FAILURE_PAUSE: Duration = Duration::from_secs(30);
+/// How often a busy disk is asked whether it takes more.
+const DISK_INTERVAL: Duration = Duration::from_millis(1);
+
+pub(crate) const LAST_SNAPSHOT_LOST: &str = "the last snapshot could not be written, or not within --drain-timeout: what has changed since the one before is lost";
+
+#[derive(Debug)]
+pub(super) struct Snapshots {
+    current: Option<Current>,
+    /// Another snapshot follows the current one.
+    is_scheduled: bool,
+    last_number: u64,
+    /// The growth of the log starts no snapshot before this time.
+    not_before: Instant,
+    /// The bytes of the log after the last committed snapshot, and of that snapshot.
+    pub(super) log_bytes: u64,
+    bytes: u64,
+    committed: u64,
+    /// The number of cores that have drained.
+    drained: u16,
+    /// Only snapshots keep the data, so a clean stop writes one.
+    saves_at_stop: bool,
+    warn: Option<fn(&str)>,
+}
+
+#[derive(Debug, Default)]
+struct Current {
+    began_at: Instant,
+    /// The process ends after it.
+    is_last: bool,
+    /// The position in the log and the value of `log_bytes` there, once they are known.
+    point: Option<(LogPosition, u64)>,
+    is_point_durable: bool,
+    /// The number of cores that have sent their last chunk.
+    complete_cores: u16,
+    is_committing: bool,
+    bytes: u64,
+    record: RecordWriter,
+    /// The senders of chunks whose credit waits for the disk.
+    owed_credit: Vec<CoreId>,
+}
+
+impl Snapshots {
+    pub(super) fn new(config: &Config, recovered: &Summary) -> Self {
+        Self {
+            current: None,
+            is_scheduled: false,
+            last_number: recovered.last_snapshot,
+            not_before: Instant::ZERO,
+            log_bytes: recovered.log_bytes,
+            bytes: recovered.snapshot_bytes,
+            committed: 0,
+            drained: 0,
+            saves_at_stop: config.has_data && config.durability == Durability::Memory,
+            warn: config.warn,
+        }
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.drained > 0
+    }
+
+    /// Begins a snapshot if the log has grown by `after` bytes, and by at least the size of the last snapshot.
+    #[inline]
+    pub(super) fn begin_if_due(&mut self, after: u64, cx: &mut impl DhtContext) {
+        let is_due = after > 0 && self.log_bytes >= after.max(self.bytes);
+        if is_due && self.current.is_none() && !self.is_stopping() && cx.now() >= self.not_before {
+            self.begin(false, cx);
+        }
+    }
+
+    pub(super) fn on_message(&mut self, from: CoreId, message: ToSequencer, cx: &mut impl DhtContext) {
+        match message {
+            ToSequencer::RequestSnapshot { waiter, is_urgent, is_scheduled } => {
+                let outcome = match self.current {
+                    None => RequestOutcome::Started,
+                    Some(_) if is_scheduled => RequestOutcome::Scheduled,
+                    Some(_) => RequestOutcome::Busy,
+                };
+                match outcome {
+                    RequestOutcome::Started => self.begin(is_urgent, cx),
+                    RequestOutcome::Scheduled => self.is_scheduled = true,
+                    RequestOutcome::Busy => {}
+                }
+                cx.send_to_core(
+                    from,
+                    Message::FromSequencer(FromSequencer::SnapshotRequested { waiter, outcome }),
+                );
+            }
+            ToSequencer::NoDataDirectory => {
+                self.current = Some(Current { began_at: cx.now(), ..Current::default() });
+                self.end(Some(StorageError::NoDataDirectory), cx);
+            }
+            ToSequencer::Drained { saves } => {
+                self.drained += 1;
+                self.saves_at_stop &= saves;
+                if self.drained == cx.shard().cores {
+                    self.stop(cx);
+                }
+            }
+        }
+    }
+
+    /// Nothing changes any more. The last snapshot replaces one in progress, which would miss the latest writes.
+    fn stop(&mut self, cx: &mut impl DhtContext) {
+        match &self.current {
+            _ if !self.saves_at_stop => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),
+            Some(current) if current.is_committing => self.is_scheduled = true,
+            Some(_) | None => self.begin(true, cx),
+        }
+    }
+
+    fn begin(&mut self, is_urgent: bool, cx: &mut impl DhtContext) {
+        let is_last = self.saves_at_stop && self.drained == cx.shard().cores;
+        self.last_number += 1;
+        self.is_scheduled = false;
+        self.current = Some(Current { began_at: cx.now(), is_last, ..Current::default() });
+        let begin =
+            FromSequencer::BeginSnapshot { number: self.last_number, is_urgent: is_urgent || is_last };
+        cx.send_to_core(SEQUENCER, Message::FromSequencer(begin));
+        cx.send_to_all_cores(Message::FromSequencer(FromSequencer::SnapshotBegan));
+    }
+
+    pub(super) fn on_point(
+        &mut self,
+        number: u64,
+        point: Result<LogPosition, StorageError>,
+        cx: &mut impl DhtContext,
+    ) {
+        let Some(current) = self.current.as_mut().filter(|_| number == self.last_number) else { return };
+        match point {
+            Ok(position) => {
+                current.point = Some((position, self.log_bytes));
+                // This discards the parts of a snapshot that was replaced.
+                cx.abort_snapshot();
+                cx.write_snapshot(&record::snapshot_start(number));
+            }
+            Err(error) => self.end(Some(error), cx),
+        }
+    }
+
+    pub(super) fn on_chunk(
+        &mut self,
+        from: CoreId,
+        number: u64,
+        effects: &[u8],
+        is_last: bool,
+        cx: &mut impl DhtContext,
+    ) {
+        let Some(current) = self.current.as_mut().filter(|_| number == self.last_number) else { return };
+        if !effects.is_empty() {
+            current.bytes += effects.len() as u64;
+            current.record.add(effects);
+            current.record.finish(|part| cx.write_snapshot(part));
+        }
+        if is_last {
+            current.complete_cores += 1;
+            self.commit_if_ready(cx);
+        } else {
+            current.owed_credit.push(from);
+            self.grant_credit(cx);
+        }
+    }
+
+    pub(super) fn grant_credit(&mut self, cx: &mut impl DhtContext) {
+        let Some(current) = &mut self.current else { return };
+        if cx.snapshot_bytes_free() == 0 {
+            return cx.set_timer(Timer::SnapshotCredit.id(), DISK_INTERVAL);
+        }
+        for core in current.owed_credit.drain(..) {
+            cx.send_to_core(core, Message::FromSequencer(FromSequencer::SnapshotCredit(self.last_number)));
+        }
+    }
+
+    pub(super) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
+        let Some(current) = &mut self.current else { return };
+        let Some((point, log_bytes_before)) = current.point else { return };
+        match event {
+            StorageEvent::LogDurable(position) => {
+                current.is_point_durable |= point <= position;
+                self.commit_if_ready(cx);
+            }
+            StorageEvent::SnapshotCommitted(position) if current.is_committing && position == point => {
+                self.bytes = current.bytes;
+                self.log_bytes -= log_bytes_before;
+                self.committed += 1;
+                self.end(None, cx);
+            }
+            // The snapshot would have to wait for the log until the disk has room again.
+            StorageEvent::DiskFull if !current.is_point_durable => {
+                self.end(Some(StorageError::NoSpaceForSnapshot), cx)
+            }
+            StorageEvent::SnapshotAborted => self.end(Some(StorageError::NoSpaceForSnapshot), cx),
+            StorageEvent::DiskFailed => self.end(Some(StorageError::DiskFailed), cx),
+            StorageEvent::SnapshotCommitted(_) | StorageEvent::DiskFull => {}
+        }
+    }
+
+    fn commit_if_ready(&mut self, cx: &mut impl DhtContext) {
+        if let Some(current) = &mut self.current
+            && let Some((point, _)) = current.point
+            && current.is_point_durable
+            && current.complete_cores == cx.shard().cores
+            && !core::mem::replace(&mut current.is_committing, true)
+        {
+            cx.commit_snapshot(point);
+        }
+    }
+
+    fn end(&mut self, error: Option<StorageError>, cx: &mut impl DhtContext) {
+        let Some(current) = self.current.take() else { return };
+        if let Some(error) = error {
+            cx.abort_snapshot();
+            self.not_before = cx.now() + FAILURE_PAUSE;
+            if let Some(warn) = self.warn {
+                warn(&format!("a snapshot failed: {}", Error::from(error).text()));
+            }
+        }
+        let took_ms = cx.now().since(current.began_at).as_millis() as u64;
+        cx.send_to_all_cores(Message::FromSequencer(FromSequencer::SnapshotEnded {
+            number: self.last_number,
+            error,
+            took_ms,
+        }));
+        match (current.is_last, error) {
+            (true, Some(_)) => cx.fail(LAST_SNAPSHOT_LOST),
+            (true, None) => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),
+            (false, _) if self.is_scheduled => self.begin(false, cx),
+            (false, _) => {}
+        }
+    }
+
+    pub(super) fn report(&self, stats: &mut CoreStats) {
+        stats.log_bytes = self.log_bytes;
+        stats.snapshots = self.committed;
+        stats.snapshot_bytes = self.bytes;
+    }
+}

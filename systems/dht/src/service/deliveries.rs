@@ -1,0 +1,66 @@
+//! Delivers the replies that other cores, transactions and the log have released to the clients of this core.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::execution::outbox::Shipment;
+use crate::execution::replies::{self, Entry, Kind};
+use crate::message::DhtContext;
+use crate::protocol::buffer::Buffer;
+use machine::CoreId;
+
+impl Dht {
+    pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
+        if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
+            self.deliver(&replies, cx);
+        }
+    }
+
+    /// Handles what this core has addressed to itself. No session may be taken out.
+    #[inline]
+    pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
+        while let Some(shipment) = self.engine.outbox.take_own() {
+            self.on_shipment(self.shard.core, shipment, cx);
+        }
+    }
+
+    /// Consecutive replies to one client are written together. Replies to a client that is gone are dropped.
+    fn deliver(&mut self, replies: &Buffer, cx: &mut impl DhtContext) {
+        let mut entries = replies::entries(replies).peekable();
+        while let Some(first) = entries.next() {
+            let conn = first.header.to.conn;
+            let Some(mut session) = self.clients.take(conn) else { continue };
+            self.deliver_entry(&mut session, replies, first, cx);
+            while let Some(entry) = entries.next_if(|entry| entry.header.to.conn == conn) {
+                self.deliver_entry(&mut session, replies, entry, cx);
+            }
+            self.clients.settle(session, cx);
+        }
+    }
+
+    #[inline]
+    fn deliver_entry(
+        &mut self,
+        session: &mut Session,
+        replies: &Buffer,
+        entry: Entry,
+        cx: &mut impl DhtContext,
+    ) {
+        let Entry { header, start, end } = entry;
+        match header.kind {
+            Kind::Reply => {
+                session.forwarding.on_reply(end.bytes - start.bytes);
+                self.clients.writer.complete(session, header.to.ticket, replies, start, end);
+            }
+            Kind::BeginExec | Kind::ContinueExec => {
+                if header.kind == Kind::ContinueExec {
+                    self.execute_next_deferred(session, cx);
+                }
+                replies.pieces(start, end, |piece| self.clients.reply_raw(session, piece));
+            }
+            Kind::Unblock => {
+                session.is_in_transaction = false;
+                session.deferred = None;
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Checks a request, and routes it to whatever executes it.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::commands::request::Request;
+use crate::commands::row::{Command, Handler, NO_AUTH};
+use crate::commands::table;
+use crate::execution::transaction::Transaction;
+use crate::message::DhtContext;
+use crate::protocol::errors::{Error, NOAUTH, Result};
+use machine::Blob;
+use smallvec::SmallVec;
+use state::Slot;
+use state::table::EntryLocation;
+
+/// A request as it was read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parsed<'r> {
+    /// The command that the first word names.
+    pub(super) command: Option<&'static Command>,
+    pub(super) words: &'r [&'r [u8]],
+    pub(super) blob: Option<&'r Blob>,
+    /// The result of [`Dht::locate`].
+    pub(super) key: (Slot, Option<EntryLocation>),
+}
+
+impl<'r> Parsed<'r> {
+    #[inline]
+    pub(super) fn request(&self, command: &'static Command, session: &Session) -> Request<'r> {
+        let Self { words, blob, key: (slot, _), .. } = *self;
+        Request { command, words, blob, database: session.database, slot, reply_to: session.reply_to() }
+    }
+}
+
+impl Dht {
+    #[inline]
+    pub(super) fn dispatch(&mut self, session: &mut Session, parsed: Parsed<'_>, cx: &mut impl DhtContext) {
+        session.last_command = parsed.command;
+        match parsed.command {
+            // Nearly all requests need none of the other checks.
+            Some(command)
+                if command.has_one_key
+                    && session.is_ordinary()
+                    && command.takes(parsed.words.len())
+                    && parsed.words[1].len() <= self.config.limits.key_max
+                    && self.engine.cluster.is_on_this_node(parsed.key.0) =>
+            {
+                self.engine.stats.command_read(command);
+                self.execute_on_key(session, parsed.request(command, session), parsed.key.1);
+            }
+            _ => {
+                session.begin_request();
+                if let Err(error) = self.check_and_route(session, parsed, cx) {
+                    self.refuse_unqueued(session, error);
+                }
+                session.end_request();
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn check_and_route(
+        &mut self,
+        session: &mut Session,
+        parsed: Parsed<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let words = parsed.words;
+        let Some(command) = parsed.command else {
+            // A web page can make a browser send an HTTP request to any port. That must neither change nor read anything.
+            session.is_closing =
+                [&b"POST"[..], b"HOST:"].iter().any(|http| words[0].eq_ignore_ascii_case(http));
+            self.engine.stats.counters.unknown_commands += u64::from(!session.is_closing);
+            return if session.is_closing { Ok(()) } else { Err(table::unknown_command(words)) };
+        };
+        self.engine.stats.command_read(command);
+        let command = table::resolve(command, words)?;
+        if session.must_authenticate && !command.has(NO_AUTH) {
+            return Err(NOAUTH.into());
+        }
+        let key_max = self.config.limits.key_max;
+        if command.keys_of(words).any(|key| key.len() > key_max) {
+            return Err(format!("ERR key is too long (maximum is {key_max} bytes)").into());
+        }
+        let slots: SmallVec<[Slot; 16]> = command.keys_of(words).map(Slot::of).collect();
+        self.engine.cluster.check_slots(&slots, session.is_at_core_port)?;
+        let request =
+            Request { slot: slots.first().copied().unwrap_or_default(), ..parsed.request(command, session) };
+        if self.enqueue(session, &request)? {
+            return Ok(());
+        }
+        match command.handler {
+            Handler::Server(_) | Handler::Container => self.execute_server_request(session, &request, cx),
+            Handler::Keys(_) if slots.len() == 1 && command.keys[0].begins_with_key() => {
+                self.execute_on_key(session, request, None)
+            }
+            Handler::Keys(_) if self.engine.can_execute_on(&slots) => {
+                self.execute_here(session, request, None)
+            }
+            Handler::Keys(_) | Handler::Stores(..) => {
+                let reply_to = session.reserve_reply();
+                let router = self.engine.router(session.is_at_core_port);
+                self.submit(
+                    session,
+                    Transaction::for_command(&Request { reply_to, ..request }, self.shard.core, router),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a request whose only key is word 1 and belongs to this node.
+    #[inline]
+    pub(super) fn execute_on_key(
+        &mut self,
+        session: &mut Session,
+        request: Request<'_>,
+        location: Option<EntryLocation>,
+    ) {
+        if self.engine.can_execute(&request) {
+            return self.execute_here(session, request, location);
+        }
+        session.forwarding.on_request();
+        self.engine
+            .forward(&Request { reply_to: session.reserve_reply_as(request.reply_to.format), ..request });
+    }
+
+    #[inline]
+    fn execute_here(&mut self, session: &mut Session, request: Request<'_>, location: Option<EntryLocation>) {
+        let writer = &mut self.clients.writer;
+        let start = writer.buffer.end();
+        if self.engine.execute(&request, location, &mut writer.buffer) {
+            let reply_to = session.reserve_reply_as(request.reply_to.format);
+            self.engine.hold(&Request { reply_to, ..request }, &mut writer.buffer, start);
+        } else {
+            writer.keep_order(session, start);
+        }
+    }
+
+    pub(super) fn submit(&mut self, session: &mut Session, transaction: Box<Transaction>) {
+        session.is_in_transaction = transaction.blocks_client();
+        self.engine.submit(transaction);
+    }
+
+    /// Replies with an error to a request that was not executed.
+    pub(super) fn refuse(&mut self, session: &mut Session, error: Error) {
+        self.engine.stats.refused(session.last_command, &error);
+        let _ = self.clients.try_reply(session, |_| Err(error));
+    }
+}

@@ -1,0 +1,178 @@
+//! Reads framed text, and forwards its requests to the static node that owns their key.
+
+use super::Dht;
+use super::dispatch::Parsed;
+use super::reading::consume;
+use crate::clients::session::Session;
+use crate::cluster::node_connections::{LostConnection, parse_greeting};
+use crate::commands::table::{COMMANDS, id_of};
+use crate::config::auth::WORD_MAX;
+use crate::message::DhtContext;
+use crate::protocol::errors::{NOAUTH, Result, WRONGPASS};
+use crate::protocol::framed_text::AUTH;
+use crate::protocol::reply::Reply;
+use machine::blob::BLOB_MIN;
+use machine::{ConnId, Input, Piece};
+use wire::{Outcome, frame};
+
+const GET: usize = id_of("get");
+const SET: usize = id_of("set");
+const DEL: usize = id_of("del");
+
+/// The longest text of a client that has not authenticated: a name, a password, and a word before them.
+const UNAUTHENTICATED_MAX: usize = 2 * WORD_MAX + 64;
+
+impl Dht {
+    pub(super) fn read_framed_text(
+        &mut self,
+        session: &mut Session,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        while self.clients.may_read(session, input, cx) {
+            let limits = &self.config.limits;
+            let text_max = if session.must_authenticate {
+                UNAUTHENTICATED_MAX
+            } else {
+                frame::text_max(limits.key_max, limits.value_max)
+            };
+            let result = match frame::read_request(input.bytes(), text_max) {
+                Outcome::Done { value, used } => self.execute_frame(session, value, used, input, cx),
+                Outcome::Partial { need } => {
+                    if need >= BLOB_MIN {
+                        input.require(need);
+                    }
+                    return;
+                }
+                Outcome::Fault(error) => {
+                    session.is_closing = true;
+                    Err(if session.must_authenticate { NOAUTH.into() } else { error.to_string().into() })
+                }
+            };
+            if result.is_err() {
+                let _ = self.clients.try_reply(session, |_| result);
+            }
+        }
+    }
+
+    fn execute_frame(
+        &mut self,
+        session: &mut Session,
+        request: frame::Request<'_>,
+        used: usize,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let text = &input.bytes()[frame::HEADER..used];
+        let (command, key, value) = match request {
+            frame::Request::Put { key, value } if !session.must_authenticate => (SET, key, Some(value)),
+            frame::Request::Get { key } if !session.must_authenticate => (GET, key, None),
+            frame::Request::Rem { key } if !session.must_authenticate => (DEL, key, None),
+            _ => {
+                input.consume(used);
+                return self.execute_other_frame(session, request, text);
+            }
+        };
+        let value_length = value.map_or(0, <[u8]>::len);
+        let blob = consume(input, used, Some(used - value_length..used));
+        let limits = &self.config.limits;
+        for (name, length, length_max) in
+            [("key", key.len(), limits.key_max), ("value", value_length, limits.value_max)]
+        {
+            if length > length_max {
+                self.engine.stats.counters.unknown_commands += 1;
+                return Err(format!("a {name} may have {length_max} bytes").into());
+            }
+        }
+        let command = &COMMANDS[command];
+        self.engine.stats.command_read(command);
+        session.last_command = Some(command);
+        let slot = state::Slot::of(key);
+        let (node, _) = self.engine.cluster.owner(slot);
+        if node == self.shard.node {
+            let words = [command.name.as_bytes(), key, value.unwrap_or_default()];
+            let words = &words[..2 + usize::from(value.is_some())];
+            let parsed = Parsed { command: Some(command), words, blob: blob.as_ref(), key: (slot, None) };
+            self.execute_on_key(session, parsed.request(command, session), None);
+        } else if session.is_node {
+            return Err("this node does not have that key".into());
+        } else {
+            self.nodes.forward(node, text, blob, session.reserve_reply(), cx);
+            self.clients.is_forwarding_blocked = self.nodes.is_full();
+        }
+        Ok(())
+    }
+
+    /// Handles a frame that is not a valid request of an authenticated client.
+    fn execute_other_frame(
+        &mut self,
+        session: &mut Session,
+        request: frame::Request<'_>,
+        text: &[u8],
+    ) -> Result {
+        if let (frame::Request::Unknown, Some((fingerprint, credentials))) = (&request, parse_greeting(text))
+        {
+            // Only a node with the same list of nodes may ask this one.
+            let authenticated =
+                if session.must_authenticate { self.authenticate_line(session, credentials) } else { Ok(()) };
+            let accepted = authenticated.and_then(|()| Ok(self.nodes.check_fingerprint(fingerprint)?));
+            session.is_node = accepted.is_ok();
+            session.is_closing = accepted.is_err();
+            accepted?;
+        } else if session.must_authenticate {
+            self.authenticate_line(session, text.strip_prefix(AUTH).ok_or(NOAUTH)?)?;
+        } else {
+            self.engine.stats.counters.unknown_commands += 1;
+            if let frame::Request::Misshapen(why) = request {
+                return Err(why.to_owned().into());
+            }
+            self.clients.reply(session, |reply| reply.null());
+            return Ok(());
+        }
+        self.clients.reply(session, |reply| reply.ok());
+        Ok(())
+    }
+
+    /// Checks credentials in the form of a line of the file of users.
+    fn authenticate_line(&self, session: &mut Session, line: &[u8]) -> Result {
+        session.authenticated(&self.config.users.check_line(line).ok_or(WRONGPASS)?);
+        Ok(())
+    }
+
+    /// Passes another node's frames on to the clients that wait for them.
+    pub(super) fn read_node_replies(
+        &mut self,
+        conn: ConnId,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        while let Some(next) = self.nodes.next_reply(conn, input, cx) {
+            match next {
+                Ok((to, text)) => self.clients.reply_late(to, |reply| relay(text, reply), cx),
+                Err(lost) => self.on_node_lost(lost, cx),
+            }
+        }
+    }
+
+    pub(super) fn on_node_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        if let Some(lost) = self.nodes.on_close(conn, cx) {
+            self.on_node_lost(lost, cx);
+        }
+    }
+
+    pub(super) fn on_node_lost(&mut self, lost: LostConnection, cx: &mut impl DhtContext) {
+        self.clients.is_forwarding_blocked = self.nodes.is_full();
+        for to in lost.pending {
+            self.clients.reply_late(to, |reply| relay(Piece::Bytes(lost.reply.as_bytes()), reply), cx);
+        }
+        self.clients.resume_all(cx);
+    }
+}
+
+fn relay(text: Piece<'_>, reply: &mut Reply<'_>) -> Result {
+    match text {
+        Piece::Bytes(bytes) => reply.bulk(bytes),
+        Piece::Blob(blob) => reply.blob(blob),
+    }
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! Commands about the cores themselves: each core is asked, and the results become one reply.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::commands::server_command::{LatencyQuery, Query};
+use crate::message::{DhtContext, Message, QueryResult};
+use crate::protocol::errors::Result;
+use crate::protocol::reply::{Reply, ReplyTo};
+use crate::stats::core_stats::CoreStats;
+use crate::stats::info::{self, ServerInfo, SnapshotInfo};
+use crate::stats::latency::{self, LatencySeries};
+use crate::stats::slowlog::{self, SlowEvent};
+use machine::id::Key;
+use machine::{CoreId, Instant, Ticket};
+
+/// A query that waits for results.
+#[derive(Debug)]
+pub(super) struct PendingQuery {
+    reply_to: ReplyTo,
+    missing: usize,
+    results: Results,
+}
+
+/// A query with the results that have arrived, in any order.
+#[derive(Debug)]
+struct Results {
+    query: Query,
+    server: ServerInfo,
+    count: u64,
+    text: String,
+    cores: Vec<CoreStats>,
+    slowlog: Vec<SlowEvent>,
+    latency: Vec<LatencySeries>,
+}
+
+impl Results {
+    fn new(query: Query, server: ServerInfo) -> Self {
+        Self {
+            query,
+            server,
+            count: 0,
+            text: String::new(),
+            cores: Vec::new(),
+            slowlog: Vec::new(),
+            latency: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, result: QueryResult) {
+        match result {
+            QueryResult::Count(count) => self.count += count,
+            QueryResult::Text(text) => self.text.push_str(&text),
+            QueryResult::Stats(stats) => self.cores.push(*stats),
+            QueryResult::Slowlog(events) => self.slowlog.extend(events),
+            QueryResult::Latency(series) => latency::merge(&mut self.latency, series),
+            QueryResult::Runtime(runtime) => self.server.runtime = Some(*runtime),
+        }
+    }
+
+    fn write(self, reply: &mut Reply<'_>) -> Result {
+        match &self.query {
+            Query::Info(sections) => {
+                reply.resp().verbatim(*b"txt", info::text(sections, &self.server, self.cores).as_bytes())
+            }
+            Query::MemoryStats => info::write_memory(&self.cores, &mut reply.resp()),
+            Query::ListClients(_) => reply.resp().verbatim(*b"txt", self.text.as_bytes()),
+            Query::KillClients { is_old_form: false, .. } => reply.count(self.count as usize),
+            Query::KillClients { .. } if self.count == 0 => return Err("ERR No such client".into()),
+            Query::KillClients { .. } | Query::ResetStats | Query::Configure(_) | Query::ResetSlowlog => {
+                reply.ok()
+            }
+            Query::Slowlog(count) => slowlog::write(self.slowlog, *count as usize, &mut reply.resp()),
+            Query::SlowlogLen => reply.count(self.count.min(self.server.limits.slow_max.into()) as usize),
+            Query::Latency(query) => latency::write(query, &self.latency, &mut reply.resp()),
+        }
+        Ok(())
+    }
+}
+
+impl Dht {
+    /// Asks every core, including this one.
+    pub(super) fn query_every_core(
+        &mut self,
+        session: &mut Session,
+        query: Query,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        if let Query::KillClients { filter, .. } = &query
+            && let Some(user) = filter.user.as_ref().filter(|user| !self.config.users.has(user))
+        {
+            return Err(format!("ERR No such user '{user}'").into());
+        }
+        let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
+        results.add(self.answer(&query, cx));
+        // The client's own session is taken out, so it was not among those that were asked.
+        match &query {
+            Query::ListClients(filter) if session.info.matches(filter) => {
+                results.text.push_str(&session.describe(cx.now(), self.shard.core.0));
+            }
+            Query::KillClients { filter, .. } if !filter.skip_self && session.info.matches(filter) => {
+                results.count += 1;
+                session.is_closing = true;
+            }
+            _ => {}
+        }
+        let needs_runtime = matches!(&query, Query::Info(sections) if sections.need_runtime());
+        let missing = usize::from(self.shard.cores) - 1 + usize::from(needs_runtime);
+        if missing == 0 {
+            let _ = self.clients.try_reply(session, |reply| results.write(reply));
+            return Ok(());
+        }
+        let id = self
+            .queries
+            .insert(PendingQuery { reply_to: session.reserve_reply(), missing, results })
+            .to_bits();
+        let message = Message::Query { id, query };
+        for core in self.shard.other_cores() {
+            self.engine.stats.counters.forwarded_to_core += 1;
+            self.engine.outbox.send_in_order(core, &message, cx);
+        }
+        if needs_runtime {
+            cx.collect_metrics(Ticket(id));
+        }
+        Ok(())
+    }
+
+    pub(super) fn answer_core(&mut self, from: CoreId, id: u64, query: &Query, cx: &mut impl DhtContext) {
+        let result = self.answer(query, cx);
+        cx.send_to_core(from, Message::QueryDone { id, result });
+    }
+
+    pub(super) fn on_query_result(&mut self, id: u64, result: QueryResult, cx: &mut impl DhtContext) {
+        let key = Key::from_bits(id);
+        let Some(query) = self.queries.get_mut(key) else { return };
+        query.results.add(result);
+        query.missing -= 1;
+        if query.missing == 0
+            && let Some(PendingQuery { reply_to, results, .. }) = self.queries.remove(key)
+        {
+            self.clients.reply_late(reply_to, |reply| results.write(reply), cx);
+        }
+    }
+
+    fn answer(&mut self, query: &Query, cx: &mut impl DhtContext) -> QueryResult {
+        let stats = &mut self.engine.stats;
+        match query {
+            Query::Info(_) | Query::MemoryStats => return QueryResult::Stats(Box::new(self.core_stats())),
+            Query::ListClients(filter) => return QueryResult::Text(self.clients.list(filter, cx.now())),
+            Query::KillClients { filter, .. } => {
+                return QueryResult::Count(self.clients.kill(filter, cx) as u64);
+            }
+            Query::Slowlog(count) => return QueryResult::Slowlog(stats.slowlog.newest(*count as usize)),
+            Query::SlowlogLen => return QueryResult::Count(stats.slowlog.events.len() as u64),
+            Query::Latency(LatencyQuery::Reset(events)) => {
+                return QueryResult::Latency(stats.latency.reset(events));
+            }
+            Query::Latency(_) => return QueryResult::Latency(stats.latency.series.clone()),
+            Query::ResetSlowlog => stats.slowlog.events.clear(),
+            Query::ResetStats => {
+                let current = self.core_stats();
+                self.engine.stats.reset(current);
+            }
+            Query::Configure(changes) => {
+                changes.iter().for_each(|change| change.apply(&mut self.config.limits));
+                self.apply_limits(cx);
+            }
+        }
+        QueryResult::Count(0)
+    }
+
+    /// The counters of all parts of this core.
+    pub(super) fn core_stats(&self) -> CoreStats {
+        let mut stats = self.engine.report();
+        self.clients.report(&mut stats);
+        stats.forwarded = self.nodes.forwarded;
+        stats.forward_failures = self.nodes.failed;
+        stats
+    }
+
+    fn server_info(&self, is_cluster: bool, now: Instant) -> ServerInfo {
+        let running_seconds = self.snapshots.began_at.map(|began_at| now.since(began_at).as_secs());
+        ServerInfo {
+            pid: self.config.pid,
+            port: self.config.resp.map_or(0, |at| at.port()),
+            uptime_seconds: now.since(self.started_at).as_secs(),
+            now,
+            limits: self.config.limits,
+            cores: self.shard.cores,
+            durability: self.config.durability,
+            snapshots: SnapshotInfo { running_seconds, ..self.snapshots.info },
+            is_cluster,
+            core: self.shard.core.0,
+            runtime: None,
+        }
+    }
+}

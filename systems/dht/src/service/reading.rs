@@ -1,0 +1,179 @@
+//! Reads RESP requests.
+//!
+//! Short requests that arrived together are parsed ahead in a batch, so that the memory of all their keys is fetched at once. Each is
+//! still dispatched and checked against the limits by itself. When a client has too much outstanding, reading stops, and the runtime
+//! delivers the rest again once the connection is resumed.
+
+use super::Dht;
+use super::dispatch::Parsed;
+use crate::clients::session::Session;
+use crate::commands::row::Command;
+use crate::commands::table;
+use crate::message::DhtContext;
+use machine::blob::BLOB_MIN;
+use machine::{Blob, Input, Piece};
+use smallvec::SmallVec;
+use state::Slot;
+use state::table::{EntryLocation, PREFETCH_MAX, Warming};
+use wire::Outcome;
+use wire::resp::{self, split_short};
+
+/// From this many keys on, it pays to prefetch their memory.
+const PREFETCH_MIN: usize = 4;
+/// The words of all requests of a batch, and of a request that is prefetched alone.
+const BATCH_WORDS: usize = 4 * PREFETCH_MAX;
+const REQUEST_WORDS: usize = 8;
+
+/// A request of a batch.
+struct ReadAhead {
+    command: Option<&'static Command>,
+    words: u16,
+    bytes: u32,
+    key: (Slot, Option<EntryLocation>),
+}
+
+impl Dht {
+    /// Reads as many requests as have arrived and may be read.
+    #[inline]
+    pub(super) fn read_resp(
+        &mut self,
+        session: &mut Session,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        while self.clients.may_read(session, input, cx) {
+            if self.read_batch(session, input, cx) {
+                continue;
+            }
+            let Some(reader) = session.resp_reader() else { return };
+            match reader.next(input.bytes()) {
+                Outcome::Done { value, used } => self.read_one(session, &value, used, input, cx),
+                Outcome::Partial { need } => {
+                    if reader.blob_pending() {
+                        input.require(need);
+                    }
+                    return;
+                }
+                Outcome::Fault(error) => {
+                    let mut text = Vec::new();
+                    error.write(&mut text);
+                    self.clients.reply_raw(session, Piece::Bytes(&text));
+                    session.is_closing = true;
+                }
+            }
+        }
+    }
+
+    fn read_one(
+        &mut self,
+        session: &mut Session,
+        request: &resp::Request<'_>,
+        used: usize,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        let words: SmallVec<[&[u8]; REQUEST_WORDS]> = request.arguments(0).collect();
+        self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
+        let blob = consume(input, used, request.blob());
+        if let Some(name) = words.first() {
+            let command = table::find(name);
+            let key = self.locate(command, &words);
+            self.dispatch(session, Parsed { command, words: &words, blob: blob.as_ref(), key }, cx);
+        }
+    }
+
+    /// Dispatches the short requests at the front of the input. Returns whether there was any.
+    #[inline]
+    fn read_batch(&mut self, session: &mut Session, input: &mut Input<'_>, cx: &mut impl DhtContext) -> bool {
+        let Some(limits) = session.short_request_limits() else { return false };
+        let mut rest = input.bytes();
+        let mut words = [&[][..]; BATCH_WORDS];
+        let mut word_count = 0;
+        let mut batch: SmallVec<[ReadAhead; PREFETCH_MAX]> = SmallVec::new();
+        let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
+        let mut warming = Warming::default();
+        let table = self.engine.store().map(|store| store.databases.table(session.database));
+        while batch.len() < PREFETCH_MAX
+            && let Some((count, used)) = split_short(rest, &limits, &mut words[word_count..])
+        {
+            let request = &words[word_count..][..count];
+            let command = table::find(request[0]);
+            let key = self.locate(command, request);
+            if let (Some(table), Some(location)) = (table, key.1) {
+                locations.push(location);
+                table.warm_along(&locations, &mut warming);
+            }
+            batch.push(ReadAhead { command, words: count as u16, bytes: used as u32, key });
+            word_count += count;
+            rest = &rest[used..];
+        }
+        if let Some(table) = table.filter(|_| locations.len() >= PREFETCH_MIN) {
+            table.warm_rest(&locations, warming);
+        }
+        let mut words = &words[..];
+        for request in &batch {
+            if session.is_closing || self.clients.is_blocked(session) {
+                break;
+            }
+            let own_words;
+            (own_words, words) = words.split_at(request.words.into());
+            let used = request.bytes as usize;
+            self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
+            self.dispatch(
+                session,
+                Parsed { command: request.command, words: own_words, blob: None, key: request.key },
+                cx,
+            );
+            input.consume(used);
+        }
+        !batch.is_empty()
+    }
+
+    /// For a command on one key, returns the key's slot and, if the key is here, its location.
+    #[inline]
+    pub(super) fn locate(&self, command: Option<&Command>, words: &[&[u8]]) -> (Slot, Option<EntryLocation>) {
+        let (Some(Command { has_one_key: true, .. }), Some(key)) = (command, words.get(1)) else {
+            return Default::default();
+        };
+        let slot = Slot::of(key);
+        let store = self.engine.store().filter(|_| self.engine.cluster.is_own(slot));
+        (slot, store.map(|store| store.locate(slot, key)))
+    }
+
+    /// Prefetches the keys of several connections that have each sent one request. A pipeline prefetches for itself.
+    pub(super) fn prefetch_single_requests(&self, coming: &[&[u8]]) {
+        let Some(store) = self.engine.store().filter(|_| coming.len() >= PREFETCH_MIN) else { return };
+        // For a client that has selected another database this is of no use, and does no harm.
+        let table = store.databases.table(0);
+        let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
+        let mut warming = Warming::default();
+        let mut words = [&[][..]; REQUEST_WORDS];
+        for bytes in coming.iter().take(PREFETCH_MAX) {
+            if let Some((count, used)) = split_short(bytes, &resp::Limits::default(), &mut words)
+                && used == bytes.len()
+                && let (_, Some(location)) = self.locate(table::find(words[0]), &words[..count])
+            {
+                locations.push(location);
+                table.warm_along(&locations, &mut warming);
+            }
+        }
+        table.warm_rest(&locations, warming);
+    }
+}
+
+/// Consumes a request of `used` bytes. If its last word, at `last`, is long, that is returned as a blob, which is usually the very
+/// buffer that it was received into.
+pub(super) fn consume(
+    input: &mut Input<'_>,
+    used: usize,
+    last: Option<core::ops::Range<usize>>,
+) -> Option<Blob> {
+    let Some(last) = last.filter(|last| last.len() >= BLOB_MIN) else {
+        input.consume(used);
+        return None;
+    };
+    input.consume(last.start);
+    let blob = input.take(last.len());
+    input.consume(used - last.end);
+    Some(blob)
+}

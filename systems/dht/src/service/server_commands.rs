@@ -1,0 +1,274 @@
+//! Carries out the commands about the connection or the server.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::commands::args::Args;
+use crate::commands::describe::describe;
+use crate::commands::request::Request;
+use crate::commands::row::Handler;
+use crate::commands::server_command::{
+    ClientCommand, Credentials, FixedReply, Hello, Query, ReplyMode, ServerCommand,
+};
+use crate::config::auth::DEFAULT;
+use crate::config::{REDIS_VERSION, parameters};
+use crate::message::DhtContext;
+use crate::protocol::errors::{Result, WRONGPASS, shown};
+use crate::protocol::glob_pattern;
+use crate::protocol::reply::write_field;
+use machine::{Piece, WallTime};
+use wire::resp::{Version, Writer};
+
+impl Dht {
+    pub(super) fn execute_server_request(
+        &mut self,
+        session: &mut Session,
+        request: &Request<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        let Handler::Server(parse) = request.command.handler else {
+            unreachable!("a container has been resolved")
+        };
+        let limits = self.config.limits;
+        if let Err(error) =
+            parse(request.args(&limits, None)).and_then(|command| self.carry_out(session, command, cx))
+        {
+            self.engine.stats.failed(request.command, &error);
+            let _ = self.clients.try_reply(session, |_| Err(error));
+        }
+    }
+
+    /// Replies unless it fails.
+    fn carry_out(
+        &mut self,
+        session: &mut Session,
+        command: ServerCommand<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        match command {
+            ServerCommand::Ok => {}
+            ServerCommand::Select(database) => session.database = database,
+            ServerCommand::Auth(credentials) => self.authenticate(session, credentials)?,
+            ServerCommand::Quit => session.is_closing = true,
+            ServerCommand::Multi => self.multi(session)?,
+            ServerCommand::Discard => self.discard(session)?,
+            ServerCommand::Watch(keys) => self.watch(session, keys)?,
+            ServerCommand::Unwatch => self.unwatch(session),
+            ServerCommand::Client(ClientCommand::SetName(name)) => session.info.name = name.into(),
+            ServerCommand::Client(ClientCommand::SetLibrary(name)) => session.info.library = name.into(),
+            ServerCommand::Client(ClientCommand::SetLibraryVersion(version)) => {
+                session.info.library_version = version.into()
+            }
+            ServerCommand::SetReplyMode(ReplyMode::SkipNext) if session.reply_mode == ReplyMode::Off => {}
+            ServerCommand::SetReplyMode(mode) => {
+                session.reply_mode = mode;
+                if mode != ReplyMode::On {
+                    return Ok(());
+                }
+            }
+            ServerCommand::Exec => return self.exec(session),
+            ServerCommand::Hello(hello) => return self.hello(session, hello),
+            ServerCommand::Query(query) => return self.query_every_core(session, query, cx),
+            ServerCommand::Snapshot(request) => return self.request_snapshot(session, request, cx),
+            ServerCommand::Shutdown { saves } => return self.request_shutdown(session, saves, cx),
+            ServerCommand::ConfigGet(args) => return self.config_get(session, args),
+            ServerCommand::ConfigSet(args) => {
+                let changes = parameters::parse_changes(&args.words[1..], &self.config)?;
+                return self.query_every_core(session, Query::Configure(changes), cx);
+            }
+            ServerCommand::Reset => {
+                self.end_multi(session);
+                session.reset(!self.config.users.is_open());
+                return self.reply_resp(session, |writer| writer.simple("RESET"));
+            }
+            ServerCommand::Cluster(query) => {
+                let host = session.info.listener.map(|at| at.ip());
+                let text = self.engine.cluster.reply(
+                    query,
+                    &self.config,
+                    session.is_at_core_port,
+                    host,
+                    session.version(),
+                );
+                self.clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
+                return Ok(());
+            }
+            ServerCommand::Describe(args) => {
+                let _ = self.clients.try_reply(session, |reply| describe(&args, &mut reply.resp()));
+                return Ok(());
+            }
+            ServerCommand::Ping(None) => return self.reply_resp(session, |writer| writer.simple("PONG")),
+            ServerCommand::Ping(Some(word)) | ServerCommand::Echo(word) => {
+                return self.reply_resp(session, |writer| writer.bulk(word));
+            }
+            ServerCommand::Fixed(reply) => {
+                return self.reply_resp(session, |writer| write_fixed(reply, writer));
+            }
+            ServerCommand::Help(lines) => {
+                return self.reply_resp(session, |writer| write_help(lines, writer));
+            }
+            ServerCommand::TrackingInfo => return self.reply_resp(session, write_tracking_info),
+            ServerCommand::Role => return self.reply_resp(session, write_role),
+            ServerCommand::Time => {
+                return self.reply_resp(session, |writer| write_time(cx.wall_time(), writer));
+            }
+            ServerCommand::LastSave => {
+                let second = self.snapshots.info.last_second as i64;
+                return self.reply_resp(session, |writer| writer.integer(second));
+            }
+            ServerCommand::WhoAmI => {
+                let user = session.info.user.clone();
+                return self.reply_resp(session, |writer| writer.bulk(user.as_bytes()));
+            }
+            ServerCommand::Client(ClientCommand::Id) => {
+                let id = session.info.id as i64;
+                return self.reply_resp(session, |writer| writer.integer(id));
+            }
+            ServerCommand::Client(ClientCommand::Info) => {
+                let line = session.describe(cx.now(), self.shard.core.0);
+                return self.reply_resp(session, |writer| writer.verbatim(*b"txt", line.as_bytes()));
+            }
+            ServerCommand::Client(ClientCommand::GetName) => {
+                let name = session.info.name.clone();
+                return self.reply_resp(session, |writer| {
+                    if name.is_empty() { writer.null() } else { writer.bulk(&name) }
+                });
+            }
+        }
+        self.reply_resp(session, |writer| writer.ok())
+    }
+
+    /// Replies, and returns the success of the command.
+    fn reply_resp(&mut self, session: &mut Session, write: impl FnOnce(&mut Writer<'_>)) -> Result {
+        self.clients.reply(session, |reply| write(&mut reply.resp()));
+        Ok(())
+    }
+
+    /// Checks credentials. Without users, the default user may give any password, but AUTH with a password alone is an
+    /// error.
+    fn authenticate(&self, session: &mut Session, credentials: Credentials<'_>) -> Result {
+        let users = &self.config.users;
+        let name = credentials.user.unwrap_or(DEFAULT.as_bytes());
+        if users.is_open() && credentials.user.is_none() {
+            return Err(
+                "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+                 configuration is correct?"
+                    .into(),
+            );
+        }
+        let is_known =
+            (users.is_open() && name == DEFAULT.as_bytes()) || users.check(name, credentials.secret);
+        if !is_known {
+            return Err(WRONGPASS.into());
+        }
+        session.authenticated(&String::from_utf8_lossy(name));
+        Ok(())
+    }
+
+    fn hello(&mut self, session: &mut Session, hello: Hello<'_>) -> Result {
+        if let Some(credentials) = hello.credentials {
+            self.authenticate(session, credentials)?;
+        }
+        if let Some(word) = hello.unknown {
+            return Err(format!("ERR Syntax error in HELLO option '{}'", shown(word)).into());
+        }
+        if session.must_authenticate {
+            return Err(HELLO_NOAUTH.into());
+        }
+        if let Some(name) = hello.name {
+            session.info.name = name.into();
+        }
+        if let Some(version) = hello.version {
+            session.set_version(version);
+        }
+        let id = session.info.id as i64;
+        let proto = match session.version() {
+            Version::Two => 2,
+            Version::Three => 3,
+        };
+        let mode = if session.is_at_core_port { "cluster" } else { "standalone" };
+        let write = |writer: &mut Writer<'_>| {
+            writer.map(7);
+            write_field(writer, "server", "redis");
+            write_field(writer, "version", REDIS_VERSION);
+            writer.bulk(b"proto");
+            writer.integer(proto);
+            writer.bulk(b"id");
+            writer.integer(id);
+            write_field(writer, "mode", mode);
+            write_field(writer, "role", "master");
+            writer.bulk(b"modules");
+            writer.array(0);
+        };
+        self.reply_resp(session, write)
+    }
+
+    fn config_get(&mut self, session: &mut Session, args: Args<'_>) -> Result {
+        // A name is shown as it was typed, one that matches a pattern as it is.
+        let shown_as = |name: &'static str| {
+            args.from(1).find_map(|pattern| {
+                let is_same = pattern.eq_ignore_ascii_case(name.as_bytes());
+                let matches = glob_pattern::matches(&pattern.to_ascii_lowercase(), name.as_bytes());
+                matches.then_some(if is_same { pattern } else { name.as_bytes() })
+            })
+        };
+        let wanted: Vec<(&[u8], String)> = parameters::all(&self.config, &self.unix_socket)
+            .into_iter()
+            .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
+            .collect();
+        self.reply_resp(session, |writer| {
+            writer.map(wanted.len());
+            for (name, value) in &wanted {
+                writer.bulk(name);
+                writer.bulk(value.as_bytes());
+            }
+        })
+    }
+}
+
+/// To a HELLO without credentials, where they are needed.
+const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
+    AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same \
+    time";
+
+fn write_fixed(reply: FixedReply, writer: &mut Writer<'_>) {
+    match reply {
+        FixedReply::Integer(number) => writer.integer(number),
+        FixedReply::Text(text) => writer.verbatim(*b"txt", text.as_bytes()),
+        FixedReply::EmptyArray => writer.array(0),
+        FixedReply::EmptyMap => writer.map(0),
+    }
+}
+
+/// CLIENT TRACKINGINFO: clients get no messages about changes.
+fn write_tracking_info(writer: &mut Writer<'_>) {
+    writer.map(3);
+    writer.bulk(b"flags");
+    writer.set(1);
+    writer.bulk(b"off");
+    writer.bulk(b"redirect");
+    writer.integer(-1);
+    writer.bulk(b"prefixes");
+    writer.array(0);
+}
+
+/// ROLE: a master without replicas.
+fn write_role(writer: &mut Writer<'_>) {
+    writer.array(3);
+    writer.bulk(b"master");
+    writer.integer(0);
+    writer.array(0);
+}
+
+/// Seconds since 1970, and the microseconds of this one.
+fn write_time(now: WallTime, writer: &mut Writer<'_>) {
+    let micros = now.micros();
+    writer.array(2);
+    for number in [micros / 1_000_000, micros % 1_000_000] {
+        writer.bulk(itoa::Buffer::new().format(number).as_bytes());
+    }
+}
+
+fn write_help(lines: &[&str], writer: &mut Writer<'_>) {
+    writer.array(lines.len());
+    lines.iter().for_each(|line| writer.simple(line));
+}

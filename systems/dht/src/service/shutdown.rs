@@ -1,0 +1,64 @@
+//! The end of the process. Requests that were read are answered, the log or the last snapshot gets every change, and then the
+//! connections are closed.
+
+use super::Dht;
+use crate::config::Durability;
+use crate::log::SEQUENCER;
+use crate::log::snapshots::LAST_SNAPSHOT_LOST;
+use crate::message::{DhtContext, Message, ToSequencer};
+use crate::timer::Timer;
+use machine::Instant;
+
+/// The states of a core, in their order. `saves` is false after SHUTDOWN NOSAVE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shutdown {
+    Running {
+        saves: bool,
+    },
+    /// Requests that arrived before the shutdown are still being answered.
+    Draining {
+        saves: bool,
+    },
+    /// This core's clients change nothing any more, and the sequencer knows that.
+    Drained,
+    /// That is true of all cores, and the data are safe. Clients may still have to read replies.
+    Stopped,
+    Complete,
+}
+
+impl Dht {
+    pub(super) fn begin_shutdown(&mut self, by: Instant, cx: &mut impl DhtContext) {
+        let Shutdown::Running { saves } = self.shutdown else { return };
+        self.shutdown = Shutdown::Draining { saves };
+        if self.shard.core == SEQUENCER
+            && self.config.has_data
+            && self.config.durability == Durability::Memory
+        {
+            cx.set_timer(Timer::LastSnapshot.id(), by.since(cx.now()) * 9 / 10);
+        }
+        self.metrics_server.drain(cx);
+        self.clients.shut_down(cx);
+    }
+
+    /// Takes the next step at the end of a turn, after the turn's effects have been sent.
+    #[inline]
+    pub(super) fn continue_shutdown(&mut self, cx: &mut impl DhtContext) {
+        match self.shutdown {
+            Shutdown::Draining { saves } if !self.clients.have_requests() => {
+                self.shutdown = Shutdown::Drained;
+                cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::Drained { saves }));
+            }
+            Shutdown::Stopped if self.clients.is_empty() && self.metrics_server.is_empty() => {
+                self.shutdown = Shutdown::Complete;
+                cx.shutdown_complete();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_shutdown_deadline(&mut self, cx: &mut impl DhtContext) {
+        if !matches!(self.shutdown, Shutdown::Stopped | Shutdown::Complete) {
+            cx.fail(LAST_SNAPSHOT_LOST);
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! MULTI, EXEC and WATCH on the client's core.
+//!
+//! EXEC hands the queued data commands to the engine as one transaction. Queued commands about the connection or the server are
+//! carried out here afterwards, in their order, while the reply is put together.
+
+use super::Dht;
+use crate::clients::session::{Deferred, Multi, Session};
+use crate::commands::request::{self, Decoded, Request};
+use crate::commands::row::{DENYOOM, Handler, NO_MULTI};
+use crate::commands::server_command::ServerCommand;
+use crate::commands::table::{COMMANDS, id_of};
+use crate::execution::transaction::{Transaction, WatchedKeys};
+use crate::message::DhtContext;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use machine::{ConnId, Ticket};
+use state::Slot;
+
+const EXEC: usize = id_of("exec");
+const SELECT: usize = id_of("select");
+const WATCH_KEY: usize = id_of("watch-key");
+const UNWATCH_KEY: usize = id_of("unwatch-key");
+/// These commands are carried out at once between MULTI and EXEC.
+const NEVER_QUEUED: [usize; 6] =
+    [EXEC, id_of("discard"), id_of("multi"), id_of("watch"), id_of("quit"), id_of("reset")];
+
+/// The bytes of the requests that one transaction may queue, as in Redis.
+const QUEUE_BYTES_MAX: usize = 1 << 30;
+/// The keys that one client may watch.
+const WATCHED_MAX: usize = 1 << 20;
+
+impl Dht {
+    /// Queues a request if the client has sent MULTI. Returns whether it did.
+    pub(super) fn enqueue(&mut self, session: &mut Session, request: &Request<'_>) -> Result<bool> {
+        let command = request.command;
+        let Some(multi) = session.multi.as_mut().filter(|_| !NEVER_QUEUED.contains(&command.id.into()))
+        else {
+            return Ok(false);
+        };
+        if command.has(NO_MULTI) {
+            return Err("ERR Command not allowed inside a transaction".into());
+        }
+        if multi.requests.len() + request.bytes() > QUEUE_BYTES_MAX {
+            return Err(format!("ERR a transaction may queue at most {QUEUE_BYTES_MAX} bytes").into());
+        }
+        if command.has(DENYOOM) {
+            self.engine.check_memory(request.bytes() as u64)?;
+        }
+        if !multi.has_failed {
+            Request { database: multi.database, ..*request }.encode(&mut multi.requests);
+        }
+        multi.count += 1;
+        if let (SELECT, Handler::Server(parse)) = (command.id.into(), command.handler)
+            && let Ok(ServerCommand::Select(database)) = parse(request.args(&self.config.limits, None))
+        {
+            multi.database = database;
+        }
+        self.clients.reply(session, |reply| reply.resp().simple("QUEUED"));
+        Ok(true)
+    }
+
+    /// Refuses a request that did not pass the checks. Inside MULTI, that makes the whole transaction fail.
+    pub(super) fn refuse_unqueued(&mut self, session: &mut Session, error: Error) {
+        if session.last_command.is_some_and(|command| usize::from(command.id) == EXEC) {
+            self.end_multi(session);
+            return self.refuse(session, error.aborts_exec());
+        }
+        if let Some(multi) = &mut session.multi {
+            multi.has_failed = true;
+        }
+        self.refuse(session, error);
+    }
+
+    pub(super) fn multi(&mut self, session: &mut Session) -> Result {
+        if session.multi.is_some() {
+            return Err("ERR MULTI calls can not be nested".into());
+        }
+        session.multi = Some(Box::new(Multi { database: session.database, ..Multi::default() }));
+        Ok(())
+    }
+
+    pub(super) fn discard(&mut self, session: &mut Session) -> Result {
+        session.multi.as_ref().ok_or("ERR DISCARD without MULTI")?;
+        self.end_multi(session);
+        Ok(())
+    }
+
+    /// Drops the queue and ends the watches.
+    pub(super) fn end_multi(&mut self, session: &mut Session) {
+        session.multi = None;
+        self.unwatch(session);
+    }
+
+    pub(super) fn exec(&mut self, session: &mut Session) -> Result {
+        let Multi { requests, count, has_failed, .. } =
+            *session.multi.take().ok_or("ERR EXEC without MULTI")?;
+        if has_failed {
+            self.unwatch(session);
+            return Err("EXECABORT Transaction discarded because of previous errors.".into());
+        }
+        let mut deferred = Deferred::default();
+        request::for_each(&requests, |request| {
+            if matches!(request.command.handler, Handler::Server(_)) {
+                request.encode(&mut deferred.requests);
+            }
+        });
+        let reply_to =
+            if deferred.requests.is_empty() { session.reserve_reply() } else { session.reply_to() };
+        session.deferred = (!deferred.requests.is_empty()).then(|| Box::new(deferred));
+        let watched = core::mem::take(&mut session.watched);
+        let router = self.engine.router(session.is_at_core_port);
+        self.submit(session, Transaction::for_exec(reply_to, (requests, count), watched, router));
+        Ok(())
+    }
+
+    /// Carries out the next command about the connection or the server of the client's EXEC.
+    pub(super) fn execute_next_deferred(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
+        let Some(mut deferred) = session.deferred.take() else { return };
+        let mut words = Vec::new();
+        if let Some(decoded) = Decoded::next(&deferred.requests, &mut deferred.position, &mut words) {
+            self.execute_server_request(session, &decoded.request(&words), cx);
+        }
+        session.deferred = Some(deferred);
+    }
+
+    /// A later write cannot overtake the requests to the owners, because delivery between cores is causal.
+    pub(super) fn watch(&mut self, session: &mut Session, keys: &[&[u8]]) -> Result {
+        if session.multi.is_some() {
+            return Err("ERR WATCH inside MULTI is not allowed".into());
+        }
+        if session.watched.len() + keys.len() > WATCHED_MAX {
+            return Err(format!("ERR a client may watch at most {WATCHED_MAX} keys").into());
+        }
+        for key in keys {
+            if session.watched.insert((session.database, (*key).into())) {
+                self.tell_owner(
+                    WATCH_KEY,
+                    session.reserve_reply_as(ReplyFormat::Silent),
+                    session.database,
+                    key,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn unwatch(&mut self, session: &mut Session) {
+        for (database, key) in core::mem::take(&mut session.watched) {
+            self.tell_owner(UNWATCH_KEY, session.reserve_reply_as(ReplyFormat::Silent), database, &key);
+        }
+    }
+
+    /// Ends the watches of clients that have disconnected.
+    #[inline]
+    pub(super) fn end_abandoned_watches(&mut self, cx: &mut impl DhtContext) {
+        while let Some((conn, watched)) = self.clients.take_abandoned_watches() {
+            self.end_watches_of(conn, watched);
+            self.deliver_own_shipments(cx);
+        }
+    }
+
+    fn end_watches_of(&mut self, conn: ConnId, watched: WatchedKeys) {
+        for (database, key) in watched {
+            self.tell_owner(
+                UNWATCH_KEY,
+                ReplyTo { conn, ticket: Ticket(0), format: ReplyFormat::Silent },
+                database,
+                &key,
+            );
+        }
+    }
+
+    /// Has the owner of a key execute an internal command on it, in order with the client's other requests.
+    fn tell_owner(&mut self, command: usize, reply_to: ReplyTo, database: u8, key: &[u8]) {
+        let command = &COMMANDS[command];
+        self.engine.forward(&Request {
+            command,
+            words: &[b"", key],
+            blob: None,
+            database,
+            slot: Slot::of(key),
+            reply_to,
+        });
+    }
+}

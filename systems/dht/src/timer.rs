@@ -1,0 +1,45 @@
+//! The timers of the service.
+
+use machine::TimerId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Timer {
+    /// Expires and evicts keys, and frees removed data.
+    Maintenance,
+    /// Cuts connections to nodes that do not answer.
+    Nodes,
+    /// Closes clients that are idle or do not read.
+    IdleClients,
+    /// Resumes clients that had used up their share of a turn.
+    NextTurn,
+    /// Appends the effects that wait under `batch`.
+    Log,
+    /// Copies the next part of this core's snapshot.
+    SnapshotStep,
+    /// Checks whether a busy disk takes more of a snapshot.
+    SnapshotCredit,
+    /// Fires when the time for a shutdown is nearly over.
+    LastSnapshot,
+}
+
+impl Timer {
+    const ALL: [Self; 8] = [
+        Self::Maintenance,
+        Self::Nodes,
+        Self::IdleClients,
+        Self::NextTurn,
+        Self::Log,
+        Self::SnapshotStep,
+        Self::SnapshotCredit,
+        Self::LastSnapshot,
+    ];
+
+    pub(crate) const fn id(self) -> TimerId {
+        TimerId(self as u64)
+    }
+
+    /// Returns `None` for the timer of the HTTP server.
+    pub(crate) fn of(id: TimerId) -> Option<Self> {
+        Self::ALL.into_iter().find(|timer| timer.id() == id)
+    }
+}

@@ -1,0 +1,256 @@
+//! The fields of a large hash, sorted by a keyed hash of their names and divided into copy-on-write segments.
+//!
+//! The table grows by splitting one segment, so it never rehashes. A field never changes its position in the order, so a hash value
+//! is a valid HSCAN cursor whatever happens between calls.
+
+use crate::values::field::Field;
+use ahash::RandomState;
+use machine::Rng;
+use std::sync::Arc;
+
+/// A segment with more fields is split.
+const SEGMENT_MAX: usize = 128;
+/// Two neighbours with no more fields than this together are merged, which keeps random draws fast.
+const MERGE_MAX: usize = SEGMENT_MAX / 2;
+/// The bytes that a field costs besides its encoding: reference counts, allocator rounding, and its share of a segment.
+const FIELD_OVERHEAD: usize = 16 + 8 + 32;
+const NEVER: u64 = u64::MAX;
+
+#[derive(Clone, Debug)]
+pub(crate) struct FieldTable {
+    hasher: RandomState,
+    /// The least hash that belongs to each segment. The first is 0.
+    starts: Vec<u32>,
+    segments: Vec<Arc<Segment>>,
+    /// For each segment, a time before which none of its fields expires.
+    expiries: Vec<u64>,
+    /// The same for the whole table.
+    next_expiry: u64,
+    len: usize,
+    bytes: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Segment {
+    hashes: Vec<u32>,
+    fields: Vec<Arc<[u8]>>,
+}
+
+#[inline]
+fn decode(bytes: &Arc<[u8]>) -> Field<'_> {
+    Field::decode(bytes).0
+}
+
+impl Segment {
+    /// Returns the index of a field, or else the index at which it would be inserted.
+    #[inline]
+    fn find(&self, hash: u32, name: &[u8]) -> Result<usize, usize> {
+        let mut index = self.hashes.partition_point(|other| *other < hash);
+        while self.hashes.get(index) == Some(&hash) {
+            if decode(&self.fields[index]).name == name {
+                return Ok(index);
+            }
+            index += 1;
+        }
+        Err(index)
+    }
+}
+
+impl FieldTable {
+    /// Clients choose the names, so `seed` must be unknown to them.
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            hasher: RandomState::with_seeds(seed, seed.rotate_left(17), !seed, seed.rotate_left(43)),
+            starts: vec![0],
+            segments: vec![Arc::default()],
+            expiries: vec![NEVER],
+            next_expiry: NEVER,
+            len: 0,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn next_expiry(&self) -> Option<u64> {
+        (self.next_expiry != NEVER).then_some(self.next_expiry)
+    }
+
+    #[inline]
+    fn locate(&self, name: &[u8]) -> (u32, usize) {
+        let hash = (self.hasher.hash_one(name) >> 32) as u32;
+        (hash, self.segment_of(hash))
+    }
+
+    #[inline]
+    fn segment_of(&self, hash: u32) -> usize {
+        self.starts.partition_point(|start| *start <= hash) - 1
+    }
+
+    #[inline]
+    pub(super) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
+        let (hash, number) = self.locate(name);
+        let segment = &self.segments[number];
+        segment.find(hash, name).ok().map(|index| decode(&segment.fields[index]))
+    }
+
+    /// Returns whether the field is new.
+    pub(super) fn set(&mut self, field: Field<'_>) -> bool {
+        let (hash, number) = self.locate(field.name);
+        if let Some(expiry) = field.expiry {
+            self.expiries[number] = self.expiries[number].min(expiry);
+            self.next_expiry = self.next_expiry.min(expiry);
+        }
+        let segment = Arc::make_mut(&mut self.segments[number]);
+        let found = segment.find(hash, field.name);
+        if let Ok(index) = found
+            && overwrite(&mut segment.fields[index], field)
+        {
+            return false;
+        }
+        let mut encoded = Vec::new();
+        field.encode(&mut encoded);
+        self.bytes += encoded.len();
+        match found {
+            Ok(index) => self.bytes -= core::mem::replace(&mut segment.fields[index], encoded.into()).len(),
+            Err(index) => {
+                segment.hashes.insert(index, hash);
+                segment.fields.insert(index, encoded.into());
+                self.len += 1;
+                self.bytes += FIELD_OVERHEAD;
+                if segment.hashes.len() >= SEGMENT_MAX {
+                    self.split(number);
+                }
+            }
+        }
+        found.is_err()
+    }
+
+    /// Returns whether the field existed.
+    pub(super) fn remove(&mut self, name: &[u8]) -> bool {
+        let (hash, number) = self.locate(name);
+        let Ok(index) = self.segments[number].find(hash, name) else { return false };
+        self.remove_at(number, index);
+        self.merge_with_next(number);
+        self.merge_with_next(number.saturating_sub(1));
+        true
+    }
+
+    /// Removes the expired fields of at most `segments_max` segments, and passes their names to `gone`.
+    pub(super) fn remove_expired(
+        &mut self,
+        now_ms: u64,
+        mut segments_max: usize,
+        mut gone: impl FnMut(&[u8]),
+    ) {
+        // A merge removes the next segment, so the walk goes backwards.
+        for number in (0..self.segments.len()).rev() {
+            if self.expiries[number] > now_ms || segments_max == 0 {
+                continue;
+            }
+            segments_max -= 1;
+            self.expiries[number] = NEVER;
+            for index in (0..self.segments[number].fields.len()).rev() {
+                let field = decode(&self.segments[number].fields[index]);
+                if field.is_expired(now_ms) {
+                    gone(field.name);
+                    self.remove_at(number, index);
+                } else {
+                    self.expiries[number] = self.expiries[number].min(field.expiry.unwrap_or(NEVER));
+                }
+            }
+            self.merge_with_next(number);
+        }
+        self.next_expiry = self.expiries.iter().copied().min().unwrap_or(NEVER);
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
+        self.segments.iter().flat_map(|segment| &segment.fields).map(decode)
+    }
+
+    /// Visits about `count` fields from the hash `cursor` on. Returns the next cursor, or 0 at the end.
+    pub(super) fn scan<'a>(&'a self, cursor: u32, count: usize, mut visit: impl FnMut(Field<'a>)) -> u32 {
+        let fields = self.segments[self.segment_of(cursor)..].iter();
+        let fields = fields.flat_map(|segment| segment.hashes.iter().zip(&segment.fields));
+        let mut previous = 0;
+        for (visited, (hash, field)) in fields.skip_while(|(hash, _)| **hash < cursor).enumerate() {
+            if visited >= count.max(1) && *hash != previous {
+                return *hash;
+            }
+            visit(decode(field));
+            previous = *hash;
+        }
+        0
+    }
+
+    /// Returns a uniformly random field. The table must not be empty.
+    pub(super) fn random(&self, random: &mut Rng) -> Field<'_> {
+        assert!(self.len > 0, "an empty hash is not stored");
+        loop {
+            let segment = &self.segments[random.below(self.segments.len() as u64) as usize];
+            let places = if self.segments.len() == 1 { self.len } else { SEGMENT_MAX };
+            if let Some(field) = segment.fields.get(random.below(places as u64) as usize) {
+                return decode(field);
+            }
+        }
+    }
+
+    /// Frees some segments of a table that is no longer used. Returns whether more are left.
+    pub(super) fn free_some(&mut self) -> bool {
+        self.segments.truncate(self.segments.len().saturating_sub(8));
+        !self.segments.is_empty()
+    }
+
+    fn remove_at(&mut self, number: usize, index: usize) {
+        let segment = Arc::make_mut(&mut self.segments[number]);
+        segment.hashes.remove(index);
+        self.bytes -= segment.fields.remove(index).len() + FIELD_OVERHEAD;
+        self.len -= 1;
+    }
+
+    fn split(&mut self, number: usize) {
+        let lower = Arc::make_mut(&mut self.segments[number]);
+        let start = lower.hashes[lower.hashes.len() / 2];
+        // Equal hashes stay together.
+        let middle = lower.hashes.partition_point(|hash| *hash < start);
+        if middle == 0 {
+            return;
+        }
+        let upper =
+            Segment { hashes: lower.hashes.split_off(middle), fields: lower.fields.split_off(middle) };
+        self.starts.insert(number + 1, start);
+        self.segments.insert(number + 1, Arc::new(upper));
+        self.expiries.insert(number + 1, self.expiries[number]);
+    }
+
+    fn merge_with_next(&mut self, number: usize) {
+        let Some([first, second]) = self.segments.get(number..number + 2) else { return };
+        if first.hashes.len() + second.hashes.len() > MERGE_MAX {
+            return;
+        }
+        let second = Arc::unwrap_or_clone(self.segments.remove(number + 1));
+        let first = Arc::make_mut(&mut self.segments[number]);
+        first.hashes.extend(second.hashes);
+        first.fields.extend(second.fields);
+        self.starts.remove(number + 1);
+        let expiry = self.expiries.remove(number + 1);
+        self.expiries[number] = self.expiries[number].min(expiry);
+    }
+}
+
+/// Overwrites the value of a stored field in place if nothing else differs and no copy shares it. Returns whether it did.
+#[inline]
+fn overwrite(stored: &mut Arc<[u8]>, field: Field<'_>) -> bool {
+    let old = decode(stored);
+    if old.value.len() != field.value.len() || old.expiry != field.expiry {
+        return false;
+    }
+    let start = stored.len() - field.value.len();
+    Arc::get_mut(stored).map(|bytes| bytes[start..].copy_from_slice(field.value)).is_some()
+}

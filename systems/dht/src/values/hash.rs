@@ -1,0 +1,282 @@
+//! Hashes. A small hash is packed and keeps the insertion order, as in Redis. A larger one is a [`FieldTable`].
+//!
+//! The packed form has one byte for the number of fields, one for the number of fields with an expiry, and then the fields.
+
+pub(crate) use crate::values::field::Field;
+use crate::values::field_table::FieldTable;
+use crate::values::{Collection, Type};
+use core::ops::Range;
+use machine::Rng;
+use state::table::Object;
+
+/// The most fields and bytes of a packed hash. A look-up reads all of them, and a change copies them.
+const PACKED_FIELDS_MAX: usize = 128;
+const PACKED_BYTES_MAX: usize = 8 * 1024;
+
+const HEADER: usize = 2;
+
+/// A hash that is borrowed for reading.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HashRef<'a> {
+    Packed(&'a [u8]),
+    Table(&'a FieldTable),
+}
+
+/// Returns the fields of a packed hash with their byte ranges.
+#[inline]
+fn packed_fields(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, Field<'_>)> {
+    let mut start = HEADER;
+    core::iter::from_fn(move || {
+        let (field, rest) = Field::decode(bytes.get(start..).filter(|rest| !rest.is_empty())?);
+        let range = start..bytes.len() - rest.len();
+        start = range.end;
+        Some((range, field))
+    })
+}
+
+impl<'a> HashRef<'a> {
+    /// The value of a key that does not exist.
+    pub(crate) const EMPTY: Self = Self::Packed(&[0; HEADER]);
+
+    pub(crate) fn len(self) -> usize {
+        match self {
+            Self::Packed(bytes) => usize::from(bytes[0]),
+            Self::Table(table) => table.len(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn get(self, name: &[u8]) -> Option<Field<'a>> {
+        match self {
+            Self::Packed(bytes) => {
+                packed_fields(bytes).map(|(_, field)| field).find(|field| field.name == name)
+            }
+            Self::Table(table) => table.get(name),
+        }
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = Field<'a>> {
+        let (bytes, table) = match self {
+            Self::Packed(bytes) => (bytes, None),
+            Self::Table(table) => (&[][..], Some(table)),
+        };
+        packed_fields(bytes).map(|(_, field)| field).chain(table.into_iter().flat_map(FieldTable::iter))
+    }
+
+    /// Visits about `count` fields, or all fields of a packed hash. Returns the next cursor, or 0 at the end.
+    pub(crate) fn scan(self, cursor: u64, count: usize, visit: impl FnMut(Field<'a>)) -> u64 {
+        match self {
+            Self::Packed(_) => {
+                self.iter().for_each(visit);
+                0
+            }
+            Self::Table(table) => {
+                u32::try_from(cursor).map_or(0, |cursor| table.scan(cursor, count, visit).into())
+            }
+        }
+    }
+
+    /// Returns a uniformly random field, or `None` if the hash is empty.
+    pub(crate) fn random(self, random: &mut Rng) -> Option<Field<'a>> {
+        match self {
+            _ if self.len() == 0 => None,
+            Self::Packed(_) => self.iter().nth(random.below(self.len() as u64) as usize),
+            Self::Table(table) => Some(table.random(random)),
+        }
+    }
+
+    /// A time before which no field expires, or `None` if no field has an expiry.
+    #[inline]
+    pub(crate) fn next_expiry(self) -> Option<u64> {
+        match self {
+            Self::Packed([_, 0, ..]) => None,
+            Self::Packed(_) => self.iter().filter_map(|field| field.expiry).min(),
+            Self::Table(table) => table.next_expiry(),
+        }
+    }
+}
+
+/// A hash that can be changed.
+#[derive(Clone, Debug)]
+pub(crate) enum Hash {
+    Packed(Vec<u8>),
+    Table(FieldTable),
+}
+
+impl Default for Hash {
+    fn default() -> Self {
+        Self::unpack(&[0; HEADER])
+    }
+}
+
+impl Hash {
+    #[inline]
+    pub(crate) fn as_ref(&self) -> HashRef<'_> {
+        match self {
+            Self::Packed(bytes) => HashRef::Packed(bytes),
+            Self::Table(table) => HashRef::Table(table),
+        }
+    }
+
+    /// Stores a field and returns whether it is new. `seed` keys the table if the hash outgrows the packed form.
+    #[inline]
+    pub(crate) fn set(&mut self, field: Field<'_>, seed: u64) -> bool {
+        let bytes = match self {
+            Self::Table(table) => return table.set(field),
+            Self::Packed(bytes) => bytes,
+        };
+        let old = packed_fields(bytes).find(|(_, old)| old.name == field.name);
+        let old = old.map(|(range, old)| (range, old.expiry.is_some()));
+        let is_new = old.is_none();
+        if (is_new && usize::from(bytes[0]) == PACKED_FIELDS_MAX)
+            || bytes.len() + field.name.len() + field.value.len() > PACKED_BYTES_MAX
+        {
+            let mut table = FieldTable::new(seed);
+            for field in HashRef::Packed(bytes).iter().chain([field]) {
+                table.set(field);
+            }
+            *self = Self::Table(table);
+            return is_new;
+        }
+        let end = bytes.len();
+        field.encode(bytes);
+        bytes[1] += u8::from(field.expiry.is_some());
+        match old {
+            None => bytes[0] += 1,
+            Some((range, had_expiry)) => {
+                // The new encoding moves from the end to the position of the old one.
+                let length = bytes.len() - end;
+                bytes[range.end..].rotate_right(length);
+                bytes.drain(range);
+                bytes[1] -= u8::from(had_expiry);
+            }
+        }
+        is_new
+    }
+
+    /// Returns whether the field existed.
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let bytes = match self {
+            Self::Table(table) => return table.remove(name),
+            Self::Packed(bytes) => bytes,
+        };
+        let Some((range, field)) = packed_fields(bytes).find(|(_, field)| field.name == name) else {
+            return false;
+        };
+        bytes[1] -= u8::from(field.expiry.is_some());
+        bytes[0] -= 1;
+        bytes.drain(range);
+        true
+    }
+
+    /// Removes expired fields, at most those of `segments_max` segments, and passes their names to `gone`.
+    pub(crate) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
+        if let Self::Table(table) = self {
+            return table.remove_expired(now_ms, segments_max, gone);
+        }
+        for field in self.clone().as_ref().iter().filter(|field| field.is_expired(now_ms)) {
+            gone(field.name);
+            self.remove(field.name);
+        }
+    }
+
+    pub(super) fn free_some(&mut self) -> bool {
+        if let Self::Table(table) = self { table.free_some() } else { false }
+    }
+}
+
+impl Collection for Hash {
+    const TYPE: Type = Type::Hash;
+
+    fn unpack(bytes: &[u8]) -> Self {
+        // There is room for one more short field.
+        let mut copy = Vec::with_capacity(bytes.len() + 128);
+        copy.extend_from_slice(bytes);
+        Self::Packed(copy)
+    }
+
+    fn packed(&self) -> Option<&[u8]> {
+        if let Self::Packed(bytes) = self { Some(bytes) } else { None }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.as_ref().len() == 0
+    }
+
+    #[inline]
+    fn next_expiry(&self) -> Option<u64> {
+        self.as_ref().next_expiry()
+    }
+}
+
+impl Object for Hash {
+    fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Packed(bytes) => bytes.len(),
+                Self::Table(table) => table.bytes(),
+            }
+    }
+
+    fn duplicate(&self) -> Box<dyn Object> {
+        Box::new(self.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::Seed;
+    use std::collections::BTreeMap;
+
+    type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
+
+    fn contents(hash: &Hash) -> Model {
+        let mut found = Model::new();
+        let mut cursor = 0;
+        loop {
+            cursor = hash.as_ref().scan(cursor, 7, |field| {
+                assert_eq!(hash.as_ref().get(field.name), Some(field));
+                assert!(found.insert(field.name.to_vec(), (field.value.to_vec(), field.expiry)).is_none());
+            });
+            if cursor == 0 {
+                assert_eq!([hash.as_ref().len(), hash.as_ref().iter().count()], [found.len(); 2]);
+                return found;
+            }
+        }
+    }
+
+    #[test]
+    fn a_hash_matches_a_model_and_its_copies_do_not_change() {
+        for seed in 0..40 {
+            let mut random = Seed::new(seed).stream("changes");
+            let names = [20, 200, 2_000][seed as usize % 3];
+            let mut hash = Hash::default();
+            let mut model = Model::new();
+            for round in 0..12 {
+                let copy = (hash.clone(), model.clone());
+                for _ in 0..names / 2 {
+                    let name = random.below(names).to_string().into_bytes();
+                    if random.below(12) < round {
+                        assert_eq!(hash.remove(&name), model.remove(&name).is_some());
+                        continue;
+                    }
+                    let value = vec![random.below(256) as u8; [0, 3, 3, 130][random.below(4) as usize]];
+                    let expiry = (random.below(3) == 0).then(|| round + random.below(5));
+                    let is_new = hash.set(Field { name: &name, value: &value, expiry }, seed);
+                    assert_eq!(is_new, model.insert(name, (value, expiry)).is_none());
+                }
+                while hash.next_expiry().is_some_and(|expiry| expiry <= round) {
+                    hash.remove_expired(round, 2, |name| {
+                        assert!(model.remove(name).unwrap().1.unwrap() <= round)
+                    });
+                }
+                assert!(model.values().all(|(_, expiry)| expiry.is_none_or(|expiry| expiry > round)));
+                assert!(contents(&hash) == model && contents(&copy.0) == copy.1, "seed {seed}");
+                assert_eq!(hash.as_ref().random(&mut random).is_some(), !model.is_empty());
+            }
+            model.keys().for_each(|name| assert!(hash.remove(name)));
+            assert!(hash.bytes() <= size_of::<Hash>() + HEADER, "seed {seed}");
+        }
+    }
+}

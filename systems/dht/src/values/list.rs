@@ -1,0 +1,354 @@
+//! Lists: a queue of copy-on-write chunks. A short list is packed, which means that it is stored as the bytes of one chunk.
+//!
+//! An element is its length as a varint, its bytes, and the same varint reversed, so a chunk can be read from either end.
+
+use crate::values::{Collection, Type, varint};
+use state::table::Object;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The most bytes of a packed list. A change copies all of them.
+const PACKED_BYTES_MAX: usize = 1024;
+/// The most bytes of a chunk. A longer element has a chunk of its own.
+const CHUNK_BYTES_MAX: usize = 4096;
+/// The bytes that a chunk costs besides its buffer.
+const CHUNK_OVERHEAD: usize = 80;
+
+const VALID: &str = "a stored element is valid";
+
+/// One of the two ends of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Front,
+    Back,
+}
+
+/// Iterates over encoded elements.
+#[derive(Clone, Debug)]
+struct Elements<'a>(&'a [u8]);
+
+impl<'a> Iterator for Elements<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let (length, prefix) = varint::read(self.0)?;
+        let (element, rest) = self.0[prefix..].split_at(length as usize);
+        self.0 = &rest[prefix..];
+        Some(element)
+    }
+}
+
+impl DoubleEndedIterator for Elements<'_> {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        let (length, suffix) = varint::read(self.0.iter().rev())?;
+        let end = self.0.len() - suffix;
+        let (rest, element) = self.0[..end].split_at(end - length as usize);
+        self.0 = &rest[..rest.len() - suffix];
+        Some(element)
+    }
+}
+
+/// Some consecutive elements, which occupy `buffer[start..end]`.
+#[derive(Clone, Debug, Default)]
+struct Chunk {
+    buffer: Box<[u8]>,
+    start: usize,
+    end: usize,
+    len: usize,
+}
+
+fn encoded_length(element: &[u8]) -> usize {
+    element.len() + 2 * varint::encode(element.len() as u64).1
+}
+
+impl Chunk {
+    #[inline]
+    fn elements(&self) -> Elements<'_> {
+        Elements(&self.buffer[self.start..self.end])
+    }
+
+    fn cost(&self) -> usize {
+        self.buffer.len() + CHUNK_OVERHEAD
+    }
+
+    #[inline]
+    fn has_room(&self, element: &[u8]) -> bool {
+        self.len == 0 || self.end - self.start + encoded_length(element) <= CHUNK_BYTES_MAX
+    }
+
+    #[inline]
+    fn push(&mut self, end: End, element: &[u8]) {
+        let (prefix, prefix_length) = varint::encode(element.len() as u64);
+        let length = element.len() + 2 * prefix_length;
+        let free = if end == End::Front { self.start } else { self.buffer.len() - self.end };
+        if free < length {
+            self.make_room(end, length);
+        }
+        let start = match end {
+            End::Front => {
+                self.start -= length;
+                self.start
+            }
+            End::Back => {
+                self.end += length;
+                self.end - length
+            }
+        };
+        let place = &mut self.buffer[start..start + length];
+        for (index, byte) in prefix[..prefix_length].iter().enumerate() {
+            place[index] = *byte;
+            place[length - 1 - index] = *byte;
+        }
+        place[prefix_length..length - prefix_length].copy_from_slice(element);
+        self.len += 1;
+    }
+
+    /// Moves the elements to the other end of a buffer that has at least `length` free bytes.
+    fn make_room(&mut self, end: End, length: usize) {
+        let used = self.end - self.start;
+        let needed = used + length;
+        let capacity = if needed > CHUNK_BYTES_MAX { needed } else { needed.next_power_of_two().max(64) };
+        let start = if end == End::Front { capacity - used } else { 0 };
+        let mut buffer = vec![0; capacity].into_boxed_slice();
+        buffer[start..start + used].copy_from_slice(self.elements().0);
+        *self = Self { buffer, start, end: start + used, len: self.len };
+    }
+
+    fn remove(&mut self, end: End, count: usize) {
+        let mut elements = self.elements();
+        if end == End::Front {
+            elements.nth(count - 1).expect(VALID);
+            self.start = self.end - elements.0.len();
+        } else {
+            elements.nth_back(count - 1).expect(VALID);
+            self.end = self.start + elements.0.len();
+        }
+        self.len -= count;
+    }
+}
+
+/// A list that is borrowed for reading.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ListRef<'a> {
+    Packed(&'a [u8]),
+    Chunked(&'a List),
+}
+
+impl<'a> ListRef<'a> {
+    /// The value of a key that does not exist.
+    pub(crate) const EMPTY: Self = Self::Packed(&[]);
+
+    pub(crate) fn len(self) -> usize {
+        match self {
+            Self::Packed(bytes) => Elements(bytes).count(),
+            Self::Chunked(list) => list.len,
+        }
+    }
+
+    pub(crate) fn iter(self) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+        self.iter_chunks(0)
+    }
+
+    /// Iterates from the element with this index on.
+    pub(crate) fn iter_from(self, index: usize) -> impl Iterator<Item = &'a [u8]> {
+        let (chunk, offset) = match self {
+            Self::Packed(_) => (0, index),
+            Self::Chunked(list) => list.locate(index),
+        };
+        self.iter_chunks(chunk).skip(offset)
+    }
+
+    /// Iterates from one end to the other.
+    #[inline]
+    pub(crate) fn iter_at(self, end: End) -> impl Iterator<Item = &'a [u8]> {
+        let mut elements = self.iter();
+        core::iter::from_fn(move || if end == End::Front { elements.next() } else { elements.next_back() })
+    }
+
+    #[inline]
+    fn iter_chunks(self, first: usize) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+        let (packed, chunks) = match self {
+            Self::Packed(bytes) => (bytes, Default::default()),
+            Self::Chunked(list) => (&[][..], list.chunks.range(first..)),
+        };
+        Elements(packed).chain(chunks.flat_map(|chunk| chunk.elements()))
+    }
+}
+
+/// A list that can be changed. No chunk is empty.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct List {
+    chunks: VecDeque<Arc<Chunk>>,
+    len: usize,
+    bytes: usize,
+}
+
+impl List {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The index of the chunk at one end, or 0 if there is none.
+    #[inline]
+    fn chunk_at(&self, end: End) -> usize {
+        if end == End::Front { 0 } else { self.chunks.len().saturating_sub(1) }
+    }
+
+    /// Returns the element at one end.
+    #[inline]
+    pub(crate) fn peek(&self, end: End) -> Option<&[u8]> {
+        let mut elements = self.chunks.get(self.chunk_at(end))?.elements();
+        if end == End::Front { elements.next() } else { elements.next_back() }
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, end: End, element: &[u8]) {
+        if !self.chunks.get(self.chunk_at(end)).is_some_and(|chunk| chunk.has_room(element)) {
+            self.chunks.insert(if end == End::Front { 0 } else { self.chunks.len() }, Arc::default());
+            self.bytes += CHUNK_OVERHEAD;
+        }
+        let number = self.chunk_at(end);
+        let chunk = Arc::make_mut(&mut self.chunks[number]);
+        self.bytes -= chunk.cost();
+        chunk.push(end, element);
+        self.bytes += chunk.cost();
+        self.len += 1;
+    }
+
+    /// Removes up to `count` elements from one end.
+    #[inline]
+    pub(crate) fn trim(&mut self, end: End, count: usize) {
+        let mut left = count.min(self.len);
+        self.len -= left;
+        while left > 0 {
+            let number = self.chunk_at(end);
+            let chunk = &mut self.chunks[number];
+            if chunk.len > left {
+                return Arc::make_mut(chunk).remove(end, left);
+            }
+            left -= chunk.len;
+            self.bytes -= chunk.cost();
+            self.chunks.remove(number);
+        }
+    }
+
+    /// Replaces the element at an index that exists.
+    pub(crate) fn set(&mut self, index: usize, element: &[u8]) {
+        self.splice(index, 1, element);
+    }
+
+    /// Inserts an element at an index of at most the length.
+    pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
+        if index == self.len { self.push(End::Back, element) } else { self.splice(index, 0, element) }
+    }
+
+    /// Removes the first `count_max` elements that equal `element`, as seen from one end. Returns their number.
+    pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
+        let mut left = count_max;
+        let mut has_empty_chunk = false;
+        let chunks = self.chunks.len();
+        for step in 0..chunks {
+            let chunk = &mut self.chunks[if end == End::Front { step } else { chunks - 1 - step }];
+            let matches = chunk.elements().filter(|other| *other == element).count();
+            let removed = matches.min(left);
+            if removed > 0 {
+                let doomed = if end == End::Front { 0..removed } else { matches - removed..matches };
+                let mut ordinals = 0..;
+                let mut kept = Chunk::default();
+                for other in chunk.elements() {
+                    if other != element || !ordinals.next().is_some_and(|ordinal| doomed.contains(&ordinal)) {
+                        kept.push(End::Back, other);
+                    }
+                }
+                self.bytes = self.bytes - chunk.cost() + if kept.len > 0 { kept.cost() } else { 0 };
+                has_empty_chunk |= kept.len == 0;
+                *chunk = Arc::new(kept);
+                left -= removed;
+            }
+            if left == 0 {
+                break;
+            }
+        }
+        if has_empty_chunk {
+            self.chunks.retain(|chunk| chunk.len > 0);
+        }
+        self.len -= count_max - left;
+        count_max - left
+    }
+
+    /// Replaces `removed` elements at `index`, all in one chunk, with `element`.
+    fn splice(&mut self, index: usize, removed: usize, element: &[u8]) {
+        let (number, offset) = self.locate(index);
+        let old = Arc::clone(&self.chunks[number]);
+        // A chunk that overflows is split evenly, so that repeated insertions do not leave a trail of tiny chunks.
+        let is_split = !old.has_room(element) && removed == 0;
+        let mut new = vec![Chunk::default()];
+        let elements =
+            old.elements().take(offset).chain([element]).chain(old.elements().skip(offset + removed));
+        for (position, element) in elements.enumerate() {
+            let is_middle = is_split && position == old.len.div_ceil(2);
+            if is_middle || new.last().is_some_and(|last| !last.has_room(element)) {
+                new.push(Chunk::default());
+            }
+            new.last_mut().expect("there is a chunk").push(End::Back, element);
+        }
+        self.len = self.len + 1 - removed;
+        self.bytes = self.bytes - old.cost() + new.iter().map(Chunk::cost).sum::<usize>();
+        for (step, chunk) in new.into_iter().map(Arc::new).enumerate() {
+            if step == 0 { self.chunks[number] = chunk } else { self.chunks.insert(number + step, chunk) }
+        }
+    }
+
+    /// Returns the chunk of an element and its offset there, searching from the nearer end.
+    fn locate(&self, index: usize) -> (usize, usize) {
+        let (mut number, mut first) =
+            if index < self.len / 2 { (0, 0) } else { (self.chunks.len(), self.len) };
+        while first > index {
+            number -= 1;
+            first -= self.chunks[number].len;
+        }
+        while let Some(chunk) = self.chunks.get(number).filter(|chunk| first + chunk.len <= index) {
+            number += 1;
+            first += chunk.len;
+        }
+        (number, index - first)
+    }
+
+    pub(super) fn free_some(&mut self) -> bool {
+        self.chunks.truncate(self.chunks.len().saturating_sub(512));
+        !self.chunks.is_empty()
+    }
+}
+
+impl Collection for List {
+    const TYPE: Type = Type::List;
+
+    fn unpack(bytes: &[u8]) -> Self {
+        let chunk = Chunk { buffer: bytes.into(), start: 0, end: bytes.len(), len: Elements(bytes).count() };
+        Self { len: chunk.len, bytes: chunk.cost(), chunks: [Arc::new(chunk)].into() }
+    }
+
+    fn packed(&self) -> Option<&[u8]> {
+        let only = self.chunks.front().filter(|_| self.chunks.len() == 1)?;
+        Some(only.elements().0).filter(|bytes| bytes.len() <= PACKED_BYTES_MAX)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+}
+
+impl Object for List {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.bytes
+    }
+
+    fn duplicate(&self) -> Box<dyn Object> {
+        Box::new(self.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,65 @@
+//! Lists against a `Vec`.
+
+use super::*;
+use machine::Seed;
+
+#[track_caller]
+fn check(list: &List, model: &[Vec<u8>]) {
+    for list in [Some(ListRef::Chunked(list)), list.packed().map(ListRef::Packed)].into_iter().flatten() {
+        assert_eq!(list.len(), model.len());
+        assert!(list.iter().eq(model) && list.iter_at(End::Back).eq(model.iter().rev()));
+        for start in [0, model.len() / 3, model.len() * 2 / 3, model.len()] {
+            assert!(list.iter_from(start).eq(&model[start..]));
+        }
+    }
+    assert_eq!(list.bytes, list.chunks.iter().map(|chunk| chunk.cost()).sum::<usize>());
+    assert!(list.chunks.iter().all(|chunk| chunk.len > 0));
+}
+
+#[test]
+fn a_list_matches_a_model_and_its_copies_do_not_change() {
+    for seed in 0..30 {
+        let mut random = Seed::new(seed).stream("changes");
+        let mut list = List::default();
+        let mut model: Vec<Vec<u8>> = Vec::new();
+        for _ in 0..400 {
+            let copy = (random.below(10) == 0).then(|| (list.clone(), model.clone()));
+            let length = [0, 1, 20, 127, 128, 900, 5_000][random.below(3 + seed % 5) as usize];
+            let element = vec![random.below(2) as u8; length];
+            let end = if random.below(2) == 0 { End::Front } else { End::Back };
+            let index = random.below(model.len() as u64 + 1) as usize;
+            let count = random.below(5) as usize;
+            match random.below(12) {
+                0 => {
+                    list.trim(end, count);
+                    let count = count.min(model.len());
+                    model.drain(if end == End::Front { 0..count } else { model.len() - count..model.len() });
+                }
+                1 => {
+                    let mut matches: Vec<usize> =
+                        (0..model.len()).filter(|at| model[*at] == element).collect();
+                    matches.drain(..if end == End::Back { matches.len().saturating_sub(count) } else { 0 });
+                    matches.truncate(count);
+                    assert_eq!(list.remove_equal(end, count, &element), matches.len());
+                    matches.iter().rev().for_each(|at| drop(model.remove(*at)));
+                }
+                2 if index < model.len() => {
+                    list.set(index, &element);
+                    model[index] = element;
+                }
+                3..6 => {
+                    list.insert(index, &element);
+                    model.insert(index, element);
+                }
+                _ => {
+                    list.push(end, &element);
+                    assert_eq!(list.peek(end), Some(&element[..]));
+                    model.insert(if end == End::Front { 0 } else { model.len() }, element);
+                }
+            }
+            check(&list, &model);
+            copy.iter().for_each(|(list, model)| check(list, model));
+            list = list.packed().map(List::unpack).unwrap_or(list);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Variable-length integers (LEB128): seven bits per byte, least significant first.
+
+/// The encoded length of the greatest number.
+pub(crate) const LENGTH_MAX: usize = 10;
+
+#[inline]
+pub(crate) fn write(mut number: u64, into: &mut Vec<u8>) {
+    while number >= 0x80 {
+        into.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    into.push(number as u8);
+}
+
+/// Returns the encoded bytes of a number, and how many of them are used.
+#[inline]
+pub(crate) fn encode(mut number: u64) -> ([u8; LENGTH_MAX], usize) {
+    let mut bytes = [0; LENGTH_MAX];
+    let mut last = 0;
+    while number >= 0x80 {
+        bytes[last] = number as u8 | 0x80;
+        number >>= 7;
+        last += 1;
+    }
+    bytes[last] = number as u8;
+    (bytes, last + 1)
+}
+
+/// Returns a number and its encoded length, or `None` if the bytes end too early or the number is too long.
+#[inline]
+pub(crate) fn read<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> Option<(u64, usize)> {
+    let mut number = 0;
+    for (index, byte) in bytes.into_iter().take(LENGTH_MAX).enumerate() {
+        number |= u64::from(byte & 0x7f) << (7 * index);
+        if *byte < 0x80 {
+            return Some((number, index + 1));
+        }
+    }
+    None
+}
