@@ -20,6 +20,7 @@ const SHUTDOWN: Duration = Duration::from_millis(400);
 /// Answers each line with the number of the process, and of the one that it took over from.
 struct WhoAmI {
     before: u32,
+    is_shutting_down: bool,
 }
 
 impl Service for WhoAmI {
@@ -28,12 +29,24 @@ impl Service for WhoAmI {
 
     fn start(listen: &SocketAddr, cx: &mut impl Context<Message = ()>) -> Self {
         cx.listen(*listen);
-        Self { before: 0 }
+        Self { before: 0, is_shutting_down: false }
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
         while input.line().is_some() {
             cx.write(conn, format!("{} {}\n", std::process::id(), self.before).as_bytes());
+        }
+    }
+
+    /// By default a shutdown would close a connection that was accepted and whose request has not arrived yet.
+    fn on_shutdown(&mut self, _: ringwise::Instant, _: &mut impl Context<Message = ()>) {
+        self.is_shutting_down = true;
+    }
+
+    fn on_turn_end(&mut self, cx: &mut impl Context<Message = ()>) {
+        if self.is_shutting_down && cx.connections().is_empty() {
+            self.is_shutting_down = false;
+            cx.shutdown_complete();
         }
     }
 
