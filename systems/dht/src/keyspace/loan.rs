@@ -4,7 +4,7 @@
 //! core stores them as guests in its own tables, so a command function cannot tell them from local keys.
 
 use crate::keyspace::store::Store;
-use crate::keyspace::watches::Watch;
+use crate::keyspace::watches::KeyWatch;
 use machine::WallTime;
 use smallvec::SmallVec;
 use state::Slot;
@@ -16,7 +16,7 @@ pub(crate) struct Loan {
     pub(crate) slot: Slot,
     pub(crate) key: SmallVec<[u8; 32]>,
     entries: SmallVec<[(u8, Detached); 1]>,
-    watches: Vec<Watch>,
+    watches: Vec<KeyWatch>,
 }
 
 impl Loan {

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 /// One client's watch of a key in one database.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Watch {
+pub(super) struct KeyWatch {
     client: u64,
     database: u8,
     has_changed: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Watches(BTreeMap<Box<[u8]>, Vec<Watch>>);
+pub(super) struct Watches(BTreeMap<Box<[u8]>, Vec<KeyWatch>>);
 
 impl Watches {
     /// The client must not be watching this key already.
     pub(super) fn add(&mut self, client: u64, database: u8, key: &[u8]) {
-        self.0.entry(key.into()).or_default().push(Watch { client, database, has_changed: false });
+        self.0.entry(key.into()).or_default().push(KeyWatch { client, database, has_changed: false });
     }
 
     /// Ends a watch, and returns whether the key has changed.
@@ -48,17 +48,17 @@ impl Watches {
     }
 
     /// Removes all watches of a key, so that they can travel with its value.
-    pub(super) fn take(&mut self, key: &[u8]) -> Vec<Watch> {
+    pub(super) fn take(&mut self, key: &[u8]) -> Vec<KeyWatch> {
         self.0.remove(key).unwrap_or_default()
     }
 
-    pub(super) fn restore(&mut self, key: &[u8], watches: Vec<Watch>) {
+    pub(super) fn restore(&mut self, key: &[u8], watches: Vec<KeyWatch>) {
         if !watches.is_empty() {
             self.0.insert(key.into(), watches);
         }
     }
 }
 
-fn mark(watches: &mut [Watch], database: u8) {
+fn mark(watches: &mut [KeyWatch], database: u8) {
     watches.iter_mut().for_each(|watch| watch.has_changed |= watch.database == database);
 }

@@ -184,7 +184,7 @@ impl Sequencer {
         if changes > 0 {
             self.groups[(changes.ilog2() as usize).min(LOG_GROUPS - 1)] += 1;
         }
-        if self.state != LogState::Open {
+        if matches!(self.state, LogState::Congested | LogState::Refusing(StorageError::DiskFull)) {
             let is_congested = self.appended_bytes >= CONGESTED_BYTES / 2;
             self.set_state(if is_congested { LogState::Congested } else { LogState::Open }, cx);
         }

@@ -60,7 +60,7 @@ pub struct LimitOptions {
     /// Size of a write-ahead log segment. Each core creates two at its first start
     #[arg(long, env = "RINGWISE_LOG_SEGMENT", default_value = "32mb", value_name = "BYTES", value_parser = segment)]
     pub log_segment: u64,
-    /// Start a snapshot when a core's log has grown, since the last snapshot, by both this size and the size of that
+    /// Start a snapshot when the log has grown, since the last snapshot, by both this size and the size of that
     /// snapshot. The log before the snapshot is then deleted. A smaller value shortens start-up but rewrites all keys
     /// more often; 0 for never
     #[arg(long, env = "RINGWISE_SNAPSHOT_AFTER", default_value = "256mb", value_name = "BYTES", value_parser = bytes)]

@@ -1,0 +1,108 @@
+#!/usr/bin/env python3
+"""Measures the requests per CPU-second of dht beside Redis or Valkey, with redis-benchmark and 50 connections.
+
+    _dht_measure.py target/release/dht PEER [PEER ...]
+
+Each PEER is the path of a redis-server or valkey-server. The servers take turns, and a cell has the median of the rounds,
+divided by that of the better peer. On one core, the server and the client have a CPU each. On all cores, nothing is pinned
+but dht's own threads, so the client shares the CPUs with the server. The machine must be otherwise idle.
+"""
+
+import argparse
+import contextlib
+import os
+import socket
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+KEYS = 100_000
+# These are the requests of redis-benchmark's own tests. Each read follows the write that prepares its data.
+COMMANDS = {
+    "SET": "SET key:__rand_int__ xxx",
+    "GET": "GET key:__rand_int__",
+    "HSET": "HSET myhash element:__rand_int__ xxx",
+    "HGET": "HGET myhash element:__rand_int__",
+    "LPUSH": "LPUSH mylist xxx",
+    "LPOP": "LPOP mylist",
+}
+REQUESTS_BY_DEPTH = {16: 600_000, 1: 50_000}
+# For each set-up: whether the server has one core, and whether it writes a log.
+SETUPS = {"one core": (True, False), "one core with a log": (True, True), "all cores": (False, False)}
+CPUS = sorted(os.sched_getaffinity(0))
+
+
+def pinned(cpu: int, is_pinned: bool) -> list[str]:
+    return ["taskset", "-c", str(cpu)] if is_pinned else []
+
+
+@contextlib.contextmanager
+def server(program: str, is_dht: bool, has_one_core: bool, has_log: bool) -> Iterator[tuple[int, int]]:
+    """Runs a server, and yields its process id and its port."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    with tempfile.TemporaryDirectory() as data:
+        if is_dht:
+            options = ["serve", "--core-port", "0", "--frame-port", "0", "--metrics-port", "0"]
+            options += ["--data", data] if has_log else []
+        else:
+            options = ["--save", "", "--dir", data, "--appendonly", "yes" if has_log else "no"]
+        command = [*pinned(CPUS[0], has_one_core), program, *options, "--port", str(port)]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+            try:
+                while (
+                    subprocess.run(["redis-cli", "-p", str(port), "ping"], check=False, capture_output=True).stdout
+                    != b"PONG\n"
+                ):
+                    if process.poll() is not None:
+                        raise SystemExit(f"{program} did not start")
+                    time.sleep(0.05)
+                yield process.pid, port
+            finally:
+                process.kill()
+
+
+def cpu_seconds(pid: int) -> float:
+    return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
+
+
+def measure(pid: int, port: int, has_one_core: bool, request: str, depth: int) -> float:
+    count = REQUESTS_BY_DEPTH[depth]
+    options = ["-p", str(port), "-c", "50", "-P", str(depth), "-n", str(count), "-r", str(KEYS), "-q"]
+    before = cpu_seconds(pid)
+    command = [*pinned(CPUS[-1], has_one_core), "redis-benchmark", *options, *request.split()]
+    subprocess.run(command, check=True, capture_output=True)
+    return count / (cpu_seconds(pid) - before)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("dht")
+    parser.add_argument("peers", nargs="+")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--setup", choices=SETUPS, action="append", help="measure only this set-up")
+    arguments = parser.parse_args()
+    print("| set-up | depth | " + " | ".join(COMMANDS) + " |\n|---|--:|" + "--:|" * len(COMMANDS))
+    for setup in arguments.setup or SETUPS:
+        has_one_core, has_log = SETUPS[setup]
+        rates: dict[tuple[str, int, str], list[float]] = {}
+        for program in [arguments.dht, *arguments.peers] * arguments.rounds:
+            with server(program, program == arguments.dht, has_one_core, has_log) as (pid, port):
+                for depth in REQUESTS_BY_DEPTH:
+                    for name, request in COMMANDS.items():
+                        rate = measure(pid, port, has_one_core, request, depth)
+                        rates.setdefault((program, depth, name), []).append(rate)
+        medians = {cell: statistics.median(values) for cell, values in rates.items()}
+        for depth in sorted(REQUESTS_BY_DEPTH):
+            cells = []
+            for name in COMMANDS:
+                ours = medians[arguments.dht, depth, name]
+                best = max(medians[peer, depth, name] for peer in arguments.peers)
+                cells.append(f"{ours / best:.2f} ({ours / 1000:,.0f}k)")
+            print(f"| {setup} | {depth} | " + " | ".join(cells) + " |", flush=True)
+
+
+main()
