@@ -21,6 +21,7 @@ mod metrics;
 mod released;
 mod run;
 mod stall_detector;
+mod stand_in;
 pub mod supervisor;
 mod timers;
 mod turn;
@@ -38,7 +39,8 @@ pub use listeners::ListenAddresses;
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]
 pub use released::*;
-pub use run::run;
+pub use run::{run, run_with_stand_in};
+pub use stand_in::StandIn;
 pub use supervisor::ProcessSupervisor;
 pub use wal::WalOptions;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};

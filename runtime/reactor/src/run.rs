@@ -20,6 +20,7 @@ use crate::lifecycle::signals;
 use crate::listeners::{ListenAddresses, Listeners};
 use crate::metrics::{Collections, Counters};
 use crate::stall_detector::{StallDetector, StallWarnings};
+use crate::stand_in::{self, EarlyConnection, Recovery, StandIn};
 use crate::supervisor::SupervisorClient;
 use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
@@ -28,10 +29,12 @@ use crate::wal::WalOptions;
 use crate::wal::generations::Generations;
 use crate::wal::storage::Storage;
 use flume::{Receiver, Sender};
-use machine::{CoreId, Seed, Service, ShardInfo, Timers};
+use machine::{CoreId, Recovered, Seed, Service, ShardInfo, Timers};
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -51,6 +54,7 @@ struct CoreStart<C> {
     wal_options: WalOptions,
     blob_store: BlobStore,
     generations: Option<Arc<Generations>>,
+    recovery: Arc<Recovery>,
     listen: ListenAddresses,
     cluster: Option<ClusterConfig>,
     supervisor: Option<SupervisorClient>,
@@ -72,7 +76,42 @@ where
     S: Service + Send,
     S::Config: Clone + Send,
 {
-    let mut config = config.into();
+    run_cores(config.into(), |_, _| Vec::new())
+}
+
+/// Like [`run()`], but `stand_in` answers the clients of `addresses` while the cores recover their data, unless that is
+/// quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the service must listen at them in `on_ready`.
+///
+/// # Errors
+/// As [`run()`].
+pub fn run_with_stand_in<S>(
+    config: RuntimeConfig<S::Config>,
+    addresses: &[SocketAddr],
+    mut stand_in: impl StandIn,
+) -> Result<Vec<S>, ExitError>
+where
+    S: Service + Send,
+    S::Config: Clone + Send,
+{
+    if config.data.is_none() {
+        return run(config);
+    }
+    let listeners = config.listen.listen_early(addresses, config.limits.keepalive)?;
+    run_cores(config, move |recovery, is_interrupted| {
+        stand_in::serve(&mut stand_in, &listeners, recovery, is_interrupted)
+    })
+}
+
+/// `during_recovery` runs on the main thread once the cores have begun. It must return when its second argument returns
+/// true, because a signal or a report then waits for the main thread.
+fn run_cores<S>(
+    mut config: RuntimeConfig<S::Config>,
+    during_recovery: impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection>,
+) -> Result<Vec<S>, ExitError>
+where
+    S: Service + Send,
+    S::Config: Clone + Send,
+{
     let (cpus, is_pinned) = config.chosen_cores()?;
     let signals = signals::block(config.reload.is_some(), config.hot_upgrade)?;
     descriptor_table::reserve();
@@ -92,6 +131,7 @@ where
         .map_err(|error| ExitError::machine(format!("no descriptor left for a core's eventfd: {error}")))?;
     config.metrics.attach(&cores);
     let stall_warnings = StallWarnings::new(config.warn);
+    let recovery = Arc::new(Recovery::default());
     let mut work = Vec::new();
     let mut configs = Vec::new();
     for (index, inbox) in inboxes.into_iter().enumerate() {
@@ -114,6 +154,7 @@ where
             wal_options: config.wal_options.clone(),
             blob_store: BlobStore::new(config.data.clone(), core, cores.clone()),
             generations: generations.clone(),
+            recovery: recovery.clone(),
             listen: config.listen.clone(),
             cluster: config.cluster.clone(),
             supervisor: config.supervisor.as_mut().map(|supervisor| supervisor.client(core)),
@@ -127,6 +168,7 @@ where
     }
     drop(reports);
     let threads = core_threads.start(work);
+    let early_connections = during_recovery(&recovery, &|| !signals.is_empty() || !reported.is_empty());
     let main_thread = MainThread {
         config: &mut config,
         cores: &cores,
@@ -134,6 +176,7 @@ where
         signals,
         generations: generations.as_deref(),
         configs,
+        early_connections,
     };
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
@@ -210,7 +253,13 @@ async fn serve<S: Service>(
     let mut service = S::start(&start.config, &mut cx);
     if let Some(generations) = &start.generations {
         let (name, version) = (start.name, start.log_version);
-        let mut on_recovered = |recovered: machine::Recovered<'_>| service.on_recover(recovered);
+        let mut on_recovered = |recovered: Recovered<'_>| {
+            if shard.core.0 == 0 {
+                let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
+                start.recovery.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+            }
+            service.on_recover(recovered);
+        };
         let opened = generations.open_log(shard, name, version, &start.wal_options, &mut on_recovered);
         let (log, found) = opened?;
         if found.is_torn {
@@ -229,6 +278,7 @@ async fn serve<S: Service>(
         service.on_import_state(*core, state);
     }
     let mut core = Core::new(service, cx, buffers, (commands, start.configs), start.reports);
+    start.recovery.finish();
     core.start();
     sleep::run(&mut core, start.spin).await;
     core.flush_on_exit();

@@ -5,6 +5,7 @@ pub mod client;
 pub mod exchange;
 pub mod limits;
 mod listeners;
+mod loading;
 pub mod nodes_file;
 mod redis_options;
 pub mod static_nodes;
@@ -20,6 +21,7 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 use limits::LimitOptions;
 pub(crate) use listeners::FRAME_PORT;
 use listeners::PortOptions;
+use loading::Loading;
 use reactor::log::Keeping;
 use reactor::{ExitError, RecoveryScope};
 use redis_options::RedisOptions;
@@ -195,6 +197,8 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
         terminate: Some(reactor::terminate),
         warn: Some(|sentence| logs::say(Level::Warn, sentence)),
     };
+    let loading = Loading::new(&config);
+    let resp_addresses = [&[listeners.resp], &config.core_ports[..]].concat();
     let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
     plan.cores = cores;
@@ -212,7 +216,7 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
             client::start_in_server(frame, this, credentials);
         }
     });
-    reactor::run::<Dht>(plan)?;
+    reactor::run_with_stand_in::<Dht>(plan, &resp_addresses, loading)?;
     logs::say(Level::Info, "drained");
     Ok(())
 }

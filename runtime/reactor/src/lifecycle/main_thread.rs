@@ -8,6 +8,7 @@ use crate::config::RuntimeConfig;
 use crate::cores::channels::CoreHandles;
 use crate::hot_upgrade::child::{Progress, UpgradeChild};
 use crate::metrics::collector::collect;
+use crate::stand_in::EarlyConnection;
 use crate::timers::clock;
 use crate::wal::generations::Generations;
 use flume::{Receiver, Sender};
@@ -37,6 +38,8 @@ pub(crate) struct MainThread<'a, C> {
     pub(crate) generations: Option<&'a Generations>,
     /// To each core.
     pub(crate) configs: Vec<Sender<C>>,
+    /// The cores get these when all of them have started.
+    pub(crate) early_connections: Vec<EarlyConnection>,
 }
 
 #[derive(Default)]
@@ -153,6 +156,7 @@ impl<C: Clone> MainThread<'_, C> {
             CoreReport::Started => {
                 state.started += 1;
                 if state.started == self.cores.len() {
+                    self.hand_over_early_connections();
                     std::mem::replace(&mut self.config.on_ready, Box::new(|| {}))();
                     if let Some(handover) = self.config.handover.take() {
                         handover.report_serving();
@@ -185,6 +189,16 @@ impl<C: Clone> MainThread<'_, C> {
             CoreReport::Ended => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
+    }
+
+    /// Distributes the connections among the cores that listen at their addresses.
+    fn hand_over_early_connections(&mut self) {
+        for (index, (at, fd)) in self.early_connections.drain(..).enumerate() {
+            let mut cores = (0..self.cores.len()).map(|offset| (index + offset) % self.cores.len());
+            if let Some(core) = cores.find(|core| self.config.listen.has_joined(at, *core)) {
+                self.cores.command(CoreId(core as u16), CoreCommand::Accepted(at, fd));
+            }
+        }
     }
 
     fn handle_upgrade(&mut self, progress: Progress, state: &mut State) {

@@ -52,6 +52,8 @@ struct Reserved {
     /// Sockets of the program before this one: how many there were, and those that no core has taken yet, by number.
     inherited: usize,
     untaken: Vec<(usize, Socket)>,
+    /// A socket that listens before any core does. The first core that joins takes it.
+    early: Option<Socket>,
     /// Duplicates of all that cores listen on, for a program that takes over.
     listening: Vec<Socket>,
 }
@@ -120,6 +122,33 @@ impl ListenAddresses {
         let socket = retry_while_in_use(|| UnixSocket::listen(path, mode));
         self.unix().insert(at, (socket.map_err(|error| unix_refusal(path, &error))?, SharedBy::no_cores()));
         Ok(())
+    }
+
+    /// Listens at reserved addresses before the cores do, and returns duplicates of their TCP and Unix sockets. The cores
+    /// use the same sockets later. An address with inherited sockets is skipped, because the earlier program serves it.
+    pub(crate) fn listen_early(
+        &self,
+        addresses: &[SocketAddr],
+        keepalive: Duration,
+    ) -> Result<Vec<(SocketAddr, Socket)>, ExitError> {
+        let mut sockets = Vec::new();
+        for &at in addresses {
+            let refused = |error| refusal(at, &error);
+            if let Some(address) = self.reserved().get_mut(&at).filter(|address| address.inherited == 0) {
+                let socket = address.early.insert(listen_shared(at, keepalive).map_err(refused)?);
+                sockets.push((at, socket.try_clone().map_err(refused)?));
+            }
+            if let Some((unix, _)) = self.unix().get(&at) {
+                sockets.push((at, unix.socket.try_clone().map_err(refused)?));
+            }
+        }
+        Ok(sockets)
+    }
+
+    /// Returns whether a core accepts connections at an address.
+    pub(crate) fn has_joined(&self, at: SocketAddr, core: usize) -> bool {
+        let has_tcp = self.reserved().get(&at).is_some_and(|address| address.shared_by.has(core));
+        has_tcp || self.unix().get(&at).is_some_and(|(_, shared_by)| shared_by.has(core))
     }
 
     fn unix(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>> {
@@ -223,6 +252,7 @@ impl Reserved {
             shared_by: SharedBy::no_cores(),
             inherited: untaken.len(),
             untaken,
+            early: None,
             listening: Vec::new(),
         }
     }
@@ -243,7 +273,7 @@ impl Reserved {
                 return Ok(mine);
             }
         }
-        Ok(vec![listen_shared(at, keepalive)?])
+        Ok(vec![self.early.take().map_or_else(|| listen_shared(at, keepalive), Ok)?])
     }
 }
 

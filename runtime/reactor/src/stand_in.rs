@@ -1,0 +1,144 @@
+//! Answers clients on the main thread while the cores recover their logs, which can take minutes.
+//!
+//! No connection may be refused or lost when the cores take over. So the main thread accepts from listening sockets
+//! that the cores later use themselves, and connections that wait in those sockets stay there.
+
+use socket2::Socket;
+use std::collections::VecDeque;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Clients wait this long for the service itself, so a quick start never involves the stand-in.
+const QUICK_START: Duration = Duration::from_millis(100);
+
+/// The longest wait for a socket, and so the longest delay that the stand-in adds to the start.
+const POLL_MS: u8 = 2;
+
+/// The most connections at once, which leaves descriptors for the recovery. One more closes the oldest.
+const CLIENTS_MAX: usize = 512;
+
+/// The most bytes of an incomplete request. A connection with more is closed.
+const INPUT_MAX: usize = 1024 * 1024;
+
+/// Bytes that are read from a connection at once.
+const READ_SIZE: usize = 16 * 1024;
+
+/// Answers clients in place of a service that is recovering its data. See [`run_with_stand_in`](crate::run_with_stand_in).
+pub trait StandIn {
+    /// The state of one connection.
+    type Session: Default;
+
+    /// Called every few milliseconds, with the time since the start and the bytes of stored data that have been read.
+    fn on_progress(&mut self, elapsed: Duration, bytes: u64);
+
+    /// Removes the complete requests from `input`, and appends their replies to `output`. Returns false to close the
+    /// connection. It is also closed if its socket has no room for the replies.
+    fn on_bytes(&self, session: &mut Self::Session, input: &mut Vec<u8>, output: &mut Vec<u8>) -> bool;
+
+    /// Returns whether the service can treat the connection as a new one when the recovery ends. If not, the connection
+    /// is closed then.
+    fn can_hand_over(&self, session: &Self::Session) -> bool;
+}
+
+/// The state of the recovery, which the cores share with the main thread.
+#[derive(Default)]
+pub(crate) struct Recovery {
+    /// The bytes that core 0 has read.
+    pub(crate) bytes: AtomicU64,
+    /// A core sets this before it accepts. The stand-in holds the lock while it accepts, so no core can take a
+    /// connection that the stand-in has seen, and `accept` never blocks.
+    is_over: Mutex<bool>,
+}
+
+impl Recovery {
+    pub(crate) fn finish(&self) {
+        *self.is_over() = true;
+    }
+
+    fn is_over(&self) -> MutexGuard<'_, bool> {
+        self.is_over.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A connection that the stand-in accepted, and the address of its listener.
+pub(crate) type EarlyConnection = (SocketAddr, OwnedFd);
+
+struct Client<S> {
+    at: SocketAddr,
+    socket: Socket,
+    input: Vec<u8>,
+    session: S,
+}
+
+/// Serves the connections of `listeners`, which are from `ListenAddresses::listen_early`, until the recovery is over or
+/// `is_interrupted`. Returns the connections that the service can take over.
+pub(crate) fn serve<T: StandIn>(
+    stand_in: &mut T,
+    listeners: &[(SocketAddr, Socket)],
+    recovery: &Recovery,
+    is_interrupted: &dyn Fn() -> bool,
+) -> Vec<EarlyConnection> {
+    let started_at = Instant::now();
+    let mut clients: VecDeque<Client<T::Session>> = VecDeque::new();
+    while !*recovery.is_over() && !is_interrupted() {
+        let bytes = recovery.bytes.load(Ordering::Relaxed);
+        if bytes == 0 || started_at.elapsed() < QUICK_START {
+            std::thread::sleep(Duration::from_millis(POLL_MS.into()));
+            continue;
+        }
+        stand_in.on_progress(started_at.elapsed(), bytes);
+        let sockets = clients.iter().map(|client| &client.socket);
+        let sockets = sockets.chain(listeners.iter().map(|(_, socket)| socket));
+        let mut readable = wait_readable(sockets).into_iter();
+        let is_over = recovery.is_over();
+        if *is_over {
+            break;
+        }
+        clients.retain_mut(|client| readable.next() == Some(false) || client.answer(stand_in));
+        for ((at, listener), is_readable) in listeners.iter().zip(readable) {
+            if is_readable
+                && let Ok((socket, _)) = listener.accept()
+                && socket.set_nonblocking(true).is_ok()
+            {
+                if clients.len() == CLIENTS_MAX {
+                    clients.pop_front();
+                }
+                clients.push_back(Client { at: *at, socket, input: Vec::new(), session: Default::default() });
+            }
+        }
+    }
+    clients.retain(|client| {
+        client.input.is_empty()
+            && stand_in.can_hand_over(&client.session)
+            && client.socket.set_nonblocking(false).is_ok()
+    });
+    clients.into_iter().map(|client| (client.at, client.socket.into())).collect()
+}
+
+impl<S> Client<S> {
+    /// Answers the requests that have arrived. Returns whether the connection stays open.
+    fn answer(&mut self, stand_in: &impl StandIn<Session = S>) -> bool {
+        let mut buffer = [0; READ_SIZE];
+        match self.socket.read(&mut buffer) {
+            Ok(0) => return false,
+            Ok(count) => self.input.extend_from_slice(&buffer[..count]),
+            Err(error) => return error.kind() == ErrorKind::WouldBlock,
+        }
+        let mut output = Vec::new();
+        let stays_open = stand_in.on_bytes(&mut self.session, &mut self.input, &mut output);
+        self.socket.write_all(&output).is_ok() && stays_open && self.input.len() <= INPUT_MAX
+    }
+}
+
+/// Waits up to [`POLL_MS`], and returns for each socket whether it is readable or has failed.
+fn wait_readable<'a>(sockets: impl Iterator<Item = &'a Socket>) -> Vec<bool> {
+    let entry = |socket: &Socket| libc::pollfd { fd: socket.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    let mut entries: Vec<_> = sockets.map(entry).collect();
+    // SAFETY: the pointer and the length describe `entries`. After an error, no socket counts as readable.
+    unsafe { libc::poll(entries.as_mut_ptr(), entries.len() as libc::nfds_t, POLL_MS.into()) };
+    entries.iter().map(|entry| entry.revents != 0).collect()
+}

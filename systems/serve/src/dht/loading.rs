@@ -1,0 +1,217 @@
+//! Answers Redis clients and logs the progress while `dht serve` loads its data directory.
+//!
+//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and the others
+//! fail with `LOADING`. The server does not learn of a connection's user, protocol, database or transaction, so a
+//! connection that has set one of these is closed when the data is loaded, and its client reconnects.
+
+use crate::logs::{self, Level};
+use dht::Config;
+use dht::auth::Users;
+use reactor::StandIn;
+use std::time::Duration;
+use wire::Outcome;
+use wire::resp::{Limits, Reader, Version, Writer, integer};
+
+/// The time between two lines of progress in the log.
+const LOG_EVERY: Duration = Duration::from_secs(3);
+
+/// The longest request that is parsed, in bytes. A longer one gets `LOADING`, and its connection is closed.
+const REQUEST_MAX: usize = 512 * 1024;
+
+/// The version that the server reports once it is ready.
+const REDIS_VERSION: &str = "7.4.0";
+
+/// Some libraries recognize this error by its whole text.
+const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+const NOAUTH: &str = "NOAUTH Authentication required.";
+
+pub(super) struct Loading {
+    users: Users,
+    databases: i64,
+    loaded_bytes: u64,
+    /// The time since the start at which the next line of progress is due.
+    log_at: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Session {
+    version: Version,
+    is_authenticated: bool,
+    /// Whether the client may have chosen a database or a name, or begun a transaction.
+    has_state: bool,
+}
+
+impl Loading {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            users: config.users.clone(),
+            databases: if config.nodes.is_empty() { config.limits.databases.into() } else { 1 },
+            loaded_bytes: 0,
+            log_at: Duration::ZERO,
+        }
+    }
+
+    /// Writes the reply to a command, or returns its error. `name` is in upper case.
+    fn execute(
+        &self,
+        session: &mut Session,
+        name: &[u8],
+        arguments: &[&[u8]],
+        output: &mut Vec<u8>,
+    ) -> Result<(), &'static str> {
+        let mut writer = Writer::new(output, session.version);
+        match (name, arguments) {
+            (b"HELLO", _) => return self.hello(session, arguments, output),
+            (b"AUTH", [password]) if !self.users.is_open() => {
+                self.authenticate(session, b"default", password)?;
+            }
+            (b"AUTH", [user, password]) => self.authenticate(session, user, password)?,
+            (b"QUIT", _) => {}
+            _ if !self.is_allowed(session) => return Err(NOAUTH),
+            (b"SELECT", [number]) => {
+                let number = integer(number).filter(|number| (0..self.databases).contains(number));
+                session.has_state |= number.ok_or("ERR DB index is out of range")? != 0;
+            }
+            (b"CLIENT", [action, _, _]) if action.eq_ignore_ascii_case(b"SETINFO") => {}
+            (b"CLIENT", [action, _]) if action.eq_ignore_ascii_case(b"SETNAME") => session.has_state = true,
+            // The commands after these must not run outside their transaction, even if loading ends meanwhile.
+            (b"MULTI" | b"WATCH", _) => {
+                session.has_state = true;
+                return Err(LOADING);
+            }
+            (b"INFO", _) => {
+                writer.verbatim(*b"txt", self.info().as_bytes());
+                return Ok(());
+            }
+            _ => return Err(LOADING),
+        }
+        writer.ok();
+        Ok(())
+    }
+
+    fn is_allowed(&self, session: &Session) -> bool {
+        session.is_authenticated || self.users.is_open()
+    }
+
+    /// Passwords are verified only by the server, so a client that needs one must try again.
+    fn authenticate(&self, session: &mut Session, user: &[u8], _password: &[u8]) -> Result<(), &'static str> {
+        if !(self.users.is_open() && user == b"default") {
+            return Err(LOADING);
+        }
+        session.is_authenticated = true;
+        Ok(())
+    }
+
+    fn hello(
+        &self,
+        session: &mut Session,
+        arguments: &[&[u8]],
+        output: &mut Vec<u8>,
+    ) -> Result<(), &'static str> {
+        let (version, mut options) = match arguments {
+            [] => (session.version, arguments),
+            [b"2", options @ ..] => (Version::Two, options),
+            [b"3", options @ ..] => (Version::Three, options),
+            _ => return Err("NOPROTO unsupported protocol version"),
+        };
+        loop {
+            options = match options {
+                [] => break,
+                [option, user, password, rest @ ..] if option.eq_ignore_ascii_case(b"AUTH") => {
+                    self.authenticate(session, user, password)?;
+                    rest
+                }
+                [option, _, rest @ ..] if option.eq_ignore_ascii_case(b"SETNAME") => {
+                    session.has_state = true;
+                    rest
+                }
+                _ => return Err("ERR Syntax error in HELLO option"),
+            };
+        }
+        if !self.is_allowed(session) {
+            return Err(NOAUTH);
+        }
+        session.version = version;
+        write_hello(&mut Writer::new(output, version));
+        Ok(())
+    }
+
+    fn info(&self) -> String {
+        format!(
+            "# Server\r\nredis_version:{REDIS_VERSION}\r\n\r\n\
+             # Persistence\r\nloading:1\r\nasync_loading:0\r\nloading_loaded_bytes:{}\r\n\r\n\
+             # Replication\r\nrole:master\r\n",
+            self.loaded_bytes
+        )
+    }
+}
+
+fn write_hello(writer: &mut Writer<'_>) {
+    let texts = [("server", "redis"), ("version", REDIS_VERSION), ("mode", "standalone"), ("role", "master")];
+    let numbers = [("proto", if writer.version() == Version::Three { 3 } else { 2 }), ("id", 0)];
+    let write_texts = |writer: &mut Writer<'_>, pairs: &[(&str, &str)]| {
+        for (name, text) in pairs {
+            writer.bulk(name.as_bytes());
+            writer.bulk(text.as_bytes());
+        }
+    };
+    // Some libraries read the fields by their position.
+    writer.map(texts.len() + numbers.len() + 1);
+    write_texts(writer, &texts[..2]);
+    for (name, number) in numbers {
+        writer.bulk(name.as_bytes());
+        writer.integer(number);
+    }
+    write_texts(writer, &texts[2..]);
+    writer.bulk(b"modules");
+    writer.array(0);
+}
+
+impl StandIn for Loading {
+    type Session = Session;
+
+    fn on_progress(&mut self, elapsed: Duration, bytes: u64) {
+        self.loaded_bytes = bytes;
+        if elapsed >= self.log_at {
+            self.log_at = elapsed + LOG_EVERY;
+            let (mib, seconds) = (bytes >> 20, elapsed.as_secs());
+            logs::say(Level::Info, &format!("loading the data directory: read {mib} MiB in {seconds} s"));
+        }
+    }
+
+    fn on_bytes(&self, session: &mut Session, input: &mut Vec<u8>, output: &mut Vec<u8>) -> bool {
+        let mut reader = Reader::new(Limits { request_max: REQUEST_MAX, ..Limits::default() });
+        let mut position = 0;
+        loop {
+            let request = match reader.next(&input[position..]) {
+                Outcome::Done { value, used } => {
+                    position += used;
+                    value
+                }
+                Outcome::Partial { .. } => break,
+                Outcome::Fault(_) => {
+                    Writer::new(output, session.version).error(LOADING);
+                    return false;
+                }
+            };
+            let Some(name) = request.get(0).map(<[u8]>::to_ascii_uppercase) else { continue };
+            // The body of an HTTP request, which any web page can send, must never reach the server as commands.
+            if name == b"POST" || name == b"HOST:" {
+                return false;
+            }
+            let arguments: Vec<&[u8]> = request.arguments(1).collect();
+            if let Err(error) = self.execute(session, &name, &arguments, output) {
+                Writer::new(output, session.version).error(error);
+            }
+            if name == b"QUIT" {
+                return false;
+            }
+        }
+        input.drain(..position);
+        true
+    }
+
+    fn can_hand_over(&self, session: &Session) -> bool {
+        !session.has_state && !session.is_authenticated && session.version == Version::Two
+    }
+}
