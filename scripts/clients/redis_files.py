@@ -1,4 +1,4 @@
-"""`dht import` must give the strings that a real server loads from the same files, and report every other key.
+"""`dht import` must give the strings, hashes and lists that a real server loads from the same files, and report the rest.
 
     redis_files.py DHT [SERVER...]     the servers default to the installed redis-server; also try Redis 8 and Valkey 9
 
@@ -23,11 +23,11 @@ SERVERS = sys.argv[2:] or [installed()]
 SEED = int(os.environ.get("SEED", "1"))
 SECONDS_MAX = 120
 DATABASES = range(3)
-GROUPS = 400
+GROUPS = 600
 COMMANDS_PER_GROUP = 15
 # Expiries are either this short, so that they have passed when the keys are compared, or far in the future.
 BRIEF_MS = 300
-KINDS = {b"list": "lists", b"set": "sets", b"zset": "sorted sets", b"hash": "hashes", b"stream": "streams"}
+KINDS = {b"set": "sets", b"zset": "sorted sets", b"stream": "streams"}
 KINDS |= {b"array": "arrays", b"vectorset": "values of modules"}
 
 # A word in lower case stands for a random argument. A server rejects the commands that it does not have. Each BITFIELD
@@ -46,11 +46,23 @@ DEL key key; UNLINK key; PEXPIRE key span; PEXPIRE key span condition; PERSIST k
 COPY key key; COPY key key DB database REPLACE; MOVE key database; SELECT database; RESTORE key span payload REPLACE;
 EVAL redis.call('incr',KEYS[1])redis.call('append',KEYS[2],'0') 2 key key
 """
+LIST_COMMANDS = """
+RPUSH key number number number text; LPUSH key number number; RPUSH key name name name; LPUSHX key number;
+RPUSHX key text; LPOP key; RPOP key 2; LMPOP 2 key key end COUNT 2; LMOVE key key end end; RPOPLPUSH key key;
+LTRIM key index index; LSET key index text; LREM key index number; LREM key index text; LINSERT key side number text;
+SORT key order STORE key; SORT key ALPHA order LIMIT index index STORE key; SORT key BY STORE order STORE key;
+SORT key BY pattern order GET # GET pattern STORE key; SORT key BY pattern ALPHA order STORE key
+"""
+HASH_COMMANDS = """
+HSET key name text name number; HMSET key name number name number; HSETNX key name text; HDEL key name name;
+HINCRBY key name large; HINCRBYFLOAT key name 0.1; HPEXPIRE key span FIELDS 2 name name; HPERSIST key FIELDS 1 name;
+HPEXPIRE key span condition FIELDS 2 name name; HEXPIREAT key 1 FIELDS 1 name; HGETDEL key FIELDS 1 name;
+HSETEX key PX span FIELDS 1 name text; HSETEX key FNX PX span FIELDS 2 name text name number;
+HSETEX key FXX KEEPTTL FIELDS 1 name number; HGETEX key PX span FIELDS 1 name; HGETEX key PERSIST FIELDS 1 name
+"""
 OTHER_COMMANDS = """
-RPUSH key number; LPOP key; LMPOP 1 key LEFT; LMOVE key key LEFT LEFT; LTRIM key 1 0; SORT key BY STORE STORE key;
 SADD key number; SPOP key; SMOVE key key number; SINTERSTORE key key key; ZADD key 1 number; ZPOPMIN key;
-ZUNIONSTORE key 1 key; GEOADD key 1 1 here; GEORADIUS key 1 1 5 KM STORE key; HSET key f text; HDEL key f;
-HPEXPIRE key 99999999 FIELDS 1 f; HSETEX key PX 99999999 FIELDS 1 g text; HGETDEL key FIELDS 1 f; XADD key * f text;
+ZUNIONSTORE key 1 key; GEOADD key 1 1 here; GEORADIUS key 1 1 5 KM STORE key; XADD key * f text;
 XGROUP CREATE key g 0 MKSTREAM; XREADGROUP GROUP g c STREAMS key >; XTRIM key MAXLEN 0; ARSET key 0 text; ARDEL key 0;
 VADD key VALUES 2 1 2 e; VREM key e
 """
@@ -60,7 +72,10 @@ class Workload:
     def __init__(self, seed, payloads):
         self.random = random.Random(seed)
         self.payloads = payloads
-        self.templates = [each.split() for each in ";".join([STRING_COMMANDS] * 2 + [OTHER_COMMANDS]).split(";")]
+        # Each group of keys prefers one type. Otherwise, most commands on collections would find a string.
+        mixes = [[STRING_COMMANDS] * 2, [LIST_COMMANDS] * 12, [HASH_COMMANDS] * 12]
+        mixes = [";".join([*mix, STRING_COMMANDS, LIST_COMMANDS, HASH_COMMANDS, OTHER_COMMANDS]) for mix in mixes]
+        self.templates = [[each.split() for each in mix.split(";")] for mix in mixes]
 
     def argument(self, word, group):
         pick = self.random.choice
@@ -77,6 +92,12 @@ class Workload:
             "operator": lambda: pick(["AND", "OR", "XOR", "DIFF", "DIFF1", "ANDOR", "ONE"]),
             "condition": lambda: pick(["NX", "XX", "GT", "LT"]),
             "database": lambda: pick(DATABASES),
+            "name": lambda: pick("abc"),
+            "index": lambda: pick([-9, -2, -1, 0, 1, 2, 9]),
+            "end": lambda: pick(["LEFT", "RIGHT"]),
+            "side": lambda: pick(["BEFORE", "AFTER"]),
+            "order": lambda: pick(["ASC", "DESC"]),
+            "pattern": lambda: f"{group}:*{pick(['', '->a'])}",
             "payload": lambda: pick(self.payloads),
         }
         return choices[word]() if word in choices else word
@@ -85,7 +106,7 @@ class Workload:
         for group in groups:
             is_transaction = self.random.random() < 0.2
             yield ["MULTI"] if is_transaction else ["SWAPDB", *self.random.choices(DATABASES, k=2)]
-            for template in self.random.choices(self.templates, k=COMMANDS_PER_GROUP):
+            for template in self.random.choices(self.templates[group % len(self.templates)], k=COMMANDS_PER_GROUP):
                 yield [self.argument(word, group) for word in template]
             if is_transaction:
                 yield ["EXEC"]
@@ -104,26 +125,42 @@ def connect(server):
     return wire
 
 
+def ask_each(wire, command, keys, *arguments):
+    return ask_all(wire, [[command, key, *arguments] for key in keys])
+
+
+def read_hashes(wire, keys):
+    """Returns the value and the expiry of each field. A server can still list a hash whose fields have all expired."""
+    hashes = {key: words for key, words in zip(keys, ask_each(wire, "HGETALL", keys)) if words}
+    questions = [["HPEXPIRETIME", key, "FIELDS", len(words) // 2, *words[::2]] for key, words in hashes.items()]
+    for (key, words), expiries in zip(hashes.items(), ask_all(wire, questions)):
+        expiries = [-1] * len(words) if isinstance(expiries, Error) else expiries
+        yield key, dict(zip(words[::2], zip(words[1::2], expiries)))
+
+
 def contents(server):
-    """Returns the strings with their expiry, and the number of keys of each other type."""
-    strings, others = {}, collections.Counter()
+    """Returns the strings, hashes and lists with their expiry, and the number of keys of each other type."""
+    values, others = {}, collections.Counter()
     with connect(server) as wire:
         for database in DATABASES:
             _, keys = ask_all(wire, [["SELECT", database], ["KEYS", "*"]])
-            for key in keys:
-                kind, value, expiry = ask_all(wire, [["TYPE", key], ["GET", key], ["PEXPIRETIME", key]])
-                if kind == b"string":
-                    strings[database, key] = value, expiry
-                else:
-                    others[KINDS[kind]] += 1
-    return strings, others
+            expiries = dict(zip(keys, ask_each(wire, "PEXPIRETIME", keys)))
+            by_type = collections.defaultdict(list)
+            for key, kind in zip(keys, ask_each(wire, "TYPE", keys)):
+                by_type[kind].append(key)
+            strings, lists, hashes = (by_type.pop(kind, []) for kind in (b"string", b"list", b"hash"))
+            found = [*zip(strings, ask_each(wire, "GET", strings)), *zip(lists, ask_each(wire, "LRANGE", lists, 0, -1))]
+            values |= {(database, key): (value, expiries[key]) for key, value in [*found, *read_hashes(wire, hashes)]}
+            others.update({KINDS[kind]: len(keys) for kind, keys in by_type.items()})
+    return values, others
 
 
 def fill(server, seed):
     """Writes to every group of keys before a rewrite of the append-only file, and again after it."""
     with connect(server) as wire:
-        samples = [["SET", "a", "xy" * 99], ["SET", "b", 5], ["RPUSH", "c", 1], *(["DUMP", key] for key in "abc")]
-        workload = Workload(seed, ask_all(wire, samples)[3:])
+        ask_all(wire, [["MSET", "a", "xy" * 99, "b", 5], ["RPUSH", "c", 1, "a"], ["SADD", "d", 1]])
+        ask_all(wire, [["HSET", "e", "a", 1, "b", "xy" * 99], ["HPEXPIRE", "e", 10**9, "FIELDS", 1, "a"]])
+        workload = Workload(seed, ask_all(wire, [["DUMP", key] for key in "abcde"]))
         ask_all(wire, [["FLUSHALL"], *workload.commands(range(GROUPS))])
         assert not isinstance(decoded(wire.ask("BGREWRITEAOF")), Error)
         ask_all(wire, workload.commands(range(GROUPS)))
@@ -146,8 +183,9 @@ def place(server):
 
 def check_import(path, loaded, data=b""):
     """Imports `path` into a new dht, and compares that with the contents that a real server `loaded`."""
-    strings, others = loaded
-    assert len(strings) > GROUPS and others, "the workload must leave keys of several types"
+    values, others = loaded
+    counts = collections.Counter(type(value) for value, _ in values.values())
+    assert others and min(counts[kind] for kind in (bytes, list, dict)) > GROUPS // 4, "every type must have keys"
     with Server() as server:
         status, _, messages = dht("import", path, "--to", place(server), data=data)
         imported, _ = contents(server)
@@ -155,11 +193,12 @@ def check_import(path, loaded, data=b""):
     assert status == 5 and summary.startswith(f"dht: imported {len(imported)} keys, and left out "), messages
     assert ";" not in summary and "does not contain" not in messages, messages
     left_out = collections.Counter({kind: int(count) for count, kind in re.findall(r"(\d+) ([a-z ]+)", summary)})
-    wrong = {key: (value, strings.get(key)) for key, value in imported.items() if value != strings.get(key)}
+    wrong = {key: (value, values.get(key)) for key, value in imported.items() if value != values.get(key)}
     assert not wrong, f"seed {SEED}: {list(wrong.items())[:3]}"
-    unknown = sum(count for kind, count in left_out.items() if kind.startswith("strings"))
-    missing = strings.keys() - imported.keys()
-    assert len(missing) <= unknown <= GROUPS // 50, f"seed {SEED}: {sorted(missing)[:9]}; {summary}"
+    # SORT of a set or a sorted set gives a list whose elements are unknown.
+    unknown = sum(count for kind, count in left_out.items() if kind.startswith(("strings", "lists")))
+    missing = values.keys() - imported.keys()
+    assert len(missing) <= unknown <= GROUPS // 20, f"seed {SEED}: {sorted(missing)[:9]}; {summary}"
     for kind in KINDS.values():
         certain, uncertain = left_out[kind], left_out[f"{kind} that may be empty"]
         assert others[kind] <= certain + uncertain, f"seed {SEED}: {others}; {summary}"
@@ -206,6 +245,7 @@ def test_an_export_is_input_for_redis_cli():
     with Server() as source:
         with connect(source) as wire:
             ask_all(wire, [["SET", "a", b"\r\n\0"], ["SELECT", 2], ["SET", "b", "2", "PXAT", 33333333333333]])
+            ask_all(wire, [["RPUSH", "c", *range(300)], ["HSET", "d", "f", 1], ["PEXPIREAT", "d", 33333333333333]])
         status, export, messages = dht("export", place(source))
         assert status == 0, messages
         for target in [Server(), *map(Redis, SERVERS)]:

@@ -5,6 +5,7 @@ mod kept;
 
 use kept::program::{Program, run};
 use kept::{PROGRAM, Talk, scratch, start};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -57,21 +58,35 @@ fn export(server: &Program) -> Vec<u8> {
     output.stdout
 }
 
-/// Returns the keys of an export as sorted lines: database, key, value and expiry.
+/// Returns the keys of an export as sorted lines: database, key, value and expiry. A list is shown as `[a] [b]`, and a hash
+/// as `field=value@expiry` in the order of its fields' names.
 fn keys_of(mut export: &[u8]) -> Vec<String> {
-    let mut keys = Vec::new();
+    let mut keys: Vec<(String, BTreeMap<String, String>)> = Vec::new();
     let mut database = "0".to_owned();
     while let wire::Outcome::Done { value, used } = dht::export::requests().next(export) {
         let words: Vec<String> = value.arguments(1).map(|word| word.escape_ascii().to_string()).collect();
-        match &value[0] {
-            b"SELECT" => database = words.concat(),
-            b"SET" => keys.push(format!("{database} {}", words.join(" "))),
+        match (&value[0], keys.last_mut()) {
+            (b"SELECT", _) => database = words.concat(),
+            (b"SET" | b"DEL", _) => keys.push((format!("{database} {}", words.join(" ")), BTreeMap::new())),
+            (b"RPUSH", Some((line, _))) => line.extend(words[1..].iter().map(|word| format!(" [{word}]"))),
+            (b"PEXPIREAT", Some((line, _))) => *line += &format!(" PXAT {}", words[1]),
+            (b"HSET", Some((_, fields))) => {
+                fields.extend(words[1..].chunks(2).map(|pair| (pair[0].clone(), pair.join("="))));
+            }
+            (b"HPEXPIREAT", Some((_, fields))) => {
+                for name in &words[4..] {
+                    *fields.get_mut(name).expect("the field was set") += &format!("@{}", words[1]);
+                }
+            }
             _ => {}
         }
         export = &export[used..];
     }
-    keys.sort();
-    keys
+    let lines =
+        keys.into_iter().map(|(line, fields)| fields.values().fold(line, |line, field| line + " " + field));
+    let mut lines: Vec<String> = lines.collect();
+    lines.sort();
+    lines
 }
 
 /// Imports commands into an emptied server, and checks the summary and the resulting keys.
@@ -84,14 +99,14 @@ fn check_replay(server: &Program, commands: &str, summary: &str, keys: &[&str]) 
 }
 
 #[test]
-fn a_snapshot_gives_its_strings_and_reports_everything_else() {
+fn a_snapshot_gives_its_strings_hashes_and_lists_and_reports_everything_else() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
-    let expected = "imported 5 keys, and left out 1 function libraries, 2 hashes, 2 keys of database 20 (ERR DB index is \
-                    out of range), 2 lists, 2 sets, 2 sorted sets, 1 streams";
+    let expected = "imported 9 keys, and left out 1 function libraries, 2 keys of database 20 (ERR DB index is \
+                    out of range), 2 sets, 2 sorted sets, 1 streams";
     check_contains(&import(SNAPSHOT, &server, 5), expected);
     let mut talk = Talk::to(&server);
-    assert_eq!(talk.ask("DBSIZE"), ":4");
+    assert_eq!(talk.ask("DBSIZE"), ":8");
     assert_eq!(talk.text("GET number"), "-70000");
     assert_eq!(talk.text("GET long"), "ab".repeat(500));
     assert_eq!(talk.ask("PEXPIRETIME ends"), ":33333333333333");
@@ -103,13 +118,14 @@ fn a_snapshot_gives_its_strings_and_reports_everything_else() {
 fn directories_of_redis_8_and_valkey_9_import_as_those_servers_load_them() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
-    let both = "1 function libraries, 4 hashes, 1 lists, 3 sets, 2 sorted sets, 1 streams";
+    let both = "1 function libraries, 3 sets, 2 sorted sets, 1 streams";
     for (name, left_out) in
         [("redis-8", format!("2 arrays, {both}, 1 values of modules")), ("valkey-9", both.to_owned())]
     {
         let directory = Path::new(FIXTURES).join(name);
         let expected = keys_of(&fs::read(directory.with_extension("resp")).expect("it is committed"));
         assert!(expected.contains(&"0 renamed renewed PXAT 33333333333333".to_owned()));
+        assert!(expected.contains(&"0 copied-hash a=1@33333333333333 b=2 c=3".to_owned()));
         for part in ["", "appendonly.aof.manifest", "appendonly.aof.2.incr.aof"] {
             assert_eq!(Talk::to(&server).ask("FLUSHALL"), "+OK");
             let messages = import_path(&directory.join(part), &[], &server, 5);
@@ -137,6 +153,10 @@ fn invalid_input_changes_no_key() {
         ([many.clone(), requests("MULTI; SET b 1")].concat(), "has no EXEC"),
         ([many.clone(), requests("EVAL script 0")].concat(), "cannot replay EVAL at byte 27000"),
         ([many.clone(), requests("SET a 1 NEWOPTION")].concat(), "cannot replay SET"),
+        ([many.clone(), requests("HSETEX h FIELDS 2 a 1")].concat(), "cannot replay HSETEX"),
+        ([many.clone(), requests("RPUSH l a; LINSERT l BESIDE a b")].concat(), "cannot replay LINSERT"),
+        (b"REDIS0003\0\x01a\x011\x0a\x01l\x03xyz\xff".to_vec(), "Ziplist is damaged"),
+        (b"REDIS0003\x04\x01h\x02\x01f\x01v\x01f\x01w\xff".to_vec(), "the same field twice"),
     ] {
         let messages = import(&bytes, &server, 5);
         check_contains(&messages, expected);
@@ -216,7 +236,7 @@ fn commands_may_follow_a_snapshot_and_stay_in_their_database() {
         "SET count 1; MULTI; INCR count; EXEC; SELECT 20; SET plain wrong; SELECT 3; APPEND three 3",
     );
     let messages = import(&[SNAPSHOT, &rest].concat(), &server, 5);
-    check_contains(&messages, "imported 6 keys");
+    check_contains(&messages, "imported 10 keys");
     check_contains(&messages, "3 keys of database 20");
     let mut talk = Talk::to(&server);
     assert_eq!((talk.text("GET count"), talk.text("GET plain")), ("2".into(), "value".into()));
@@ -251,18 +271,103 @@ fn values_that_cannot_be_imported_are_reported() {
     let check = |commands: &str, left_out: &str| {
         check_replay(&server, commands, &format!("imported 0 keys, and left out {left_out}"), &[]);
     };
-    check("SET a 1; HSET b f 1; RENAME b a", "1 hashes");
+    check("HSET a f 1; ZADD b 1 m; RENAME b a", "1 sorted sets");
+    check("HSET a f 1; HINCRBYFLOAT a f 0.1; HSET a g 1", "1 hashes with unknown fields");
+    check(
+        "SADD s 1 2; SORT s STORE a; DEL s; RPUSH b 1; LMOVE a b LEFT LEFT; DEL a",
+        "1 lists with unknown elements",
+    );
+    check(&format!("RPUSH a 1 {}", "x".repeat(1025)), "1 lists with an element that is too long");
     check("SET a 1; SADD b 1; SINTERSTORE a b", "1 sets, 1 sets that may be empty");
-    check("RPUSH a 1; PEXPIREAT a 1000; LPOP a; RPUSH a 2", "1 lists");
-    check("RPUSH a 1; PEXPIREAT a 1000; LPOP a; SET a 1.5 KEEPTTL", "1 strings whose expiry is unknown");
+    check("SADD a 1; PEXPIREAT a 1000; SREM a 1; SADD a 2", "1 sets");
+    check("SADD a 1; PEXPIREAT a 1000; SREM a 1; SET a 1.5 KEEPTTL", "1 strings whose expiry is unknown");
     check("PFADD a x; COPY a b; APPEND b x", "2 HyperLogLogs");
     check("SET a 1; SETRANGE a 1024 x", "1 strings that are too long");
     check(
         "SET a 1; JSON.SET b $ 1; RENAME b a",
         "1 commands of modules, 1 values of modules that may be empty",
     );
-    check_replay(&server, "RPUSH a 1; LPOP a; INCR a", "imported 1 keys", &["0 a 1"]);
+    check_replay(&server, "SADD a 1; SREM a 1; INCR a", "imported 1 keys", &["0 a 1"]);
     check_replay(&server, "SET a x; INCR a", "imported 1 keys; 1 commands of the input failed", &["0 a x"]);
+}
+
+#[test]
+fn commands_that_servers_log_in_another_form_are_replayed() {
+    let scratch = scratch();
+    let server = start(scratch.path(), &[]);
+    let check = |commands: &str, keys: &[&str]| {
+        check_replay(&server, commands, &format!("imported {} keys", keys.len()), keys);
+    };
+    check("RPUSH a 1 2 3 4 5; BLPOP none a 0; BRPOP a 0; BLMPOP 0 2 none a LEFT COUNT 2", &["0 a [4]"]);
+    check("RPUSH a 1 2 3; BRPOPLPUSH a b 0; BLMOVE a b LEFT RIGHT 0; LMPOP 1 a RIGHT", &["0 b [3] [1]"]);
+    check(
+        "HSET h a 1 b 2; HEXPIREAT h 33333333333 FIELDS 1 a; HPEXPIRE h -1 FIELDS 1 b",
+        &["0 h a=1@33333333333000"],
+    );
+    check(
+        "HSETEX h PXAT 1000 FIELDS 2 a 1 b 2; HGETEX h PERSIST FIELDS 1 a; HSETEX h NX FIELDS 1 c 3",
+        &["0 h a=1"],
+    );
+    check("HSETEX h XX FIELDS 1 a 1; HSETEX h FXX FIELDS 1 a 1", &[]);
+}
+
+#[test]
+fn collections_replace_the_keys_of_the_server_from_every_kind_of_export() {
+    let (scratch, other) = (scratch(), scratch());
+    let source = start(scratch.path(), &[]);
+    let elements: String = (0..3000).map(|number| format!(" {number}")).collect();
+    let commands = format!(
+        "RPUSH list{elements}; HSET hash{elements}; HPEXPIREAT hash 33333333333333 FIELDS 2 0 2998; \
+         PEXPIREAT list 44444444444444; SELECT 2; RPUSH short a; SET string 1"
+    );
+    import(&requests(&commands), &source, 0);
+    let list: String = (0..3000).map(|number| format!(" [{number}]")).collect();
+    let asked = export(&source);
+    let expected = keys_of(&asked);
+    assert_eq!(expected[0].matches('=').count(), 1500);
+    assert!(expected[0].contains(" 2998=2999@33333333333333 "));
+    assert_eq!(expected[1..], [&*format!("0 list{list} PXAT 44444444444444"), "2 short [a]", "2 string 1"]);
+    let mut talk = Talk::to(&source);
+    assert_eq!([talk.ask("RPUSH brief a"), talk.ask("PEXPIRE brief 1")], [":1", ":1"]);
+    assert_eq!(source.end(), Some(0));
+    let read = run(PROGRAM, &["export", scratch.path().to_str().expect("it is text")]);
+    check_contains(&String::from_utf8_lossy(&read.stderr), "exported 4 keys");
+
+    let target = start(other.path(), &[]);
+    for file in [asked, read.stdout] {
+        import(
+            &requests("RPUSH list old; SET hash old; SELECT 2; HSET short a 1; PEXPIRE short 99999"),
+            &target,
+            0,
+        );
+        check_contains(&import(&file, &target, 0), "imported 4 keys");
+        assert_eq!(keys_of(&export(&target)), expected);
+    }
+}
+
+#[test]
+fn a_truncated_export_gives_no_part_of_a_collection() {
+    let scratch = scratch();
+    let server = start(scratch.path(), &[]);
+    let mut begin = Vec::new();
+    wire::resp::write_request(&mut begin, &[b"ECHO", b"dht export: begin"]);
+    import(&requests("RPUSH b old"), &server, 0);
+    let cut = [begin, requests("DEL a; RPUSH a 1; RPUSH a 2; DEL b; RPUSH b 1")].concat();
+    check_contains(&import_with(&cut, &["--allow-truncated"], &server, 0), "imported 1 keys");
+    assert_eq!(keys_of(&export(&server)), ["0 a [1] [2]", "0 b [old]"]);
+}
+
+#[test]
+fn a_refused_collection_is_never_left_incomplete() {
+    let scratch = scratch();
+    let server = start(scratch.path(), &["--durability", "memory", "--max-memory", "4mb"]);
+    let large = format!("RPUSH large{}", format!(" {}", "x".repeat(10_000)).repeat(1000));
+    check_contains(&import(&requests(&large), &server, 5), "the server refused 1");
+    assert!(keys_of(&export(&server)).is_empty());
+    import(&requests("RPUSH small old"), &server, 0);
+    assert_eq!(Talk::to(&server).ask("CONFIG SET maxmemory 1"), "+OK");
+    check_contains(&import(&requests("RPUSH small new"), &server, 5), "OOM");
+    assert_eq!(keys_of(&export(&server)), ["0 small [old]"]);
 }
 
 #[test]

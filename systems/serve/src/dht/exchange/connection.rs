@@ -79,10 +79,10 @@ impl Connection {
 
     /// Queues the requests that `write` produces. The caller must bound the number of replies that it has not received,
     /// because the server stops reading from a client that does not read.
-    pub(super) fn send(
+    pub(super) fn send<T>(
         &mut self,
-        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-    ) -> Result<(), ExitError> {
+        write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
+    ) -> Result<T, ExitError> {
         write(&mut self.socket).map_err(|error| self.lost(&error))
     }
 

@@ -4,11 +4,13 @@
 //!
 //! The commands of an append-only file are never sent to the server. There, `INCR` would build on a key that is already
 //! present, `FLUSHALL` would remove unrelated keys, and a key would expire before the command that extends its life.
-//! Instead, the commands are replayed here, on an empty keyspace, and the server receives one `SET` for each resulting
-//! string. A snapshot or an export needs no replay, and is streamed.
+//! Instead, the commands are replayed here, on an empty keyspace, and the server receives each resulting key.
+//! A snapshot or an export needs no replay, and is streamed.
 
 mod command;
 mod cursor;
+mod elements;
+mod exported;
 mod extent;
 mod input;
 mod lzf;
@@ -18,6 +20,7 @@ mod reader;
 mod record;
 mod replay;
 mod report;
+mod requests;
 mod target;
 mod text;
 
@@ -37,7 +40,7 @@ use target::Target;
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// The output of `dht export`, or a snapshot (dump.rdb), append-only file or appendonlydir of Redis or Valkey; - for
-    /// standard input. Only strings are imported
+    /// standard input. Strings, hashes and lists are imported
     #[arg(value_name = "FILE")]
     file: String,
     /// HOST, HOST:PORT or socket path of the server
@@ -137,13 +140,11 @@ fn verify(file: &mut InputFile, is_last: bool, allow_truncated: bool) -> Result<
 /// Passes each record of a verified file to `visit`.
 fn read(file: &InputFile, mut visit: impl FnMut(Record) -> Result<(), ExitError>) -> Result<(), ExitError> {
     let mut reader = Reader::new(file.content.clone());
-    // This stops without asking for an end marker, which an export lacks if `verify` has shortened it.
-    while !reader.is_at_end() {
-        match reader.next() {
+    loop {
+        match reader.next_verified() {
             Ok(Some(record)) => visit(record)?,
-            Ok(None) => break,
+            Ok(None) => return Ok(()),
             Err(error) => return Err(ExitError::unreadable(reader.describe(&file.name, &error))),
         }
     }
-    Ok(())
 }

@@ -4,14 +4,11 @@
 
 use super::cursor::{Cursor, invalid};
 use super::extent::Extent;
-use super::text::{Text, parse_integer};
+use super::text::{SHORT_MAX, Text, parse_integer};
 use std::io::{self, Read as _};
 
 /// The most arguments of one command. A file with more is refused.
 const WORDS_MAX: u64 = 16 * 1024 * 1024;
-
-/// The longest argument that is also kept in memory. All keywords and numbers, and most keys, are shorter.
-const SHORT_MAX: u64 = 128;
 
 /// The longest line that holds a count or a length, and the longest annotation. A file with a longer one is refused.
 const NUMBER_LINE_MAX: usize = 32;
@@ -45,6 +42,11 @@ impl Word {
 
     pub(super) fn text(&self) -> Text {
         Text::Plain(self.extent.clone())
+    }
+
+    /// Like `text`, but keeps a short argument in memory, where it can be compared and sent without a system call.
+    pub(super) fn element(&self) -> Text {
+        self.short.as_deref().map_or_else(|| self.text(), |bytes| Text::Memory(bytes.into()))
     }
 
     pub(super) fn to_vec(&self) -> io::Result<Vec<u8>> {

@@ -1,11 +1,13 @@
 //! Reads the RDB format of Redis and Valkey: snapshots, and the payloads of `RESTORE`.
 
+mod collections;
 mod layout;
+mod packed;
 mod parts;
 
 use super::cursor::{Cursor, invalid};
 use super::extent::Extent;
-use super::record::{Collection, Entry, Record, Value, library_name};
+use super::record::{Entry, Opaque, Record, Value, library_name};
 use layout::Dialect;
 use parts::Part::{self, Bytes, Each, Lengths, Module, Strings};
 use parts::{read_bytes, read_length, read_string, skip};
@@ -85,12 +87,12 @@ impl Snapshot {
             END => return verify_checksum(cursor).map(|()| None),
             value_type => {
                 // An unknown type must be reported before bytes that may not be a key are read as one.
-                if value_type != STRING {
+                if value_type != STRING && collections::reader(value_type, dialect).is_none() {
                     dialect.layout(value_type)?;
                 }
                 let key = read_bytes(cursor)?;
                 let value = read_value(cursor, value_type, dialect)?;
-                Record::Key(key, Entry { value, expiry: self.expiry.take() })
+                Record::of_key(key, Entry { value, expiry: self.expiry.take() })
             }
         }))
     }
@@ -111,6 +113,9 @@ pub(super) fn read_dump(payload: Extent) -> io::Result<Value> {
         value_type = cursor.byte()?;
     }
     let value = read_value(&mut cursor, value_type, dialect)?;
+    if value.is_empty_collection() {
+        return invalid("the payload is an empty collection");
+    }
     cursor.skip(2)?;
     verify_checksum(&mut cursor).map(|()| value)
 }
@@ -127,8 +132,11 @@ fn read_value(cursor: &mut Cursor, value_type: u8, dialect: Dialect) -> io::Resu
     if value_type == STRING {
         return read_string(cursor).map(Value::String);
     }
+    if let Some(read) = collections::reader(value_type, dialect) {
+        return read(cursor);
+    }
     let (kind, parts) = dialect.layout(value_type)?;
-    skip(cursor, parts).map(|()| Value::Collection(Collection::new(kind)))
+    skip(cursor, parts).map(|()| Value::Opaque(Opaque::new(kind)))
 }
 
 /// Reads the checksum of all preceding bytes. A server with `rdbchecksum no` writes 0.
@@ -141,6 +149,11 @@ fn verify_checksum(cursor: &mut Cursor) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dht::exchange::import::text::Text;
+
+    fn show(text: &Text) -> String {
+        text.to_vec().expect("the file is readable").escape_ascii().to_string()
+    }
 
     /// Returns a line for each key of a snapshot that has no checksum.
     fn keys(parts: &[&[u8]]) -> Vec<String> {
@@ -150,10 +163,20 @@ mod tests {
         while let Some(record) = snapshot.next(&mut cursor).expect("the snapshot is valid") {
             let Record::Key(key, Entry { value, expiry }) = record else { continue };
             let value = match value {
-                Value::String(text) => {
-                    text.to_vec().expect("the file is readable").escape_ascii().to_string()
+                Value::String(text) => show(&text),
+                Value::List(list) => list.iter().map(show).collect::<Vec<_>>().join(","),
+                Value::Hash(hash) => {
+                    let fields = hash.into_live_fields(0).into_iter().map(|(name, field)| {
+                        format!(
+                            "{}={}@{}",
+                            name.escape_ascii(),
+                            show(&field.value),
+                            field.expiry.unwrap_or(0)
+                        )
+                    });
+                    fields.collect::<Vec<_>>().join(",")
                 }
-                Value::Collection(collection) => collection.kind.plural().to_owned(),
+                Value::Opaque(opaque) => opaque.kind.plural().to_owned(),
                 Value::Unknown(description) => description.to_owned(),
             };
             lines.push(format!("{} {value} {expiry:?}", key.escape_ascii()));
@@ -186,6 +209,25 @@ mod tests {
         }
     }
 
+    #[test]
+    fn hashes_and_lists_that_current_servers_do_not_write_are_read() {
+        let found = keys(&[
+            b"REDIS0012\x01\x06linked\x02\x01a\xc0\x07\x01\x05empty\x00",
+            b"\x0a\x07ziplist\x10\x10\0\0\0\x0d\0\0\0\x02\0\0\x01a\x03\xf8\xff",
+            b"\x09\x06zipmap\x07\x01\x01f\x01\0v\xff",
+            b"\x16\x05table\x02\x09\x01f\x01v\x00\x01g\x01w",
+            b"\x17\x06packed\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\x09\x01\xff",
+        ]);
+        let expected = [
+            "linked a,7 None",
+            "ziplist a,7 None",
+            "zipmap f=v@0 None",
+            "table f=v@9,g=w@0 None",
+            "packed f=v@9 None",
+        ];
+        assert_eq!(found, expected);
+    }
+
     /// The snapshots in `tests/exchange` cover the types of current servers.
     #[test]
     fn types_of_older_servers_are_skipped() {
@@ -193,7 +235,7 @@ mod tests {
         let found = keys(&[
             b"REDIS0009\x03\x01z\x02\x01m\x031.5\x01n\xfe",
             b"\x07\x01m\x81modulenr\x01\x05\x02\x06\x031234\x0412345678\x05\x03abc\x00",
-            b"\x0e\x01l\x01\x03xyz\x0f\x01s\x01\x10",
+            b"\x0f\x01s\x01\x10",
             ID,
             b"\x04pack\x07\x07\x07\x01\x05group\x07\x07\x01",
             ID,
@@ -201,8 +243,7 @@ mod tests {
             ID,
             b"\x00\x01k\x01v",
         ]);
-        let expected =
-            ["z sorted sets None", "m values of modules None", "l lists None", "s streams None", "k v None"];
+        let expected = ["z sorted sets None", "m values of modules None", "s streams None", "k v None"];
         assert_eq!(found, expected);
     }
 }

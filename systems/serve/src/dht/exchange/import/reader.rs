@@ -5,9 +5,10 @@
 
 use super::command::{self, Command};
 use super::cursor::{Cursor, invalid};
+use super::exported::ExportedKey;
 use super::extent::Extent;
 use super::rdb::{self, Snapshot};
-use super::record::{Entry, Record, Value};
+use super::record::Record;
 use crate::dht::exchange::marker::Marker;
 use std::io::{self, ErrorKind, Read as _};
 
@@ -29,19 +30,36 @@ pub(super) struct Reader {
     state: State,
     /// The position of the record that is being read.
     record_position: u64,
+    /// The hash or list of an export to which the next command may add.
+    collection: Option<ExportedKey>,
+    /// The record of the command that ended a collection. It follows the record of that collection.
+    queued: Option<Record>,
 }
 
 impl Reader {
     pub(super) fn new(content: Extent) -> Self {
-        Self { cursor: Cursor::new(content), state: State::Start, record_position: 0 }
+        Self {
+            cursor: Cursor::new(content),
+            state: State::Start,
+            record_position: 0,
+            collection: None,
+            queued: None,
+        }
     }
 
-    pub(super) fn is_at_end(&self) -> bool {
-        self.cursor.remaining() == 0
+    /// Like `next`, for a file that was verified. It may have been shortened, so an export needs no end marker.
+    pub(super) fn next_verified(&mut self) -> io::Result<Option<Record>> {
+        if self.cursor.remaining() == 0 && self.queued.is_none() {
+            return Ok(self.collection.take().map(ExportedKey::into_record));
+        }
+        self.next()
     }
 
     /// Returns the next record, or `None` at the end of a complete file. The first record selects database 0.
     pub(super) fn next(&mut self) -> io::Result<Option<Record>> {
+        if let Some(record) = self.queued.take() {
+            return Ok(Some(record));
+        }
         self.record_position = self.cursor.position();
         let record = match self.state {
             State::Start => {
@@ -59,19 +77,21 @@ impl Reader {
                     Record::Select(0)
                 }
             },
-            State::Commands if self.is_at_end() => return Ok(None),
+            State::Commands if self.cursor.remaining() == 0 => return Ok(None),
             State::Commands | State::Transaction(_) | State::Export => self.next_command()?,
         };
         Ok(Some(record))
     }
 
-    /// After an error, returns the length of the part that has only complete commands and transactions. A snapshot has
-    /// no such part, because its checksum is at its end.
+    /// After an error, returns the length of the part that has only complete commands, transactions and exported keys.
+    /// A snapshot has no such part, because its checksum is at its end.
     pub(super) fn complete_length(&self) -> Option<u64> {
         match self.state {
             State::Start | State::Snapshot(_) => None,
             State::Transaction(position) => Some(position),
-            State::Commands | State::Export => Some(self.record_position),
+            State::Commands | State::Export => {
+                Some(self.collection.as_ref().map_or(self.record_position, |collection| collection.position))
+            }
         }
     }
 
@@ -106,6 +126,19 @@ impl Reader {
     fn next_command(&mut self) -> io::Result<Record> {
         let checksum = self.cursor.checksum;
         let Some(command) = command::read(&mut self.cursor)? else { return Ok(Record::Nothing) };
+        if let Some(collection) = self.collection.as_mut().filter(|_| ExportedKey::is_continued_by(&command))
+        {
+            return collection.add(&command).map(|()| Record::Nothing);
+        }
+        let completed = self.collection.take();
+        let record = self.convert(command, checksum)?;
+        let Some(completed) = completed else { return Ok(record) };
+        self.queued = Some(record);
+        Ok(completed.into_record())
+    }
+
+    /// `checksum` is that of the bytes before the command.
+    fn convert(&mut self, command: Command, checksum: u64) -> io::Result<Record> {
         if let ("ECHO", [text]) = (&*command.name, &*command.arguments)
             && let Some(marker) = Marker::parse(text.short())
         {
@@ -116,7 +149,10 @@ impl Reader {
                 Some(database) => return Ok(Record::Select(database)),
                 None => return invalid("SELECT has an invalid database number"),
             },
-            (_, _, State::Export) => return exported_key(&command),
+            (_, _, State::Export) => match ExportedKey::begin(&command)? {
+                key if key.is_collection() => self.collection = Some(key),
+                key => return Ok(key.into_record()),
+            },
             ("MULTI", [], State::Commands) => self.state = State::Transaction(command.position),
             ("EXEC", [], State::Transaction(_)) => self.state = State::Commands,
             ("MULTI" | "EXEC", ..) => return invalid("MULTI and EXEC do not alternate"),
@@ -147,18 +183,6 @@ impl Reader {
     }
 }
 
-/// Converts a `SET` command of an export.
-fn exported_key(command: &Command) -> io::Result<Record> {
-    let (key, value, expiry) = match (&*command.name, &*command.arguments) {
-        ("SET", [key, value]) => (key, value, None),
-        ("SET", [key, value, unit, at]) if unit.is("PXAT") && at.integer().is_some() => {
-            (key, value, at.integer())
-        }
-        _ => return invalid("an export of this version cannot contain this command"),
-    };
-    Ok(Record::Key(key.to_vec()?, Entry { value: Value::String(value.text()), expiry }))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -186,7 +210,12 @@ mod tests {
     }
 
     fn export() -> Vec<u8> {
-        let keys = [SET, b"*2\r\n$6\r\nSELECT\r\n$1\r\n5\r\n", SET].concat();
+        let mut keys = Vec::new();
+        let lines =
+            "SET k v;DEL h;HSET h f v;HPEXPIREAT h 9 FIELDS 1 f;SELECT 5;DEL l;RPUSH l a;PEXPIREAT l 9";
+        for line in lines.split(';') {
+            dht::export::write_request(&mut keys, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        }
         let end = Marker::End { left_out: 0, checksum: crc64(0, &keys) };
         [Marker::Begin.to_command(), keys, end.to_command()].concat()
     }

@@ -1,6 +1,7 @@
 //! What the readers find in the input, whatever its format.
 
 use super::command::Command;
+use super::elements::{Hash, List};
 use super::text::Text;
 
 #[derive(Debug)]
@@ -18,6 +19,13 @@ pub(super) enum Record {
     Nothing,
 }
 
+impl Record {
+    /// Returns the record of a key. Old servers could store an empty collection, which does not count as a key.
+    pub(super) fn of_key(key: Vec<u8>, entry: Entry) -> Self {
+        if entry.value.is_empty_collection() { Self::Nothing } else { Self::Key(key, entry) }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) value: Value,
@@ -30,12 +38,24 @@ pub(super) enum Value {
     String(Text),
     /// A string whose content or expiry cannot be computed. This is its description in the report, in the plural.
     Unknown(&'static str),
-    Collection(Collection),
+    Hash(Box<Hash>),
+    List(List),
+    Opaque(Opaque),
 }
 
-/// A value of a type that dht does not have. Its elements are not read.
+impl Value {
+    pub(super) fn is_empty_collection(&self) -> bool {
+        match self {
+            Self::Hash(hash) => hash.is_empty(),
+            Self::List(list) => list.is_empty(),
+            Self::String(_) | Self::Unknown(_) | Self::Opaque(_) => false,
+        }
+    }
+}
+
+/// A collection whose elements are not tracked, because dht does not have its type or the replay cannot compute them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Collection {
+pub(super) struct Opaque {
     pub(super) kind: Kind,
     /// Elements were removed. If those were the last, Redis deleted the key without logging that.
     pub(super) may_be_empty: bool,
@@ -43,7 +63,7 @@ pub(super) struct Collection {
     pub(super) may_be_new: bool,
 }
 
-impl Collection {
+impl Opaque {
     pub(super) fn new(kind: Kind) -> Self {
         Self { kind, may_be_empty: false, may_be_new: false }
     }
@@ -63,10 +83,10 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) fn plural(self) -> &'static str {
         match self {
-            Self::List => "lists",
+            Self::List => "lists with unknown elements",
             Self::Set => "sets",
             Self::SortedSet => "sorted sets",
-            Self::Hash => "hashes",
+            Self::Hash => "hashes with unknown fields",
             Self::Stream => "streams",
             Self::Array => "arrays",
             Self::Module => "values of modules",

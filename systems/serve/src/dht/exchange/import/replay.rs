@@ -4,9 +4,12 @@
 //! for each key that really expired. An unknown command could have changed any key, so it fails the whole import.
 
 mod bits;
-mod collections;
+mod hashes;
 mod keys;
 mod keyspace;
+mod lists;
+mod opaque;
+mod sort;
 mod strings;
 
 use super::command::Command;
@@ -63,7 +66,17 @@ impl Replay {
     fn execute(&mut self, command: &Command, report: &mut Report) -> Result<(), Failure> {
         let Command { name, arguments, .. } = command;
         let keyspace = &mut self.keyspace;
-        for family in [strings::execute, keys::execute, bits::execute, collections::execute] {
+        // The last family also takes the commands on hashes and lists whose elements are unknown.
+        let families = [
+            strings::execute,
+            keys::execute,
+            hashes::execute,
+            lists::execute,
+            bits::execute,
+            sort::execute,
+            opaque::execute,
+        ];
+        for family in families {
             if let Some(result) = family(keyspace, name, arguments) {
                 return result;
             }
@@ -85,7 +98,7 @@ impl Replay {
             _ if name.contains('.') => {
                 report.leave_out(name.as_bytes(), "commands of modules");
                 if let Some(key) = arguments.first() {
-                    collections::apply_module_command(keyspace, key)?;
+                    opaque::apply_module_command(keyspace, key)?;
                 }
             }
             _ => return Err(Failure::Unsupported),

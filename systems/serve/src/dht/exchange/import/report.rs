@@ -17,7 +17,7 @@ pub(super) struct Report {
     pub(super) evicted: u64,
     refused: u64,
     failed_commands: u64,
-    /// Counts by description, such as "lists".
+    /// Counts by description, such as "sets".
     left_out: BTreeMap<String, u64>,
     notes: BTreeSet<String>,
 }

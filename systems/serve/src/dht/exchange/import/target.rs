@@ -1,17 +1,19 @@
-//! Sends keys to the server as pipelined `SET` commands, and reports those that it cannot hold.
+//! Sends keys to the server in pipelines, and reports those that it cannot hold.
+//!
+//! A transaction replaces a hash or a list, so a key that the server refuses keeps its old value. A large collection
+//! takes several transactions. If the server refuses a later one, the incomplete key is deleted.
 //!
 //! No key may land in a database other than its own, so the keys of a database that the server refuses to select are
 //! left out.
 
 use super::record::{Entry, Record, Value};
 use super::report::{Report, shorten};
-use super::text::Text;
+use super::requests::{Batch, Collection, write_set};
 use crate::dht::exchange::connection::{Connection, error_text, now};
 use dht::export::Reply;
 use reactor::ExitError;
-use std::io::{self, Write};
 
-/// The most commands that are sent before their replies are read.
+/// The replies are read when this many are outstanding.
 const PIPELINE_MAX: usize = 256;
 
 pub(super) struct Target {
@@ -26,8 +28,9 @@ pub(super) struct Target {
     selected: u64,
     /// The description of the keys of `selected`, if the server refused to select it.
     unavailable: Option<String>,
-    /// The shortened keys of the commands whose replies have not been read.
-    pending: Vec<Vec<u8>>,
+    /// The shortened keys whose replies have not been read, each with the number of its replies, and the sum of those.
+    pending: Vec<(Vec<u8>, usize)>,
+    pending_replies: usize,
 }
 
 impl Target {
@@ -43,6 +46,7 @@ impl Target {
             selected: 0,
             unavailable: None,
             pending: Vec::new(),
+            pending_replies: 0,
         })
     }
 
@@ -74,26 +78,64 @@ impl Target {
         }
     }
 
-    fn add_key(&mut self, key: &[u8], entry: Entry) -> Result<(), ExitError> {
-        let may_be_new = matches!(entry.value, Value::Collection(collection) if collection.may_be_new);
-        if entry.expiry.is_some_and(|expiry| expiry <= self.now_ms) && !may_be_new {
+    fn add_key(&mut self, key: &[u8], Entry { value, expiry }: Entry) -> Result<(), ExitError> {
+        let may_be_new = matches!(value, Value::Opaque(opaque) if opaque.may_be_new);
+        if expiry.is_some_and(|expiry| expiry <= self.now_ms) && !may_be_new {
             self.report.expired += 1;
             return Ok(());
         }
         self.select()?;
-        let description = match (&self.unavailable, entry.value) {
+        let description = match (&self.unavailable, value) {
             (Some(description), _) => description.clone(),
             (None, Value::String(text)) if text.len().max(key.len() as u64) <= self.length_max => {
-                return self.set(key, &text, entry.expiry);
+                self.server.send(|socket| write_set(socket, key, &text, expiry))?;
+                return self.expect_replies(key, 1);
             }
             (None, Value::String(_)) => "strings that are too long".to_owned(),
-            (None, Value::Unknown(description)) => description.to_owned(),
-            (None, Value::Collection(collection)) if collection.may_be_empty => {
-                format!("{} that may be empty", collection.kind.plural())
+            (None, Value::Hash(hash)) => {
+                return self.replace(key, &Collection::Hash(hash.into_live_fields(self.now_ms)), expiry);
             }
-            (None, Value::Collection(collection)) => collection.kind.plural().to_owned(),
+            (None, Value::List(list)) => return self.replace(key, &Collection::List(list.into()), expiry),
+            (None, Value::Unknown(description)) => description.to_owned(),
+            (None, Value::Opaque(opaque)) if opaque.may_be_empty => {
+                format!("{} that may be empty", opaque.kind.plural())
+            }
+            (None, Value::Opaque(opaque)) => opaque.kind.plural().to_owned(),
         };
         self.report.leave_out(key, &description);
+        Ok(())
+    }
+
+    fn replace(&mut self, key: &[u8], collection: &Collection, expiry: Option<i64>) -> Result<(), ExitError> {
+        if collection.longest().max(key.len() as u64) > self.length_max {
+            self.report.leave_out(key, &format!("{} with an element that is too long", collection.plural()));
+            return Ok(());
+        }
+        match &*collection.batches(key, expiry) {
+            [] => self.report.expired += 1,
+            [batch] => {
+                let replies = self.server.send(|socket| batch.write(socket))?;
+                self.expect_replies(key, replies)?;
+            }
+            batches => self.send_in_turn(key, batches)?,
+        }
+        Ok(())
+    }
+
+    /// Sends each batch only after the previous one has succeeded, so a collection never has a gap.
+    fn send_in_turn(&mut self, key: &[u8], batches: &[Batch<'_>]) -> Result<(), ExitError> {
+        self.receive_replies()?;
+        for (index, batch) in batches.iter().enumerate() {
+            let replies = self.server.send(|socket| batch.write(socket))?;
+            if let Some(error) = self.receive_error(replies)? {
+                if index > 0 {
+                    self.server.call(&[b"DEL", key], |_| ())?;
+                }
+                self.report.refuse(shorten(key), &error);
+                return Ok(());
+            }
+        }
+        self.report.imported += 1;
         Ok(())
     }
 
@@ -108,33 +150,34 @@ impl Target {
         Ok(())
     }
 
-    fn set(&mut self, key: &[u8], value: &Text, expiry: Option<i64>) -> Result<(), ExitError> {
-        self.server.send(|socket| write_set(socket, key, value, expiry))?;
-        self.pending.push(shorten(key).to_vec());
-        if self.pending.len() == PIPELINE_MAX { self.receive_replies() } else { Ok(()) }
+    fn expect_replies(&mut self, key: &[u8], replies: usize) -> Result<(), ExitError> {
+        self.pending.push((shorten(key).to_vec(), replies));
+        self.pending_replies += replies;
+        if self.pending_replies >= PIPELINE_MAX { self.receive_replies() } else { Ok(()) }
     }
 
     fn receive_replies(&mut self) -> Result<(), ExitError> {
-        for key in std::mem::take(&mut self.pending) {
-            match self.server.receive(error_text)? {
+        self.pending_replies = 0;
+        for (key, replies) in std::mem::take(&mut self.pending) {
+            match self.receive_error(replies)? {
                 None => self.report.imported += 1,
                 Some(error) => self.report.refuse(&key, &error),
             }
         }
         Ok(())
     }
-}
 
-/// Writes a `SET` command without holding its value in memory.
-fn write_set(socket: &mut dyn Write, key: &[u8], value: &Text, expiry: Option<i64>) -> io::Result<()> {
-    let count = if expiry.is_some() { 5 } else { 3 };
-    write!(socket, "*{count}\r\n$3\r\nSET\r\n${}\r\n", key.len())?;
-    socket.write_all(key)?;
-    write!(socket, "\r\n${}\r\n", value.len())?;
-    value.write_to(socket)?;
-    match expiry.map(|expiry| expiry.to_string()) {
-        Some(digits) => write!(socket, "\r\n$4\r\nPXAT\r\n${}\r\n{digits}\r\n", digits.len()),
-        None => socket.write_all(b"\r\n"),
+    /// Receives this many replies, and returns the first error among them or within a reply to `EXEC`.
+    fn receive_error(&mut self, replies: usize) -> Result<Option<String>, ExitError> {
+        let mut first = None;
+        for _ in 0..replies {
+            let error = self.server.receive(|reply| match reply {
+                Reply::Array(results) => results.iter().find_map(error_text),
+                _ => error_text(reply),
+            })?;
+            first = first.or(error);
+        }
+        Ok(first)
     }
 }
 

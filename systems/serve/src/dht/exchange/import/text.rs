@@ -1,4 +1,5 @@
-//! String values that stay on disk: in the input, or in a temporary file once a command has modified them.
+//! Strings that stay on disk: in the input, or in a temporary file once a command has modified them. Only the short or
+//! packed elements of hashes and lists are in memory.
 
 use super::extent::{Extent, temporary_file_error};
 use super::lzf;
@@ -9,10 +10,14 @@ use std::rc::Rc;
 /// The length of the longest 64-bit integer in decimal, with its sign.
 const INTEGER_LENGTH_MAX: u64 = 20;
 
-/// A string value.
+/// The longest argument or element that is kept in memory. All keywords and numbers, and most keys, are shorter.
+pub(super) const SHORT_MAX: u64 = 128;
+
+/// A string value, or an element of a collection.
 #[derive(Debug)]
 pub(super) enum Text {
     Integer(i64),
+    Memory(Box<[u8]>),
     /// Bytes that are never modified, and that several keys may share.
     Plain(Extent),
     Compressed {
@@ -30,6 +35,7 @@ impl Text {
     pub(super) fn len(&self) -> u64 {
         match self {
             Self::Integer(number) => number.to_string().len() as u64,
+            Self::Memory(bytes) => bytes.len() as u64,
             Self::Plain(extent) => extent.len(),
             Self::Compressed { length, .. } | Self::Editable { length, .. } => *length,
         }
@@ -38,6 +44,7 @@ impl Text {
     pub(super) fn write_to(&self, output: &mut dyn Write) -> io::Result<()> {
         match self {
             Self::Integer(number) => output.write_all(number.to_string().as_bytes()),
+            Self::Memory(bytes) => output.write_all(bytes),
             Self::Plain(extent) => io::copy(&mut extent.clone(), output).map(drop),
             Self::Compressed { packed, length } => {
                 lzf::decompress(BufReader::new(packed.clone()), *length, output)
@@ -49,6 +56,14 @@ impl Text {
     pub(super) fn to_vec(&self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.write_to(&mut bytes).map(|()| bytes)
+    }
+
+    pub(super) fn equals(&self, other: &[u8]) -> io::Result<bool> {
+        Ok(match self {
+            Self::Integer(number) => parse_integer(other) == Some(*number),
+            Self::Memory(bytes) => **bytes == *other,
+            _ => self.len() == other.len() as u64 && self.to_vec()? == other,
+        })
     }
 
     /// Returns the value as an integer, or `None` if Redis would not accept it as one.
@@ -64,6 +79,7 @@ impl Text {
     pub(super) fn share(&mut self) -> Self {
         match self {
             Self::Integer(number) => Self::Integer(*number),
+            Self::Memory(bytes) => Self::Memory(bytes.clone()),
             Self::Plain(extent) => Self::Plain(extent.clone()),
             Self::Compressed { packed, length } => {
                 Self::Compressed { packed: packed.clone(), length: *length }

@@ -1,5 +1,5 @@
-//! The layout of each RDB type other than the string. A value does not state its size, so skipping one requires knowing
-//! all its parts.
+//! The layout of each RDB type that is not imported. A value does not state its size, so skipping one requires knowing all
+//! its parts.
 
 use super::parts::Part::{self, Array, Bytes, Each, Lengths, Module, Strings, TextFloat};
 use crate::dht::exchange::import::cursor::invalid;
@@ -43,20 +43,11 @@ impl Dialect {
 
     pub(super) fn layout(self, value_type: u8) -> io::Result<(Kind, &'static [Part])> {
         Ok(match (value_type, self) {
-            (1 | 14, _) => (Kind::List, &[Each(&[Strings(1)])]),
-            (10, _) => (Kind::List, &[Strings(1)]),
-            (18, _) => (Kind::List, &[Each(&[Lengths(1), Strings(1)])]),
             (2, _) => (Kind::Set, &[Each(&[Strings(1)])]),
             (11 | 20, _) => (Kind::Set, &[Strings(1)]),
             (3, _) => (Kind::SortedSet, &[Each(&[Strings(1), TextFloat])]),
             (5, _) => (Kind::SortedSet, &[Each(&[Strings(1), Bytes(8)])]),
             (12 | 17, _) => (Kind::SortedSet, &[Strings(1)]),
-            (4, _) => (Kind::Hash, &[Each(&[Strings(2)])]),
-            (9 | 13 | 16, _) => (Kind::Hash, &[Strings(1)]),
-            // Hashes whose fields can expire. Redis begins with the earliest expiry.
-            (22, Self::Valkey) => (Kind::Hash, &[Each(&[Strings(2), Bytes(8)])]),
-            (24, Self::Redis) => (Kind::Hash, &[Bytes(8), Each(&[Lengths(1), Strings(2)])]),
-            (25, Self::Redis) => (Kind::Hash, &[Bytes(8), Strings(1)]),
             (15, _) => (Kind::Stream, &[STREAM_NODES, Lengths(3), GROUPS_1]),
             (19, _) => (Kind::Stream, &[STREAM_NODES, Lengths(8), GROUPS_2]),
             (21, _) => (Kind::Stream, &[STREAM_NODES, Lengths(8), GROUPS_3]),

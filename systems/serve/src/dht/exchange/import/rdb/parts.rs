@@ -3,7 +3,7 @@
 
 use crate::dht::exchange::import::cursor::{Cursor, invalid};
 use crate::dht::exchange::import::lzf;
-use crate::dht::exchange::import::text::Text;
+use crate::dht::exchange::import::text::{SHORT_MAX, Text};
 use std::io::{self, Read as _};
 
 /// A part of a value, described just enough to find its end.
@@ -79,15 +79,25 @@ pub(super) fn read_string(cursor: &mut Cursor) -> io::Result<Text> {
     read_string_of(cursor, length)
 }
 
+/// Like `read_string`, but keeps a short string in memory.
+pub(super) fn read_element(cursor: &mut Cursor) -> io::Result<Text> {
+    match read_length_or_encoding(cursor)? {
+        Length::Plain(length @ ..=SHORT_MAX) => Ok(Text::Memory(read_plain(cursor, length)?.into())),
+        length => read_string_of(cursor, length),
+    }
+}
+
 /// Reads a string into memory.
 pub(super) fn read_bytes(cursor: &mut Cursor) -> io::Result<Vec<u8>> {
     match read_length_or_encoding(cursor)? {
-        Length::Plain(length) if length <= cursor.remaining() => {
-            let mut bytes = vec![0; length as usize];
-            cursor.read_exact(&mut bytes).map(|()| bytes)
-        }
+        Length::Plain(length) if length <= cursor.remaining() => read_plain(cursor, length),
         length => read_string_of(cursor, length)?.to_vec(),
     }
+}
+
+fn read_plain(cursor: &mut Cursor, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length as usize];
+    cursor.read_exact(&mut bytes).map(|()| bytes)
 }
 
 fn read_string_of(cursor: &mut Cursor, length: Length) -> io::Result<Text> {

@@ -1,9 +1,10 @@
 //! Replays the commands that work on keys of any type, and on whole databases.
 
-use super::keyspace::{Failure, Keyspace, expiry, integer, is_taken, unsigned};
+use super::keyspace::{Failure, Keyspace, allows_expiry, expiry, integer, is_taken, unsigned};
 use crate::dht::exchange::import::command::Word;
 use crate::dht::exchange::import::rdb::read_dump;
-use crate::dht::exchange::import::record::{Collection, Entry, Value};
+use crate::dht::exchange::import::record::{Entry, Opaque, Value};
+use crate::dht::exchange::import::text::Text;
 
 /// Executes a command, or returns `None` if it is not of this family.
 pub(super) fn execute(
@@ -49,7 +50,8 @@ pub(super) fn execute(
 fn delete(keyspace: &mut Keyspace, keys: &[Word]) -> Result<(), Failure> {
     let mut has_deleted = false;
     for key in keys {
-        has_deleted |= keyspace.current().remove(&key.to_vec()?).is_some();
+        let key = key.to_vec()?;
+        has_deleted |= keyspace.current().remove(&key).is_some() || keyspace.last_emptied == Some(key);
     }
     if has_deleted { Ok(()) } else { Err(Failure::MissingKey) }
 }
@@ -71,20 +73,11 @@ fn set_expiry(
     conditions: &[Word],
 ) -> Result<(), Failure> {
     let entry = keyspace.current().get_mut(&key.to_vec()?).ok_or(Failure::MissingKey)?;
-    let mut holds = true;
-    for condition in conditions {
-        holds &= match &*condition.keyword() {
-            "NX" => entry.expiry.is_none(),
-            "XX" => entry.expiry.is_some(),
-            "GT" => entry.expiry.is_some() && new > entry.expiry,
-            "LT" => entry.expiry.is_none() || new < entry.expiry,
-            _ => return Err(Failure::Unsupported),
-        };
-    }
-    if let Value::Collection(collection) = &mut entry.value {
+    let mut holds = allows_expiry(conditions, entry.expiry, new)?;
+    if let Value::Opaque(opaque) = &mut entry.value {
         // The command was logged, so the key existed and the conditions held, whatever its previous expiry was.
-        holds |= collection.may_be_new;
-        *collection = Collection::new(collection.kind);
+        holds |= opaque.may_be_new;
+        *opaque = Opaque::new(opaque.kind);
     }
     if holds {
         entry.expiry = new;
@@ -128,8 +121,10 @@ fn copy(keyspace: &mut Keyspace, from: &Word, to: &Word, mut options: &[Word]) -
     let source = keyspace.current().get_mut(&from.to_vec()?).ok_or(Failure::MissingKey)?;
     let value = match &mut source.value {
         Value::String(text) => Value::String(text.share()),
+        Value::Hash(hash) => Value::Hash(hash.share().into()),
+        Value::List(list) => Value::List(list.iter_mut().map(Text::share).collect()),
         Value::Unknown(description) => Value::Unknown(description),
-        Value::Collection(collection) => Value::Collection(*collection),
+        Value::Opaque(opaque) => Value::Opaque(*opaque),
     };
     let entry = Entry { value, expiry: source.expiry };
     let to = to.to_vec()?;

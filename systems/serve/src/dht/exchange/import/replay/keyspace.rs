@@ -1,6 +1,6 @@
-//! The keys during a replay. Their names are in memory, and their values are on disk.
+//! The keys during a replay. Their names are in memory, and their strings are on disk.
 //!
-//! The elements of collections are not tracked, so it can be unknown whether a collection still exists. The log settles
+//! The elements of an opaque collection are not tracked, so it can be unknown whether it still exists. The log settles
 //! that, because Redis logs only commands that succeeded: if a command needs the key to be free, it was free.
 
 use crate::dht::exchange::connection::now;
@@ -40,6 +40,8 @@ pub(super) struct Keyspace {
     pub(super) databases: BTreeMap<u64, Database>,
     pub(super) selected: u64,
     pub(super) scratch: Scratch,
+    /// The collection that was emptied last. Valkey logs its deletion too, if its last field expired.
+    pub(super) last_emptied: Option<Vec<u8>>,
 }
 
 impl Keyspace {
@@ -59,10 +61,9 @@ impl Keyspace {
     pub(super) fn string(&mut self, key: &[u8]) -> Result<(Option<&mut Entry>, &mut Scratch), Failure> {
         let entry = self.databases.entry(self.selected).or_default().get_mut(key);
         match entry {
-            Some(Entry { value: Value::Collection(collection), .. }) if !collection.may_be_empty => {
-                Err(WRONG_TYPE)
-            }
-            Some(Entry { value: Value::Collection(_), .. }) => Ok((None, &mut self.scratch)),
+            Some(Entry { value: Value::Opaque(opaque), .. }) if !opaque.may_be_empty => Err(WRONG_TYPE),
+            Some(Entry { value: Value::Opaque(_), .. }) => Ok((None, &mut self.scratch)),
+            Some(Entry { value: Value::Hash(_) | Value::List(_), .. }) => Err(WRONG_TYPE),
             entry => Ok((entry, &mut self.scratch)),
         }
     }
@@ -87,6 +88,27 @@ impl Keyspace {
         }
     }
 
+    /// Changes a hash or a list, and deletes the key if it is empty afterwards. A free key starts as `initial`.
+    pub(super) fn modify_collection<T>(
+        &mut self,
+        key: &Word,
+        initial: Option<Value>,
+        change: impl FnOnce(&mut Value) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let key = key.to_vec()?;
+        let database = self.current();
+        if !is_taken(database, &key) {
+            database.insert(key.clone(), Entry { value: initial.ok_or(Failure::MissingKey)?, expiry: None });
+        }
+        let value = &mut database.get_mut(&key).expect("the key exists or was just created").value;
+        let result = change(value);
+        if value.is_empty_collection() {
+            database.remove(&key);
+            self.last_emptied = Some(key);
+        }
+        result
+    }
+
     /// Records that a string's content cannot be computed.
     pub(super) fn mark_unknown(&mut self, key: &Word, description: &'static str) -> Result<(), Failure> {
         let key = key.to_vec()?;
@@ -105,7 +127,7 @@ impl Keyspace {
 
 /// Whether a key certainly exists.
 pub(super) fn is_taken(database: &Database, key: &[u8]) -> bool {
-    database.get(key).is_some_and(|entry| !matches!(entry.value, Value::Collection(it) if it.may_be_empty))
+    database.get(key).is_some_and(|entry| !matches!(entry.value, Value::Opaque(it) if it.may_be_empty))
 }
 
 /// Returns the empty string.
@@ -119,6 +141,32 @@ pub(super) fn integer(word: &Word) -> Result<i64, Failure> {
 
 pub(super) fn unsigned(word: &Word) -> Result<u64, Failure> {
     integer(word)?.try_into().map_err(|_| Failure::Rejected("an argument is negative"))
+}
+
+/// Adds `amount` to a value that must be an integer.
+pub(super) fn sum(text: &Text, amount: i128) -> Result<Text, Failure> {
+    let number = text.integer()?.ok_or(Failure::Rejected("the value is not an integer"))?;
+    let sum = i64::try_from(i128::from(number) + amount);
+    sum.map(Text::Integer).map_err(|_| Failure::Rejected("the result would overflow"))
+}
+
+/// Returns whether the conditions NX, XX, GT and LT allow an expiry to change from `old` to `new`.
+pub(super) fn allows_expiry<'a>(
+    conditions: impl IntoIterator<Item = &'a Word>,
+    old: Option<i64>,
+    new: Option<i64>,
+) -> Result<bool, Failure> {
+    let mut holds = true;
+    for condition in conditions {
+        holds &= match &*condition.keyword() {
+            "NX" => old.is_none(),
+            "XX" => old.is_some(),
+            "GT" => old.is_some() && new > old,
+            "LT" => old.is_none() || new < old,
+            _ => return Err(Failure::Unsupported),
+        };
+    }
+    Ok(holds)
 }
 
 pub(super) fn check_length(length: u64) -> Result<u64, Failure> {

@@ -1,6 +1,6 @@
 //! Replays the commands that write strings.
 
-use super::keyspace::{Failure, Keyspace, check_length, empty, expiry, integer, is_taken, unsigned};
+use super::keyspace::{Failure, Keyspace, check_length, empty, expiry, integer, is_taken, sum, unsigned};
 use crate::dht::exchange::import::command::Word;
 use crate::dht::exchange::import::record::{Entry, Value};
 use crate::dht::exchange::import::text::Text;
@@ -97,7 +97,7 @@ fn set(keyspace: &mut Keyspace, pairs: &[Word], options: SetOptions<'_>) -> Resu
             && let Some(old) = keyspace.current().get(&key)
         {
             match old.value {
-                Value::Collection(it) if old.expiry.is_some() && (it.may_be_empty || it.may_be_new) => {
+                Value::Opaque(it) if old.expiry.is_some() && (it.may_be_empty || it.may_be_new) => {
                     entry.value = Value::Unknown(UNKNOWN_EXPIRY);
                 }
                 Value::Unknown(UNKNOWN_EXPIRY) => entry.value = Value::Unknown(UNKNOWN_EXPIRY),
@@ -171,9 +171,7 @@ fn write(keyspace: &mut Keyspace, key: &Word, offset: Option<u64>, value: &Word)
 
 fn add(keyspace: &mut Keyspace, key: &Word, amount: i128) -> Result<(), Failure> {
     keyspace.modify(key, Text::Integer(0), |text, _| {
-        let number = text.integer()?.ok_or(Failure::Rejected("the value is not an integer"))?;
-        let sum = i64::try_from(i128::from(number) + amount);
-        *text = Text::Integer(sum.map_err(|_| Failure::Rejected("the result would overflow"))?);
+        *text = sum(text, amount)?;
         Ok(())
     })
 }

@@ -1,11 +1,12 @@
-//! Replays the commands of the types that dht does not have, as far as they create, replace or delete keys.
+//! Replays the commands on collections whose elements are not tracked, as far as they create, replace or delete keys.
+//! These are the types that dht does not have, and the rare hashes and lists whose elements cannot be computed.
 //!
-//! This matters for two reasons. Every such key must be reported, and a string that one of them has replaced must not be
+//! This matters for two reasons. Every such key must be reported, and a value that one of them has replaced must not be
 //! imported.
 
 use super::keyspace::{Failure, Keyspace, WRONG_TYPE, is_taken};
 use crate::dht::exchange::import::command::Word;
-use crate::dht::exchange::import::record::{Collection, Entry, Kind, Value};
+use crate::dht::exchange::import::record::{Entry, Kind, Opaque, Value};
 
 /// What a command does to the keys among its arguments.
 #[derive(Clone, Copy)]
@@ -29,7 +30,6 @@ fn classify(name: &str) -> Option<(Kind, Effect)> {
         "LPUSH" | "RPUSH" | "LPUSHX" | "RPUSHX" | "LINSERT" | "LSET" => (Kind::List, Add(0)),
         "LPOP" | "RPOP" | "LREM" | "LTRIM" => (Kind::List, Remove),
         "LMOVE" | "RPOPLPUSH" | "BLMOVE" | "BRPOPLPUSH" => (Kind::List, Move),
-        "SORT" => (Kind::List, StoreOption(1)),
         "SADD" => (Kind::Set, Add(0)),
         "SREM" | "SPOP" => (Kind::Set, Remove),
         "SMOVE" => (Kind::Set, Move),
@@ -70,9 +70,14 @@ pub(super) fn execute(
     let (kind, effect) = classify(name)?;
     let key = |index: usize| Ok::<_, Failure>(arguments.get(index).ok_or(Failure::Unsupported)?.to_vec()?);
     let mut apply = || match effect {
+        // A hash or list command with arguments that its own family does not understand.
+        _ if matches!(kind, Kind::Hash | Kind::List) && !has_kind(keyspace, &key(0)?, kind) => {
+            Err(Failure::Unsupported)
+        }
         Effect::Add(index) => add(keyspace, key(index)?, kind),
         Effect::Remove => remove(keyspace, &key(0)?),
-        Effect::Move => remove(keyspace, &key(0)?).and_then(|()| add(keyspace, key(1)?, kind)),
+        Effect::Move => remove(keyspace, &key(0)?)
+            .and_then(|()| forget_elements(keyspace, arguments.get(1).ok_or(Failure::Unsupported)?, kind)),
         Effect::Store => key(0).map(|key| store(keyspace, key, kind)),
         Effect::StoreOption(first) => match find_destination(arguments, first) {
             Some(index) => key(index).map(|key| store(keyspace, key, kind)),
@@ -82,13 +87,43 @@ pub(super) fn execute(
     Some(apply())
 }
 
+/// Returns whether a command of the type `kind` finds an opaque collection of that type at `key`.
+pub(super) fn is_opaque(keyspace: &mut Keyspace, name: &str, key: &Word, kind: Kind) -> bool {
+    classify(name).is_some_and(|(family, _)| family == kind)
+        && key.to_vec().is_ok_and(|key| has_kind(keyspace, &key, kind))
+}
+
+fn has_kind(keyspace: &mut Keyspace, key: &[u8], kind: Kind) -> bool {
+    matches!(keyspace.current().get(key), Some(Entry { value: Value::Opaque(opaque), .. }) if opaque.kind == kind)
+}
+
+/// Adds an unknown element to a collection, which makes a hash or a list opaque.
+pub(super) fn forget_elements(keyspace: &mut Keyspace, key: &Word, kind: Kind) -> Result<(), Failure> {
+    let key = key.to_vec()?;
+    if let Some(entry) = keyspace.current().get_mut(&key) {
+        make_opaque(&mut entry.value, kind);
+    }
+    add(keyspace, key, kind)
+}
+
+/// Discards the elements of `value` if it is a hash or a list of this kind.
+fn make_opaque(value: &mut Value, kind: Kind) {
+    if let (Value::Hash(_), Kind::Hash) | (Value::List(_), Kind::List) = (&*value, kind) {
+        *value = Value::Opaque(Opaque::new(kind));
+    }
+}
+
 /// Applies a command whose effect on its first argument is unknown.
 pub(super) fn apply_module_command(keyspace: &mut Keyspace, key: &Word) -> Result<(), Failure> {
     let name = key.to_vec()?;
+    if let Some(entry) = keyspace.current().get_mut(&name) {
+        make_opaque(&mut entry.value, Kind::Hash);
+        make_opaque(&mut entry.value, Kind::List);
+    }
     match keyspace.current().get_mut(&name) {
-        Some(Entry { value: Value::Collection(collection), .. }) => {
-            collection.may_be_new |= collection.may_be_empty;
-            collection.may_be_empty = true;
+        Some(Entry { value: Value::Opaque(opaque), .. }) => {
+            opaque.may_be_new |= opaque.may_be_empty;
+            opaque.may_be_empty = true;
         }
         Some(_) => keyspace.mark_unknown(key, "strings that a module may have changed")?,
         None => store(keyspace, name, Kind::Module),
@@ -96,28 +131,28 @@ pub(super) fn apply_module_command(keyspace: &mut Keyspace, key: &Word) -> Resul
     Ok(())
 }
 
-fn add(keyspace: &mut Keyspace, key: Vec<u8>, kind: Kind) -> Result<(), Failure> {
-    if let Some(Entry { value: Value::Collection(collection), .. }) = keyspace.current().get_mut(&key)
-        && collection.kind == kind
+pub(super) fn add(keyspace: &mut Keyspace, key: Vec<u8>, kind: Kind) -> Result<(), Failure> {
+    if let Some(Entry { value: Value::Opaque(opaque), .. }) = keyspace.current().get_mut(&key)
+        && opaque.kind == kind
     {
-        collection.may_be_new |= std::mem::take(&mut collection.may_be_empty);
+        opaque.may_be_new |= std::mem::take(&mut opaque.may_be_empty);
     } else if is_taken(keyspace.current(), &key) {
         return Err(WRONG_TYPE);
     } else {
-        keyspace.insert(key, Entry { value: Value::Collection(Collection::new(kind)), expiry: None });
+        keyspace.insert(key, Entry { value: Value::Opaque(Opaque::new(kind)), expiry: None });
     }
     Ok(())
 }
 
 fn remove(keyspace: &mut Keyspace, key: &[u8]) -> Result<(), Failure> {
     let entry = keyspace.current().get_mut(key).ok_or(Failure::MissingKey)?;
-    let Value::Collection(collection) = &mut entry.value else { return Err(WRONG_TYPE) };
-    collection.may_be_empty = true;
+    let Value::Opaque(opaque) = &mut entry.value else { return Err(WRONG_TYPE) };
+    opaque.may_be_empty = true;
     Ok(())
 }
 
-fn store(keyspace: &mut Keyspace, key: Vec<u8>, kind: Kind) {
-    let value = Value::Collection(Collection { may_be_empty: true, ..Collection::new(kind) });
+pub(super) fn store(keyspace: &mut Keyspace, key: Vec<u8>, kind: Kind) {
+    let value = Value::Opaque(Opaque { may_be_empty: true, ..Opaque::new(kind) });
     keyspace.insert(key, Entry { value, expiry: None });
 }
 
@@ -129,8 +164,7 @@ fn find_destination(arguments: &[Word], mut index: usize) -> Option<usize> {
         if stores {
             destination = Some(index + 1);
         }
-        // The pattern after BY or GET could itself be the word STORE.
-        index += if stores || option.is("BY") || option.is("GET") { 2 } else { 1 };
+        index += if stores { 2 } else { 1 };
     }
     destination
 }

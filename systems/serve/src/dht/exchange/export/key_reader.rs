@@ -1,0 +1,364 @@
+//! Reads one key of a running server, in steps that can be pipelined with those of other keys.
+//!
+//! The key can change between any two commands. So an expiry is read before and after the values that it belongs to, and
+//! the step is repeated if the two differ. The pages of a list shift when an element is pushed or popped, so a list of
+//! several pages is read under `WATCH`. HSCAN returns every field that exists throughout, and needs no such protection.
+
+use super::source::{GONE, Replied, Source, array, integer, scan_page, string, strings};
+use dht::export::{Reply, write_request, write_set};
+use machine::WallTime;
+use reactor::ExitError;
+
+/// The elements of a collection's first page. Later pages have about `PAGE_BYTES`, and at most `PAGE_MAX` elements.
+const FIRST_PAGE: usize = 128;
+const PAGE_BYTES: usize = 256 * 1024;
+const PAGE_MAX: usize = 2048;
+
+/// The values of fields are requested until their names have this many bytes.
+const NAMES_BYTES_MAX: usize = 16 * 1024;
+
+/// The largest list, in bytes, that is read with one LRANGE if it changed between its pages.
+const WHOLE_LIST_MAX: usize = 32 * 1024 * 1024;
+
+/// How often a step is repeated, or a key is read from its beginning, before the key is left out.
+const TRIES_MAX: usize = 100;
+const LARGE_LIST_TRIES_MAX: usize = 3;
+
+pub(super) enum Progress {
+    Unfinished,
+    /// The key is unfinished and has more than one page. Its remaining steps must not be mixed with those of other keys.
+    Large,
+    /// The commands that create the key.
+    Done(Vec<u8>),
+    Gone,
+    OtherType(String),
+    Failed(String),
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    Type,
+    String,
+    ScanHash,
+    /// Reads the values and expiries of the fields that HSCAN named.
+    Fields,
+    ListStart,
+    Watch,
+    /// Reads a page of a watched list that has this length.
+    ListPage(usize),
+    /// Finds out whether the watched list has changed.
+    Exec,
+    WholeList,
+}
+
+/// The result of a step that reads values.
+enum Page {
+    String(Option<Vec<u8>>),
+    Scan(Vec<u8>, Vec<Vec<u8>>),
+    /// The value and the expiry of each field.
+    Fields(Vec<Option<Vec<u8>>>, Vec<i64>),
+    Elements(Vec<Vec<u8>>),
+    /// The expiry of a field changed while its value was read.
+    Inconsistent,
+}
+
+#[derive(Default)]
+pub(super) struct KeyReader {
+    key: Vec<u8>,
+    step: Step,
+    /// The commands that create the part that has been read, and the number of its elements.
+    commands: Vec<u8>,
+    count: usize,
+    expiry: Option<i64>,
+    /// The cursor of HSCAN, and the fields that it named and whose values have not been read.
+    cursor: Vec<u8>,
+    names: Vec<Vec<u8>>,
+    repeats: usize,
+    restarts: usize,
+}
+
+impl KeyReader {
+    pub(super) fn new(key: Vec<u8>) -> Self {
+        Self { key, cursor: b"0".to_vec(), ..Self::default() }
+    }
+
+    pub(super) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// Appends the requests of the next step.
+    pub(super) fn ask(&self, source: &Source, requests: &mut Vec<u8>) {
+        let key = &*self.key;
+        let plain: &[&[&[u8]]] = match self.step {
+            Step::Type => &[&[b"TYPE", key]],
+            Step::Watch => &[&[b"UNWATCH"], &[b"WATCH", key], &[b"LLEN", key]],
+            Step::Exec => &[&[b"MULTI"], &[b"EXEC"]],
+            _ => {
+                source.ask_expiry(requests, key);
+                self.ask_page(source, requests);
+                return source.ask_expiry(requests, key);
+            }
+        };
+        plain.iter().for_each(|words| write_request(requests, words));
+    }
+
+    fn ask_page(&self, source: &Source, requests: &mut Vec<u8>) {
+        let key = &*self.key;
+        match self.step {
+            Step::String => write_request(requests, &[b"GET", key]),
+            Step::ScanHash => {
+                let count = self.page_size().to_string();
+                let words: [&[u8]; 6] =
+                    [b"HSCAN", key, &self.cursor, b"COUNT", count.as_bytes(), b"NOVALUES"];
+                write_request(requests, if source.has_field_expiry { &words } else { &words[..5] });
+            }
+            Step::Fields => {
+                let names = &self.names[..self.next_fields()];
+                let count = names.len().to_string();
+                let expiries: &[&[u8]] = &[b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()];
+                for words in [expiries, &[b"HMGET", key], expiries] {
+                    write_with(requests, words, names);
+                }
+            }
+            Step::WholeList => write_request(requests, &[b"LRANGE", key, b"0", b"-1"]),
+            _ => {
+                let [first, last] =
+                    [self.count, self.count + self.page_size() - 1].map(|index| index.to_string());
+                write_request(requests, &[b"LRANGE", key, first.as_bytes(), last.as_bytes()]);
+            }
+        }
+    }
+
+    /// Each repetition of a step halves its page.
+    fn page_size(&self) -> usize {
+        let size = match self.commands.len().checked_div(self.count) {
+            Some(element_bytes) => (PAGE_BYTES / element_bytes).min(PAGE_MAX),
+            None => FIRST_PAGE,
+        };
+        size.unbounded_shr(self.repeats as u32).max(1)
+    }
+
+    /// Returns how many of `names` the next step reads.
+    fn next_fields(&self) -> usize {
+        let mut bytes = 0;
+        let fits = |name: &&Vec<u8>| {
+            let has_room = bytes < NAMES_BYTES_MAX;
+            bytes += name.len();
+            has_room
+        };
+        self.names.iter().take(self.page_size()).take_while(fits).count()
+    }
+
+    /// Receives the replies to the requests of `ask`.
+    pub(super) fn receive(&mut self, source: &mut Source) -> Result<Progress, ExitError> {
+        let server = &mut source.server;
+        let progress = match self.step {
+            Step::Type => server.receive(string)?.map(|name| self.on_type(&name.unwrap_or_default())),
+            Step::Watch => {
+                server.receive(|_| ())?;
+                let watched = server.receive(string)?;
+                server.receive(integer)?.map(|length| {
+                    self.clear();
+                    // A user who may not send WATCH can still read the list at once.
+                    self.go_to(if watched.is_ok() {
+                        Step::ListPage(length as usize)
+                    } else {
+                        Step::WholeList
+                    })
+                })
+            }
+            Step::Exec => {
+                server.receive(|_| ())?;
+                Ok(self.on_exec(server.receive(|reply| matches!(reply, Reply::Array(_)))?))
+            }
+            _ => {
+                let before = source.receive_expiry()?;
+                let page = self.receive_page(source)?;
+                let after = source.receive_expiry()?;
+                page.and_then(|page| Ok(self.on_page(page, before?, after?, source)))
+            }
+        };
+        Ok(progress.unwrap_or_else(|error| self.on_error(error)))
+    }
+
+    fn on_error(&mut self, error: String) -> Progress {
+        let is_paged = matches!(self.step, Step::Fields | Step::ListStart | Step::ListPage(_));
+        if error.starts_with("WRONGTYPE") {
+            self.restart(TRIES_MAX)
+        } else if error.starts_with("ERR") && is_paged && self.page_size() > 1 {
+            // dht refuses a request whose reply would be too long.
+            self.repeat()
+        } else {
+            Progress::Failed(error)
+        }
+    }
+
+    fn receive_page(&self, source: &mut Source) -> Result<Replied<Page>, ExitError> {
+        let server = &mut source.server;
+        Ok(match self.step {
+            Step::String => server.receive(string)?.map(Page::String),
+            Step::ScanHash => server.receive(scan_page)?.map(|(cursor, words)| Page::Scan(cursor, words)),
+            Step::Fields => {
+                let before = server.receive(|reply| array(reply, integer))?;
+                let values = server.receive(|reply| array(reply, string))?;
+                let after = server.receive(|reply| array(reply, integer))?;
+                values.and_then(|values| {
+                    let (before, after) = (before?, after?);
+                    Ok(if before == after { Page::Fields(values, after) } else { Page::Inconsistent })
+                })
+            }
+            _ => server.receive(strings)?.map(Page::Elements),
+        })
+    }
+
+    fn on_type(&mut self, name: &[u8]) -> Progress {
+        self.clear();
+        match name {
+            b"string" => self.go_to(Step::String),
+            b"hash" => self.go_to(Step::ScanHash),
+            b"list" => self.go_to(Step::ListStart),
+            b"none" => Progress::Gone,
+            _ => Progress::OtherType(format!("its type is {}", name.escape_ascii())),
+        }
+    }
+
+    /// `before` and `after` are the expiries of the key.
+    fn on_page(&mut self, page: Page, before: i64, after: i64, source: &Source) -> Progress {
+        self.expiry = (after >= 0).then_some(after);
+        match page {
+            _ if after == GONE => Progress::Gone,
+            _ if !source.is_same_expiry(before, after) => self.repeat(),
+            Page::Inconsistent => self.repeat(),
+            Page::String(None) => Progress::Gone,
+            Page::String(Some(value)) => {
+                let mut commands = Vec::new();
+                let expiry = self.expiry.map(|at| WallTime::from_millis(at as u64));
+                write_set(&mut commands, &self.key, &value, expiry);
+                Progress::Done(commands)
+            }
+            Page::Scan(cursor, words) => {
+                let is_first_of_several = self.cursor == b"0" && cursor != b"0";
+                self.cursor = cursor;
+                if source.has_field_expiry {
+                    self.names = words;
+                } else {
+                    self.add(b"HSET", &words, 2);
+                }
+                let progress = self.continue_hash();
+                if is_first_of_several { Progress::Large } else { progress }
+            }
+            Page::Fields(values, expiries) => self.on_fields(values, &expiries),
+            Page::Elements(elements) => self.on_elements(&elements),
+        }
+    }
+
+    fn on_fields(&mut self, values: Vec<Option<Vec<u8>>>, expiries: &[i64]) -> Progress {
+        let (mut pairs, mut commands) = (Vec::new(), Vec::new());
+        for ((name, value), &expiry) in self.names.drain(..self.next_fields()).zip(values).zip(expiries) {
+            let Some(value) = value.filter(|_| expiry != GONE) else { continue };
+            if expiry >= 0 {
+                let at = expiry.to_string();
+                write_request(
+                    &mut commands,
+                    &[b"HPEXPIREAT", &self.key, at.as_bytes(), b"FIELDS", b"1", &name],
+                );
+            }
+            pairs.extend([name, value]);
+        }
+        self.add(b"HSET", &pairs, 2);
+        self.commands.extend(commands);
+        self.continue_hash()
+    }
+
+    fn continue_hash(&mut self) -> Progress {
+        if !self.names.is_empty() {
+            self.go_to(Step::Fields)
+        } else if self.cursor == b"0" {
+            self.finish()
+        } else {
+            self.go_to(Step::ScanHash)
+        }
+    }
+
+    fn on_elements(&mut self, elements: &[Vec<u8>]) -> Progress {
+        if self.step == Step::ListStart && elements.len() == self.page_size() {
+            self.go_to(Step::Watch);
+            return Progress::Large;
+        }
+        self.add(b"RPUSH", elements, 1);
+        match self.step {
+            Step::ListPage(length) if self.count < length && !elements.is_empty() => self.go_to(self.step),
+            Step::ListPage(_) => self.go_to(Step::Exec),
+            _ => self.finish(),
+        }
+    }
+
+    fn on_exec(&mut self, is_unchanged: bool) -> Progress {
+        if is_unchanged {
+            self.finish()
+        } else if self.commands.len() <= WHOLE_LIST_MAX {
+            self.clear();
+            self.go_to(Step::WholeList)
+        } else {
+            self.restart(LARGE_LIST_TRIES_MAX)
+        }
+    }
+
+    /// Appends commands that add elements, each with at most `PAGE_MAX` elements and about `PAGE_BYTES`.
+    fn add(&mut self, command: &[u8], words: &[Vec<u8>], words_per_element: usize) {
+        let (mut start, mut bytes) = (0, 0);
+        for end in (words_per_element..=words.len()).step_by(words_per_element) {
+            self.count += 1;
+            bytes += words[end - words_per_element..end].iter().map(Vec::len).sum::<usize>();
+            if end == words.len() || end - start == PAGE_MAX * words_per_element || bytes >= PAGE_BYTES {
+                write_with(&mut self.commands, &[command, &self.key], &words[start..end]);
+                (start, bytes) = (end, 0);
+            }
+        }
+    }
+
+    /// Discards the elements that have been read.
+    fn clear(&mut self) {
+        self.count = 0;
+        self.commands.clear();
+        write_request(&mut self.commands, &[b"DEL", &self.key]);
+    }
+
+    fn go_to(&mut self, step: Step) -> Progress {
+        self.step = step;
+        self.repeats = 0;
+        Progress::Unfinished
+    }
+
+    fn finish(&mut self) -> Progress {
+        // The key exists, so all its elements were replaced while they were read.
+        if self.count == 0 {
+            return self.restart(TRIES_MAX);
+        }
+        if let Some(at) = self.expiry {
+            write_request(&mut self.commands, &[b"PEXPIREAT", &self.key, at.to_string().as_bytes()]);
+        }
+        Progress::Done(std::mem::take(&mut self.commands))
+    }
+
+    fn repeat(&mut self) -> Progress {
+        self.repeats += 1;
+        try_again(self.repeats < TRIES_MAX)
+    }
+
+    fn restart(&mut self, tries_max: usize) -> Progress {
+        *self = Self { restarts: self.restarts + 1, ..Self::new(std::mem::take(&mut self.key)) };
+        try_again(self.restarts < tries_max)
+    }
+}
+
+fn try_again(has_tries_left: bool) -> Progress {
+    if has_tries_left { Progress::Unfinished } else { Progress::Failed("it changes all the time".to_owned()) }
+}
+
+/// Appends a request of `words` followed by `more`.
+fn write_with(into: &mut Vec<u8>, words: &[&[u8]], more: &[Vec<u8>]) {
+    let all: Vec<&[u8]> = words.iter().copied().chain(more.iter().map(Vec::as_slice)).collect();
+    write_request(into, &all);
+}

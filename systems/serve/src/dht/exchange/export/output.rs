@@ -1,0 +1,52 @@
+//! The output of an export: the commands of each key, between two markers.
+
+use crate::dht::exchange::checksum::crc64;
+use crate::dht::exchange::marker::Marker;
+use dht::export::write_request;
+use reactor::ExitError;
+use std::io::{self, Write};
+
+pub(super) struct Output<W> {
+    writer: W,
+    has_begun: bool,
+    keys: u64,
+    /// The database that the commands so far have selected.
+    database: u64,
+    checksum: u64,
+}
+
+impl<W: Write> Output<W> {
+    pub(super) fn new(writer: W) -> Self {
+        Self { writer, has_begun: false, keys: 0, database: 0, checksum: 0 }
+    }
+
+    /// Writes the commands that create one key.
+    pub(super) fn key(&mut self, database: u64, commands: &[u8]) -> Result<(), ExitError> {
+        let mut select = Vec::new();
+        if database != self.database {
+            self.database = database;
+            write_request(&mut select, &[b"SELECT", database.to_string().as_bytes()]);
+        }
+        self.keys += 1;
+        self.checksum = crc64(crc64(self.checksum, &select), commands);
+        self.write(&select).and_then(|()| self.write(commands)).map_err(unwritable)
+    }
+
+    /// Marks the export as complete, and returns its number of keys.
+    pub(super) fn finish(mut self, left_out: u64) -> Result<u64, ExitError> {
+        let marker = Marker::End { left_out, checksum: self.checksum }.to_command();
+        self.write(&marker).and_then(|()| self.writer.flush()).map_err(unwritable)?;
+        Ok(self.keys)
+    }
+
+    fn write(&mut self, commands: &[u8]) -> io::Result<()> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.writer.write_all(&Marker::Begin.to_command())?;
+        }
+        self.writer.write_all(commands)
+    }
+}
+
+fn unwritable(error: io::Error) -> ExitError {
+    ExitError::unreadable(format!("cannot write the keys, so the export is incomplete: {error}"))
+}

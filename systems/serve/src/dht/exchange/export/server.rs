@@ -1,0 +1,126 @@
+//! Exports a running server. The keys of one SCAN are read side by side, one step of each in a round trip. Large
+//! collections are then read one after another, so only one of them is in memory.
+
+use super::key_reader::{KeyReader, Progress};
+use super::output::Output;
+use super::source::{Source, describe, scan_page};
+use crate::dht::exchange::connection::{Connection, error_text};
+use dht::export::Reply;
+use reactor::ExitError;
+use std::collections::VecDeque;
+use std::io::Write;
+use std::path::Path;
+
+/// The number of keys in one SCAN, and the bytes of requests that are sent before the replies are read.
+const KEYS: &[u8] = b"512";
+const AHEAD_BYTES: usize = 64 * 1024;
+
+/// Counts the keys that the export does not contain.
+#[derive(Default)]
+pub(super) struct LeftOut {
+    pub(super) other_types: u64,
+    pub(super) unreadable: u64,
+}
+
+pub(super) fn export(
+    address: &str,
+    auth_file: Option<&Path>,
+    output: &mut Output<impl Write>,
+) -> Result<LeftOut, ExitError> {
+    let mut server = Connection::open(address, auth_file)?;
+    if server.call(&[b"INFO", b"server"], is_cluster_node)? {
+        eprintln!(
+            "{address} is one node of a cluster, or the port of one core, so the export has only its share of the keys; \
+             export every node, at its main port"
+        );
+    }
+    let databases = server.call(&[b"INFO", b"keyspace"], databases)??;
+    let mut export =
+        Export { source: Source::new(server)?, output, database: 0, left_out: LeftOut::default() };
+    databases.into_iter().try_for_each(|database| export.read_database(database))?;
+    Ok(export.left_out)
+}
+
+struct Export<'a, W> {
+    source: Source,
+    output: &'a mut Output<W>,
+    database: u64,
+    left_out: LeftOut,
+}
+
+impl<W: Write> Export<'_, W> {
+    fn read_database(&mut self, database: u64) -> Result<(), ExitError> {
+        let unreadable =
+            |error| ExitError::unreadable(format!("database {database} cannot be read: {error}"));
+        self.database = database;
+        if database > 0
+            && let Some(error) =
+                self.source.server.call(&[b"SELECT", database.to_string().as_bytes()], error_text)?
+        {
+            return Err(unreadable(error));
+        }
+        let mut cursor = b"0".to_vec();
+        loop {
+            let page = self.source.server.call(&[b"SCAN", &cursor, b"COUNT", KEYS], scan_page)?;
+            let (next, keys) = page.map_err(unreadable)?;
+            let mut large = self.read(keys.into_iter().map(KeyReader::new).collect())?;
+            while let Some(reader) = large.pop() {
+                large.extend(self.read([reader].into())?);
+            }
+            if next == b"0" {
+                return Ok(());
+            }
+            cursor = next;
+        }
+    }
+
+    /// Reads and writes keys. Returns those that turn out to be large.
+    fn read(&mut self, mut readers: VecDeque<KeyReader>) -> Result<Vec<KeyReader>, ExitError> {
+        let mut large = Vec::new();
+        while !readers.is_empty() {
+            let (mut requests, mut asked) = (Vec::new(), Vec::new());
+            while requests.len() < AHEAD_BYTES
+                && let Some(reader) = readers.pop_front()
+            {
+                reader.ask(&self.source, &mut requests);
+                asked.push(reader);
+            }
+            self.source.server.send(|socket| socket.write_all(&requests))?;
+            for mut reader in asked {
+                match reader.receive(&mut self.source)? {
+                    Progress::Unfinished => readers.push_back(reader),
+                    Progress::Large => large.push(reader),
+                    Progress::Done(commands) => self.output.key(self.database, &commands)?,
+                    Progress::Gone => {}
+                    Progress::OtherType(reason) => {
+                        leave_out(&mut self.left_out.other_types, &reader, &reason)
+                    }
+                    Progress::Failed(reason) => leave_out(&mut self.left_out.unreadable, &reader, &reason),
+                }
+            }
+        }
+        Ok(large)
+    }
+}
+
+/// Counts a key, and reports it if it is the first of its kind.
+fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
+    *count += 1;
+    if *count == 1 {
+        eprintln!("left out {}: {reason}", reader.key().escape_ascii());
+    }
+}
+
+/// The databases that have keys, by an answer to INFO: `db0:keys=1,expires=0,avg_ttl=0`.
+fn databases(reply: Reply<'_>) -> Result<Vec<u64>, ExitError> {
+    let Reply::Bulk(text) = reply else {
+        return Err(ExitError::unreadable(format!("INFO keyspace was answered {}", describe(reply))));
+    };
+    let text = String::from_utf8_lossy(text);
+    let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+    Ok(text.lines().filter_map(number).collect())
+}
+
+fn is_cluster_node(info: Reply<'_>) -> bool {
+    matches!(info, Reply::Bulk(text) if String::from_utf8_lossy(text).contains("_mode:cluster"))
+}
