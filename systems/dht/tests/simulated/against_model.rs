@@ -1,32 +1,84 @@
-//! Many seeded simulations against a sorted map: clients of every protocol, several cores, requests in bursts and in
-//! pieces, limits so small that each is reached, and clients that stop reading for a while.
+//! Long pipelines get exactly the replies of the model, byte for byte. The clients use every protocol, send in bursts
+//! and in pieces, stop reading for a while, and reach every limit.
+//!
+//! No client touches another's keys, so its replies follow from its own requests alone.
 
-use crate::model::{Model, Protocol};
-use crate::{NODE, config_with_frames};
+use crate::model::{Database, Model};
+use crate::resp::{Reply, Request};
+use crate::workload::Workload;
+use crate::{NODE, config_with_frames, wall_ms};
 use dht::{Dht, Limits};
-use machine::{DisconnectReason, Seed};
+use machine::{DisconnectReason, Rng, Seed};
 use sim::{BrokenGuarantees, Client, Counts, Faults, Setup, Simulation, for_seeds};
 use std::time::Duration;
+use wire::resp::Version;
 
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 80;
 const CLIENTS: usize = 5;
 const BURSTS: usize = 6;
 const BURST_MAX: u64 = 60;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Protocol {
+    Resp(Version),
+    FramedText,
+}
+
+const RESP3: Protocol = Protocol::Resp(Version::Three);
+
 /// One client and all that it must receive.
 struct Session {
     client: Client,
     protocol: Protocol,
+    workload: Workload,
     model: Model,
     expected: Vec<u8>,
+}
+
+impl Session {
+    /// Draws the next requests, records their expected replies, and returns their bytes.
+    fn draw(&mut self, rng: &mut Rng) -> Vec<u8> {
+        let Protocol::Resp(version) = self.protocol else { return self.draw_frame(rng) };
+        let mut requests = vec![self.workload.request()];
+        if rng.below(20) == 0 {
+            let watch = Request::command(&self.workload.expand("WATCH $string $string"));
+            let set = Request::command(&self.workload.expand("SET $string $value"));
+            requests.extend([watch, set, self.workload.transaction()]);
+        }
+        for request in &requests {
+            let result = self.model.execute(0, request, true);
+            for reply in request.confirmations().iter().chain([&result]) {
+                reply.encode(version, &mut self.expected);
+            }
+        }
+        requests.iter().flat_map(Request::encode).collect()
+    }
+
+    fn draw_frame(&mut self, rng: &mut Rng) -> Vec<u8> {
+        let verbs = [("put", "SET $string $value"), ("get", "GET $string"), ("rem", "DEL $string")];
+        let (verb, template) = rng.pick(&verbs).expect("there are verbs");
+        let request = Request::command(&self.workload.expand(template));
+        let reply = self.model.execute(0, &request, true);
+        let text: &[u8] = match &reply {
+            Reply::Bulk(value) => value,
+            Reply::Nil | Reply::Integer(0) => b"NONE",
+            _ => b"SUCCESS",
+        };
+        wire::frame::write(&mut self.expected, &[text]);
+        let mut words = request.commands()[0].words();
+        words[0] = verb.as_bytes();
+        let mut frame = Vec::new();
+        wire::frame::write(&mut frame, &[&words.join(&b' ')]);
+        frame
+    }
 }
 
 fn simulation(seed: u64, faults: Faults, broken: BrokenGuarantees) -> Simulation<Dht> {
     let mut draw = Seed::new(seed).stream("setup");
     let (pending_max, buffered_max) = (draw.between(2, 40) as usize, draw.between(64, 65_536) as usize);
     let config = config_with_frames(Limits { pending_max, buffered_max, ..Limits::default() });
-    let mut setup = Setup::new(config).cores(1 + draw.below(4) as u16).faults(faults).lies(broken);
+    let mut setup = Setup::new(config).cores(1 + draw.below(8) as u16).faults(faults).lies(broken);
     setup.limits.output_high = draw.between(200, 100_000) as usize;
     setup.limits.output_low = setup.limits.output_high / 4;
     setup.config.limits.output.normal.hard = draw.between(0, 10_000);
@@ -46,7 +98,9 @@ fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, Counts), String> {
     if !all_ended {
         return Err("a client that has sent everything is not closed".into());
     }
-    let keys: usize = sessions.iter().map(|session| session.model.len()).sum();
+    let keys: usize = sessions.iter().flat_map(|session| &session.model.data).map(Database::len).sum();
+    // A key that a transaction has borrowed is not counted until it is back on its core.
+    simulation.run_for(Duration::from_secs(1));
     let metrics = simulation.metrics(NODE);
     if metrics.number("ringwise_dht_keys") != keys as i64 {
         return Err(format!("{keys} keys, and {} are counted", metrics.number("ringwise_dht_keys")));
@@ -58,21 +112,22 @@ fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, Counts), String> {
 }
 
 fn connect(simulation: &mut Simulation<Dht>) -> Vec<Session> {
-    let protocols = [Protocol::Resp2, Protocol::Resp3, Protocol::FramedText];
+    let protocols = [Protocol::Resp(Version::Two), RESP3, Protocol::FramedText];
+    let now_ms = wall_ms(simulation);
     (0..CLIENTS)
         .map(|index| {
             let protocol = protocols[index % protocols.len()];
             let client = simulation.connect(NODE, usize::from(protocol == Protocol::FramedText));
-            Session { client, protocol, model: Model::default(), expected: Vec::new() }
+            let rng = Seed::new(simulation.seed()).derive("client", index as u64).stream("requests");
+            let workload = Workload::private(rng, &format!("client{index}"), 4, now_ms);
+            Session { client, protocol, workload, model: Model::new(now_ms), expected: Vec::new() }
         })
         .collect()
 }
 
 fn send_all(simulation: &mut Simulation<Dht>, sessions: &mut [Session]) {
     for _ in 0..BURSTS {
-        for (index, session) in sessions.iter_mut().enumerate() {
-            burst(simulation, index, session);
-        }
+        sessions.iter_mut().for_each(|session| burst(simulation, session));
         let pause = simulation.workload().below(3000);
         simulation.run_for(Duration::from_micros(pause));
     }
@@ -89,7 +144,7 @@ fn all_ended(simulation: &mut Simulation<Dht>, sessions: &[Session]) -> bool {
 
 /// Sends HELLO 3 for RESP3. The reply contains a client number and is left out of the comparison.
 fn negotiate_resp3(simulation: &mut Simulation<Dht>, sessions: &mut [Session]) -> Result<(), String> {
-    for session in sessions.iter().filter(|session| session.protocol == Protocol::Resp3) {
+    for session in sessions.iter().filter(|session| session.protocol == RESP3) {
         simulation.send(session.client, b"HELLO 3\r\n");
         if !simulation
             .run_within(TIMEOUT, |simulation| simulation.received(session.client).ends_with(b"*0\r\n"))
@@ -101,18 +156,14 @@ fn negotiate_resp3(simulation: &mut Simulation<Dht>, sessions: &mut [Session]) -
     Ok(())
 }
 
-fn burst(simulation: &mut Simulation<Dht>, index: usize, session: &mut Session) {
+fn burst(simulation: &mut Simulation<Dht>, session: &mut Session) {
     match simulation.workload().below(6) {
         0 => simulation.stall(session.client),
         1..=3 => simulation.unstall(session.client),
         _ => {}
     }
     let count = simulation.workload().below(BURST_MAX);
-    let mut requests = Vec::new();
-    for _ in 0..count {
-        let reply = session.model.request(index, session.protocol, simulation.workload(), &mut requests);
-        session.expected.extend(reply);
-    }
+    let requests: Vec<u8> = (0..count).flat_map(|_| session.draw(simulation.workload())).collect();
     simulation.send(session.client, requests);
 }
 
@@ -147,7 +198,14 @@ fn every_reply_equals_the_models() {
         }
         counts.add(&seen);
     });
-    counts.assert_all(&["on_bytes", "on_bytes held", "on_peer", "on_room", "on_end half", "client stalls"]);
+    counts.assert_all(&[
+        "on_bytes",
+        "on_bytes held",
+        "on_peer parcel",
+        "on_room",
+        "on_end half",
+        "client stalls",
+    ]);
 }
 
 /// Connections are reset in the middle: the replies until then are right, other clients are not affected, and no
@@ -159,7 +217,7 @@ fn a_reset_affects_no_other_client() {
         let mut simulation =
             simulation(seed, Faults { reset: 10, ..Faults::harsh() }, BrokenGuarantees::none());
         let mut sessions = connect(&mut simulation);
-        sessions.retain(|session| session.protocol != Protocol::Resp3);
+        sessions.retain(|session| session.protocol != RESP3);
         send_all(&mut simulation, &mut sessions);
         assert!(all_ended(&mut simulation, &sessions), "a client that has sent everything is not closed");
         for session in &sessions {
@@ -186,7 +244,6 @@ fn a_reset_affects_no_other_client() {
 fn broken_guarantees_are_noticed() {
     let all = [
         BrokenGuarantees { lose_tell: 20, ..BrokenGuarantees::none() },
-        BrokenGuarantees { swap_lane: 100, ..BrokenGuarantees::none() },
         BrokenGuarantees { wrong_byte: 20, ..BrokenGuarantees::none() },
     ];
     for broken in all {

@@ -3,20 +3,30 @@
 
 mod against_model;
 mod cluster;
+mod concurrent;
+mod crashes;
+mod dump;
 mod durability;
 mod eviction;
+mod history;
 mod limits;
 mod memory_limit;
 mod model;
 mod multi_core;
 mod nodes;
+mod pipelines;
+mod replay;
+mod resp;
+mod serializability;
 mod slow_readers;
 mod slowlog;
 mod transcripts;
+mod workload;
 
-use dht::{Config, Dht, Limits};
-use machine::NodeId;
-use sim::{Client, Simulation};
+use dht::{Config, Dht, Durability, Limits};
+use machine::{NodeId, Seed};
+use sim::{Client, Faults, Setup, Simulation};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
@@ -29,6 +39,47 @@ fn config(limits: Limits) -> Config {
 /// The same with framed text at its second listener.
 fn config_with_frames(limits: Limits) -> Config {
     Config { frame: Some(([127, 0, 0, 1], 5050).into()), ..config(limits) }
+}
+
+/// A node with a data directory. For half of the seeds, snapshots start automatically and often.
+fn durable_config(seed: u64, durability: Durability) -> Config {
+    let snapshot_after = Seed::new(seed).stream("snapshots").below(2) * 3000;
+    Config { durability, has_data: true, ..config(Limits { snapshot_after, ..Limits::default() }) }
+}
+
+/// A node with 1 to 8 cores. For most seeds the network is faster than the cores, so that requests race inside the node.
+fn racing_setup(seed: u64, config: Config) -> Setup<Config> {
+    let racing = Faults {
+        delay: (Duration::from_micros(1), Duration::from_micros(20)),
+        stall: 0,
+        slow_turn: 100,
+        slow_turn_max: Duration::from_micros(200),
+        slow_lane: 200,
+        slow_lane_max: Duration::from_micros(300),
+        slow_disk_max: Duration::from_millis(10),
+        ..Faults::rough()
+    };
+    let faults = if seed % 7 == 6 { Faults::rough() } else { racing };
+    Setup::new(config).all_logs().cores(1 + (seed % 8) as u16).faults(faults)
+}
+
+/// Cuts the power or kills the process, and waits until the clients have received all that was sent to them.
+fn crash(simulation: &mut Simulation<Dht>) {
+    match simulation.workload().below(3) {
+        0 => simulation.kill(NODE),
+        _ => simulation.power_cut(NODE),
+    }
+    simulation.run_for(Duration::from_secs(1));
+}
+
+/// The node's wall-clock time.
+fn wall_ms(simulation: &Simulation<Dht>) -> i64 {
+    (simulation.now_on(NODE).wall.micros() / 1000) as i64
+}
+
+/// Whether `test` panics for one of the first `seeds` seeds.
+fn fails<T>(seeds: u64, test: impl Fn(u64) -> T) -> bool {
+    (0..seeds).any(|seed| catch_unwind(AssertUnwindSafe(|| test(seed))).is_err())
 }
 
 /// Sends requests one after another and compares the replies, all without their last line end.

@@ -2,13 +2,7 @@
 //! the DEL after it, however requests are pipelined, split and delayed.
 
 use crate::config;
-use dht::{Config, Dht, Limits, Message};
-use machine::message::Batch;
-use machine::{
-    Archived, Blob, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened, Peer, Service,
-    TimerId,
-};
-use rkyv::rancor::Failure;
+use dht::{Dht, Limits};
 use sim::{Client, Faults, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
@@ -61,10 +55,10 @@ fn check(received: &str, count: usize) -> Result<(), String> {
     Ok(())
 }
 
-fn run<S: Service<Config = Config, Message = Message>>(seed: u64) -> Result<u64, String> {
+fn run(seed: u64) -> Result<u64, String> {
     let faults = if seed.is_multiple_of(3) { Faults::none() } else { Faults::rough() };
     let setup = Setup::new(config(Limits::default())).cores(2 + (seed % 3) as u16).faults(faults);
-    let mut simulation: Simulation<S> = Simulation::new(seed, setup);
+    let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
     let (writers, readers) = (simulation.clients(WRITERS), simulation.clients(READERS));
     simulation.send(writers[0], b"MSET a 0 b 0 c 0 d 0 e 0 here 1\r\n");
     simulation.run_until(|simulation| simulation.received(writers[0]) == b"+OK\r\n");
@@ -86,7 +80,7 @@ fn run<S: Service<Config = Config, Message = Message>>(seed: u64) -> Result<u64,
     }
     let all: Vec<Client> = writers.into_iter().chain(readers.iter().copied()).collect();
     all.iter().for_each(|client| simulation.finish(*client));
-    let all_ended = |simulation: &Simulation<S>| all.iter().all(|client| simulation.is_closed(*client));
+    let all_ended = |simulation: &Simulation<Dht>| all.iter().all(|client| simulation.is_closed(*client));
     if !simulation.run_within(Duration::from_secs(60), all_ended) {
         return Err("a client is never closed".into());
     }
@@ -99,16 +93,9 @@ fn run<S: Service<Config = Config, Message = Message>>(seed: u64) -> Result<u64,
 #[test]
 fn commands_on_several_cores_are_atomic() {
     for_seeds(SEEDS, |seed| {
-        let hash = run::<Dht>(seed).unwrap_or_else(|why| panic!("{why}"));
-        assert_eq!(Ok(hash), run::<Dht>(seed), "the same seed gave another run");
+        let hash = run(seed).unwrap_or_else(|why| panic!("{why}"));
+        assert_eq!(Ok(hash), run(seed), "the same seed gave another run");
     });
-}
-
-/// The test can fail: it notices cores that do not hold their locks.
-#[test]
-fn missing_locks_are_noticed() {
-    let noticed = (0..SEEDS).filter(|seed| run::<NoLocks>(*seed).is_err()).count();
-    assert!(noticed > 0, "not noticed with any seed");
 }
 
 #[test]
@@ -130,68 +117,4 @@ fn a_transaction_of_a_closed_client_leaves_no_lock() {
         simulation.run_until(|simulation| simulation.received(client).ends_with(b":5\r\n:0\r\n"));
         simulation.shut_down();
     });
-}
-
-/// Cores that release at once the keys that they should lock until a command is finished.
-struct NoLocks(Dht);
-
-impl Service for NoLocks {
-    type Config = Config;
-    type Message = Message;
-
-    fn start(config: &Config, cx: &mut impl Context<Message = Message>) -> Self {
-        Self(Dht::start(config, cx))
-    }
-    fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
-        self.0.on_ready(cx);
-    }
-    fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Message>) {
-        self.0.on_open(conn, opened, cx);
-    }
-    fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
-        self.0.on_bytes(conn, input, cx);
-    }
-    fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
-        self.0.on_writable(conn, cx);
-    }
-    fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
-        self.0.on_read_closed(conn, cx);
-    }
-    fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = Message>) {
-        self.0.on_close(conn, reason, cx);
-    }
-    fn on_message(
-        &mut self,
-        from: Peer,
-        message: &Archived<Message>,
-        cx: &mut impl Context<Message = Message>,
-    ) {
-        let Archived::<Message>::Lock(request) = message else { return self.0.on_message(from, message, cx) };
-        let mut changed =
-            Message::Lock(rkyv::deserialize::<_, Failure>(request).expect("it has plain values"));
-        if let Message::Lock(request) = &mut changed {
-            request.until_finish = false;
-        }
-        let mut batch = Batch::new();
-        machine::Message::write(&changed, &mut batch, false);
-        batch.heard::<Message>().flatten().for_each(|(message, _)| self.0.on_message(from, message, cx));
-    }
-    fn on_message_with_blob(
-        &mut self,
-        from: Peer,
-        message: &Archived<Message>,
-        blob: Blob,
-        cx: &mut impl Context<Message = Message>,
-    ) {
-        self.0.on_message_with_blob(from, message, blob, cx);
-    }
-    fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = Message>) {
-        self.0.on_timer(timer, cx);
-    }
-    fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = Message>) {
-        self.0.on_shutdown(by, cx);
-    }
-    fn metrics(&self, into: &mut Metrics) {
-        self.0.metrics(into);
-    }
 }

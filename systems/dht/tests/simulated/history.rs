@@ -1,0 +1,224 @@
+//! Decides whether a history of concurrent requests is strictly serializable, and whether the data that a server has
+//! afterwards are the result of a prefix of that serial order.
+//!
+//! The search is Wing and Gong's: it applies any operation whose predecessors have been applied and whose reply the
+//! model allows, and backtracks if there is none. As in Lowe's variant, it visits each state once.
+
+use crate::dump::differences;
+use crate::model::{Data, Model, is_read_only};
+use crate::resp::{Reply, Request};
+use std::collections::BTreeMap;
+
+/// A set of operations, with one bit for each.
+pub(crate) type Operations = u128;
+pub(crate) const OPERATIONS_MAX: usize = Operations::BITS as usize;
+/// A search that visits more states fails. Correct histories need far fewer.
+const STATES_MAX: usize = 200_000;
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    /// A request of the connection with this number.
+    Request(usize, Request),
+    /// The wall clock jumps to this time.
+    AdvanceTo(i64),
+}
+
+#[derive(Debug)]
+pub(crate) enum Ending {
+    /// No reply has arrived. The request may be executed at any later time, or never.
+    Unknown,
+    Replied(Reply),
+    /// The server refused the request, so it must have no effect.
+    Refused,
+    /// The request may have been executed until now, but not later: the log failed, or the client disconnected.
+    InDoubt,
+}
+
+/// The operations that the prefix must include.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Kept {
+    pub(crate) always: Operations,
+    pub(crate) if_data_changed: Operations,
+}
+
+#[derive(Debug)]
+struct Operation {
+    action: Action,
+    ending: Ending,
+    predecessors: Operations,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    operations: Vec<Operation>,
+    ended: Operations,
+    acknowledged: Operations,
+}
+
+impl History {
+    pub(crate) fn len(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// The operations whose reply has arrived.
+    pub(crate) fn ended(&self) -> Operations {
+        self.ended
+    }
+
+    /// The requests that got a reply other than an error of the disk.
+    pub(crate) fn acknowledged(&self) -> Operations {
+        self.acknowledged
+    }
+
+    /// Records an operation that follows all that have ended, and also those in `follows`. Returns its index.
+    pub(crate) fn begin(&mut self, action: Action, follows: Operations) -> usize {
+        assert!(self.len() < OPERATIONS_MAX);
+        self.operations.push(Operation {
+            action,
+            ending: Ending::Unknown,
+            predecessors: self.ended | follows,
+        });
+        self.len() - 1
+    }
+
+    pub(crate) fn end(&mut self, index: usize, ending: Ending) {
+        if let (Action::Request(..), Ending::Replied(_)) = (&self.operations[index].action, &ending) {
+            self.acknowledged |= 1 << index;
+        }
+        self.operations[index].ending = ending;
+        self.ended |= 1 << index;
+    }
+
+    /// Checks that some serial order, starting from `initial`, explains all replies, and that `found` is the data after
+    /// a prefix of that order which includes the operations in `kept`. `found` was read at `now_ms`.
+    pub(crate) fn check(&self, initial: &Model, kept: Kept, found: &Data, now_ms: i64) -> Result<(), String> {
+        let mut search = Search { history: self, kept, found, now_ms, visited: BTreeMap::new(), states: 0 };
+        if search.explore(0, initial.clone(), false) {
+            return Ok(());
+        }
+        Err(search.describe_failure())
+    }
+}
+
+impl Operation {
+    /// Returns the possible models after this operation, or the reply that the model expects instead of the received one.
+    fn apply(&self, before: &Model) -> Result<Vec<Model>, Reply> {
+        let mut model = before.clone();
+        match (&self.action, &self.ending) {
+            (Action::AdvanceTo(now_ms), _) => model.advance_to(*now_ms),
+            (Action::Request(client, request), Ending::Refused) => model.refuse(*client, request),
+            (Action::Request(client, request), Ending::Unknown) => {
+                drop(model.execute(*client, request, false))
+            }
+            (Action::Request(client, request), Ending::InDoubt) => {
+                let mut executed = before.clone();
+                executed.execute(*client, request, false);
+                model.refuse(*client, request);
+                return Ok(vec![model, executed]);
+            }
+            (Action::Request(client, request), Ending::Replied(reply)) => {
+                let expected = model.execute(*client, request, *reply == Reply::Nil);
+                if !expected.allows(reply) {
+                    return Err(expected);
+                }
+            }
+        }
+        Ok(vec![model])
+    }
+
+    fn is_read_only(&self) -> bool {
+        matches!(&self.action, Action::Request(_, Request::Command(command)) if is_read_only(command))
+    }
+}
+
+struct Search<'a> {
+    history: &'a History,
+    kept: Kept,
+    found: &'a Data,
+    now_ms: i64,
+    /// The models that were reached, by the applied operations and by whether a prefix has matched `found`.
+    visited: BTreeMap<(Operations, bool), Vec<Model>>,
+    states: usize,
+}
+
+impl<'a> Search<'a> {
+    fn explore(&mut self, applied: Operations, model: Model, has_matched: bool) -> bool {
+        let has_matched =
+            has_matched || (self.kept.always & !applied == 0 && self.current_data(&model) == *self.found);
+        if has_matched && self.history.ended & !applied == 0 {
+            return true;
+        }
+        let models = self.visited.entry((applied, has_matched)).or_default();
+        if self.states == STATES_MAX || models.contains(&model) {
+            return false;
+        }
+        models.push(model.clone());
+        self.states += 1;
+        let mut candidates: Vec<_> = self.candidates(applied).collect();
+        candidates.sort_by_key(|(_, operation)| {
+            (!operation.is_read_only(), matches!(operation.ending, Ending::Unknown))
+        });
+        for (index, operation) in candidates {
+            let Ok(outcomes) = operation.apply(&model) else { continue };
+            for next in outcomes {
+                let needs_longer_prefix =
+                    self.kept.if_data_changed & 1 << index != 0 && next.data != model.data;
+                if self.explore(applied | 1 << index, next, has_matched && !needs_longer_prefix) {
+                    return true;
+                }
+            }
+            // A read that fits here gains nothing from a later position.
+            if operation.is_read_only() {
+                return false;
+            }
+        }
+        false
+    }
+
+    fn candidates(&self, applied: Operations) -> impl Iterator<Item = (usize, &'a Operation)> + use<'a> {
+        let operations = self.history.operations.iter().enumerate();
+        operations.filter(move |(index, operation)| {
+            applied & 1 << index == 0 && operation.predecessors & !applied == 0
+        })
+    }
+
+    /// The model's data without the items that have expired since.
+    fn current_data(&self, model: &Model) -> Data {
+        let mut model = model.clone();
+        model.advance_to(self.now_ms);
+        model.data
+    }
+
+    /// Lists the history, and explains why the longest serial order cannot be continued.
+    fn describe_failure(&self) -> String {
+        let progress = |applied: Operations| (applied & self.history.ended).count_ones();
+        let longest = self.visited.iter().max_by_key(|((applied, _), _)| progress(*applied));
+        let (&(applied, _), models) = longest.expect("the initial state was visited");
+        let mut lines = Vec::new();
+        for (index, Operation { action, ending, predecessors }) in self.history.operations.iter().enumerate()
+        {
+            let concurrent: Vec<usize> = (0..index).filter(|other| predecessors & 1 << other == 0).collect();
+            let [action, ending] = [format!("{action:?}"), format!("{ending:?}")];
+            lines.push(format!("{index} beside {concurrent:?}: {action:.400} -> {ending:.200}"));
+        }
+        if self.states == STATES_MAX {
+            lines.push(format!("the search gave up after {STATES_MAX} states"));
+        }
+        if self.history.ended & !applied == 0 {
+            lines.push(
+                "no prefix of a serial order results in the data; compared with the whole history:".into(),
+            );
+            lines.extend(differences(&self.current_data(&models[0]), self.found));
+        } else {
+            lines.push(
+                "no serial order explains the replies; the longest one ends before these operations:".into(),
+            );
+            for (index, operation) in self.candidates(applied) {
+                lines.extend(
+                    operation.apply(&models[0]).err().map(|reply| format!("{index} should get {reply:?}")),
+                );
+            }
+        }
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,295 @@
+//! Random requests on a few keys, so that commands meet on them.
+//!
+//! A command is drawn from a table of templates. Each `$name` in a template is replaced with a random argument.
+
+use crate::model::{DATABASES, HOUR_MS};
+use crate::resp::{Command, Request};
+use machine::Rng;
+
+/// From this length on, a value is a blob.
+const BLOB_MIN: u64 = 16 * 1024;
+/// More fields than a packed hash holds.
+const FIELDS: u64 = 200;
+
+const STRINGS: &[&str] = &[
+    "GET $string",
+    "GET $string",
+    "SET $string $value",
+    "SET $string $value",
+    "SET $string $value PXAT $deadline",
+    "SET $string $value $condition KEEPTTL",
+    "SET $string $value $condition GET",
+    "SETNX $string $value",
+    "GETSET $string $value",
+    "GETDEL $string",
+    "GETEX $string",
+    "GETEX $string PERSIST",
+    "GETEX $string PXAT $deadline",
+    "APPEND $string $value",
+    "INCRBY $string $index",
+    "STRLEN $string",
+    "GETRANGE $string $index $index",
+    "SETRANGE $string $count $value",
+    "ECHO $value",
+];
+
+const HASHES: &[&str] = &[
+    "HSET $hash $field $value",
+    "HSET $hash $field $value $field $value",
+    "HSET $hash $many-pairs",
+    "HSETNX $hash $field $value",
+    "HSETEX $hash PXAT $past-or-far FIELDS 2 $field $value $field $value",
+    "HINCRBY $hash $field $index",
+    "HGET $hash $field",
+    "HMGET $hash $field $field $field",
+    "HLEN $hash",
+    "HDEL $hash $field $field",
+    "HDEL $hash $many-fields",
+    "HGETDEL $hash FIELDS 1 $field",
+    "HGETEX $hash PXAT $past-or-far FIELDS 1 $field",
+    "HPEXPIREAT $hash $past-or-far FIELDS 2 $field $field",
+    "HPERSIST $hash FIELDS 2 $field $field",
+    "HPEXPIRETIME $hash FIELDS 2 $field $field",
+];
+
+/// Commands that let fields expire soon. As in Redis, a hash whose last field has expired exists until the server
+/// notices, which the model cannot predict. So these follow an `HSET` of a field that no command removes.
+const EXPIRING_FIELDS: &[&str] = &[
+    "HSETEX $same PXAT $deadline FIELDS 2 $field $value $field $value",
+    "HGETEX $same PXAT $deadline FIELDS 1 $field",
+    "HPEXPIREAT $same $deadline FIELDS 3 $field $field $field",
+];
+
+const LISTS: &[&str] = &[
+    "LPUSH $list $value",
+    "RPUSH $list $value $common",
+    "LPUSH $list $many-elements",
+    "RPUSH $list $many-elements",
+    "RPUSHX $list $value",
+    "LPOP $list",
+    "RPOP $list",
+    "LPOP $list $count",
+    "RPOP $list $count",
+    "LLEN $list",
+    "LINDEX $list $index",
+    "LRANGE $list 0 -1",
+    "LRANGE $list $index $index",
+    "LSET $list $index $value",
+    "LTRIM $list $index $index",
+    "LINSERT $list $side $common $value",
+    "LREM $list $index $common",
+];
+
+const ANY_TYPE: &[&str] = &[
+    "DEL $key",
+    "TYPE $key",
+    "PEXPIREAT $key $deadline",
+    "PEXPIREAT $key $deadline",
+    "PEXPIRETIME $key",
+    "PERSIST $key",
+    "MOVE $key $database",
+];
+
+const SEVERAL_KEYS: &[&str] = &[
+    "MGET $string $string",
+    "MGET $string $string $string $string $key",
+    "MSET $string $value $string $value",
+    "MSET $string $value $string $value $string $value $string $value",
+    "MSETNX $string $value $string $value",
+    "DEL $key $key",
+    "UNLINK $key $key $key",
+    "EXISTS $key $key $key $key",
+    "TOUCH $key $key",
+    "RENAME $string $string",
+    "RENAME $hash $hash",
+    "RENAME $list $list",
+    "RENAMENX $key $key",
+    "COPY $string $string",
+    "COPY $hash $hash REPLACE",
+    "COPY $list $list REPLACE",
+    "COPY $key $key DB $database REPLACE",
+    "LMOVE $list $list $end $end",
+    "LMOVE $list $list $end $end",
+    "LMPOP 3 $list $list $list $end COUNT $count",
+];
+
+/// Commands that only a client which shares its keys can use. They affect all keys, or reply in no fixed order.
+const SHARED: &[&str] = &[
+    "HGETALL $hash",
+    "HGETALL $hash",
+    "HGETALL $hash",
+    "DBSIZE",
+    "DBSIZE",
+    "DBSIZE",
+    "SWAPDB $database $database",
+    "SWAPDB $database $database",
+    "FLUSHDB",
+    "FLUSHALL ASYNC",
+];
+
+pub(crate) struct Workload {
+    rng: Rng,
+    /// The keys that usually hold strings, hashes and lists.
+    keys: [Vec<String>; 3],
+    is_shared: bool,
+    /// The wall-clock time from which deadlines are drawn.
+    pub(crate) now_ms: i64,
+}
+
+impl Workload {
+    /// A workload for clients that all use the same `3 * keys_per_type` keys.
+    pub(crate) fn shared(rng: Rng, keys_per_type: u64, now_ms: i64) -> Self {
+        Self { is_shared: true, ..Self::private(rng, "key", keys_per_type, now_ms) }
+    }
+
+    /// A workload that touches only keys with `name` in them.
+    pub(crate) fn private(mut rng: Rng, name: &str, keys_per_type: u64, now_ms: i64) -> Self {
+        // The hash tags put the keys on other cores for every seed, and some of them into one slot.
+        let first_tag = rng.below(10_000);
+        let keys = ["s", "h", "l"].map(|kind| {
+            let key = |index| format!("{{{}}}{name}:{kind}{index}", first_tag + rng.below(6 * keys_per_type));
+            (0..keys_per_type).map(key).collect()
+        });
+        Self { rng, keys, is_shared: false, now_ms }
+    }
+
+    /// A command or a transaction.
+    pub(crate) fn request(&mut self) -> Request {
+        if self.rng.below(5) == 0 { self.transaction() } else { Request::Command(self.command()) }
+    }
+
+    pub(crate) fn transaction(&mut self) -> Request {
+        if self.rng.below(4) == 0 {
+            let hash = self.key(1);
+            let template = self.pick(EXPIRING_FIELDS).replace("$same", &hash);
+            return Request::transaction(&[format!("HSET {hash} permanent 1"), self.expand(&template)]);
+        }
+        Request::Transaction((0..self.rng.below(6)).map(|_| self.command()).collect())
+    }
+
+    /// A command that names all keys that it uses, and leaves the session as it is.
+    pub(crate) fn keyed_command(&mut self) -> Command {
+        self.draw_from(&[
+            STRINGS,
+            HASHES,
+            LISTS,
+            STRINGS,
+            HASHES,
+            LISTS,
+            ANY_TYPE,
+            SEVERAL_KEYS,
+            SEVERAL_KEYS,
+        ])
+    }
+
+    /// Whether two commands name a common key.
+    pub(crate) fn have_common_key(&self, one: &Command, other: &Command) -> bool {
+        let names = |command: &Command, key: &String| command.words().contains(&key.as_bytes());
+        self.keys.iter().flatten().any(|key| names(one, key) && names(other, key))
+    }
+
+    /// Replaces each `$name` in a template with a random argument.
+    pub(crate) fn expand(&mut self, template: &str) -> String {
+        let words: Vec<String> = template.split(' ').map(|word| self.argument(word)).collect();
+        words.join(" ")
+    }
+
+    fn command(&mut self) -> Command {
+        match self.rng.below(40) {
+            0 => self.draw_from(&[&["SELECT 0", "SELECT $database"]]),
+            1..=4 if self.is_shared => self.draw_from(&[SHARED]),
+            _ => self.keyed_command(),
+        }
+    }
+
+    fn draw_from(&mut self, tables: &[&[&'static str]]) -> Command {
+        let table = self.pick(tables);
+        let template = self.pick(table);
+        Command::new(&self.expand(template))
+    }
+
+    fn argument(&mut self, word: &str) -> String {
+        match word {
+            "$string" => self.key(0),
+            "$hash" => self.key(1),
+            "$list" => self.key(2),
+            "$key" => self.any_key(),
+            "$value" => self.value(),
+            "$blob" => self.bytes(BLOB_MIN),
+            "$field" => format!("f{}", self.mostly_below(4, FIELDS)),
+            "$common" => format!("c{}", self.rng.below(3)),
+            "$count" => (1 + self.mostly_below(3, 200)).to_string(),
+            "$index" => (self.mostly_below(4, 300) as i64 * self.pick(&[1, -1])).to_string(),
+            "$database" => self.rng.below(DATABASES as u64).to_string(),
+            "$deadline" => self.deadline(&[-1, 0, 0, 0, 0, 1, 1, 999]),
+            "$past-or-far" => self.deadline(&[-1, 999, 999]),
+            "$condition" => self.pick(&["NX", "XX"]).into(),
+            "$end" => self.pick(&["LEFT", "RIGHT"]).into(),
+            "$side" => self.pick(&["BEFORE", "AFTER"]).into(),
+            "$many-fields" => self.many(|index, _| format!("f{index}")),
+            "$many-pairs" => self.many(|index, stamp| format!("f{index} {stamp}")),
+            "$many-elements" => {
+                self.many(
+                    |index, stamp| {
+                        if index % 9 == 0 { format!("c{}", index % 4) } else { format!("{stamp}.{index}") }
+                    },
+                )
+            }
+            _ => {
+                assert!(!word.starts_with('$'), "{word} is not a placeholder");
+                word.into()
+            }
+        }
+    }
+
+    /// A key that usually has the type with this index.
+    fn key(&mut self, kind: usize) -> String {
+        if self.rng.below(25) == 0 {
+            return self.any_key();
+        }
+        self.rng.pick(&self.keys[kind]).expect("there are keys").clone()
+    }
+
+    fn any_key(&mut self) -> String {
+        let keys = self.rng.pick(&self.keys).expect("there are types");
+        self.rng.pick(keys).expect("there are keys").clone()
+    }
+
+    /// A value that is usually short, often a number, sometimes too large for a packed collection, and seldom a blob.
+    fn value(&mut self) -> String {
+        let length = match self.rng.below(60) {
+            0 => self.rng.between(BLOB_MIN - 2, BLOB_MIN * 3),
+            1..=19 => return self.rng.below(1_000_000).to_string(),
+            20..=29 => self.rng.below(1500),
+            _ => self.rng.below(30),
+        };
+        self.bytes(length)
+    }
+
+    /// A time half an hour after one of these numbers of hours from now.
+    fn deadline(&mut self, hours: &[i64]) -> String {
+        (self.now_ms + HOUR_MS / 2 + HOUR_MS * self.pick(hours)).to_string()
+    }
+
+    fn bytes(&mut self, length: u64) -> String {
+        let mut bytes = vec![0; length as usize];
+        self.rng.fill(&mut bytes);
+        bytes.into_iter().map(|byte| if byte == b' ' { '_' } else { char::from(byte) }).collect()
+    }
+
+    /// Up to [`FIELDS`] arguments, each made from its index and from a number that identifies the command.
+    fn many(&mut self, argument: impl Fn(u64, u64) -> String) -> String {
+        let stamp = self.rng.below(1_000_000);
+        let indices = self.rng.below(4)..self.rng.between(4, FIELDS);
+        indices.map(|index| argument(index, stamp)).collect::<Vec<_>>().join(" ")
+    }
+
+    fn mostly_below(&mut self, usual: u64, bound: u64) -> u64 {
+        let bound = self.pick(&[usual, usual, usual, bound]);
+        self.rng.below(bound)
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        *self.rng.pick(choices).expect("there are choices")
+    }
+}
