@@ -1,0 +1,191 @@
+"""Kills a server with SIGKILL, again and again, while clients run transactions on keys of several cores.
+
+After each restart, the data must be the result of a prefix of the history: no request is torn, and no request survives
+without those that were acknowledged before it was sent. With `sync`, the prefix includes every acknowledged request.
+
+`RINGWISE_KILLS` is the number of kills for each durability. The default is 8, and the full test uses 200.
+"""
+
+import concurrent.futures
+import contextlib
+import os
+import random
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+import redis
+from _server import address, ready, run
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+KILLS = int(os.environ.get("RINGWISE_KILLS", "8"))
+WRITERS = 6
+# The hash and the list grow to this many items, which is more than their packed forms hold.
+ITEMS = 200
+COPIES = [f"copy{index}" for index in range(4)]
+STRINGS = ["count", "token0", "token1", "now", "before", "echo", *COPIES]
+# Every fourth transaction also increments a key that all writers share.
+SHARED_EVERY = 4
+# A round is a transaction, a RENAME and an MSET.
+ROUND = 3
+
+
+def padded(number):
+    return str(number).ljust(500, ".")
+
+
+def rounds_after(steps):
+    return (steps + ROUND - 1) // ROUND
+
+
+def send_step(client, writer, step):
+    """Sends a writer's request with this number, counted from 0, and waits for the reply."""
+    prefix = f"{writer}:"
+    number = step // ROUND + 1
+    if step % ROUND == 1:
+        client.rename(prefix + "now", prefix + "before")
+    elif step % ROUND == 2:
+        client.mset({prefix + "now": number, prefix + "echo": number})
+    else:
+        transaction = client.pipeline(transaction=True)
+        transaction.incr(prefix + "count")
+        transaction.set(prefix + "now", 0, nx=True)
+        transaction.mset({prefix + name: padded(number) for name in COPIES})
+        transaction.hset(prefix + "hash", number % ITEMS, number)
+        transaction.rpush(prefix + "inbox", number)
+        transaction.lmove(prefix + "inbox", prefix + "list", "LEFT", "RIGHT")
+        transaction.ltrim(prefix + "list", -ITEMS, -1)
+        transaction.append(f"{prefix}token{(number - 1) % 2}", "x")
+        transaction.rename(f"{prefix}token{(number - 1) % 2}", f"{prefix}token{number % 2}")
+        if number % SHARED_EVERY == 0:
+            transaction.incr("shared")
+        assert transaction.execute()[0] == number
+
+
+def expected_data(steps):
+    """Returns a writer's data after this many of its requests."""
+    if steps == 0:
+        return {}
+    number = rounds_after(steps)
+    recent = [str(item) for item in range(max(1, number - ITEMS + 1), number + 1)]
+    renames = (steps + 1) // ROUND
+    msets = steps // ROUND
+    data = {
+        "count": str(number),
+        f"token{number % 2}": "x" * number,
+        "hash": {str(int(item) % ITEMS): item for item in recent},
+        "list": recent,
+        "now": str(msets) if renames == msets else None,
+        "before": str(renames - 1) if renames else None,
+        "echo": str(msets) if msets else None,
+        **dict.fromkeys(COPIES, padded(number)),
+    }
+    return {name: value for name, value in data.items() if value}
+
+
+def recovered_steps(client, writer):
+    """Returns the number of a writer's requests that the server has kept. Fails if the data match no such number."""
+    data = {name: client.get(f"{writer}:{name}") for name in STRINGS}
+    data |= {name: client.lrange(f"{writer}:{name}", 0, -1) for name in ["inbox", "list"]}
+    data["hash"] = client.hgetall(f"{writer}:hash")
+    data = {name: value for name, value in data.items() if value}
+    last = ROUND * int(data.get("count", 0))
+    matches = [steps for steps in range(max(0, last - ROUND + 1), last + 1) if expected_data(steps) == data]
+    assert matches, f"the data of writer {writer} are torn: {data}"
+    return matches[0]
+
+
+def connect(server):
+    return redis.Redis(*server, decode_responses=True, socket_timeout=60, retry=Retry(NoBackoff(), 0))
+
+
+class History:
+    """What the writers have sent and received since the server started."""
+
+    def __init__(self, steps):
+        self.initial = steps
+        self.acknowledged = list(steps)
+        # For each writer and number of steps: what all writers had acknowledged when the last of those steps was sent.
+        self.preceding = [{count: steps} for count in steps]
+        self.is_killed = threading.Event()
+
+    def write_until_killed(self, server, writer):
+        try:
+            with connect(server) as client:
+                while True:
+                    step = self.acknowledged[writer]
+                    self.preceding[writer][step + 1] = list(self.acknowledged)
+                    send_step(client, writer, step)
+                    self.acknowledged[writer] += 1
+        except redis.ConnectionError:
+            if not self.is_killed.is_set():
+                raise
+
+    def check(self, recovered, durability):
+        for writer, steps in enumerate(recovered):
+            assert steps >= self.initial[writer], f"{recovered} lack data of the previous start: {self.initial}"
+            assert steps in self.preceding[writer], f"writer {writer} never sent request {steps}"
+            required = self.acknowledged if durability == "sync" else self.preceding[writer][steps]
+            assert all(kept >= least for kept, least in zip(recovered, required)), f"{recovered} lack {required}"
+
+
+@contextlib.contextmanager
+def killed_server(folder, durability):
+    """Starts a server on all CPUs and yields its address."""
+    options = ["--data", folder, "--durability", durability, "--log-level", "error"]
+    options += ["--snapshot-after", "256kb", "--log-segment", "256kb"]
+    command = [sys.argv[1], "serve", "--port", "0", *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield address(ready(process, "dht")["resp"])
+            assert process.poll() is None, "the server exited before it was killed"
+        finally:
+            process.kill()
+
+
+def recover(server, history, durability):
+    """Checks the data of a restarted server, and returns the number of requests that it has kept of each writer."""
+    with connect(server) as client:
+        recovered = [recovered_steps(client, writer) for writer in range(WRITERS)]
+        shared = sum(rounds_after(steps) // SHARED_EVERY for steps in recovered)
+        assert int(client.get("shared") or 0) == shared, "the shared key does not match the writers' keys"
+    history.check(recovered, durability)
+    return recovered
+
+
+def kill_repeatedly(durability):
+    rng = random.Random(durability)
+    history = History([0] * WRITERS)
+    lost = 0
+    with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
+        for _ in range(KILLS):
+            with killed_server(folder, durability) as server:
+                recovered = recover(server, history, durability)
+                lost += sum(max(0, sent - kept) for sent, kept in zip(history.acknowledged, recovered))
+                history = History(recovered)
+                writers = [pool.submit(history.write_until_killed, server, writer) for writer in range(WRITERS)]
+                while history.acknowledged == recovered and not any(writer.done() for writer in writers):
+                    time.sleep(0.01)
+                time.sleep(rng.uniform(0.02, 0.3))
+                history.is_killed.set()
+            for writer in writers:
+                writer.result()
+        with killed_server(folder, durability) as server:
+            recovered = recover(server, history, durability)
+    assert min(recovered) > 0, f"a writer made no progress: {recovered}"
+    print(f"    {KILLS} kills: {sum(recovered)} requests kept, about {lost} acknowledged ones lost")
+
+
+def test_sync_keeps_every_acknowledged_transaction():
+    kill_repeatedly("sync")
+
+
+def test_batch_keeps_a_prefix_of_whole_transactions():
+    kill_repeatedly("batch")
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
