@@ -16,9 +16,12 @@ import tempfile
 import time
 import urllib.request
 
-from checks import check, finish, releases, start
+import redis
+from checks import HERE, check, finish, releases, start
 
 BIN = os.path.abspath(sys.argv[1])
+# The command that reads a key of dht, by the type of its recorded value.
+READS = {str: lambda key: ["GET", key], dict: lambda key: ["HGETALL", key], list: lambda key: ["LRANGE", key, 0, -1]}
 
 
 def get(url):
@@ -33,30 +36,61 @@ def folder(release, name):
         return where, json.load(file)
 
 
-def dht(release, name, cores):
-    where, facts = folder(release, name)
-    child, ready = start(f"{BIN}/dht", "serve", "--port", "0", "--data", where, "--durability", "sync", *cores)
-    if not child:
-        return check(f"{release.name} {name}", False, ready)
-    port = ready["resp"].rsplit(":", 1)[1]
-    cli = lambda *words: (
-        subprocess.run(["redis-cli", "-p", port, *words], check=True, capture_output=True).stdout[:-1].decode()
-    )
-    wrong = [key for key, value in facts["keys"].items() if cli("get", key) != value]
-    wrong += [key for key, at in facts["expire"].items() if cli("expiretime", key) != str(at)]
-    for number, keys in facts.get("databases", {}).items():
-        wrong += [key for key, value in keys.items() if cli("-n", number, "get", key) != value]
-    # A key whose time is over is counted until it is removed.
+def differences(ready, facts):
+    """Returns the keys whose value or expiry time differs from the facts."""
+    port = int(ready["resp"].rsplit(":", 1)[1])
+    wrong = []
+    for number, keys in {"0": facts["keys"], **facts.get("databases", {})}.items():
+        client = redis.Redis("127.0.0.1", port, int(number), decode_responses=True)
+        reads = client.pipeline(transaction=False)
+        for key, value in keys.items():
+            reads.execute_command(*READS[type(value)](key))
+        wrong += [key for (key, value), found in zip(keys.items(), reads.execute()) if found != value]
+        wrong += set(client.keys()) - set(keys)
+    client = redis.Redis("127.0.0.1", port)
+    wrong += [key for key, at in facts["expire"].items() if client.expiretime(key) != at]
+    for key, fields in facts.get("field_expire", {}).items():
+        if client.execute_command("HEXPIRETIME", key, "FIELDS", len(fields), *fields) != list(fields.values()):
+            wrong.append(key)
+    # An expired key is counted until it is removed.
     until = time.monotonic() + 20
-    while (count := cli("dbsize")) != str(len(facts["keys"])) and time.monotonic() < until:
+    while (count := client.dbsize()) != len(facts["keys"]) and time.monotonic() < until:
         time.sleep(0.1)
-    child.terminate()
-    child.wait()
-    check(
-        f"{release.name} {name} {' '.join(cores)}",
-        not wrong and count == str(len(facts["keys"])),
-        f"{len(wrong)} keys differ ({wrong[:3]}), {count} of {len(facts['keys'])} there",
-    )
+    return wrong if count == len(facts["keys"]) else [*wrong, f"DBSIZE {count}"]
+
+
+def change(client, keys, number):
+    """Changes ten recorded keys from this number on, adds to a hash and a list, and updates `keys` to match."""
+    for key in [f"key:{n}" for n in range(number, number + 10, 2)]:
+        client.append(key, "+")
+        keys[key] += "+"
+    for key in [f"key:{n}" for n in range(number + 1, number + 10, 2)]:
+        client.rename(key, f"renamed:{key}")
+        keys[f"renamed:{key}"] = keys.pop(key)
+    client.pipeline().hset("hash", number, "new").rpush("list", number).execute()
+    keys.setdefault("hash", {})[str(number)] = "new"
+    keys.setdefault("list", []).append(str(number))
+
+
+def dht(release, name, cores):
+    """Opens recorded data, writes, and opens them again after a kill, before and after a snapshot."""
+    where, facts = folder(release, name)
+    stages = [("as recorded", cores), ("after writes", cores), ("on all cores", []), ("after a snapshot", cores)]
+    for index, (stage, options) in enumerate(stages):
+        title = " ".join([release.name, name, *options, stage])
+        child, ready = start(f"{BIN}/dht", "serve", "--port", "0", "--data", where, "--durability", "sync", *options)
+        if not child:
+            return check(title, False, ready)
+        try:
+            wrong = differences(ready, facts)
+            check(title, not wrong, f"{len(wrong)} keys differ, such as {wrong[:3]}")
+            client = redis.Redis("127.0.0.1", int(ready["resp"].rsplit(":", 1)[1]))
+            if stage == "on all cores":
+                client.save()
+            change(client, facts["keys"], 100 + 10 * index)
+        finally:
+            child.kill()
+            child.wait()
 
 
 def faas(release):
@@ -112,9 +146,12 @@ def options(release):
         check(f"{release.name} options of {program}", not gone, ", ".join(gone[:5]))
 
 
-for release in releases(sys.argv[2:]):
+# A stored format is recorded as soon as it changes, so its folder need not be a release.
+for release in releases(sys.argv[2:]) + ([] if sys.argv[2:] else sorted(HERE.glob("dht-format-*"))):
     dht(release, "dht-log", [])
     dht(release, "dht-snapshot", ["--cores", "0"])
+    if not (release / "options.json").exists():
+        continue
     faas(release)
     scheduler(release)
     options(release)
