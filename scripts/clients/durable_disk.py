@@ -129,7 +129,6 @@ def test_a_full_disk_refuses_writes_answers_reads_and_heals():
                 assert said(client, "SAVE").startswith("MISCONF"), "there is no room for a snapshot either"
                 ballast.unlink()
                 until(lambda answer: answer == b"OK", client, "SET", "after", "1")
-                # Each core finds out for itself.
                 until(lambda told: b"aof_last_write_status:ok" in told, client, "INFO", "persistence")
             with Server(*options) as server:
                 client = Client(server.resp)

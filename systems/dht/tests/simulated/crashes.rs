@@ -96,7 +96,7 @@ fn batch_loses_only_writes_within_its_window() {
 fn a_full_disk_refuses_whole_requests_and_keeps_a_prefix() {
     let mut counts = Counts::new();
     let mut refusals = 0;
-    for_seeds(12, |seed| {
+    for_seeds(20, |seed| {
         let modes = [(Durability::Sync, Promise::Everything), (Durability::Batch, Promise::Nothing)];
         for (durability, promise) in modes {
             let disturbances = Disturbances { full_disk: 50, ..disturbances(seed) };

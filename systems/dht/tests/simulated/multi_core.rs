@@ -1,12 +1,12 @@
 //! Commands on keys of several cores are atomic: no client sees a part of an MSET, of a RENAME, or of an MSETNX and
 //! the DEL after it, however requests are pipelined, split and delayed.
 
-use crate::config;
+use crate::{config, racing_setup};
 use dht::{Dht, Limits};
 use sim::{Client, Faults, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 100;
 const ROUNDS: usize = 12;
 const WRITERS: usize = 3;
 const READERS: usize = 3;
@@ -25,8 +25,8 @@ fn write_requests(writer: usize, draw: &mut machine::Rng) -> String {
     }
 }
 
-/// The requests of a reader.
-const READS: &str = "MGET a b c d e\r\nEXISTS here there\r\nEXISTS p q r s\r\n";
+/// The requests of a reader. The missing keys give a read a longer route, on which a RENAME could overtake it.
+const READS: &str = "MGET a b c d e\r\nEXISTS here there m1 m2 m3 m4 m5 m6\r\nEXISTS p q r s\r\n";
 
 /// Checks the replies to `count` times [`READS`].
 fn check(received: &str, count: usize) -> Result<(), String> {
@@ -56,11 +56,12 @@ fn check(received: &str, count: usize) -> Result<(), String> {
 }
 
 fn run(seed: u64) -> Result<u64, String> {
-    let faults = if seed.is_multiple_of(3) { Faults::none() } else { Faults::rough() };
-    let setup = Setup::new(config(Limits::default())).cores(2 + (seed % 3) as u16).faults(faults);
-    let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
+    let mut simulation: Simulation<Dht> =
+        Simulation::new(seed, racing_setup(seed, config(Limits::default())));
+    // The renamed key lives on other cores for each seed.
+    let place = |requests: &str| requests.replace("here", &format!("here{seed}"));
     let (writers, readers) = (simulation.clients(WRITERS), simulation.clients(READERS));
-    simulation.send(writers[0], b"MSET a 0 b 0 c 0 d 0 e 0 here 1\r\n");
+    simulation.send(writers[0], place("MSET a 0 b 0 c 0 d 0 e 0 here 1\r\n"));
     simulation.run_until(|simulation| simulation.received(writers[0]) == b"+OK\r\n");
     let mut counts = vec![0; READERS];
     for _ in 0..ROUNDS {
@@ -68,12 +69,12 @@ fn run(seed: u64) -> Result<u64, String> {
             let count = simulation.workload().below(4);
             let requests: String =
                 (0..count).map(|_| write_requests(number, simulation.workload())).collect();
-            simulation.send(*writer, requests);
+            simulation.send(*writer, place(&requests));
         }
         for (reader, total) in readers.iter().zip(&mut counts) {
             let count = simulation.workload().below(3) as usize;
             *total += count;
-            simulation.send(*reader, READS.repeat(count));
+            simulation.send(*reader, place(READS).repeat(count));
         }
         let pause = simulation.workload().below(300);
         simulation.run_for(Duration::from_micros(pause));

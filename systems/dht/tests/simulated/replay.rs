@@ -96,7 +96,12 @@ fn replaying_the_log_restores_the_live_data() {
         }
         let mut simulation = Simulation::new(seed, racing_setup(seed, config.clone()));
         let keys_per_type = rng.between(2, 20);
-        let mut workload = Workload::shared(rng, keys_per_type, wall_ms(&simulation));
+        let started_ms = wall_ms(&simulation);
+        // Flushes can hide a fault, so some seeds have none.
+        let mut workload = match seed % 3 {
+            1 => Workload::private(rng, "key", keys_per_type, started_ms),
+            _ => Workload::shared(rng, keys_per_type, started_ms),
+        };
         for _ in 0..2 {
             send_pipelines(&mut simulation, &mut workload);
             // The log reaches the disk, and the deadlines that count in milliseconds pass.
@@ -104,6 +109,9 @@ fn replaying_the_log_restores_the_live_data() {
             let live = dump(&mut simulation);
             evictions += evicted(&simulation);
             crash(&mut simulation);
+            // Anything whose expiry was not logged comes back when the clock is set back.
+            simulation.move_wall(NODE, (started_ms - workload.now_ms) * 1000);
+            workload.now_ms = started_ms;
             restart_unlimited(&mut simulation, &config);
             let differences = differences(&live, &dump(&mut simulation));
             assert!(differences.is_empty(), "the recovered data differ:\n{}", differences.join("\n"));
