@@ -116,13 +116,14 @@ fn check_open_server(data: &Path) -> Option<()> {
     replies.push(ask(&mut unix, &["GET 1"]));
     let info = ask(&mut plain[0], &["CLIENT SETINFO LIB-NAME test", "SELECT 0", "SELECT 16", "INFO"]);
     let hello = ask(&mut stateful[0], &["HELLO 3"]);
-    let select = ask(&mut stateful[1], &["SELECT 1"]);
+    let select =
+        ask(&mut stateful[1], &["CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none", "SELECT 1"]);
     let multi = ask(&mut stateful[2], &["MULTI"]);
     (ask(&mut starting.connect(0), &["PING"]) == LOADING).then_some(())?;
 
     assert!(replies.iter().all(|reply| reply == LOADING), "{replies:?}");
     assert!(info.starts_with("+OK +OK -ERR DB index") && info.contains(" loading:1 "), "{info}");
-    assert_eq!((&*select, &*multi), ("+OK", LOADING));
+    assert_eq!((&*select, &*multi), ("+OK +OK", LOADING));
     // New connections get a reply throughout the change from loading to serving.
     for index in (0..starting.addresses.len()).cycle() {
         match &*ask(&mut starting.connect(index), &["PING"]) {

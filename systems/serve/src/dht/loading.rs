@@ -25,6 +25,9 @@ const REDIS_VERSION: &str = "7.4.0";
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 const NOAUTH: &str = "NOAUTH Authentication required.";
 
+/// The subcommands of `CLIENT` that libraries send when they connect, and that do not affect later commands.
+const IGNORED: [&[u8]; 4] = [b"SETINFO", b"MAINT_NOTIFICATIONS", b"NO-EVICT", b"NO-TOUCH"];
+
 pub(super) struct Loading {
     users: Users,
     databases: i64,
@@ -72,7 +75,7 @@ impl Loading {
                 let number = integer(number).filter(|number| (0..self.databases).contains(number));
                 session.has_state |= number.ok_or("ERR DB index is out of range")? != 0;
             }
-            (b"CLIENT", [action, _, _]) if action.eq_ignore_ascii_case(b"SETINFO") => {}
+            (b"CLIENT", [action, _, ..]) if IGNORED.iter().any(|name| action.eq_ignore_ascii_case(name)) => {}
             (b"CLIENT", [action, _]) if action.eq_ignore_ascii_case(b"SETNAME") => session.has_state = true,
             // The commands after these must not run outside their transaction, even if loading ends meanwhile.
             (b"MULTI" | b"WATCH", _) => {
