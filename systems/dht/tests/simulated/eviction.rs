@@ -1,11 +1,12 @@
 //! Many seeded simulations with too little memory: with every policy the limit holds, each write is executed or
 //! refused, and a read gives the last written value or, if that may have been evicted, nothing.
 
-use crate::{NODE, config};
+use crate::{NODE, ask, check, config};
 use dht::{Dht, EvictionPolicy, Limits};
 use machine::{Rng, Seed};
-use sim::{Faults, Setup, Simulation, for_seeds};
+use sim::{Client, Faults, Setup, Simulation, for_seeds};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const SEEDS: u64 = 60;
 const ROUNDS: usize = 12;
@@ -89,4 +90,105 @@ fn the_memory_limit_always_holds() {
     let mut evicted = 0;
     for_seeds(SEEDS, |seed| evicted += run(seed));
     assert!(evicted > 10_000, "only {evicted} keys were evicted: memory was not short");
+}
+
+const LIMIT: i64 = 1 << 20;
+
+/// Starts a node with one to four cores, and returns it with a client.
+fn start(seed: u64, memory_max: i64, policy: EvictionPolicy) -> (Simulation<Dht>, Client) {
+    let config = config(Limits { memory_max: memory_max as u64, policy, ..Limits::default() });
+    let mut simulation = Simulation::new(seed, Setup::new(config).cores(1 + (seed % 4) as u16));
+    let client = simulation.client();
+    (simulation, client)
+}
+
+/// Sends a pipeline of writes, none of which may be refused.
+#[track_caller]
+fn write_all(simulation: &mut Simulation<Dht>, client: Client, writes: impl Iterator<Item = String>) {
+    let pipeline: String = writes.map(|write| write + "\r\n").collect();
+    let replies = ask(simulation, client, &(pipeline + "PING"), "+PONG\r\n");
+    assert_eq!(replies.lines().find(|reply| reply.starts_with('-')), None);
+}
+
+/// Lets the node finish evicting, and checks that its data then nearly fill the limit.
+#[track_caller]
+fn check_settles_at(simulation: &mut Simulation<Dht>, limit: i64) {
+    simulation.run_for(Duration::from_secs(1));
+    let bytes = simulation.metrics(NODE).number("ringwise_dht_bytes");
+    assert!((limit * 9 / 10..=limit + limit / 100).contains(&bytes), "{bytes} bytes with a limit of {limit}");
+}
+
+#[test]
+fn one_list_may_use_the_memory_of_the_whole_node() {
+    for_seeds(4, |seed| {
+        let (mut simulation, client) = start(seed, LIMIT, EvictionPolicy::NoEviction);
+        let element = "e".repeat(4_000);
+        let push = format!("RPUSH queue {element}");
+        let is_stored = |_: &i64| ask(&mut simulation, client, &push, "\r\n").starts_with(':');
+        let stored = (0..LIMIT / 2_000).take_while(is_stored).count() as i64 * 4_000;
+        assert!((LIMIT * 9 / 10..LIMIT).contains(&stored), "{stored} bytes were stored");
+        check_settles_at(&mut simulation, LIMIT);
+
+        // The list has filled the other cores' memory too, until it shrinks.
+        let writes = || (0..8).map(|key| format!("SET {key} {}", element.repeat(4)));
+        for write in writes() {
+            assert!(ask(&mut simulation, client, &write, "\r\n").starts_with("-OOM "));
+        }
+        check(&mut simulation, client, &[("LTRIM queue 0 9", "+OK")]);
+        write_all(&mut simulation, client, writes());
+    });
+}
+
+#[test]
+fn a_growing_list_evicts_the_keys_of_all_cores() {
+    for_seeds(4, |seed| {
+        let (mut simulation, client) = start(seed, LIMIT, EvictionPolicy::VolatileLru);
+        let value = "v".repeat(4_000);
+        write_all(&mut simulation, client, (0..250).map(|key| format!("SET {key} {value} EX 9999")));
+        write_all(&mut simulation, client, (0..220).map(|_| format!("RPUSH queue {value}")));
+        check_settles_at(&mut simulation, LIMIT);
+        check(&mut simulation, client, &[("LLEN queue", ":220")]);
+    });
+}
+
+#[test]
+fn hashes_and_lists_are_accounted_for_and_evicted() {
+    const KEYS: i64 = 200;
+    const ELEMENTS: i64 = 30;
+    const ELEMENT_BYTES: i64 = 500;
+    for_seeds(8, |seed| {
+        let (mut simulation, client) = start(seed, LIMIT, EvictionPolicy::AllKeysRandom);
+        let value = "v".repeat(ELEMENT_BYTES as usize);
+        let (add, count) = if seed < 4 { ("HSET", "HLEN") } else { ("RPUSH", "LLEN") };
+        let field = |element| if add == "HSET" { format!("{element} ") } else { String::new() };
+        for key in 0..KEYS {
+            let writes = (0..ELEMENTS).map(|element| format!("{add} {key} {}{value}", field(element)));
+            write_all(&mut simulation, client, writes);
+        }
+        check_settles_at(&mut simulation, LIMIT);
+        let length = |key| {
+            let reply = ask(&mut simulation, client, &format!("{count} {key}"), "\r\n");
+            reply[1..].trim().parse::<i64>().expect("a length is an integer")
+        };
+        let payload = (0..KEYS).map(length).sum::<i64>() * ELEMENT_BYTES;
+        assert!((LIMIT * 2 / 3..LIMIT).contains(&payload), "{add}: {payload} bytes remain");
+    });
+}
+
+#[test]
+fn lowering_the_limit_neither_refuses_nor_delays_writes() {
+    const KEYS: usize = 20_000;
+    for_seeds(4, |seed| {
+        let (mut simulation, client) = start(seed, 0, EvictionPolicy::AllKeysLru);
+        let write = |key| format!("SET {{{}}}{key} value", key % 64);
+        write_all(&mut simulation, client, (0..KEYS).map(write));
+        let limit = simulation.metrics(NODE).number("ringwise_dht_bytes") / 4;
+        // The reply to DBSIZE shows how much was evicted before the writes were answered.
+        let requests = format!("CONFIG SET maxmemory {limit}\r\nSET a 1\r\nMSET b 1 c 1\r\nDBSIZE\r\nPING");
+        let replies = ask(&mut simulation, client, &requests, "+PONG\r\n");
+        let left = replies.strip_prefix("+OK\r\n+OK\r\n+OK\r\n:").and_then(|rest| rest.lines().next());
+        assert!(left.is_some_and(|left| left.parse::<usize>().unwrap() > KEYS / 2), "{replies}");
+        write_all(&mut simulation, client, (KEYS..KEYS + 500).map(write));
+        check_settles_at(&mut simulation, limit);
+    });
 }

@@ -1,6 +1,5 @@
-//! MSET and MSETNX on several cores when memory is short: all values are stored or none, although some core has no
-//! memory left and other clients fill it meanwhile. Each command writes a value of its own, so that the keys show
-//! whether it was executed.
+//! MSET, MSETNX and EXEC on several cores when memory is short: all values are stored or none, although other clients
+//! fill the memory meanwhile. Each command writes a value of its own, so that the keys show whether it was executed.
 
 use crate::config;
 use dht::{Dht, EvictionPolicy, Limits};
@@ -15,6 +14,28 @@ fn ask(simulation: &mut Simulation<Dht>, client: Client, request: impl AsRef<[u8
     let count = |received: &[u8]| received.iter().filter(|byte| **byte == b'\n').count();
     simulation.run_until(|simulation| count(simulation.received(client)) >= lines);
     String::from_utf8_lossy(&simulation.take_received(client)).into_owned()
+}
+
+/// Stores one value under all keys with MSET, MSETNX or EXEC. Returns whether that was executed or refused.
+fn store(simulation: &mut Simulation<Dht>, client: Client, name: &str, keys: &[String], value: &str) -> bool {
+    let mut request = Vec::new();
+    let pairs = keys.iter().map(|key| [key.as_bytes(), value.as_bytes()]);
+    if name == "EXEC" {
+        request.extend(b"MULTI\r\n");
+        pairs.for_each(|[key, value]| wire::resp::write_request(&mut request, &[b"SET", key, value]));
+        request.extend(b"EXEC\r\n");
+    } else {
+        let words: Vec<&[u8]> = [name.as_bytes()].into_iter().chain(pairs.flatten()).collect();
+        wire::resp::write_request(&mut request, &words);
+    }
+    simulation.send(client, request);
+    let replies = crate::ask(simulation, client, "PING", "+PONG\r\n");
+    let all_stored = format!("*{}\r\n{}+PONG\r\n", keys.len(), "+OK\r\n".repeat(keys.len()));
+    let was_executed =
+        ["+OK\r\n+PONG\r\n", ":1\r\n+PONG\r\n"].contains(&&*replies) || replies.ends_with(&all_stored);
+    let was_refused = replies.contains("OOM ") && !replies.contains('*');
+    assert!(was_executed != was_refused, "{name}: {replies}");
+    was_executed
 }
 
 /// Returns how many commands were executed and how many refused.
@@ -43,18 +64,12 @@ fn run(seed: u64, policy: EvictionPolicy) -> [usize; 2] {
         let (count, first) = (2 + draw.below(5), draw.below(8));
         let keys: Vec<String> = (0..count).map(|key| format!("{{{}}}:{round}", first + key)).collect();
         let mark = format!("<{seed}.{round}>");
-        // Sometimes two of them exceed the memory of a core.
+        // Sometimes the values together exceed the memory of the node.
         let longest = if draw.below(4) == 0 { 90_000 } else { 6_000 };
         let length = draw.between(10, longest) as usize;
-        let name = if draw.below(3) == 0 { "MSETNX" } else { "MSET" };
+        let name = ["MSET", "MSETNX", "EXEC"][draw.below(3) as usize];
         let value = format!("{mark}{}", "v".repeat(length));
-        let mut words: Vec<&[u8]> = vec![name.as_bytes()];
-        words.extend(keys.iter().flat_map(|key| [key.as_bytes(), value.as_bytes()]));
-        let mut request = Vec::new();
-        wire::resp::write_request(&mut request, &words);
-        let reply = ask(&mut simulation, client, request, 1);
-        let was_executed = reply == "+OK\r\n" || reply == ":1\r\n";
-        assert!(was_executed || reply.starts_with("-OOM "), "{name}: {reply}");
+        let was_executed = store(&mut simulation, client, name, &keys, &value);
         outcomes[usize::from(!was_executed)] += 1;
         let is_stored = |key: &&String| {
             let request = format!("GETRANGE {key} 0 {}\r\n", mark.len() - 1);
@@ -67,7 +82,7 @@ fn run(seed: u64, policy: EvictionPolicy) -> [usize; 2] {
             false => found == 0,
         };
         let all = keys.len();
-        assert!(is_atomic, "round {round}: {name} replied {reply:?} and {found} of {all} are stored");
+        assert!(is_atomic, "round {round}: {found} of {all} are stored; {name} executed: {was_executed}");
         if simulation.workload().below(3) > 0 {
             ask(&mut simulation, client, format!("DEL {}\r\n", keys.join(" ")), 1);
         }
@@ -86,11 +101,11 @@ fn check(policy: EvictionPolicy) {
 }
 
 #[test]
-fn mset_is_atomic_without_eviction() {
+fn multi_key_writes_are_atomic_without_eviction() {
     check(EvictionPolicy::NoEviction);
 }
 
 #[test]
-fn mset_is_atomic_with_eviction() {
+fn multi_key_writes_are_atomic_with_eviction() {
     check(EvictionPolicy::AllKeysLru);
 }
