@@ -1,11 +1,13 @@
-//! Background work in bounded steps: expiry, eviction, and freeing removed data. An idle core sets no timer for it.
+//! Background work in bounded steps: expiry, eviction, freeing removed data, and compaction. An idle core sets no timer for it.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
+use crate::keyspace::store::Store;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
-use machine::Instant;
+use machine::{Instant, WallTime};
+use state::table::{Compactor, purge_free_pages};
 
 /// The pause between steps while work is left.
 const BUSY_INTERVAL: Duration = Duration::from_millis(1);
@@ -15,6 +17,8 @@ const EXPIRY_WAIT_MIN: Duration = Duration::from_millis(10);
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The keys that one step evicts at most, which takes about a millisecond.
 const EVICTIONS_MAX: usize = 1024;
+/// The time from the last step that freed much memory until that memory is returned. It must exceed the allocator's purge delay.
+const PURGE_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Maintenance {
@@ -22,6 +26,37 @@ pub(super) struct Maintenance {
     due: Option<Instant>,
     /// The last step left work behind.
     has_backlog: bool,
+    compactor: Compactor,
+    /// When a step last freed much memory, until the allocator has returned it.
+    freed_at: Option<WallTime>,
+}
+
+impl Maintenance {
+    #[inline]
+    fn next_to_compact(&mut self, store: &Store) -> Option<usize> {
+        self.compactor.next_table(store.databases.numbers().map(|database| store.databases.table(database)))
+    }
+
+    /// Frees removed data or, when none is left, compacts the rest. Returns whether removed data is left.
+    fn reclaim(&mut self, store: &mut Store, now: WallTime) -> bool {
+        let had_garbage = store.has_garbage();
+        let has_garbage = store.free_some();
+        // Removed data still occupies its pages, so compaction could not empty them yet.
+        let table = self.next_to_compact(store).filter(|_| !has_garbage);
+        if let Some(database) = table {
+            self.compactor.step(store.databases.table_mut(database as u8));
+        }
+        if had_garbage || table.is_some() {
+            self.freed_at = Some(now);
+        }
+        // Purging in every step keeps each purge short.
+        if let Some(freed_at) = self.freed_at {
+            purge_free_pages();
+            let waited = Duration::from_micros(now.micros().abs_diff(freed_at.micros()));
+            self.freed_at = (waited < PURGE_WAIT).then_some(freed_at);
+        }
+        has_garbage
+    }
 }
 
 impl Engine {
@@ -29,12 +64,18 @@ impl Engine {
     #[inline]
     pub(super) fn schedule_maintenance(&mut self, cx: &mut impl DhtContext) {
         let Some(store) = &self.store else { return };
-        let wait = if self.maintenance.has_backlog || store.has_garbage() || self.must_evict() {
+        let must_compact = self.maintenance.next_to_compact(store).is_some();
+        let wait = if self.maintenance.has_backlog || must_compact || store.has_garbage() || self.must_evict()
+        {
             BUSY_INTERVAL
         } else {
-            let Some(expiry) = store.next_expiry() else { return };
-            let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
-            wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
+            let expiry_wait = store.next_expiry().map(|expiry| {
+                let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
+                wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
+            });
+            let purge_wait = self.maintenance.freed_at.map(|_| PURGE_WAIT);
+            let Some(wait) = expiry_wait.into_iter().chain(purge_wait).min() else { return };
+            wait
         };
         let due = cx.now() + wait;
         if self.maintenance.due.is_none_or(|planned| due + BUSY_INTERVAL < planned) {
@@ -47,8 +88,8 @@ impl Engine {
         self.maintenance.due = None;
         let Some(store) = &mut self.store else { return };
         Keyspace::new(core::slice::from_mut(store), &mut self.journal, self.now).expire_some();
-        self.maintenance.has_backlog =
-            store.free_some() || store.next_expiry().is_some_and(|expiry| expiry <= self.now);
+        self.maintenance.has_backlog = self.maintenance.reclaim(store, self.now)
+            || store.next_expiry().is_some_and(|expiry| expiry <= self.now);
         for _ in 0..EVICTIONS_MAX {
             if !(self.must_evict() && self.evict()) {
                 break;
