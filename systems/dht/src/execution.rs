@@ -171,7 +171,7 @@ impl Engine {
         if let Err(error) = result {
             self.stats.failed(command, &error);
         }
-        self.must_hold()
+        self.end_execution()
     }
 
     /// Checks that the log takes writes and, for a write that needs memory, makes room for so many bytes.
@@ -215,6 +215,7 @@ impl Engine {
         self.outbox.flush(cx);
         self.publish_memory_use(cx);
         self.schedule_maintenance(cx);
+        self.schedule_resume(cx);
     }
 
     /// The counters of everything in this layer and below.

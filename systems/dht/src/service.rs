@@ -249,6 +249,7 @@ impl Service for Dht {
             }
             Some(Timer::NextTurn) => self.clients.begin_turn(cx),
             Some(Timer::Log) => self.engine.sequencer().on_log_timer(cx),
+            Some(Timer::Resume) => self.engine.on_resume_timer(),
             Some(Timer::SnapshotStep) => self.engine.on_snapshot_timer(),
             Some(Timer::SnapshotCredit) => self.engine.sequencer().on_credit_timer(cx),
             Some(Timer::LastSnapshot) => self.on_shutdown_deadline(cx),

@@ -14,6 +14,8 @@ pub(crate) enum Timer {
     NextTurn,
     /// Appends the effects that wait under `batch`.
     Log,
+    /// Lets commands go on that waited because a turn had produced too many effects.
+    Resume,
     /// Copies the next part of this core's snapshot.
     SnapshotStep,
     /// Checks whether a busy disk takes more of a snapshot.
@@ -23,12 +25,13 @@ pub(crate) enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
         Self::NextTurn,
         Self::Log,
+        Self::Resume,
         Self::SnapshotStep,
         Self::SnapshotCredit,
         Self::LastSnapshot,

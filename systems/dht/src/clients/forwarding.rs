@@ -3,8 +3,12 @@
 //! The length of a reply is not known when its request is forwarded. So the number of outstanding requests starts small, grows with
 //! each reply, and shrinks when a reply is long.
 
+use crate::commands::row::{Command, FAST, READONLY};
+
 /// The requests that a new connection may have outstanding.
 const WINDOW_FIRST: usize = 64;
+/// The same after a command such as LRANGE or HGETALL, whose reply can be as long as a whole collection.
+const WINDOW_SLOW: usize = 16;
 /// The window aims at this many bytes of outstanding replies. Blobs are shared with the table, so they do not count.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
@@ -31,8 +35,11 @@ impl Forwarding {
     }
 
     #[inline]
-    pub(crate) fn on_request(&mut self) {
+    pub(crate) fn on_request(&mut self, command: &Command) {
         self.in_event += 1;
+        if command.flags & (READONLY | FAST) == READONLY {
+            self.window = self.window.min(WINDOW_SLOW);
+        }
     }
 
     /// Later requests never prolong a wait that has begun.

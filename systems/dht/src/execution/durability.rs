@@ -8,12 +8,18 @@ use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
-use crate::message::LogState;
+use crate::message::{DhtContext, LogState};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::StorageError;
 use crate::protocol::reply::Reply;
+use crate::timer::Timer;
+use core::time::Duration;
 use machine::CoreId;
 use std::collections::VecDeque;
+
+/// Once a turn has produced this many bytes of effects, further commands wait for a later turn. A short request such as RENAME can
+/// have long effects, so the limits on input do not bound them.
+const TURN_EFFECTS_MAX: usize = 8 * 1024 * 1024;
 
 /// Encoded replies that wait for the disk, in the order of their batches.
 #[derive(Debug, Default)]
@@ -44,9 +50,11 @@ impl HeldReplies {
 }
 
 impl Engine {
-    /// Whether the reply to the command that was just executed must wait. While writes are refused, reads never wait.
+    /// Ends the execution of a command or a transaction, and returns whether its reply must wait.
+    /// While writes are refused, reads never wait.
     #[inline]
-    pub(super) fn must_hold(&mut self) -> bool {
+    pub(super) fn end_execution(&mut self) -> bool {
+        self.locks.is_paused |= self.journal.bytes() >= TURN_EFFECTS_MAX;
         self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_))
     }
 
@@ -70,6 +78,19 @@ impl Engine {
                 self.journal.changes - core::mem::replace(&mut self.changes_sent, self.journal.changes);
             self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::Batch { number, effects, changes }));
         }
+    }
+
+    /// At the end of a turn, arranges for paused commands to go on unless the disk is behind.
+    #[inline]
+    pub(super) fn schedule_resume(&self, cx: &mut impl DhtContext) {
+        if self.locks.is_paused && self.log_state != LogState::Congested {
+            cx.set_timer(Timer::Resume.id(), Duration::ZERO);
+        }
+    }
+
+    pub(crate) fn on_resume_timer(&mut self) {
+        self.locks.is_paused = false;
+        self.run_granted();
     }
 
     pub(crate) fn on_durable(&mut self, batch: u64) {

@@ -23,7 +23,7 @@ pub(crate) enum Access {
 
 /// The locks of a core. Each has a waiter of type `T` until it is granted.
 ///
-/// Every lock belongs to a request that has a place in its connection's reply queue, which bounds their number.
+/// Every lock belongs to a request that was read within its connection's limit of outstanding requests, which bounds their number.
 #[derive(Debug)]
 pub(super) struct Locks<T> {
     locks: Slab<Lock<T>>,
@@ -34,6 +34,8 @@ pub(super) struct Locks<T> {
     /// It begins with a lock on the store, which is followed by every later lock.
     gate: VecDeque<Key>,
     granted: VecDeque<Key>,
+    /// While this is set, everything counts as locked and no waiter gets its turn.
+    pub(super) is_paused: bool,
 }
 
 #[derive(Debug)]
@@ -72,6 +74,7 @@ impl<T> Default for Locks<T> {
             queues: BTreeMap::new(),
             gate: VecDeque::new(),
             granted: VecDeque::new(),
+            is_paused: false,
         }
     }
 }
@@ -79,13 +82,13 @@ impl<T> Default for Locks<T> {
 impl<T> Locks<T> {
     #[inline]
     pub(super) fn is_idle(&self) -> bool {
-        self.locks.is_empty()
+        self.locks.is_empty() && !self.is_paused
     }
 
     /// Whether a slot can be used now, without a lock and without overtaking a waiter.
     #[inline]
     pub(super) fn allows(&self, slot: Slot, is_exclusive: bool) -> bool {
-        self.is_idle() || (self.gate.is_empty() && self.is_free(slot, is_exclusive))
+        self.is_idle() || (self.gate.is_empty() && !self.is_paused && self.is_free(slot, is_exclusive))
     }
 
     /// Whether a transaction holds a slot.
@@ -106,7 +109,7 @@ impl<T> Locks<T> {
     }
 
     pub(super) fn next_granted(&mut self) -> Option<(Key, T)> {
-        let key = self.granted.pop_front()?;
+        let key = self.granted.pop_front_if(|_| !self.is_paused)?;
         Some((key, self.locks.get_mut(key)?.waiter.take()?))
     }
 

@@ -60,7 +60,7 @@ impl Engine {
         self.outbox.ship(transaction.stops[transaction.next_stop].core, Shipment::Transaction(transaction));
     }
 
-    fn run_granted(&mut self) {
+    pub(super) fn run_granted(&mut self) {
         while let Some((lock, mut transaction)) = self.locks.next_granted() {
             if transaction.next_stop + 1 == transaction.stops.len() {
                 self.finish(&mut transaction);
@@ -215,7 +215,7 @@ impl Engine {
         if transaction.saw_pending_write {
             self.journal.wait_for_other_cores();
         }
-        if self.must_hold() {
+        if self.end_execution() {
             self.hold_entries(home, &mut buffer, start);
         }
         self.outbox.add_replies(home, buffer);

@@ -29,6 +29,9 @@ impl KeyJournal<'_> {
 
 impl Keyspace<'_> {
     /// Lets `edit` change a collection. A missing key is an empty collection, and a collection that ends up empty is removed.
+    ///
+    /// One edit must never empty a collection and then add to it. Its effects are applied one by one, which would remove the key and
+    /// its expiry in between.
     #[inline]
     pub(super) fn edit<C: Collection, R>(
         &mut self,

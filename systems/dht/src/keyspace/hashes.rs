@@ -4,8 +4,8 @@ use super::{Key, Keyspace};
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::protocol::errors::{Error, Result};
+use crate::values::ValueRef;
 use crate::values::hash::{Field, Hash, HashRef};
-use crate::values::{Collection, ValueRef};
 
 /// A hash whose changes are recorded.
 #[derive(Debug)]
@@ -49,14 +49,7 @@ impl Keyspace<'_> {
     /// Returns a hash, which is empty if the key does not exist. It counts as a hit or a miss.
     #[inline]
     pub(crate) fn hash(&mut self, key: Key<'_>) -> Result<HashRef<'_>> {
-        let now_ms = self.now.millis();
-        let first_due = self.store(key).field_expiries[usize::from(key.database)].first();
-        if first_due.is_some_and(|(due, _)| *due <= now_ms)
-            && let Some(ValueRef::Hash(hash)) = self.peek(key).as_ref().map(ValueRef::of)
-            && hash.next_expiry().is_some_and(|due| due <= now_ms)
-        {
-            self.edit_hash(key, |_| ())?;
-        }
+        self.remove_due_fields(key)?;
         match self.read(key) {
             Some(ValueRef::Hash(hash)) => Ok(hash),
             Some(_) => Err(Error::WRONG_TYPE),
@@ -71,30 +64,35 @@ impl Keyspace<'_> {
         key: Key<'_>,
         edit: impl FnOnce(&mut HashEditor<'_, '_>) -> R,
     ) -> Result<R> {
-        self.expire_fields_and_edit(key, usize::MAX, edit)
+        self.remove_due_fields(key)?;
+        let seed = self.store(key).hash_seed;
+        self.edit(key, |hash: &mut Hash, journal| edit(&mut HashEditor { hash, journal, seed }))
     }
 
-    /// Removes the expired fields of at most `segments_max` segments, and then calls `edit`.
     #[inline]
-    pub(super) fn expire_fields_and_edit<R>(
-        &mut self,
-        key: Key<'_>,
-        segments_max: usize,
-        edit: impl FnOnce(&mut HashEditor<'_, '_>) -> R,
-    ) -> Result<R> {
+    fn remove_due_fields(&mut self, key: Key<'_>) -> Result {
         let now_ms = self.now.millis();
-        let seed = self.store(key).hash_seed;
+        let first_due = self.store(key).field_expiries[usize::from(key.database)].first();
+        if first_due.is_some_and(|(due, _)| *due <= now_ms)
+            && let Some(ValueRef::Hash(hash)) = self.peek(key).as_ref().map(ValueRef::of)
+            && hash.next_expiry().is_some_and(|due| due <= now_ms)
+        {
+            self.remove_expired_fields(key, usize::MAX)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the expired fields of at most `segments_max` segments.
+    pub(super) fn remove_expired_fields(&mut self, key: Key<'_>, segments_max: usize) -> Result {
+        let now_ms = self.now.millis();
         let mut expired = 0;
-        let result = self.edit(key, |hash: &mut Hash, journal| {
-            if hash.next_expiry().is_some_and(|due| due <= now_ms) {
-                hash.remove_expired(now_ms, segments_max, |name| {
-                    journal.record(&Effect::RemoveField(name));
-                    expired += 1;
-                });
-            }
-            edit(&mut HashEditor { hash, journal, seed })
-        });
+        self.edit(key, |hash: &mut Hash, journal| {
+            hash.remove_expired(now_ms, segments_max, |name| {
+                journal.record(&Effect::RemoveField(name));
+                expired += 1;
+            });
+        })?;
         self.store(key).counters.expired_fields += expired;
-        result
+        Ok(())
     }
 }

@@ -112,6 +112,12 @@ impl Journal {
         self.observe_all();
     }
 
+    /// The length of the current batch.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.effects.len()
+    }
+
     #[inline]
     pub(crate) fn has_batch(&self) -> bool {
         !self.effects.is_empty() || self.is_barrier

@@ -51,7 +51,8 @@ impl Store {
         }
     }
 
-    /// Moves the contents of a loan into this store.
+    /// Moves the contents of a loan into this store, as guests or back home. A snapshot in progress ignores guests, and must skip a
+    /// key that comes home new.
     pub(crate) fn accept(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for (database, entry) in loan.entries.drain(..) {

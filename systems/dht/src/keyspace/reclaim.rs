@@ -71,7 +71,7 @@ impl Keyspace<'_> {
             let first = self.stores[0].field_expiries[usize::from(database)].first();
             let Some((_, name)) = first.filter(|(due, _)| *due <= self.now.millis()).cloned() else { return };
             let key = self.key(&name).in_database(database);
-            if self.expire_fields_and_edit(key, 1, |_| ()).is_err() {
+            if self.remove_expired_fields(key, 1).is_err() {
                 // A recovered flush leaves its keys in the index, and one of them now has another type.
                 self.stores[0].field_expiries[usize::from(database)].set(&name, None);
             }

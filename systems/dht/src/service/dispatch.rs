@@ -120,7 +120,7 @@ impl Dht {
         if self.engine.can_execute(&request) {
             return self.execute_here(session, request, location);
         }
-        session.forwarding.on_request();
+        session.forwarding.on_request(request.command);
         self.engine
             .forward(&Request { reply_to: session.reserve_reply_as(request.reply_to.format), ..request });
     }

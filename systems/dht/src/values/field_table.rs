@@ -36,6 +36,15 @@ struct Segment {
     fields: Vec<Arc<[u8]>>,
 }
 
+/// The place of a name in the order of hashes.
+#[derive(Clone, Copy, Debug)]
+struct Position {
+    hash: u32,
+    segment: usize,
+    /// How far into the segment's range the hash lies, from 0 to 1.
+    fraction: f32,
+}
+
 #[inline]
 fn decode(bytes: &Arc<[u8]>) -> Field<'_> {
     Field::decode(bytes).0
@@ -44,8 +53,15 @@ fn decode(bytes: &Arc<[u8]>) -> Field<'_> {
 impl Segment {
     /// Returns the index of a field, or else the index at which it would be inserted.
     #[inline]
-    fn find(&self, hash: u32, name: &[u8]) -> Result<usize, usize> {
-        let mut index = self.hashes.partition_point(|other| *other < hash);
+    fn find(&self, Position { hash, fraction, .. }: Position, name: &[u8]) -> Result<usize, usize> {
+        // Hashes are uniform, so an estimate is usually in the right cache line. A binary search would wait for several.
+        let mut index = (fraction * self.hashes.len() as f32) as usize;
+        while index > 0 && self.hashes[index - 1] >= hash {
+            index -= 1;
+        }
+        while self.hashes.get(index).is_some_and(|other| *other < hash) {
+            index += 1;
+        }
         while self.hashes.get(index) == Some(&hash) {
             if decode(&self.fields[index]).name == name {
                 return Ok(index);
@@ -83,9 +99,12 @@ impl FieldTable {
     }
 
     #[inline]
-    fn locate(&self, name: &[u8]) -> (u32, usize) {
+    fn locate(&self, name: &[u8]) -> Position {
         let hash = (self.hasher.hash_one(name) >> 32) as u32;
-        (hash, self.segment_of(hash))
+        let segment = self.segment_of(hash);
+        let start = self.starts[segment];
+        let last = self.starts.get(segment + 1).map_or(u32::MAX, |next| next - 1);
+        Position { hash, segment, fraction: (hash - start) as f32 / (last - start).max(1) as f32 }
     }
 
     #[inline]
@@ -95,20 +114,20 @@ impl FieldTable {
 
     #[inline]
     pub(super) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
-        let (hash, number) = self.locate(name);
+        let position @ Position { segment: number, .. } = self.locate(name);
         let segment = &self.segments[number];
-        segment.find(hash, name).ok().map(|index| decode(&segment.fields[index]))
+        segment.find(position, name).ok().map(|index| decode(&segment.fields[index]))
     }
 
     /// Returns whether the field is new.
     pub(super) fn set(&mut self, field: Field<'_>) -> bool {
-        let (hash, number) = self.locate(field.name);
+        let position @ Position { segment: number, .. } = self.locate(field.name);
         if let Some(expiry) = field.expiry {
             self.expiries[number] = self.expiries[number].min(expiry);
             self.next_expiry = self.next_expiry.min(expiry);
         }
         let segment = Arc::make_mut(&mut self.segments[number]);
-        let found = segment.find(hash, field.name);
+        let found = segment.find(position, field.name);
         if let Ok(index) = found
             && overwrite(&mut segment.fields[index], field)
         {
@@ -120,7 +139,7 @@ impl FieldTable {
         match found {
             Ok(index) => self.bytes -= core::mem::replace(&mut segment.fields[index], encoded.into()).len(),
             Err(index) => {
-                segment.hashes.insert(index, hash);
+                segment.hashes.insert(index, position.hash);
                 segment.fields.insert(index, encoded.into());
                 self.len += 1;
                 self.bytes += FIELD_OVERHEAD;
@@ -134,8 +153,8 @@ impl FieldTable {
 
     /// Returns whether the field existed.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
-        let (hash, number) = self.locate(name);
-        let Ok(index) = self.segments[number].find(hash, name) else { return false };
+        let position @ Position { segment: number, .. } = self.locate(name);
+        let Ok(index) = self.segments[number].find(position, name) else { return false };
         self.remove_at(number, index);
         self.merge_with_next(number);
         self.merge_with_next(number.saturating_sub(1));
