@@ -174,7 +174,7 @@ impl Engine {
         self.end_execution()
     }
 
-    /// Checks that the log takes writes and, for a write that needs memory, makes room for so many bytes.
+    /// Checks that the log takes writes and, for a write that needs memory, makes room for its bytes.
     #[inline]
     fn admit_write(&mut self, bytes: Option<impl FnOnce() -> usize>) -> Result {
         match (self.log_state, bytes) {

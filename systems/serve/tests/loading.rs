@@ -152,7 +152,10 @@ fn check_password_and_shutdown(data: &Path) -> Option<()> {
     let mut stream = starting.connect(0);
     let refused = ask(&mut stream, &["AUTH wrong", "HELLO 3 AUTH default wrong", "HELLO 3", "INFO", "GET 1"]);
     assert_eq!(refused.matches("-NOAUTH").count(), 3, "{refused}");
-    (ask(&mut stream, &["AUTH sesame", "GET 1"]).contains(LOADING)).then_some(())?;
+    assert_eq!(refused.matches("-WRONGPASS").count(), 2, "{refused}");
+    let accepted = ask(&mut stream, &["AUTH sesame", "GET 1"]);
+    accepted.contains(LOADING).then_some(())?;
+    assert!(accepted.starts_with("+OK\r\n"), "{accepted}");
 
     starting.server.terminate();
     assert_eq!(starting.server.child.wait().expect("it ends").code(), Some(0));

@@ -111,8 +111,9 @@ impl Users {
         (self.is_open() && name == DEFAULT) || self.all.iter().any(|user| &*user.name == name)
     }
 
-    /// Whether that is a password of that user. It takes as long if not.
-    pub(crate) fn check(&self, name: &[u8], secret: &[u8]) -> bool {
+    /// Returns whether `secret` is a password of the user `name`. The time that it takes does not depend on the result.
+    #[must_use]
+    pub fn check(&self, name: &[u8], secret: &[u8]) -> bool {
         let hash = Sha256::digest(secret);
         self.all.iter().fold(false, |found, user| {
             let shown = if user.is_hashed { &hash[..] } else { secret };

@@ -17,7 +17,7 @@ const STEP_ENTRIES: usize = 128;
 const STEP_BYTES: usize = 32 * 1024;
 /// The pause between steps, which leaves clients nearly all of the core's time and copies some 500,000 keys per second.
 const STEP_INTERVAL: Duration = Duration::from_micros(250);
-/// The chunks that a core may send before it hears from the sequencer.
+/// The chunks that a core may send before the sequencer grants more.
 const CREDIT: i64 = 4;
 
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! What a core does for a [transaction](crate::execution::transaction): it locks and lends its keys, executes the commands if it is
+//! A core's part in a [transaction](crate::execution::transaction): it locks and lends its keys, executes the commands if it is
 //! the last stop, and takes its keys back.
 
 use super::{AT_HOME, Engine, call};

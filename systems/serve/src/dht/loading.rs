@@ -96,10 +96,10 @@ impl Loading {
         session.is_authenticated || self.users.is_open()
     }
 
-    /// Passwords are verified only by the server, so a client that needs one must try again.
-    fn authenticate(&self, session: &mut Session, user: &[u8], _password: &[u8]) -> Result<(), &'static str> {
-        if !(self.users.is_open() && user == b"default") {
-            return Err(LOADING);
+    fn authenticate(&self, session: &mut Session, user: &[u8], password: &[u8]) -> Result<(), &'static str> {
+        let is_known = (self.users.is_open() && user == b"default") || self.users.check(user, password);
+        if !is_known {
+            return Err("WRONGPASS invalid username-password pair or user is disabled.");
         }
         session.is_authenticated = true;
         Ok(())
