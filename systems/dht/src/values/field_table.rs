@@ -3,9 +3,11 @@
 //! The table grows by splitting one segment, so it never rehashes. A field never changes its position in the order, so a hash value
 //! is a valid HSCAN cursor whatever happens between calls.
 
+use crate::values::block_size::BlockSize;
 use crate::values::field::Field;
 use ahash::RandomState;
 use machine::Rng;
+use state::table::Relocator;
 use std::sync::Arc;
 
 /// A segment with more fields is split.
@@ -28,6 +30,7 @@ pub(crate) struct FieldTable {
     next_expiry: u64,
     len: usize,
     bytes: usize,
+    block: BlockSize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -83,6 +86,7 @@ impl FieldTable {
             next_expiry: NEVER,
             len: 0,
             bytes: 0,
+            block: BlockSize::default(),
         }
     }
 
@@ -148,6 +152,7 @@ impl FieldTable {
                 }
             }
         }
+        self.block.update(self.bytes, self.len);
         found.is_err()
     }
 
@@ -224,6 +229,25 @@ impl FieldTable {
     pub(super) fn free_some(&mut self) -> bool {
         self.segments.truncate(self.segments.len().saturating_sub(8));
         !self.segments.is_empty()
+    }
+
+    pub(super) fn block_bytes(&self) -> usize {
+        self.block.get()
+    }
+
+    /// Relocates the segments from the number `from` on, except those that a copy shares.
+    pub(super) fn relocate(&mut self, from: usize, relocator: &mut Relocator) -> Option<usize> {
+        for (number, segment) in self.segments.iter_mut().enumerate().skip(from) {
+            if let Some(segment) = Arc::get_mut(segment) {
+                relocator.vec(&mut segment.hashes);
+                relocator.vec(&mut segment.fields);
+                segment.fields.iter_mut().for_each(|field| relocator.counted(field));
+            }
+            if relocator.is_exhausted() {
+                return Some(number + 1);
+            }
+        }
+        None
     }
 
     fn remove_at(&mut self, number: usize, index: usize) {

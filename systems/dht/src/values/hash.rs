@@ -7,7 +7,7 @@ use crate::values::field_table::FieldTable;
 use crate::values::{Collection, Type};
 use core::ops::Range;
 use machine::Rng;
-use state::table::Object;
+use state::table::{Object, Relocator};
 
 /// The most fields and bytes of a packed hash. A look-up reads all of them, and a change copies them.
 const PACKED_FIELDS_MAX: usize = 128;
@@ -220,6 +220,21 @@ impl Object for Hash {
 
     fn duplicate(&self) -> Box<dyn Object> {
         Box::new(self.clone())
+    }
+
+    fn block_bytes(&self) -> usize {
+        match self {
+            Self::Packed(bytes) => bytes.len(),
+            Self::Table(table) => table.block_bytes(),
+        }
+    }
+
+    fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
+        match self {
+            Self::Packed(bytes) => relocator.vec(bytes),
+            Self::Table(table) => return table.relocate(from as usize, relocator).map(|next| next as u64),
+        }
+        None
     }
 }
 

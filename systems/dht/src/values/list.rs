@@ -2,8 +2,9 @@
 //!
 //! An element is its length as a varint, its bytes, and the same varint reversed, so a chunk can be read from either end.
 
+use crate::values::block_size::BlockSize;
 use crate::values::{Collection, Type, varint};
-use state::table::Object;
+use state::table::{Object, Relocator};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -183,6 +184,7 @@ pub(crate) struct List {
     chunks: VecDeque<Arc<Chunk>>,
     len: usize,
     bytes: usize,
+    block: BlockSize,
 }
 
 impl List {
@@ -215,6 +217,7 @@ impl List {
         chunk.push(end, element);
         self.bytes += chunk.cost();
         self.len += 1;
+        self.block.update(self.bytes, self.chunks.len());
     }
 
     /// Removes up to `count` elements from one end.
@@ -327,7 +330,12 @@ impl Collection for List {
 
     fn unpack(bytes: &[u8]) -> Self {
         let chunk = Chunk { buffer: bytes.into(), start: 0, end: bytes.len(), len: Elements(bytes).count() };
-        Self { len: chunk.len, bytes: chunk.cost(), chunks: [Arc::new(chunk)].into() }
+        Self {
+            len: chunk.len,
+            bytes: chunk.cost(),
+            chunks: [Arc::new(chunk)].into(),
+            block: BlockSize::default(),
+        }
     }
 
     fn packed(&self) -> Option<&[u8]> {
@@ -347,6 +355,22 @@ impl Object for List {
 
     fn duplicate(&self) -> Box<dyn Object> {
         Box::new(self.clone())
+    }
+
+    fn block_bytes(&self) -> usize {
+        self.block.get()
+    }
+
+    fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
+        for (number, chunk) in self.chunks.iter_mut().enumerate().skip(from as usize) {
+            if let Some(chunk) = Arc::get_mut(chunk) {
+                relocator.boxed(&mut chunk.buffer);
+            }
+            if relocator.is_exhausted() {
+                return Some(number as u64 + 1);
+            }
+        }
+        None
     }
 }
 

@@ -1,0 +1,20 @@
+//! The typical size of a collection's heap blocks, which compaction uses to notice that the sizes have changed.
+
+/// The mean size of some blocks, in bytes. It ignores changes of less than a quarter, because a mean that hovers between two size
+/// classes would start one pass of compaction after another.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct BlockSize(usize);
+
+impl BlockSize {
+    pub(super) fn get(self) -> usize {
+        self.0
+    }
+
+    #[inline]
+    pub(super) fn update(&mut self, bytes: usize, blocks: usize) {
+        let expected = self.0 * blocks;
+        if blocks > 0 && bytes.abs_diff(expected) > expected / 4 {
+            self.0 = bytes / blocks;
+        }
+    }
+}
