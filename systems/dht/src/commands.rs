@@ -10,6 +10,7 @@ mod connection;
 pub(crate) mod describe;
 mod expiry;
 mod field_expiry;
+mod functions;
 mod hashes;
 mod help;
 mod keys;

@@ -1,6 +1,7 @@
 //! The configuration, the same on every core. `systems/serve` reads it from the command line and the environment.
 
 pub mod auth;
+pub(crate) mod encoding_parameters;
 pub(crate) mod eviction_policy;
 pub(crate) mod memory_amount;
 pub mod nodes;

@@ -13,6 +13,7 @@ mod transactions;
 use crate::clients::{Clients, Port};
 use crate::cluster::node_connections::NodeConnections;
 use crate::config::Config;
+use crate::config::encoding_parameters::EncodingParameters;
 use crate::execution::Engine;
 use crate::execution::outbox::Shipments;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
@@ -38,6 +39,7 @@ pub struct Dht {
     listeners: Listeners,
     /// The path of the Unix socket that the runtime has added to the RESP listener; empty for none.
     unix_socket: Box<str>,
+    encoding: EncodingParameters,
     clients: Clients,
     engine: Engine,
     nodes: NodeConnections,
@@ -73,6 +75,7 @@ impl Service for Dht {
             started_at: Instant::ZERO,
             listeners: Listeners::default(),
             unix_socket: Box::default(),
+            encoding: EncodingParameters::default(),
             clients: Clients::new(shard, &config),
             engine: Engine::new(&config, shard, cx.seed()),
             nodes: NodeConnections::new(&config),

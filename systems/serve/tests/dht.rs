@@ -19,6 +19,9 @@ fn start(options: &[&str]) -> Program {
 fn every_transcript_holds() {
     for (name, text) in [
         ("strings.txt", include_str!("../../dht/transcripts/strings.txt")),
+        ("hashes.txt", include_str!("../../dht/transcripts/hashes.txt")),
+        ("field_expiry.txt", include_str!("../../dht/transcripts/field_expiry.txt")),
+        ("lists.txt", include_str!("../../dht/transcripts/lists.txt")),
         ("expiry.txt", include_str!("../../dht/transcripts/expiry.txt")),
         ("connection.txt", include_str!("../../dht/transcripts/connection.txt")),
         ("cluster.txt", include_str!("../../dht/transcripts/cluster.txt")),

@@ -89,6 +89,12 @@ impl<'r> Args<'r> {
         count.filter(|count| *count >= least).ok_or(Error::new(error))
     }
 
+    /// Parses the number of items that follow, which Redis 8 limits to a positive 32-bit integer.
+    pub(super) fn item_count(&self, index: usize, error: &'static str) -> Result<usize> {
+        let count = self.count(index, 1, error)?;
+        if i32::try_from(count).is_ok() { Ok(count) } else { Err(Error::new(error)) }
+    }
+
     /// Parses the number of a database.
     pub(super) fn database(&self, index: usize) -> Result<u8> {
         match self.integer(index)? {
@@ -116,6 +122,18 @@ impl<'r> Args<'r> {
 
     pub(super) fn wrong_arity(&self) -> Error {
         Error::arity(&self.name())
+    }
+
+    /// Returns an error if a subcommand of `container` has more than `length_max` words.
+    pub(super) fn check_subcommand_length(&self, length_max: usize, container: &str) -> Result {
+        if self.len() <= length_max {
+            return Ok(());
+        }
+        let name = String::from_utf8_lossy(self.at(0));
+        Err(format!(
+            "ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP."
+        )
+        .into())
     }
 
     fn name(&self) -> String {

@@ -26,9 +26,9 @@ pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], co
     on_server("cluster|myid", 2, STALE, |args| query(&args, ClusterQuery::MyId), "Returns the id of this node."),
     on_server("cluster|nodes", 2, STALE, |args| query(&args, ClusterQuery::Nodes), "Returns the nodes and their slots as text."),
     on_server("cluster|replicas", 3, ADMIN | STALE, |args| query(&args, ClusterQuery::Replicas(args.at(1))), "Returns the replicas of a node."),
-    on_server("cluster|shards", 2, STALE, |args| query(&args, ClusterQuery::Shards), "Returns the nodes, each with its slots."),
+    on_server("cluster|shards", 2, LOADING | STALE, |args| query(&args, ClusterQuery::Shards), "Returns the nodes, each with its slots."),
     on_server("cluster|slaves", 3, ADMIN | STALE, |args| query(&args, ClusterQuery::Replicas(args.at(1))), "Returns the replicas of a node."),
-    on_server("cluster|slots", 2, STALE, |args| query(&args, ClusterQuery::Slots), "Returns the ranges of slots, each with its node."),
+    on_server("cluster|slots", 2, LOADING | STALE, |args| query(&args, ClusterQuery::Slots), "Returns the ranges of slots, each with its node."),
     on_server("readonly", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok), NO_EFFECT).in_categories(CONNECTION),
     on_server("readwrite", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok), NO_EFFECT).in_categories(CONNECTION),
 ]};

@@ -116,9 +116,9 @@ fn set_name(args: Args<'_>) -> Result<ServerCommand<'_>> {
 
 fn set_info(args: Args<'_>) -> Result<ServerCommand<'_>> {
     if args.is(1, "LIB-NAME") {
-        client_command(ClientCommand::SetLibrary(printable(args.at(2), "lib-name")?))
+        client_command(ClientCommand::SetLibrary(printable(args.at(2), &shown(args.at(1)))?))
     } else if args.is(1, "LIB-VER") {
-        client_command(ClientCommand::SetLibraryVersion(printable(args.at(2), "lib-ver")?))
+        client_command(ClientCommand::SetLibraryVersion(printable(args.at(2), &shown(args.at(1)))?))
     } else {
         Err(format!("ERR Unrecognized option '{}'", shown(args.at(1))).into())
     }
@@ -191,6 +191,10 @@ fn reply(args: Args<'_>) -> Result<ServerCommand<'_>> {
 
 /// CLIENT PAUSE: clients cannot be paused on all cores at one moment.
 fn pause(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    args.check_subcommand_length(3, "CLIENT")?;
+    if args.len() == 3 && !args.is(2, "WRITE") && !args.is(2, "ALL") {
+        return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
+    }
     let text = match integer(args.at(1)) {
         None => "ERR timeout is not an integer or out of range",
         Some(timeout) if timeout < 0 => "ERR timeout is negative",
@@ -217,6 +221,10 @@ fn caching(_: Args<'_>) -> Result<ServerCommand<'_>> {
 
 /// CLIENT UNBLOCK: no command here blocks.
 fn unblock(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    args.check_subcommand_length(3, "CLIENT")?;
+    if args.len() == 3 && !args.is(2, "TIMEOUT") && !args.is(2, "ERROR") {
+        return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
+    }
     args.integer(1)?;
     Ok(ServerCommand::Fixed(FixedReply::Integer(0)))
 }

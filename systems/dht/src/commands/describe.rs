@@ -1,7 +1,8 @@
 //! COMMAND: the command table, as clients read it.
 
 use crate::commands::args::Args;
-use crate::commands::row::{ADMIN, Command, FAST, FLAG_NAMES, Find, KeySpec, READONLY, WRITE};
+use crate::commands::row::{ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeySpec, READONLY, WRITE};
+use crate::commands::set_options::COMPARISONS;
 use crate::commands::table::{self, subcommands, top_level};
 use crate::protocol::errors::Result;
 use crate::protocol::glob_pattern;
@@ -12,8 +13,7 @@ use wire::resp::Writer;
 const NAMES_MAX: usize = 1024;
 
 /// All ACL categories, in the order in which Redis lists them.
-const CATEGORIES: &str =
-    "keyspace read write hash list string admin fast slow dangerous connection transaction";
+const CATEGORIES: &str = "keyspace read write hash list string admin fast slow blocking dangerous connection transaction scripting";
 
 /// Writes the reply to COMMAND or to one of its subcommands.
 pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {
@@ -66,6 +66,7 @@ fn info(command: &Command, into: &mut Writer<'_>) {
         (Some(first), Some(KeySpec { begin, find: Find::One, .. })) => {
             [first.begin.into(), (*begin).into(), 1]
         }
+        (Some(KeySpec { begin, find: Find::Two, .. }), _) => [(*begin).into(), (begin + 1).into(), 1],
         (Some(first), Some(KeySpec { find: Find::Rest { step }, .. })) => {
             [first.begin.into(), -1, (*step).into()]
         }
@@ -101,6 +102,7 @@ fn key_specification(spec: &KeySpec, into: &mut Writer<'_>) {
     write("begin_search", "index", &[("index", spec.begin.into())]);
     match spec.find {
         Find::One => write("find_keys", "range", &[("lastkey", 0), ("keystep", 1), ("limit", 0)]),
+        Find::Two => write("find_keys", "range", &[("lastkey", 1), ("keystep", 1), ("limit", 0)]),
         Find::Rest { step } => {
             write("find_keys", "range", &[("lastkey", -1), ("keystep", step.into()), ("limit", 0)])
         }
@@ -117,6 +119,7 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> + Clone {
                 "read" => command.has(READONLY),
                 "write" => command.has(WRITE),
                 "admin" | "dangerous" => command.has(ADMIN),
+                "blocking" => command.has(BLOCKING),
                 "fast" => command.has(FAST),
                 "slow" => !command.has(FAST),
                 _ => false,
@@ -174,17 +177,25 @@ fn get_keys(words: &[&[u8]], with_flags: bool, into: &mut Writer<'_>) -> Result 
         }
         into.bulk(words[position]);
         if with_flags {
-            write_set(usage(spec, words).split(' '), "", into);
+            write_set(usage(command, spec, words).split(' '), "", into);
         }
     }
     Ok(())
 }
 
-/// Only SET has variable flags: it reads its key if it has the option GET.
-fn usage(spec: &KeySpec, words: &[&[u8]]) -> &'static str {
-    match spec.usage.strip_suffix(" variable_flags") {
-        None => spec.usage,
-        Some(usage) if words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"GET")) => usage,
-        Some(_) => "OW update",
+/// Returns how a request uses a key. For SET and DELEX, this depends on the options.
+fn usage(command: &Command, spec: &KeySpec, words: &[&[u8]]) -> &'static str {
+    let has = |option: &str| {
+        let options = &words[command.arity.unsigned_abs().into()..];
+        options.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+    };
+    let compares = || COMPARISONS.iter().any(|(option, _)| has(option));
+    match command.name {
+        "set" if has("GET") => "RW access update",
+        "set" if compares() => "RW update",
+        "set" => "OW update",
+        "delex" if compares() => "RW delete",
+        "delex" => "RM delete",
+        _ => spec.usage,
     }
 }

@@ -172,10 +172,12 @@ impl<'r> Options<'r> {
                 if options.must_exist.replace(must_exist).is_some() {
                     return Err("ERR Only one of FXX or FNX arguments can be specified".into());
                 }
-            } else if args.is(index, "FIELDS") && options.words.is_empty() {
-                args.get(index + 2).ok_or_else(|| args.wrong_arity())?;
-                let length =
-                    args.count(index + 1, 1, "ERR invalid number of fields")?.saturating_mul(words_per_field);
+            } else if args.is(index, "FIELDS") {
+                if !options.words.is_empty() {
+                    return Err("ERR FIELDS keyword specified multiple times".into());
+                }
+                args.get(index + 1).ok_or_else(|| args.wrong_arity())?;
+                let length = args.item_count(index + 1, "ERR invalid number of fields")? * words_per_field;
                 options.words =
                     args.words[index + 2..].get(..length).ok_or("ERR wrong number of arguments")?;
                 index += 1 + length;

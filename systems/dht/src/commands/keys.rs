@@ -22,7 +22,7 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     on_keys("copy", -3, WRITE | DENYOOM, &[key(1, "RO access"), key(2, "OW update")], copy, "Copies a value to another key."),
     on_keys("del", -2, WRITE, &[every(1, "RM delete")], del, "Deletes keys."),
     on_keys("exists", -2, READONLY | FAST, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.inspect(key).is_some()), "Counts the given keys that exist."),
-    on_keys("move", 3, WRITE | FAST, READS_AND_DELETES, move_key, "Moves a key to another database."),
+    on_keys("move", 3, WRITE | FAST, READS_AND_UPDATES, move_key, "Moves a key to another database."),
     container("object", "Inspects a value."),
     on_keys("object|encoding", 3, READONLY, INSPECTS_SECOND, encoding, "Returns the name that Redis has for a value's representation."),
     on_keys("object|freq", 3, READONLY, INSPECTS_SECOND, frequency, "Returns the logarithmic access counter of a key."),

@@ -8,7 +8,7 @@ use crate::protocol::reply::Reply;
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "string", categories: &["string"], commands: &[
-    on_keys("lcs", -3, READONLY, &[key(1, "RO access"), key(2, "RO access")], lcs, "Finds the longest common subsequence of two strings."),
+    on_keys("lcs", -3, READONLY, &[KeySpec { begin: 1, find: Find::Two, usage: "RO access" }], lcs, "Finds the longest common subsequence of two strings."),
 ]};
 
 /// The greatest product of the two lengths. A table of this size has 128 MiB and blocks its core for a fraction of a second.

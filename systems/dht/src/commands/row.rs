@@ -183,25 +183,27 @@ pub(crate) const READONLY: Flags = 1 << 1;
 pub(crate) const DENYOOM: Flags = 1 << 2;
 pub(crate) const ADMIN: Flags = 1 << 3;
 pub(crate) const NOSCRIPT: Flags = 1 << 4;
-pub(crate) const LOADING: Flags = 1 << 5;
-pub(crate) const STALE: Flags = 1 << 6;
-pub(crate) const SKIP_SLOWLOG: Flags = 1 << 7;
-pub(crate) const FAST: Flags = 1 << 8;
+pub(crate) const BLOCKING: Flags = 1 << 5;
+pub(crate) const LOADING: Flags = 1 << 6;
+pub(crate) const STALE: Flags = 1 << 7;
+pub(crate) const SKIP_SLOWLOG: Flags = 1 << 8;
+pub(crate) const FAST: Flags = 1 << 9;
 /// A client can use it before it has authenticated.
-pub(crate) const NO_AUTH: Flags = 1 << 9;
-pub(crate) const NO_ASYNC_LOADING: Flags = 1 << 10;
-pub(crate) const NO_MULTI: Flags = 1 << 11;
-pub(crate) const ALLOW_BUSY: Flags = 1 << 12;
+pub(crate) const NO_AUTH: Flags = 1 << 10;
+pub(crate) const NO_ASYNC_LOADING: Flags = 1 << 11;
+pub(crate) const NO_MULTI: Flags = 1 << 12;
+pub(crate) const ALLOW_BUSY: Flags = 1 << 13;
 /// Only the service sends it. Clients can neither use it nor see it.
-pub(crate) const INTERNAL: Flags = 1 << 13;
+pub(crate) const INTERNAL: Flags = 1 << 14;
 
 /// The names of the flags in COMMAND, in the order of their bits.
-pub(super) const FLAG_NAMES: [&str; 13] = [
+pub(super) const FLAG_NAMES: [&str; 14] = [
     "write",
     "readonly",
     "denyoom",
     "admin",
     "noscript",
+    "blocking",
     "loading",
     "stale",
     "skip_slowlog",
@@ -225,6 +227,7 @@ pub(crate) struct KeySpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Find {
     One,
+    Two,
     /// Every `step` words up to the end.
     Rest {
         step: u8,
@@ -271,6 +274,7 @@ impl KeySpec {
         let begin = usize::from(self.begin);
         match self.find {
             Find::One => (begin..begin + 1).step_by(1),
+            Find::Two => (begin..begin + 2).step_by(1),
             Find::Rest { step } => (begin..words.len()).step_by(step.into()),
             Find::Counted { step } => {
                 let count = wire::resp::integer(words[begin]).and_then(|count| usize::try_from(count).ok());

@@ -21,14 +21,9 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
 /// A page of SCAN ends early once its keys have this many bytes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Parses a cursor as `strtoul` does in Redis: a sign is allowed, and an empty word is 0.
+/// Parses a cursor. As in Redis 7.4, white space and a plus sign may precede it.
 pub(super) fn parse_cursor(text: &[u8]) -> Result<u64> {
-    let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
-    let cursor = match text {
-        [] => Some(0),
-        [b'-', digits @ ..] if !digits.starts_with(b"+") => parse(digits).map(u64::wrapping_neg),
-        digits => parse(digits),
-    };
+    let cursor = str::from_utf8(text.trim_ascii_start()).ok().and_then(|digits| digits.parse().ok());
     cursor.ok_or(Error::new("ERR invalid cursor"))
 }
 

@@ -72,7 +72,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("slowlog|len", 2, ADMIN | ANY_STATE, |_| query(Query::SlowlogLen), "Returns the number of entries."),
     on_server("slowlog|reset", 2, ADMIN | ANY_STATE, |_| query(Query::ResetSlowlog), "Removes all entries."),
     on_server("time", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::Time), "Returns the time of the server."),
-    on_server("wait", 3, NOSCRIPT, wait, "Returns 0, because there are no replicas.").in_categories(CONNECTION).in_group("generic"),
+    on_server("wait", 3, BLOCKING, wait, "Returns 0, because there are no replicas.").in_categories(CONNECTION).in_group("generic"),
 ]};
 
 fn query(query: Query) -> Result<ServerCommand<'static>> {
@@ -124,22 +124,16 @@ fn config_set(args: Args<'_>) -> Result<ServerCommand<'_>> {
 const SLOWLOG_COUNT: u32 = 10;
 
 fn slowlog_get(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    args.check_subcommand_length(2, "SLOWLOG")?;
     let count = match args.len() {
         1 => SLOWLOG_COUNT,
-        2 => match args.integer(1) {
+        _ => match args.integer(1) {
             Ok(-1) => args.limits.slow_max,
             Ok(count) if count >= 0 => u32::try_from(count).unwrap_or(u32::MAX).min(args.limits.slow_max),
             Ok(_) | Err(_) => return Err("ERR count should be greater than or equal to -1".into()),
         },
-        _ => return Err(unknown_subcommand(&args, "SLOWLOG")),
     };
     query(Query::Slowlog(count))
-}
-
-/// The error for a subcommand with too many arguments.
-fn unknown_subcommand(args: &Args<'_>, container: &str) -> Error {
-    let name = String::from_utf8_lossy(args.at(0));
-    format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.").into()
 }
 
 /// Kinds of events that one LATENCY RESET may name. There are fewer.

@@ -16,8 +16,8 @@ pub(super) const FAMILY: Family = Family { group: "string", categories: &["strin
     on_keys("append", 3, WRITE | DENYOOM | FAST, INSERTS, append, "Appends bytes to a string."),
     on_keys("decr", 2, WRITE | DENYOOM | FAST, READS_AND_UPDATES, |a, k, r| increment(a, k, r, -1), "Subtracts one from an integer."),
     on_keys("decrby", 3, WRITE | DENYOOM | FAST, READS_AND_UPDATES, decrby, "Subtracts a number from an integer."),
-    on_keys("delex", -2, WRITE | FAST, DELETES, delex, "Deletes a key if its value or its digest meets a condition."),
-    on_keys("delifeq", 3, WRITE | FAST, &[key(1, "RM access delete")], delifeq, "Deletes a key if it has the given value."),
+    on_keys("delex", -2, WRITE | FAST, &[key(1, "RW delete variable_flags")], delex, "Deletes a key if its value or its digest meets a condition."),
+    on_keys("delifeq", 3, WRITE | FAST, &[key(1, "RM delete")], delifeq, "Deletes a key if it has the given value."),
     on_keys("digest", 2, READONLY | FAST, READS, digest, "Returns the XXH3 hash of a string."),
     on_keys("get", 2, READONLY | FAST, READS, get, "Returns a string."),
     on_keys("getdel", 2, WRITE | FAST, READS_AND_DELETES, getdel, "Returns a string and deletes its key."),
@@ -175,7 +175,7 @@ fn msetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
 }
 
 fn msetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let count = args.count(1, 1, "ERR invalid numkeys value")?;
+    let count = args.item_count(1, "ERR invalid numkeys value")?;
     if count > (args.len() - 2) / 2 {
         return Err("ERR wrong number of key-value pairs".into());
     }

@@ -2,7 +2,8 @@
 
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec};
 use crate::commands::{
-    cluster, connection, expiry, field_expiry, hashes, keys, lcs, lists, scan, server, strings, transactions,
+    cluster, connection, expiry, field_expiry, functions, hashes, keys, lcs, lists, scan, server, strings,
+    transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
@@ -19,6 +20,7 @@ const FAMILIES: &[Family] = &[
     connection::FAMILY,
     cluster::FAMILY,
     server::FAMILY,
+    functions::FAMILY,
 ];
 
 const COUNT: usize = {

@@ -3,6 +3,7 @@
 //! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. For any other parameter
 //! it succeeds only if the value is already in effect, because applications often set one at start-up to be sure.
 
+use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
 use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
 use crate::config::memory_amount::MemoryShare;
 use crate::config::output_limits::OutputLimits;
@@ -23,10 +24,11 @@ pub enum ConfigChange {
     SlowUs(i64),
     SlowMax(u32),
     LatencyMs(u64),
+    Encoding { index: u8, value: i64 },
 }
 
 impl ConfigChange {
-    pub(crate) fn apply(self, limits: &mut Limits) {
+    pub(crate) fn apply(self, limits: &mut Limits, encoding: &mut EncodingParameters) {
         match self {
             Self::ClientsMax(value) => limits.clients_max = value,
             Self::MemoryMax(value) => limits.memory_max = value,
@@ -37,6 +39,7 @@ impl ConfigChange {
             Self::SlowUs(value) => limits.slow_us = value,
             Self::SlowMax(value) => limits.slow_max = value,
             Self::LatencyMs(value) => limits.latency_ms = value,
+            Self::Encoding { index, value } => encoding.set(index, value),
         }
     }
 }
@@ -58,7 +61,11 @@ const IMMUTABLE: &[&str] =
     &["bind", "cluster-enabled", "databases", "dir", "port", "protected-mode", "requirepass", "unixsocket"];
 
 /// Returns all parameters with the values in effect. `unix_socket` is the socket's path, or empty.
-pub(crate) fn all(config: &Config, unix_socket: &str) -> Vec<(&'static str, String)> {
+pub(crate) fn all(
+    config: &Config,
+    encoding: EncodingParameters,
+    unix_socket: &str,
+) -> Vec<(&'static str, String)> {
     let limits = &config.limits;
     let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
     let tcp = config.resp.filter(|at| at.port() != 0);
@@ -82,13 +89,14 @@ pub(crate) fn all(config: &Config, unix_socket: &str) -> Vec<(&'static str, Stri
         ("timeout", limits.idle_max_s.to_string()),
         ("unixsocket", unix_socket.to_owned()),
     ];
+    all.extend(encoding.all());
     all.extend(FIXED.iter().map(|(name, value)| (*name, (*value).to_owned())));
     all
 }
 
 /// Reads the arguments of `CONFIG SET name value …`. One error refuses all of it.
 pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<ConfigChange>> {
-    let known = all(config, "");
+    let known = all(config, EncodingParameters::default(), "");
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
         // An error about a name shows it as typed; one about a value names the parameter in small letters.
@@ -123,6 +131,15 @@ const NAME_MAX: usize = 128;
 fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result<Option<ConfigChange>> {
     let text = String::from_utf8_lossy(value);
     let not_memory = || failed(name, "argument must be a memory value");
+    if let Some((index, syntax)) = encoding_parameters::find(name) {
+        let value = match syntax {
+            Syntax::Integer(range) => number(name, value, *range.start(), *range.end())?,
+            Syntax::Memory => {
+                parse_bytes(&text).and_then(|bytes| bytes.try_into().ok()).ok_or_else(not_memory)?
+            }
+        };
+        return Ok(Some(ConfigChange::Encoding { index, value }));
+    }
     Ok(Some(match name {
         "maxclients" => ConfigChange::ClientsMax(number(name, value, 1, u32::MAX)?),
         "timeout" => ConfigChange::IdleMaxS(number(name, value, 0, i32::MAX as u32)?),

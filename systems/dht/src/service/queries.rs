@@ -161,7 +161,7 @@ impl Dht {
                 self.engine.stats.reset(current);
             }
             Query::Configure(changes) => {
-                changes.iter().for_each(|change| change.apply(&mut self.config.limits));
+                changes.iter().for_each(|change| change.apply(&mut self.config.limits, &mut self.encoding));
                 self.apply_limits(cx);
             }
         }

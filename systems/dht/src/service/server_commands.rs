@@ -211,7 +211,7 @@ impl Dht {
                 matches.then_some(if is_same { pattern } else { name.as_bytes() })
             })
         };
-        let wanted: Vec<(&[u8], String)> = parameters::all(&self.config, &self.unix_socket)
+        let wanted: Vec<(&[u8], String)> = parameters::all(&self.config, self.encoding, &self.unix_socket)
             .into_iter()
             .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
             .collect();

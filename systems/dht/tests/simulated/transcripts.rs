@@ -27,4 +27,4 @@ macro_rules! transcripts {
         }
     )*};
 }
-transcripts!(strings keys parts expiry connection cluster server databases transactions frames watch);
+transcripts!(strings hashes field_expiry lists keys parts expiry connection cluster server databases transactions frames watch);

@@ -1,0 +1,58 @@
+//! The parameters with which Redis chooses the encodings of collections.
+//!
+//! Applications and test suites set them, read them back and restore them, so they are validated and stored as in Redis.
+//! They do not affect how values are stored, because the limits of this server's encodings are fixed.
+
+use core::ops::RangeInclusive;
+
+const COUNT: Syntax = Syntax::Integer(0..=i64::MAX);
+
+#[derive(Debug)]
+pub(super) enum Syntax {
+    Integer(RangeInclusive<i64>),
+    /// A number of bytes, with an optional unit.
+    Memory,
+}
+
+/// The names of each parameter, its default and its syntax. A second name is the one from before Redis 7.
+#[rustfmt::skip]
+static PARAMETERS: [(&[&str], i64, Syntax); 9] = [
+    (&["hash-max-listpack-entries", "hash-max-ziplist-entries"], 128, COUNT),
+    (&["hash-max-listpack-value", "hash-max-ziplist-value"], 64, Syntax::Memory),
+    (&["list-compress-depth"], 0, Syntax::Integer(0..=i32::MAX as i64)),
+    (&["list-max-listpack-size", "list-max-ziplist-size"], -2, Syntax::Integer(i32::MIN as i64..=i32::MAX as i64)),
+    (&["set-max-intset-entries"], 512, COUNT),
+    (&["set-max-listpack-entries"], 128, COUNT),
+    (&["set-max-listpack-value"], 64, COUNT),
+    (&["zset-max-listpack-entries", "zset-max-ziplist-entries"], 128, COUNT),
+    (&["zset-max-listpack-value", "zset-max-ziplist-value"], 64, Syntax::Memory),
+];
+
+/// The current values, in the order of [`PARAMETERS`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EncodingParameters([i64; 9]);
+
+impl Default for EncodingParameters {
+    fn default() -> Self {
+        Self(PARAMETERS.each_ref().map(|(_, default, _)| *default))
+    }
+}
+
+impl EncodingParameters {
+    /// Returns every name with its value.
+    pub(super) fn all(self) -> impl Iterator<Item = (&'static str, String)> {
+        let rows = PARAMETERS.iter().zip(self.0);
+        rows.flat_map(|((names, ..), value)| names.iter().map(move |name| (*name, value.to_string())))
+    }
+
+    /// Sets the parameter with an index that [`find`] has returned.
+    pub(super) fn set(&mut self, index: u8, value: i64) {
+        self.0[usize::from(index)] = value;
+    }
+}
+
+/// Returns the index and the syntax of the parameter with this name in lower case.
+pub(super) fn find(name: &str) -> Option<(u8, &'static Syntax)> {
+    let index = PARAMETERS.iter().position(|(names, ..)| names.contains(&name))?;
+    Some((index as u8, &PARAMETERS[index].2))
+}
