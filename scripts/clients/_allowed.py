@@ -1,21 +1,24 @@
 """Where a dht may answer other bytes than redis-server: for which command, how far, and why.
 
 Whatever is not in this table must be equal byte for byte. A judge sees both replies decoded and is asked only
-when they differ; it says yes or no. `Asked` is what was asked, and a way to ask redis-server once more.
+when they differ; it says yes or no. `Asked` is what was asked, and a way to ask redis-server once more. It also has the
+reference's version, and its reply to the previous request, which `PRECEDED_BY` of _requests.py chooses.
 """
 
 import re
 from collections import namedtuple
 
 from _resp import Error, Wire, decoded
-from _requests import NAMES
+from _requests import COMMANDS, NAMES
 
-Asked = namedtuple("Asked", "request relative redis")
+Asked = namedtuple("Asked", "request relative redis previous version")
 Allowed = namedtuple("Allowed", "names judge reason")
 
 SECONDS_APART_MAX = 2
 BEYOND_SECONDS = 16_000_000_000_000
 MILLISECONDS_APART_MAX = 1000 * SECONDS_APART_MAX
+CLIENT_NAME_MAX = 1024
+PARAMETERS_AFTER_7_0 = {b"set-max-listpack-entries", b"set-max-listpack-value"}
 CLIENT_FIELDS_LEAST = {"id", "addr", "name", "age", "idle", "flags", "db", "cmd", "user", "resp"}
 INFO_SECTIONS = {"server", "clients", "memory", "persistence", "stats", "cpu", "cluster", "keyspace"}
 # Parameters whose values are the server's own; every other one that both know must be equal.
@@ -63,27 +66,95 @@ def cut_short(theirs, ours, asked):
     return both_errors(theirs, ours, asked) and len(ours) > 128 and bytes(theirs).startswith(bytes(ours))
 
 
-def keys_of_a_subcommand(theirs, ours, asked):
-    about = asked.request.wire.lower()
-    return isinstance(theirs, Error) and (b"\r\nobject\r\n" in about or b"\r\nmemory\r\n" in about)
-
-
 def near_if_relative(most):
     def judge(theirs, ours, asked):
-        return asked.relative and near(most)(theirs, ours, asked)
+        is_beyond = type(ours) is int and ours > BEYOND_SECONDS * most // SECONDS_APART_MAX
+        return (asked.relative or is_beyond) and near_or_beyond(most)(theirs, ours, asked)
 
     return judge
 
 
+def each_near(judge):
+    """Applies a judge to the differing elements of two arrays."""
+
+    def judge_all(theirs, ours, asked):
+        return both_lists(theirs, ours) and len(theirs) == len(ours) and all(
+            one == other or judge(one, other, asked) for one, other in zip(theirs, ours)
+        )
+
+    return judge_all
+
+
+def both_lists(theirs, ours):
+    return isinstance(theirs, list) and isinstance(ours, list)
+
+
+def as_pairs(value):
+    """Returns the pairs of a map, of an array of pairs, or of a flat array."""
+    is_flat = value and not isinstance(value[0], (tuple, list))
+    return list(zip(value[::2], value[1::2])) if is_flat else [tuple(pair) for pair in value]
+
+
+def same_in_any_order(theirs, ours, asked):
+    """A listpack has the order of insertion, which applications come to rely on. Other encodings have no order."""
+    if not both_lists(theirs, ours) or decoded(asked.previous) in (b"listpack", b"ziplist"):
+        return False
+    if asked.request.name.startswith("hscan"):
+        if theirs[0] != ours[0]:
+            return False
+        theirs, ours = theirs[1], ours[1]
+    if asked.request.name in ("hgetall", "hscan"):
+        return len(theirs) == len(ours) and type(theirs[0]) is type(ours[0]) and sorted(as_pairs(theirs)) == sorted(as_pairs(ours))
+    return sorted(theirs) == sorted(ours)
+
+
+def fields_of_the_hash(theirs, ours, asked):
+    """The reply has the same shape, its fields and values are in the hash, and a positive count repeats none."""
+    content, words = dict(as_pairs(decoded(asked.previous))), asked.request.words
+    if not both_lists(theirs, ours):
+        return type(theirs) is bytes and type(ours) is bytes and ours in content
+    if [type(each) for each in theirs] != [type(each) for each in ours]:
+        return False
+    pairs = as_pairs(ours) if len(words) == 4 else [(field, content.get(field, False)) for field in ours]
+    is_distinct = words[2].startswith(b"-") or len(set(pairs)) == len(pairs)
+    return is_distinct and all(content.get(field) == value for field, value in pairs)
+
+
+def encodings_of_one_type(theirs, ours, _):
+    types = [{b"listpack", b"listpackex", b"hashtable"}, {b"listpack", b"quicklist"}, {b"int", b"embstr", b"raw"}]
+    return any({theirs, ours} <= encodings for encodings in types)
+
+
 def a_key_that_is_there(theirs, ours, asked):
-    return (
-        isinstance(theirs, bytes) and isinstance(ours, bytes) and asked.redis.ask("EXISTS", ours) == b":1\r\n"
-    )
+    return type(theirs) is bytes and type(ours) is bytes and ours in decoded(asked.previous)
 
 
 def without_the_expired(theirs, ours, asked):
-    asked.redis.ask("SCAN", "0", "COUNT", "1000")  # removes what it finds expired
-    return theirs > ours and asked.redis.ask("DBSIZE") == b":%d\r\n" % ours
+    return theirs > ours == len(decoded(asked.previous))
+
+
+def both_texts(theirs, ours, _):
+    return type(theirs) is bytes and type(ours) is bytes
+
+
+def memory_fields(theirs, ours, _):
+    return both_lists(theirs, ours) and {b"total.allocated", b"keys.count", b"dataset.bytes"} <= set(dict(as_pairs(ours)))
+
+
+def same_role(theirs, ours, _):
+    return both_lists(theirs, ours) and theirs[::2] == ours[::2]
+
+
+def no_histograms(theirs, ours, _):
+    return isinstance(theirs, list) and ours == []
+
+
+def too_large_for_redis(theirs, ours, _):
+    return isinstance(theirs, Error) and b"transient memory for LCS" in theirs and not isinstance(ours, Error)
+
+
+def lines_of_help(theirs, ours, _):
+    return both_lists(theirs, ours) and theirs[0] == ours[0] and all(type(line) is bytes for line in ours)
 
 
 def same_databases(theirs, ours, asked):
@@ -136,12 +207,8 @@ def client_lines(theirs, ours, _):
 
 
 def an_unknown_then_ok(theirs, ours, _):
-    known = Error(b"ERR unknown subcommand 'SETINFO'. Try CLIENT HELP.")
-    return (
-        isinstance(theirs, Error)
-        and theirs.lower() == known.lower()
-        and (ours == b"OK" or isinstance(ours, Error))
-    )
+    is_unknown = isinstance(theirs, Error) and theirs.startswith(b"ERR unknown subcommand")
+    return is_unknown and (ours == b"OK" or isinstance(ours, Error))
 
 
 def info_sections(theirs, ours, asked):
@@ -194,13 +261,15 @@ def command_documents(theirs, ours, _):
     return len(theirs) > 10 or sorted(name for name, _ in theirs) == sorted(name for name, _ in ours)
 
 
-def parameters(theirs, ours, _):
+def parameters(theirs, ours, asked):
     if not isinstance(theirs, list) or not isinstance(ours, list):
         return False
     theirs, ours = (
         dict(value if not value or isinstance(value[0], tuple) else zip(value[::2], value[1::2]))
         for value in (theirs, ours)
     )
+    if asked.version < (7, 2):
+        ours = {name: value for name, value in ours.items() if name not in PARAMETERS_AFTER_7_0}
     few = len(theirs) < 5
     missing = few and set(theirs) - set(ours) or set(ours) - set(theirs)
     return not missing and all(
@@ -210,7 +279,7 @@ def parameters(theirs, ours, _):
 
 def saving(theirs, ours, _):
     """Saved, begun, or busy with the one before; ours has no --data here, and says so."""
-    words = (b"OK", b"Background saving", b"ERR Background save already in progress")
+    words = (b"OK", b"Background ", b"ERR Background ", b"ERR Another child process is active")
     nowhere = b"ERR there is nowhere to save to: start the server with --data DIR"
     return isinstance(ours, bytes) and theirs.startswith(words) and ours.startswith((*words, nowhere))
 
@@ -235,11 +304,24 @@ TABLE = [
     ),
     Allowed(["client|kill"], both_errors, "of several faults another one is told"),
     Allowed(
-        ["expire", "pexpire", "expireat", "pexpireat"],
+        ["expire", "pexpire", "expireat", "pexpireat", "hgetex", "hsetex", "function|list"],
         cut_short,
         "a word that an error shows is cut at 128 bytes",
     ),
-    Allowed(["command|getkeys"], keys_of_a_subcommand, "subcommands are not told apart"),
+    Allowed(["hgetall", "hkeys", "hvals", "hscan", "hscan novalues"], same_in_any_order, "a large hash has no order"),
+    Allowed(["hrandfield"], fields_of_the_hash, "the fields are random"),
+    Allowed(["httl"], each_near(near(SECONDS_APART_MAX)), "time passes between the two requests"),
+    Allowed(["hpttl"], each_near(near(MILLISECONDS_APART_MAX)), "time passes between the two requests"),
+    Allowed(["hexpiretime"], each_near(near_if_relative(SECONDS_APART_MAX)), "exact unless a relative time was set"),
+    Allowed(["hpexpiretime"], each_near(near_if_relative(MILLISECONDS_APART_MAX)), "exact unless a relative time was set"),
+    Allowed(["object|encoding"], encodings_of_one_type, "values are stored differently"),
+    Allowed(["memory|stats"], memory_fields, "the numbers are the server's own"),
+    Allowed(["role"], same_role, "the replication offset is the server's own"),
+    Allowed(["latency|histogram"], no_histograms, "no histograms are kept"),
+    Allowed(["lcs"], too_large_for_redis, "the limit of dht does not depend on proto-max-bulk-len"),
+    Allowed(["object|refcount"], both_integers, "Redis shares small integers"),
+    Allowed(["latency|doctor", "memory|doctor", "memory|malloc-stats"], both_texts, "the reports are the server's own"),
+    Allowed([name for name in COMMANDS if name.endswith("|help")], lines_of_help, "the subcommands differ"),
     Allowed(
         ["pttl"],
         near_or_beyond(MILLISECONDS_APART_MAX),
@@ -257,7 +339,7 @@ TABLE = [
     ),
     Allowed(["time"], near_in_time, "two moments"),
     Allowed(["lastsave"], both_integers, "two moments"),
-    Allowed(["save", "bgsave"], saving, "whether the save before is still under way"),
+    Allowed(["save", "bgsave", "bgrewriteaof"], saving, "whether the save before is still under way"),
     Allowed(["object|idletime"], both_integers, "counts up between the two requests"),
     Allowed(["memory|usage"], both_integers, "another allocator and another table"),
     Allowed(["hello"], same_hello, "version and id are the server's own"),
@@ -267,9 +349,8 @@ TABLE = [
         client_lines,
         "addresses and counts; the fields that clients read are there",
     ),
-    Allowed(
-        ["client|setinfo"], an_unknown_then_ok, "new in Redis 7.2; libraries send it and ignore an error"
-    ),
+    Allowed(["client|maint_notifications"], an_unknown_then_ok, "libraries send it, but only hosted servers have it"),
+    Allowed(["config|rewrite"], both_errors, "dht never rewrites its configuration file"),
     Allowed(["info|keyspace"], same_databases, "counted once what has expired is gone; the mean time left is an estimate"),
     Allowed(["info"], info_sections, "numbers are the server's own; the sections asked for must be there"),
     Allowed(
@@ -288,6 +369,28 @@ TABLE = [
     Allowed(["slowlog|get"], slow_entries, "what was slow"),
     Allowed(["slowlog|len"], both_integers, "what was slow"),
 ]
+
+
+def is_comparable(request, version):
+    """Returns false for the few requests that this version of Redis gets wrong, that changed before 7.4, or that
+    exceed a limit of the dht."""
+    smallest, largest = b"%d" % -(2**63), b"%d" % (2**63 - 1)
+    if request.name == "lset":
+        # Redis 7.4 truncates the index to 32 bits.
+        return smallest not in request.words and largest not in request.words
+    if request.name == "set if":
+        # Redis 8.8 sends two replies to SET with GET and a malformed digest.
+        words = [word.upper() for word in request.words]
+        return b"GET" not in words or all(len(digest) == 16 for word, digest in zip(words, words[1:]) if word.startswith(b"IFD"))
+    if request.name in ("hello", "client|setname", "client|setinfo"):
+        return all(len(word) <= CLIENT_NAME_MAX for word in request.words)
+    if version < (7, 4) and request.name == "scan":
+        return not request.words or request.words[1] not in (b"", b" 1")
+    if version < (7, 2) and request.name in ("lrem", "lpos"):
+        return smallest not in request.words
+    if version < (7, 2) and request.name.startswith("command|getkeys"):
+        return len(request.words) > 3
+    return True
 
 
 def allowed(theirs, ours, asked):

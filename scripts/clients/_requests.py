@@ -5,7 +5,9 @@ So a key's time to live is either long past or far away, two times that are comp
 equal, and whatever depends on the server alone is asked for in a way that the table in compare_redis.py judges.
 """
 
+from _data_requests import COMPARING_STRINGS, HASHES, LISTS, initial_field_expiry, initial_hash, initial_list, initial_string
 from _resp import encoded, inline
+from _server_requests import ADMINISTRATION, EXACT
 
 KEYS = [b"a", b"b", b"c", b"n", b"{tag}a", b"{tag}b", b"", b"\x00\xff\r\n", b"key with space", b"A*[?]"]
 # 44 and 45 bytes: on both sides of the longest string that is embedded.
@@ -70,10 +72,18 @@ PATTERNS = [
 ]
 # Those that requests choose and that are compared: the first, the last, and whatever else WHOLE and ODD can name.
 DATABASES = [b"0", b"1", b"10", b"15"]
-# What a judge asks redis-server once more about, before anything else is sent.
-ASKED_AGAIN = ["randomkey", "dbsize", "info|keyspace"]
+# A request that is sent first, because its reply is needed to judge the command. `None` stands for the command's key.
+PRECEDED_BY = {
+    "randomkey": ["keys", b"*"],
+    "dbsize": ["keys", b"*"],
+    "hrandfield": ["hgetall", None],
+    **{name: ["object|encoding", None] for name in ("hgetall", "hkeys", "hvals", "hscan", "hscan novalues")},
+}
+# Commands that are never in a pipeline or a transaction. The first is judged by asking the reference again. Redis refuses
+# the others before it queues them.
+ALONE = ["info|keyspace", "debug", "client|maint_notifications"]
 # One word less could end redis-server, take the memory that the rest needs, or scan from a cursor of nobody's.
-NEVER_SPOILT = ["shutdown", "config", "scan"]
+NEVER_SPOILT = ["shutdown", "config", "scan", "hscan", *EXACT]
 # The longest value, where redis-server is told the same bound as the dht has.
 VALUE_BYTES_MAX = 16 * 1024 * 1024
 
@@ -81,8 +91,9 @@ VALUE_BYTES_MAX = 16 * 1024 * 1024
 class Request:
     """Bytes to send, and how the answer is to be read."""
 
-    def __init__(self, name, wire, shown, how="one"):
+    def __init__(self, name, wire, shown, how="one", words=()):
         self.name = name
+        self.words = words
         self.wire = wire
         self.shown = shown
         # "one" reply; "several", until that of a closing ECHO; "closing", until the server closes;
@@ -93,8 +104,11 @@ class Request:
 class Maker:
     """Chooses words. `relative` says whether times may count from now, which no two servers agree on exactly."""
 
-    def __init__(self, random, relative):
+    def __init__(self, random, relative, names, usual_keys=KEYS):
         self.random = random
+        # The commands that the reference server has.
+        self.names = names
+        self.usual_keys = usual_keys
         self.relative = relative
 
     def one(self, *choices):
@@ -104,7 +118,10 @@ class Maker:
         return self.random.random() < share
 
     def key(self):
-        return self.random.choice(KEYS)
+        return self.random.choice(self.usual_keys if self.chance(0.85) else KEYS)
+
+    def command(self):
+        return self.random.choice([name for name in NAMES if name in self.names])
 
     def keys(self, most=5):
         return [self.key() for _ in range(self.random.randint(1, most))]
@@ -136,10 +153,8 @@ class Maker:
     def amount(self, per_second):
         """A time from now: never twice the same, so that GT and LT do not depend on the millisecond."""
         if self.chance(0.3):
-            return self.random.choice(
-                ODD
-                + [b"0", b"-1", b"-100", b"9223372036854775807", b"9223372036854775", b"-9223372036854775808"]
-            )
+            largest = [b"9223372036854775807", b"9223372036854775" if per_second == 1 else b"9223372036854775000"]
+            return self.random.choice(ODD + [b"0", b"-1", b"-100", *largest, b"-9223372036854775808"])
         if self.relative:
             return b"%d" % (self.random.randint(1000, 100_000_000) * per_second)
         return b"-5"
@@ -163,10 +178,10 @@ class Maker:
     def cased(self, word):
         return self.one(word, word, word.lower(), word.title())
 
-    def words(self, name, words):
+    def words(self, name, words, is_exact):
         """As bytes, and now and then with a word missing, one too many, or one spoilt."""
         words = [word if isinstance(word, bytes) else self.cased(str(word)).encode() for word in words]
-        if name in NEVER_SPOILT:
+        if is_exact:
             return [name.upper().encode(), *words]
         if self.chance(0.06) and words:
             words.pop(self.random.randrange(len(words)))
@@ -187,6 +202,13 @@ def expire(per_second, calendar):
         return [m.key(), when, *(m.some("NX", "XX", "GT", "LT") if m.chance(0.5) else [])]
 
     return words
+
+
+def data_command(m):
+    """Returns the words of a command on keys, or of one without keys, for COMMAND GETKEYS."""
+    names = [name for name in m.names if name in DATA and name != "scan"]
+    words = request(m.random, m.relative, m.random.choice(names), m.names).words
+    return m.one(*[words] * 8, ["ping"], ["nosuch", "k"], ["memory", "usage", "k"], ["watch", "a", "b"])
 
 
 def one_key(m):
@@ -225,6 +247,7 @@ CONNECTION = {
     "auth": lambda m: m.one(["secret"], ["default", "secret"], ["nobody", "secret"], ["a", "b", "c"]),
     "select": lambda m: [m.database()],
     "reset": nothing,
+    "quit": lambda m: m.one([], [m.value()]),
     "client|id": nothing,
     "client|getname": nothing,
     "client|setname": lambda m: [m.one(b"me", b"", b"two words", b"a\nb", b"~tilde~", b"\xff")],
@@ -266,7 +289,7 @@ CONNECTION = {
     "command|count": nothing,
     "command|docs": lambda m: m.one([], ["get"], ["get", "SET"], ["nosuch"]),
     "command|info": lambda m: m.one(
-        [m.random.choice(NAMES)], [m.random.choice(NAMES), "nosuch"], ["client|id"], []
+        [m.command()], [m.command(), "nosuch"], ["client|id"], []
     ),
     "command|list": lambda m: m.one(
         [],
@@ -278,22 +301,8 @@ CONNECTION = {
         ["FILTERBY"],
         ["NOSUCH"],
     ),
-    "command|getkeys": lambda m: m.one(
-        ["get", "k"],
-        ["mset", "a", "1", "b", "2"],
-        ["set", "k", "v", "EX", "1"],
-        ["del", "a", "b", "c"],
-        ["ping"],
-        ["nosuch", "k"],
-        ["get"],
-        ["copy", "a", "b"],
-        ["rename", "a", "b"],
-        ["mget"],
-        ["object", "encoding", "k"],
-        ["memory", "usage", "k"],
-        ["getex", "k", "EX", "1"],
-        ["exists", "a"],
-    ),
+    "command|getkeys": data_command,
+    "command|getkeysandflags": data_command,
     "command|nosuch": nothing,
 }
 
@@ -312,6 +321,7 @@ STRINGS = {
     "append": key_and_value,
     "strlen": one_key,
     "getrange": lambda m: [m.key(), m.position(), m.position()],
+    "substr": lambda m: [m.key(), m.position(), m.position()],
     "setrange": lambda m: [m.key(), m.offset(), m.random.choice(TEXTS)],
     "incr": one_key,
     "decr": one_key,
@@ -397,6 +407,8 @@ SERVER = {
         ["maxmemory", "timeout"],
         ["maxmemory", "MAXMEMORY"],
         ["maxm*"],
+        ["hash-max-*"],
+        ["list-*"],
         ["*"],
     ),
     "config|set": lambda m: m.one(
@@ -413,6 +425,9 @@ SERVER = {
         ["maxmemory", "0", "maxmemory-policy", "noeviction"],
         ["maxclients", "abc"],
         ["maxclients", "0"],
+        [m.one("hash-max-listpack-entries", "hash-max-ziplist-value", "list-compress-depth"), m.one("-1", "abc")],
+        [m.one("list-max-listpack-size", "list-max-ziplist-size"), m.one("-2", "abc", "9999999999")],
+        ["list-max-listpack-size", "-2", "list-max-ziplist-size", "-2"],
     ),
     "config|resetstat": nothing,
     "config|nosuch": nothing,
@@ -440,8 +455,20 @@ SERVER = {
     "nosuch": lambda m: m.one([], ["one"], ["one", b"t\r\nwo"], [b"x" * 200], ["a"] * 40),
 }
 
-COMMANDS = {**CONNECTION, **STRINGS, **KEYSPACE, **SERVER}
-NAMES = sorted({name.split("|")[0] for name in COMMANDS if "nosuch" not in name})
+FAMILIES = {"string": {**STRINGS, **COMPARING_STRINGS}, "hash": HASHES, "list": LISTS}
+# The keys that usually hold each type. Commands use other keys too, and so meet the wrong type.
+USUAL_KEYS = {"string": KEYS[0::3], "hash": KEYS[1::3], "list": KEYS[2::3]}
+DATA = {**FAMILIES["string"], **HASHES, **LISTS, **KEYSPACE}
+COMMANDS = {**CONNECTION, **DATA, **SERVER, **ADMINISTRATION}
+# Names that no server lists, each with a command that a server must have to be their reference.
+FORMS = {
+    "set if": "delex",
+    "hscan novalues": "hexpire",
+    "info|keyspace": "info",
+    "client|maint_notifications": "client",
+    **{name: "ping" for name in COMMANDS if "nosuch" in name},
+}
+NAMES = sorted({name.split("|")[0] for name in COMMANDS if name not in FORMS})
 
 # Alone in a batch, because more or less than one reply comes, or because the reply is judged by a second question.
 CLOSING = [
@@ -474,24 +501,59 @@ REPLY_MODES = [
 
 
 def shown(words):
+    if len(words) > 30:
+        return f"{shown(words[:20])} ... ({len(words)} words)"
     return " ".join(
         repr(word)[1:] if len(word) < 60 else f"{word[:40]!r}... ({len(word)} bytes)" for word in words
     )
 
 
-def request(random, relative, name):
+def request(random, relative, name, names):
     """One request of that command."""
-    maker = Maker(random, relative)
-    command, _, subcommand = name.partition("|")
+    usual = next((USUAL_KEYS[kind] for kind, family in FAMILIES.items() if name in family), KEYS)
+    maker = Maker(random, relative, names, usual)
+    command, _, subcommand = name.split(" ")[0].partition("|")
     made = COMMANDS[name](maker)
     if command == "scan" and maker.chance(0.8):
         return iteration(maker)
-    words = maker.words(command, [*([subcommand.upper()] if subcommand else []), *made])
+    is_exact = command in NEVER_SPOILT or name in NEVER_SPOILT
+    words = maker.words(command, [*([subcommand.upper()] if subcommand else []), *made], is_exact)
     if subcommand and (len(words) < 2 or words[1].lower() != subcommand.encode()):
         name = command
-    how = "alone" if name in ASKED_AGAIN else "one"
+    # Redis 7.4 omits the reply to a failed authentication if other replies are waiting to be sent.
+    how = "alone" if name in ALONE or b"AUTH" in map(bytes.upper, words) else "one"
+    how = "closing" if name == "quit" else how
     wire = inline(words) if maker.chance(0.1) else encoded(words)
-    return Request(name, wire, shown(words), how)
+    return Request(name, wire, shown(words), how, words)
+
+
+def exactly(name, *arguments):
+    """Returns a request with these arguments."""
+    words = [*name.upper().encode().split(b"|"), *arguments]
+    return Request(name, encoded(words), shown(words), words=words)
+
+
+def with_context(each):
+    """Returns the request, preceded by those whose replies are needed to judge it."""
+    if each.name not in PRECEDED_BY:
+        return [each]
+    name, argument = PRECEDED_BY[each.name]
+    key = each.words[1] if len(each.words) > 1 else b""
+    return [*with_context(exactly(name, argument or key)), each]
+
+
+def initial_keys(random, names):
+    """Returns requests that create strings, hashes and lists, small and large."""
+    maker = Maker(random, False, names)
+    created = []
+    for kind, create in (("string", initial_string), ("hash", initial_hash), ("list", initial_list)):
+        for key in random.sample(USUAL_KEYS[kind], random.randint(1, 3)):
+            created.append(create(maker, key))
+            if kind == "hash" and "hpexpireat" in names and maker.chance(0.3):
+                created.append(initial_field_expiry(maker, key))
+            if maker.chance(0.2):
+                created.append([b"PEXPIREAT", key, random.choice(FAR_MILLISECONDS)])
+    return [exactly(name.decode().lower(), *arguments) for name, *arguments in created]
 
 
 def iteration(m):
@@ -499,7 +561,7 @@ def iteration(m):
     options = m.some(
         lambda: ["MATCH", m.random.choice(PATTERNS)],
         lambda: ["COUNT", m.one(b"1", b"2", b"10", b"1000")],
-        lambda: ["TYPE", m.one("string", "hash")],
+        lambda: ["TYPE", m.one("string", "hash", "list")],
     )
     words = [word if isinstance(word, bytes) else m.cased(word).encode() for word in options]
     scan = Request("scan", None, f"'SCAN' from 0 until 0 {shown(words)}", "scan")

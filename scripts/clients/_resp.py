@@ -151,3 +151,13 @@ def decoded_at(reply, start):
         value, line_end = decoded_at(reply, line_end)
         values.append(value)
     return (list(zip(values[::2], values[1::2])) if kind == "%" else values), line_end
+
+
+def elements(reply):
+    """Returns the bytes of each element of an array, a set or a map."""
+    found, start = [], reply.index(b"\r\n") + 2
+    while start < len(reply):
+        _, end = decoded_at(reply, start)
+        found.append(reply[start:end])
+        start = end
+    return found

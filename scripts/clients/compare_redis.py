@@ -1,14 +1,16 @@
-"""The same bytes to redis-server 7 and to a dht, and the same bytes back.
+"""The same bytes to a real server and to a dht, and the same bytes back.
 
 Requests come from a seed, in episodes of a few: each begins with an empty table and a connection of its own, in
 RESP2 or RESP3, one request at a time or all of them at once in pieces. Where an answer differs the episode ends,
 for what follows may differ only because of it. _allowed.py lists what may differ and why; all else is a failure.
 
+Episodes alternate between a standalone dht on one core and a default dht on all cores. Some of their requests are in
+transactions. The run fails if `COMMAND LIST` has a command for which no request is generated, or if `COMMAND INFO`
+differs. _reference_servers.py describes which server is the reference for which command.
+
     RINGWISE_SEEDS=n     seeds 0 to n-1 (3 unless told); m..n: from m on
     RINGWISE_SEED=s      that seed alone
-    RINGWISE_REQUESTS=n  requests a seed (3000 unless told), besides those that look at the tables in between
-
-With redis-server itself in place of the dht nothing may differ: that shows that the requests are comparable.
+    RINGWISE_REQUESTS=n  requests a seed for the main reference (3000 unless told), besides those that look at the tables in between
 """
 
 import collections
@@ -17,20 +19,33 @@ import os
 import random
 import sys
 
-from _allowed import TABLE, Asked, allowed
+import _command_table
+from _allowed import TABLE, Asked, allowed, is_comparable
 from _redis_server import Redis
-from _requests import COMMANDS, DATABASES, KEYS, VALUE_BYTES_MAX, Request, request, strange
-from _resp import Closed, Error, Wire, decoded, encoded
+from _reference_servers import references
+from _requests import COMMANDS, DATA, DATABASES, FAMILIES, FORMS, VALUE_BYTES_MAX
+from _requests import exactly, initial_keys, request, strange, with_context
+from _resp import Closed, Error, Wire, decoded, elements, encoded
 from _server import Server
 
 SEEDS = 3
 REQUESTS = 3000
-EPISODE_MAX = 12
+EPISODE_MAX = 30
+TRANSACTION_MAX = 6
+FEW_COMMANDS = 20
 SCAN_ROUNDS_MAX = 10_000
 SHOWN_PER_COMMAND_MAX = 2
 STRANGE_SHARE = 0.03
 # Episodes that set keys in two databases before anything else happens.
-SECOND_DATABASE_SHARE = 0.4
+SECOND_DATABASE_SHARE = 0.3
+TRANSACTION_SHARE = 0.08
+# Episodes whose commands all work on one type, so that many of them change the same value.
+ONE_FAMILY_SHARE = 0.4
+# The reference has no cluster support, so these commands are compared with the standalone dht only.
+CLUSTER_COMMANDS = ("cluster", "asking", "readonly", "readwrite", "replicaof", "slaveof")
+QUIET = ("--log-level", "error")
+# The limits of the dht, which the reference is given too.
+LIMITS = {"proto_max_bulk_len": VALUE_BYTES_MAX, "hash_max_listpack_entries": 128}
 
 
 class Report:
@@ -43,13 +58,13 @@ class Report:
         self.allowed = collections.Counter()
         self.examples = collections.defaultdict(list)
 
-    def add(self, episode, request, theirs, ours, redis):
+    def add(self, episode, request, theirs, ours, redis, previous=None):
         """Whether these two replies are as they should be."""
         self.compared[request.name] += 1
         if theirs == ours:
             return True
-        with contextlib.suppress(ValueError, AssertionError, IndexError):
-            asked = Asked(request, episode.relative, redis)
+        with contextlib.suppress(ValueError, AssertionError, IndexError, TypeError):
+            asked = Asked(request, episode.relative, redis, previous, episode.reference.version)
             if request.how in ("one", "alone") and allowed(decoded(theirs), decoded(ours), asked):
                 self.allowed[request.name] += 1
                 return True
@@ -60,7 +75,7 @@ class Report:
             )
         return False
 
-    def print(self):
+    def print(self, skipped):
         names = sorted(self.compared, key=lambda name: (-self.differing[name], name))
         print(f"  {'command':22} compared differing allowed")
         for name in names:
@@ -73,7 +88,7 @@ class Report:
                 print(f"    request  {shown}\n    redis    {brief(theirs)}\n    dht      {brief(ours)}")
         reasons = {name: entry.reason for entry in TABLE for name in entry.names}
         print("\n  allowed: " + "; ".join(f"{name} ({reasons[name]})" for name in sorted(self.allowed)))
-        missed = [name for name in COMMANDS if not self.compared[name]]
+        missed = [name for name in COMMANDS if not self.compared[name] and name not in skipped]
         total, differing = sum(self.compared.values()), sum(self.differing.values())
         print(f"\n  {total} compared, {differing} differing, {sum(self.allowed.values())} allowed")
         if differing:
@@ -90,31 +105,61 @@ def brief(reply):
 class Episode:
     """A few requests to both servers, each by a connection of its own."""
 
-    def __init__(self, seed, number, names):
-        self.seed, self.number = seed, number
+    def __init__(self, seed, number, names, reference):
+        self.seed, self.number, self.reference = seed, number, reference
         self.random = random.Random(f"{seed}/{number}")
         self.protocol = self.random.choice([2, 3])
         self.pipelined = self.random.random() < 0.5
         self.relative = self.random.random() < 0.5
+        self.is_standalone = number % 2 == 0
+        self.names = names
         self.before = []
         self.token = 0
-        kept = self.sets()
+        self.queued = []
+        self.previous = None
+        family = [name for name in self.random.choice(list(FAMILIES.values())) if name in names.compared]
+        self.family = family if self.random.random() < ONE_FAMILY_SHARE else []
+        self.requests = initial_keys(self.random, names.available)
         if self.random.random() < SECOND_DATABASE_SHARE:
-            kept += [request(self.random, self.relative, "select"), *self.sets()]
-        self.requests = kept + [self.next(names) for _ in range(self.random.randint(1, EPISODE_MAX))]
+            self.requests += [exactly("select", self.random.choice(DATABASES)), *initial_keys(self.random, names.available)]
+        for _ in range(self.random.randint(1, EPISODE_MAX)):
+            self.requests += self.next()
 
     def __str__(self):
-        return f"seed {self.seed}, episode {self.number}, RESP{self.protocol}, {'pipelined' if self.pipelined else 'one by one'}"
-
-    def sets(self):
-        return [request(self.random, self.relative, "set") for _ in range(self.random.randint(1, 4))]
-
-    def next(self, names):
         return (
-            strange(self.random)
-            if self.random.random() < STRANGE_SHARE
-            else request(self.random, self.relative, names.next())
+            f"{self.reference}, seed {self.seed}, episode {self.number}, RESP{self.protocol}, "
+            f"{'pipelined' if self.pipelined else 'one by one'}, {'one core' if self.is_standalone else 'all cores'}"
         )
+
+    def next(self):
+        if self.random.random() < STRANGE_SHARE and not self.reference.is_newer:
+            return [strange(self.random)]
+        each = self.command()
+        if each.name == "multi" or self.random.random() < TRANSACTION_SHARE:
+            return self.transaction()
+        return with_context(each)
+
+    def command(self):
+        name = self.random.choice(self.family) if self.family else self.names.next(self.is_standalone)
+        return self.request(name)
+
+    def request(self, name):
+        while True:
+            each = request(self.random, self.relative, name, self.names.available)
+            if is_comparable(each, self.reference.version):
+                return each
+
+    def commands(self, most):
+        """Returns random requests that have exactly one reply, also inside a transaction."""
+        chosen = [self.command() for _ in range(self.random.randint(0, most))]
+        return [each for one in chosen if one.how == "one" for each in with_context(one)]
+
+    def transaction(self):
+        """Returns a transaction. Commands between WATCH and MULTI may change a watched key."""
+        watch = [self.request("watch"), *self.commands(2)] if self.random.random() < 0.4 else []
+        end = self.request(self.random.choice(["exec"] * 10 + ["discard", "reset"]))
+        # The last DISCARD ends the transaction if `end` is malformed.
+        return [*watch, self.request("multi"), *self.commands(TRANSACTION_MAX), end, exactly("discard")]
 
     def run(self, redis, dht, report):
         with Wire(redis.resp) as theirs, Wire(dht.resp) as ours:
@@ -122,14 +167,28 @@ class Episode:
             self.clean(ours)
             for batch in self.batches():
                 answers = [self.answers(wire, batch) for wire in (theirs, ours)]
-                for index, each in enumerate(batch):
+                for each, *replies in zip(batch, *answers):
                     report.made += 1
-                    if not report.add(self, each, *(reply[index] for reply in answers), theirs):
+                    if not self.compare(report, each, *replies, theirs):
                         return
                     self.before.append(each.shown)
                 if batch[0].how == "closing":
                     return
             self.compare_tables(theirs, ours, report)
+
+    def compare(self, report, each, theirs, ours, redis):
+        """Compares two replies. The elements of a reply to EXEC are judged as replies to the queued commands."""
+        if theirs == b"+QUEUED\r\n":
+            self.queued.append(each)
+        elif each.name == "multi" and theirs == b"+OK\r\n":
+            self.queued = []
+        elif each.name == "exec" and theirs.startswith(b"*%d\r\n" % len(self.queued)):
+            heads = [reply.partition(b"\n")[0] for reply in (theirs, ours)]
+            if heads[0] == heads[1]:
+                report.add(self, each, *heads, redis)
+                return all(self.compare(report, *one, redis) for one in zip(self.queued, elements(theirs), elements(ours)))
+        previous, self.previous = self.previous, theirs
+        return report.add(self, each, theirs, ours, redis, previous)
 
     def clean(self, wire):
         """As new. The answers are not compared: the same commands are, among the others."""
@@ -168,6 +227,11 @@ class Episode:
             if how == "closing":
                 wire.send(wire_bytes)
                 return [wire.until_closed()]
+            if how != "several":
+                self.send(wire, wire_bytes)
+                for _ in batch:
+                    answers.append(wire.reply())
+                return answers
             self.send(wire, wire_bytes + encoded([b"ECHO", token]))
             while (reply := wire.reply()) != end:
                 answers.append(reply)
@@ -175,8 +239,6 @@ class Episode:
             answers.append(f"(closed: {closed})".encode())
         if how == "several":
             return [b"".join(answers)]
-        if len(answers) > len(batch):
-            answers[len(batch) - 1 :] = [b"(too many replies)" + b"".join(answers[len(batch) - 1 :])]
         return answers + [b"(no reply)"] * (len(batch) - len(answers))
 
     def send(self, wire, data):
@@ -188,17 +250,31 @@ class Episode:
 
     def compare_tables(self, theirs, ours, report):
         """What the episode has left in each database: an answer may be right and its effect wrong."""
-        left = []
         for database in DATABASES:
-            left.append(after("select", database))
-            left += [after(name, key) for name in ("get", "pttl", "type") for key in KEYS]
-        for each, *replies in zip(left, self.answers(theirs, left), self.answers(ours, left)):
-            if not report.add(self, each, *replies, theirs):
+            keys = self.compare_all([exactly("select", database), exactly("keys", b"*")], theirs, ours, report)
+            if keys is None:
+                return
+            left = [each for key in decoded(keys) for each in self.reads(key, theirs)]
+            if left and self.compare_all(left, theirs, ours, report) is None:
                 return
 
+    def reads(self, key, redis):
+        """Returns requests that read everything about a key."""
+        reads = [exactly("type", key), exactly("pexpiretime", key)]
+        kind = decoded(redis.ask("TYPE", key))
+        if kind == b"list":
+            return [*reads, exactly("lrange", key, b"0", b"-1")]
+        if kind == b"string":
+            return [*reads, exactly("get", key)]
+        if "hpexpiretime" in self.names.available:
+            fields = decoded(redis.ask("HKEYS", key))
+            reads.append(exactly("hpexpiretime", key, b"FIELDS", b"%d" % len(fields), *fields))
+        return reads + with_context(exactly("hgetall", key))
 
-def after(name, word):
-    return Request(name, encoded([name.encode(), word]), f"{name} {word!r} after the episode")
+    def compare_all(self, batch, theirs, ours, report):
+        """Returns the reference's last reply, or `None` if any reply differs."""
+        replies = zip(batch, self.answers(theirs, batch), self.answers(ours, batch))
+        return self.previous if all(self.compare(report, *each, theirs) for each in replies) else None
 
 
 def whole_iteration(wire, options):
@@ -217,23 +293,44 @@ def whole_iteration(wire, options):
 
 
 class Names:
-    """Every command equally often, in an order that the seed chooses."""
+    """Every compared command in turn, in an order that the seed chooses. Commands on data come twice as often."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, available, compared):
         self.random = random.Random(f"{seed}/names")
-        self.left = []
+        self.available, self.compared = available, compared
+        self.left = {False: [], True: []}
 
-    def next(self):
-        if not self.left:
-            self.left = self.random.sample(list(COMMANDS), len(COMMANDS))
-        return self.left.pop()
+    def next(self, is_standalone):
+        left = self.left[is_standalone]
+        if not left:
+            left += [name for name in self.compared if is_standalone or not name.startswith(CLUSTER_COMMANDS)]
+            left += [name for name in self.compared if name in DATA]
+            self.random.shuffle(left)
+        return left.pop()
 
 
-def compare(redis, dht, report, seed, requests):
-    names, number, end = Names(seed), 0, report.made + requests
-    while report.made < end:
-        Episode(seed, number, names).run(redis, dht, report)
-        number += 1
+def compare(reference, dhts, seeds, report, covered):
+    """Compares the commands for which this server is a reference, and adds them to `covered`. Returns the differences
+    between the command tables."""
+    requests = int(os.environ.get("RINGWISE_REQUESTS", REQUESTS))
+    with Redis(reference.program, **LIMITS) as redis, Wire(redis.resp) as theirs:
+        listed = _command_table.listed(theirs)
+        available = [name for name in COMMANDS if FORMS.get(name, name) in listed]
+        new = [name for name in available if name not in covered]
+        compared = new if reference.is_newer else available
+        print(f"  {reference}: {len(compared)} commands")
+        # Fewer requests suffice for a few commands, or for commands that were compared with another server.
+        requests = requests if len(new) > FEW_COMMANDS else requests // 3
+        for seed in seeds if compared else []:
+            names, number, end = Names(seed, available, compared), 0, report.made + requests
+            while report.made < end:
+                episode = Episode(seed, number, names, reference)
+                episode.run(redis, dhts[episode.is_standalone], report)
+                number += 1
+        covered.update(new)
+        with Wire(dhts[False].resp) as ours:
+            names = set(new) & listed & _command_table.listed(ours)
+            return list(_command_table.differences(theirs, ours, names, reference.version))
 
 
 def bounds(text):
@@ -247,13 +344,24 @@ def main():
         if "RINGWISE_SEED" in os.environ
         else range(*bounds(os.environ.get("RINGWISE_SEEDS", str(SEEDS))))
     )
-    bound = {"proto_max_bulk_len": VALUE_BYTES_MAX}
-    other = Redis(sys.argv[1], **bound) if os.path.basename(sys.argv[1]) == "redis-server" else Server()
-    report = Report()
-    with Redis(**bound) as redis, other as dht:
-        for seed in seeds:
-            compare(redis, dht, report, seed, int(os.environ.get("RINGWISE_REQUESTS", REQUESTS)))
-    sys.exit(0 if report.print() else 1)
+    servers, unavailable = references()
+    report, covered, problems = Report(), set(), []
+    one_core = Server("--cores", str(min(os.sched_getaffinity(0))), "--cluster-enabled", "no", *QUIET)
+    with Server(*QUIET) as default, one_core as standalone:
+        with Wire(default.resp) as wire:
+            ungenerated = sorted(_command_table.listed(wire) - set(COMMANDS))
+        problems += [f"{name} is in COMMAND LIST, but no requests are generated for it" for name in ungenerated]
+        for reference in servers:
+            problems += compare(reference, {False: default, True: standalone}, seeds, report, covered)
+    skipped = sorted(set(COMMANDS) - covered) if unavailable else []
+    is_equal = report.print(skipped)
+    for line in problems:
+        print(f"  {line}")
+    for line in unavailable:
+        print(f"  SKIPPED: {line}")
+    if skipped:
+        print("  SKIPPED, because no available server has them: " + ", ".join(skipped))
+    sys.exit(0 if is_equal and not problems else 1)
 
 
 if __name__ == "__main__":

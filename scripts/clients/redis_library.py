@@ -3,6 +3,7 @@ core's own port, RESP2 and RESP3.
 """
 
 import asyncio
+import concurrent.futures
 import sys
 import threading
 import time
@@ -127,6 +128,51 @@ def test_the_other_string_commands():
         assert r.mget("m1", "m2", "m3") == [b"1", b"2", None]
         assert r.incrby("n", 10) == 10 and r.decrby("n", 3) == 7
         assert r.incrbyfloat("n", 0.5) == 7.5 and r.incrbyfloat("n", "-0.25") == 7.25
+
+
+def test_hashes_with_field_expiry():
+    with Server() as server:
+        for version in (2, 3):
+            r = client(server, protocol=version, db=version, decode_responses=True)
+            assert r.hset("user", mapping={"name": "Ada", "visits": 1}) == 2
+            assert r.hincrby("user", "visits", 2) == 3 and r.hincrbyfloat("user", "score", 1.5) == 1.5
+            assert list(r.hgetall("user").items()) == [("name", "Ada"), ("visits", "3"), ("score", "1.5")]
+            assert r.hexpire("user", 1000, "score", "missing") == [1, -2]
+            assert r.hsetex("user", "token", "t", ex=1000) == 1 and 0 < r.httl("user", "token")[0] <= 1000
+            assert r.hgetex("user", "token", persist=True) == ["t"] and r.httl("user", "token") == [-1]
+            assert r.hgetdel("user", "token", "missing") == ["t", None]
+            large = {f"field:{number}": str(number) for number in range(2000)}
+            assert r.hset("large", mapping=large) == 2000 and dict(r.hscan_iter("large", count=50)) == large
+
+
+def test_a_list_as_a_reliable_queue():
+    with Server() as server:
+        r = client(server)
+        jobs = [b"%d" % number for number in range(200)]
+        assert r.lpush("waiting", *jobs) == 200
+        # The destinations are spread over all cores.
+        assert [r.lmove("waiting", f"worker:{number % 20}", "RIGHT", "LEFT") for number in range(200)] == jobs
+        assert r.lrange("worker:3", 0, -1) == jobs[3::20][::-1] and not r.exists("waiting")
+        assert r.lrem("worker:3", 1, "23") == 1 and r.lmpop(2, "waiting", "worker:3", direction="RIGHT") == [b"worker:3", [b"3"]]
+
+
+def test_optimistic_transactions_from_several_threads():
+    def transfer(r, source, destination):
+        def attempt(pipeline):
+            balances = [int(balance) for balance in pipeline.mget(source, destination)]
+            pipeline.multi()
+            pipeline.set(source, balances[0] - 1).set(destination, balances[1] + 1).rpush("journal", source)
+
+        for _ in range(50):
+            r.transaction(attempt, source, destination)
+
+    with Server() as server:
+        r = client(server)
+        accounts = [f"account:{number}" for number in range(6)]
+        r.mset(dict.fromkeys(accounts, 100))
+        with concurrent.futures.ThreadPoolExecutor(len(accounts)) as pool:
+            list(pool.map(transfer, [r] * len(accounts), accounts, accounts[1:] + accounts[:1]))
+        assert r.mget(accounts) == [b"100"] * len(accounts) and r.llen("journal") == 50 * len(accounts)
 
 
 def test_keys():

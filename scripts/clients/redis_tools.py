@@ -35,9 +35,9 @@ def test_redis_cli_reads_commands_from_a_pipe():
 
 def test_redis_benchmark_finds_nothing_wrong():
     with Server() as server:
-        words = ["-t", "ping,set,get,incr,mset", "-n", "10000", "-c", "50", "-P", "16", "-r", "1000", "--csv"]
+        words = ["-t", "ping,set,get,incr,mset,hset,lpush,rpush,lpop,rpop,lrange_100", "-n", "10000", "-c", "50", "-P", "16", "-r", "1000", "--csv"]
         lines = tool("redis-benchmark", server, *words).splitlines()
-        assert len(lines) == 7, lines
+        assert len(lines) == 14, lines
 
 
 def test_redis_cli_takes_a_mass_of_commands():

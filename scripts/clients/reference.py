@@ -1,4 +1,4 @@
-"""docs/options.md and docs/metrics.md say what the programs say of themselves: of their options, and in `/metrics`.
+"""Generates docs/options.md, docs/metrics.md and docs/dht-commands.md from `manual`, `/metrics` and `COMMAND`.
 
     reference.py PROGRAM             whether the pages are right; PROGRAM is one of the folder where all of them are
     reference.py PROGRAM --write     writes what has changed
@@ -18,7 +18,8 @@ import tempfile
 import time
 import urllib.request
 
-from _server import ready, run, stop
+from _resp import Wire, decoded
+from _server import Server, ready, run, stop
 
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
 FOLDER = pathlib.Path(sys.argv[1]).resolve().parent
@@ -29,6 +30,20 @@ PROGRAMS = ["dht", "balancer", "faas", "scheduler", "waves", "loadgen"]
 SERVING = ["dht serve", "balancer serve", "faas serve", "scheduler up", "waves up"]
 OPTIONS = "| option | default | meaning |\n|---|---|---|\n"
 METRICS = "| metric | type | meaning | when to worry |\n|---|---|---|---|\n"
+COMMANDS = "| command | access | description |\n|---|---|---|\n"
+# The headings of the groups that `COMMAND DOCS` reports, in the order of the page.
+GROUPS = {
+    "string": "Strings and counters",
+    "hash": "Hashes",
+    "list": "Lists",
+    "generic": "Keys and expiry",
+    "transactions": "Transactions",
+    "connection": "Connections",
+    "server": "Server",
+    "cluster": "Cluster",
+    "scripting": "Scripting",
+}
+ACCESS = {b"readonly": "read", b"write": "write", b"admin": "admin"}
 SECONDS_MAX = 30
 
 
@@ -128,6 +143,24 @@ def described(text: str) -> list[str]:
     return list(dict.fromkeys(found))
 
 
+def commands() -> str:
+    """Returns a table of commands and subcommands for each group."""
+    groups: dict[str, list[str]] = {group: [] for group in GROUPS}
+    with Server("--log-level", "error") as server, Wire(server.resp) as wire:
+        wire.ask("HELLO", 3)
+        for name in sorted(decoded(wire.ask("COMMAND", "LIST"))):
+            [(_, pairs)] = decoded(wire.ask("COMMAND", "DOCS", name))
+            documentation = dict(pairs)
+            if b"subcommands" in documentation:
+                continue
+            [[_, _, flags, *_]] = decoded(wire.ask("COMMAND", "INFO", name))
+            access = ", ".join(ACCESS[flag] for flag in flags if flag in ACCESS)
+            group, summary = documentation[b"group"].decode(), documentation[b"summary"].decode()
+            assert group in groups, f"the group {group} needs a heading in GROUPS"
+            groups[group].append(f"| `{name.decode().upper().replace('|', ' ')}` | {access} | {summary} |\n")
+    return "\n".join(f"## {GROUPS[group]}\n\n{COMMANDS}{''.join(rows)}" for group, rows in groups.items() if rows)
+
+
 def page(name: str) -> pathlib.Path:
     return DOCS / f"{name}.md"
 
@@ -152,6 +185,10 @@ def test_metrics_are_those_of_the_programs() -> None:
     check("metrics", metrics())
 
 
+def test_commands_are_those_of_the_server() -> None:
+    check("dht-commands", commands())
+
+
 def test_programs_write_man_pages_and_completions() -> None:
     with tempfile.TemporaryDirectory() as folder:
         share = pathlib.Path(folder)
@@ -167,5 +204,6 @@ if __name__ == "__main__":
     if "--write" in sys.argv:
         page("options").write_text(remade("options", options()))
         page("metrics").write_text(remade("metrics", metrics()))
+        page("dht-commands").write_text(remade("dht-commands", commands()))
     else:
         run(sys.modules[__name__])

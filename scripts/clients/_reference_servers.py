@@ -1,0 +1,61 @@
+"""The servers that `dht` is compared with, and the commands that each of them is the reference for.
+
+`dht` reports version 7.4, so Redis 7.4 is the reference for every command that it has. Newer commands are compared with
+the first server that has them. These servers are installed from conda-forge into target/servers if micromamba is
+available. The system's redis-server is always compared too, because it is the only reference without micromamba.
+"""
+
+import dataclasses
+import pathlib
+import re
+import shutil
+import subprocess
+
+from _redis_server import installed
+
+SERVERS = pathlib.Path(__file__).resolve().parents[2] / "target/servers"
+PACKAGES = [("redis-server", "7.4.7"), ("redis-server", "8.8.0"), ("valkey-server", "9.1.0")]
+INSTALL_SECONDS_MAX = 300
+
+
+@dataclasses.dataclass
+class Reference:
+    program: str
+    version: tuple[int, ...]
+
+    def __str__(self) -> str:
+        return f"{pathlib.Path(self.program).name} {'.'.join(map(str, self.version))}"
+
+    @property
+    def is_newer(self) -> bool:
+        """Whether the server is only a reference for commands that Redis 7.4 lacks."""
+        return self.version >= (8,)
+
+
+def references() -> tuple[list[Reference], list[str]]:
+    """Returns the available servers in order of precedence, and a sentence for each server that is unavailable."""
+    programs, unavailable = [], []
+    for name, version in PACKAGES:
+        try:
+            programs.append(install(name, version))
+        except (OSError, subprocess.SubprocessError) as error:
+            unavailable.append(f"{name} {version} could not be installed: {error}")
+    return [Reference(program, version_of(program)) for program in [*programs, installed()]], unavailable
+
+
+def install(name: str, version: str) -> str:
+    prefix = SERVERS / f"{name}-{version}"
+    program = prefix / "bin" / name
+    if not program.exists():
+        if not shutil.which("micromamba"):
+            raise FileNotFoundError("micromamba is not in PATH")
+        shutil.rmtree(prefix, ignore_errors=True)
+        command = ["micromamba", "create", "-qy", "-p", str(prefix), "-c", "conda-forge", f"{name}={version}"]
+        subprocess.run(command, check=True, timeout=INSTALL_SECONDS_MAX)
+    return str(program)
+
+
+def version_of(program: str) -> tuple[int, ...]:
+    found = re.search(r"v=(\d+)\.(\d+)", subprocess.check_output([program, "--version"], text=True))
+    assert found, f"{program} --version prints no version"
+    return tuple(map(int, found.groups()))

@@ -1,0 +1,38 @@
+"""Generators of arguments for administrative commands, in the form that _data_requests.py describes."""
+
+WITHOUT_ARGUMENTS = """
+    acl|whoami asking bgrewriteaof client|getredir client|trackinginfo client|unpause cluster|info cluster|links
+    cluster|myid cluster|nodes cluster|shards cluster|slots config|rewrite latency|doctor latency|latest memory|doctor
+    memory|malloc-stats memory|purge memory|stats module|list readonly readwrite role
+    discard exec multi unwatch
+""".split()  # noqa: SIM905
+CONTAINERS = ["acl", "client", "cluster", "config", "function", "latency", "memory", "module", "object", "slowlog"]
+WITH_HELP = ["client", "cluster", "command", "config", "latency", "memory", "object", "slowlog"]
+# These requests are refused or change nothing. Any other arguments could pause the reference or make it a replica.
+EXACT = ["client|pause", "client|tracking", "replicaof", "slaveof"]
+
+ADMINISTRATION = {
+    **{name: lambda m: [] for name in [*WITHOUT_ARGUMENTS, *CONTAINERS, *(f"{name}|help" for name in WITH_HELP)]},
+    "watch": lambda m: m.keys(),
+    "client|caching": lambda m: [m.one("YES", "NO")],
+    "client|no-touch": lambda m: [m.one("ON", "OFF", "MAYBE")],
+    "client|pause": lambda m: m.one(["abc"], ["-1"], ["0", "NOSUCH"], ["0"], ["0", "WRITE"]),
+    "client|tracking": lambda m: [m.one("OFF", "MAYBE")],
+    "client|unblock": lambda m: [m.one("99999999", "abc"), *m.one([], ["ERROR"], ["TIMEOUT"], ["NOSUCH"])],
+    "client|maint_notifications": lambda m: m.one(["OFF"], ["ON", "moving-endpoint-type", "internal-ip"]),
+    "cluster|countkeysinslot": lambda m: [m.integer()],
+    "cluster|getkeysinslot": lambda m: [m.integer(), m.integer()],
+    "cluster|keyslot": lambda m: [m.key()],
+    "cluster|replicas": lambda m: ["nosuch"],
+    "cluster|slaves": lambda m: ["nosuch"],
+    "debug": lambda m: ["NOSUCH"],
+    "function|flush": lambda m: m.some("ASYNC", "SYNC", "NOSUCH"),
+    "function|list": lambda m: m.some("WITHCODE", "NOSUCH", lambda: ["LIBRARYNAME", b"*"]),
+    "latency|graph": lambda m: [b"nosuch"],
+    "latency|histogram": lambda m: [b"nosuch"],
+    "latency|history": lambda m: [b"command"],
+    "latency|reset": lambda m: m.one([], [b"command"]),
+    "object|refcount": lambda m: [m.key()],
+    "replicaof": lambda m: m.one(["NO", "ONE"], ["NO"]),
+    "slaveof": lambda m: m.one(["NO", "ONE"], ["NO"]),
+}
