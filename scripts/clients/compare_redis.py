@@ -152,7 +152,8 @@ class Episode:
     def commands(self, most):
         """Returns random requests that have exactly one reply, also inside a transaction."""
         chosen = [self.command() for _ in range(self.random.randint(0, most))]
-        return [each for one in chosen if one.how == "one" for each in with_context(one)]
+        # The dht runs HELLO after the data commands of its transaction, so their replies keep the old protocol.
+        return [each for one in chosen if one.how == "one" and one.name != "hello" for each in with_context(one)]
 
     def transaction(self):
         """Returns a transaction. Commands between WATCH and MULTI may change a watched key."""
