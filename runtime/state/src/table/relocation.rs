@@ -57,8 +57,12 @@ impl Relocator {
     where
         Box<T>: Clone,
     {
-        let address = |block: &Box<T>| core::ptr::from_ref::<T>(block).addr();
-        self.relocate(block, size_of_val::<T>(block), address, |block| block.clone());
+        self.relocate(
+            block,
+            size_of_val::<T>(block),
+            |block| core::ptr::from_ref::<T>(block).addr(),
+            Box::clone,
+        );
     }
 
     /// Moves counted bytes to a new allocation, if that helps to empty a page. Bytes with several owners stay.

@@ -33,9 +33,7 @@ const COUNT: usize = {
 };
 
 /// Every row, by its id.
-pub(crate) static COMMANDS: [Command; COUNT] = ROWS;
-
-const ROWS: [Command; COUNT] = {
+pub(crate) static COMMANDS: [Command; COUNT] = {
     let mut rows = [FAMILIES[0].commands[0]; COUNT];
     let (mut id, mut family, mut index, mut parent) = (0, 0, 0, 0);
     while id < COUNT {
@@ -74,7 +72,7 @@ const fn is_subcommand(name: &str) -> bool {
 
 /// The id of a command. In a constant, an unknown name does not compile.
 pub(crate) const fn id_of(name: &str) -> usize {
-    let rows = &ROWS;
+    let rows = &COMMANDS;
     let mut id = 0;
     while !rows[id].name.eq_ignore_ascii_case(name) {
         id += 1;
@@ -117,7 +115,7 @@ const fn place_of(fingerprint: u64) -> usize {
 /// The ids of commands by the place of their fingerprint, with open addressing, and the fingerprints by id.
 static LOOK_UP: ([u16; 1 << PLACE_BITS], [u64; COUNT]) = {
     let (mut places, mut fingerprints) = ([EMPTY; 1 << PLACE_BITS], [0; COUNT]);
-    let rows = &ROWS;
+    let rows = &COMMANDS;
     let mut id = 0;
     while id < COUNT {
         fingerprints[id] = fingerprint(rows[id].name.as_bytes());

@@ -124,8 +124,8 @@ fn replies_about_slots_are_made_once() {
                     is_at_core_port,
                     host: None,
                 };
-                let CachedReply(first) = cache.reply(view, query, version);
-                let CachedReply(again) = cache.reply(view, query, version);
+                let first = cache.reply(view, query, version);
+                let again = cache.reply(view, query, version);
                 assert_eq!(first[..], again[..]);
                 assert_eq!(first.as_ptr() == again.as_ptr(), query != ClusterQuery::MyId, "{query:?}");
                 made.push(first);
