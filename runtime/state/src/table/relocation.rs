@@ -61,7 +61,7 @@ impl Relocator {
             block,
             size_of_val::<T>(block),
             |block| core::ptr::from_ref::<T>(block).addr(),
-            Box::clone,
+            |block| block.clone(),
         );
     }
 
