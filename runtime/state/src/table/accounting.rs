@@ -1,10 +1,10 @@
 //! Bookkeeping. Every change of a segment goes through this file, which keeps the counts, the bytes, the hints and the
-//! rosters correct. It also splits full segments, merges sparse ones and releases the tables of empty slots.
+//! indexes correct. It also splits full segments, merges sparse ones and releases the tables of empty slots.
 
 use super::large::Large;
 use super::record::NEVER;
-use super::roster::{Scope, SegmentName};
 use super::segment::Segment;
+use super::segment_index::{Scope, SegmentName};
 use super::size_classes::SizeClasses;
 use super::slot_table::SlotTable;
 use super::{FREED_AT_ONCE_MAX, Table, hash_by, named_mut, of_slot, of_slot_mut};
@@ -125,23 +125,23 @@ impl Table {
         self.list(name, Segment::count);
     }
 
-    /// Removes a segment from the hints and the rosters.
+    /// Removes a segment from the hints and the indexes.
     pub(super) fn unregister(&mut self, name: SegmentName) {
         self.hints.set(name, named_mut(&mut self.slots, name), NEVER);
         self.list(name, |_, _| 0);
     }
 
-    /// Moves a segment to the level of each roster that suits `count` entries.
+    /// Moves a segment to the level of each index that suits `count` entries.
     fn list(&mut self, name: SegmentName, count: fn(&Segment, Scope) -> usize) {
-        for (scope, roster) in Scope::BOTH.into_iter().zip(&mut self.rosters) {
+        for (scope, index) in Scope::BOTH.into_iter().zip(&mut self.indexes) {
             let segment = named_mut(&mut self.slots, name);
             let count = count(segment, scope);
             let old = segment.listings[scope as usize];
             if old.suits(count) {
                 continue;
             }
-            let successor = roster.remove(old);
-            segment.listings[scope as usize] = roster.add(name, count);
+            let successor = index.remove(old);
+            segment.listings[scope as usize] = index.add(name, count);
             if let Some(successor) = successor {
                 named_mut(&mut self.slots, successor).listings[scope as usize] = old;
             }

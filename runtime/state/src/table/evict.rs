@@ -5,8 +5,8 @@
 
 use super::Table;
 use super::entry::Entry;
-use super::roster::{Scope, SegmentName};
 use super::segment::{Segment, bits};
+use super::segment_index::{Scope, SegmentName};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
 
@@ -88,7 +88,7 @@ impl Table {
     fn draw(&self, scope: Scope, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
         let mut redraws = 0;
         loop {
-            let (name, nth) = self.rosters[scope as usize].draw(rng)?;
+            let (name, nth) = self.indexes[scope as usize].draw(rng)?;
             let segment = self.named(name);
             let count = segment.count(scope);
             if nth < count || redraws == REDRAWS_MAX {

@@ -3,13 +3,10 @@
 //! a deadline later than its segment's earliest, which is nearly every one, costs nothing here.
 
 use super::record::NEVER;
-use super::roster::SegmentName;
 use super::segment::Segment;
+use super::segment_index::SegmentName;
 use machine::WallTime;
 use std::collections::BTreeSet;
-
-/// The memory of one hint in a tree whose nodes are two thirds full, in bytes.
-pub(super) const HINT_BYTES: usize = size_of::<(u64, SegmentName)>() * 3 / 2;
 
 /// Segments by when they are to be walked.
 #[derive(Debug, Default)]

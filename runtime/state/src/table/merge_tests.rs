@@ -1,6 +1,6 @@
 //! Tests of tables that shrink: merged segments, and random draws from sparse tables.
 
-use super::roster::Scope;
+use super::segment_index::Scope;
 use super::tests::{START, at, audit, set, slot, table};
 use super::*;
 use machine::Seed;
@@ -71,7 +71,7 @@ fn a_quarter_of_the_listed_places_of_a_sparse_table_hold_an_entry() {
     let table = sparse();
     let mut rng = Seed::new(1).stream("draws");
     for scope in Scope::BOTH {
-        let draws = core::iter::from_fn(|| table.rosters[scope as usize].draw(&mut rng));
+        let draws = core::iter::from_fn(|| table.indexes[scope as usize].draw(&mut rng));
         let hits = draws.take(1_000).filter(|(name, nth)| *nth < table.named(*name).count(scope)).count();
         assert!(hits > 250, "{hits} of 1,000 in {scope:?}");
     }

@@ -21,8 +21,8 @@ mod prefetch;
 mod record;
 mod relocation;
 mod room;
-mod roster;
 mod segment;
+mod segment_index;
 mod size_classes;
 mod slot_table;
 mod usage;
@@ -47,8 +47,9 @@ use core::hash::{BuildHasher, Hasher};
 use hints::Hints;
 use machine::{Rng, WallTime};
 use record::NEVER;
-use roster::{Roster, SegmentName};
-use segment::{SEGMENT_ENTRIES_MAX, Segment};
+use segment::Segment;
+use segment_index::SEGMENT_ENTRIES_MAX;
+use segment_index::{SegmentIndex, SegmentName};
 use size_classes::SizeClasses;
 use slot_table::SlotTable;
 use usage::Usage;
@@ -90,8 +91,8 @@ pub struct Table {
     slots: Box<Slots>,
     hasher: RandomState,
     hints: Hints,
-    /// One for each [`roster::Scope`].
-    rosters: [Roster; 2],
+    /// One for each [`segment_index::Scope`].
+    indexes: [SegmentIndex; 2],
     track: Track,
     /// Decides whether a use counts, while frequency is tracked.
     chance: Rng,
@@ -116,7 +117,7 @@ impl Table {
             slots: Box::default(),
             hasher: RandomState::with_seeds(a, b, c, d),
             hints: Hints::default(),
-            rosters: Default::default(),
+            indexes: Default::default(),
             track: Track::default(),
             chance: keys.clone(),
             buried: Vec::new(),

@@ -16,16 +16,12 @@ use super::cache_line::prefetch_line;
 use super::chunks::{CHUNK, Chunks};
 use super::content::{Body, Content};
 use super::entry::{Entry, Object, View};
-use super::hints::HINT_BYTES;
 use super::large::{Large, Larges};
 use super::record::{self, Draft, NEVER, Record};
-use super::roster::{Listing, Scope, SegmentName};
+use super::segment_index::{HINT_BYTES, Listing, SEGMENT_ENTRIES_MAX, Scope, SegmentName};
 use super::size_classes::SizeClasses;
 use super::usage::{Track, Usage};
 use machine::WallTime;
-
-/// A segment with so many entries is split before it takes another.
-pub(super) const SEGMENT_ENTRIES_MAX: usize = 64;
 
 /// Entries that share a piece of the index.
 const GROUP: usize = 16;
@@ -61,7 +57,7 @@ pub(super) struct Segment {
     larges: Option<Box<Larges>>,
     /// Which places have an expiry, as bits.
     pub(super) expiring: u64,
-    /// Its position in the roster of each [`Scope`].
+    /// Its position in the index of each [`Scope`].
     pub(super) listings: [Listing; 2],
     /// The leading `depth` bits of its hashes. The other bits are zero.
     pub(super) prefix: u32,

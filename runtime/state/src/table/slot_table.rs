@@ -7,8 +7,9 @@
 use super::cache_line::prefetch_line;
 use super::relocation::Relocator;
 use super::room::{make_room, moved};
-use super::roster::SegmentName;
-use super::segment::{SEGMENT_ENTRIES_MAX, Segment, SegmentCursor};
+use super::segment::{Segment, SegmentCursor};
+use super::segment_index::SEGMENT_ENTRIES_MAX;
+use super::segment_index::SegmentName;
 use core::num::NonZeroU32;
 
 /// Leading bits that the directory may tell apart: 2^24 segments, some 750 million entries a slot. Past that, a

@@ -37,11 +37,11 @@ pub(super) fn audit(table: &Table) {
         for index in 0..of_slot.segments() as u32 {
             let segment = of_slot.segment(index);
             segment.audit(&mut sizes);
-            for scope in roster::Scope::BOTH {
+            for scope in segment_index::Scope::BOTH {
                 let listing = segment.listings[scope as usize];
                 assert!(listing.suits(segment.count(scope)));
                 let name = (segment.count(scope) > 0).then_some(SegmentName { slot, segment: index });
-                assert_eq!(table.rosters[scope as usize].get(listing), name);
+                assert_eq!(table.indexes[scope as usize].get(listing), name);
                 listed[scope as usize] += usize::from(name.is_some());
             }
             assert!(segment.walk_at <= segment.earliest(), "walked too late");
@@ -60,7 +60,7 @@ pub(super) fn audit(table: &Table) {
         (len, expiring, bytes) = (len + sums.0, expiring + sums.1, bytes + sums.2);
     }
     assert_eq!((len, expiring, bytes), (table.len(), table.expiring(), table.bytes));
-    assert_eq!(listed, table.rosters.each_ref().map(Roster::len));
+    assert_eq!(listed, table.indexes.each_ref().map(SegmentIndex::len));
     assert_eq!(hints, table.hints.len(), "one hint for each segment in which something expires");
     if table.buried.is_empty() {
         assert_eq!(sizes.with_structure(bytes), table.sizes.with_structure(bytes));

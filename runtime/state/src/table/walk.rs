@@ -7,7 +7,7 @@ use super::entry::{Entry, Object};
 use super::entry_location::EntryLocation;
 use super::hints::Hints;
 use super::record::NEVER;
-use super::roster::SegmentName;
+use super::segment_index::SegmentName;
 use super::slot_table::SlotTable;
 use super::{Table, of_slot};
 use crate::slot::Slot;
@@ -110,15 +110,15 @@ impl Table {
         for segment in 0..of_slot(&self.slots, slot).map_or(0, SlotTable::segments) as u32 {
             self.unregister(SegmentName { slot, segment });
         }
-        self.bury(slot)
+        self.free_later(slot)
     }
 
     /// Empties all slots at once: O([`Slot::COUNT`]). [`Table::free_some`] frees the memory.
     pub fn clear(&mut self) {
         self.hints = Hints::default();
-        self.rosters = Default::default();
+        self.indexes = Default::default();
         for slot in Slot::all() {
-            self.bury(slot);
+            self.free_later(slot);
         }
     }
 
@@ -137,7 +137,7 @@ impl Table {
     }
 
     /// Sets aside the table of a slot whose segments are no longer registered. Returns how many entries it had.
-    fn bury(&mut self, slot: Slot) -> usize {
+    fn free_later(&mut self, slot: Slot) -> usize {
         let Some(table) = self.slots.get_mut(slot.index()).and_then(Option::take) else { return 0 };
         let len = table.len;
         self.len -= len;

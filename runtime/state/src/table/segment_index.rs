@@ -1,14 +1,13 @@
-//! The roster: the list of segments from which random entries are drawn.
+//! The segment index: the list of segments from which random entries are drawn.
 //!
 //! A draw picks a segment and one of its places, and repeats until the place holds an entry. Every entry then has the
 //! same probability. To keep the repetitions few in a sparse table, segments are listed by level: a segment on level
 //! `n` offers only `2^n` places, and more than a quarter of them hold an entry.
 
-use super::segment::SEGMENT_ENTRIES_MAX;
 use crate::slot::Slot;
 use machine::Rng;
 
-/// The address of a segment in its table. It is packed because the rosters and the hints each store one per segment.
+/// The address of a segment in its table. It is packed because the indexes and the hints each store one per segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(2))]
 pub(super) struct SegmentName {
@@ -16,7 +15,13 @@ pub(super) struct SegmentName {
     pub(super) segment: u32,
 }
 
-/// The entries that a roster covers.
+/// A segment with this many entries is split before it takes another.
+pub(super) const SEGMENT_ENTRIES_MAX: usize = 64;
+
+/// The memory of one hint in a tree whose nodes are two thirds full, in bytes.
+pub(super) const HINT_BYTES: usize = size_of::<(u64, SegmentName)>() * 3 / 2;
+
+/// The entries that an index covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     All,
@@ -33,7 +38,7 @@ const LEVEL_BITS: u32 = 3;
 /// Names per allocation, so that adding a name never copies many.
 const CHUNK_NAMES: usize = 4096;
 
-/// The level and index of a segment in a roster. Level 0, the default, means that the segment is not listed.
+/// The level and index of a segment in an index. Level 0, the default, means that the segment is not listed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Listing(u32);
 
@@ -57,12 +62,12 @@ impl Listing {
 
 /// The segments that have entries of one [`Scope`].
 #[derive(Debug, Default)]
-pub(super) struct Roster {
+pub(super) struct SegmentIndex {
     /// The names on level `n` are at index `n - 1`.
     levels: [Names; LEVELS],
 }
 
-impl Roster {
+impl SegmentIndex {
     /// Lists a segment with `count` entries, unless it has none.
     pub(super) fn add(&mut self, name: SegmentName, count: usize) -> Listing {
         if count == 0 {
