@@ -155,7 +155,7 @@ fn check_password_and_shutdown(data: &Path) -> Option<()> {
     assert_eq!(refused.matches("-WRONGPASS").count(), 2, "{refused}");
     let accepted = ask(&mut stream, &["AUTH sesame", "GET 1"]);
     accepted.contains(LOADING).then_some(())?;
-    assert!(accepted.starts_with("+OK\r\n"), "{accepted}");
+    assert!(accepted.starts_with("+OK "), "{accepted}");
 
     starting.server.terminate();
     assert_eq!(starting.server.child.wait().expect("it ends").code(), Some(0));

@@ -119,10 +119,8 @@ fn under_batch_a_power_cut_takes_back_no_more_than_what_the_last_groups_held() {
     let groups = groups(&worked.journal);
     // When it was acknowledged, a group may have been on its way and another waiting for it; the next one holds it.
     let is_old = |length: u64, moment: usize| {
-        groups.iter().all(|ends| {
-            let next = ends.partition_point(|end| *end < length as usize);
-            ends.get(next + 2).is_some_and(|end| *end <= moment)
-        })
+        let next = groups.partition_point(|end| *end < length as usize);
+        groups.get(next + 2).is_some_and(|end| *end <= moment)
     };
     let safe = |said: &Reply, moment: usize| said.heard.partition_point(|length| is_old(*length, moment));
     let cuts = times("RINGWISE_CUTS", CUTS);
@@ -133,19 +131,20 @@ fn under_batch_a_power_cut_takes_back_no_more_than_what_the_last_groups_held() {
     assert!(complaint.is_err(), "an answer before its time was not noticed");
 }
 
-/// By core, where in the journal each group of its log was safe.
-fn groups(journal: &[u8]) -> Vec<Vec<usize>> {
-    let mut by_core = std::collections::BTreeMap::<String, Vec<usize>>::new();
+/// Returns the positions in the journal at which a group of the log became durable. Only core 0 writes the log.
+fn groups(journal: &[u8]) -> Vec<usize> {
+    let mut ends = Vec::new();
     let mut at = 0;
     while let Some((call, used)) = calls::read(&journal[at..]) {
         at += used;
-        let (Call::Wrote(name, _, true) | Call::Synced(name)) = call else { continue };
-        let core = name.rsplit_once('-').filter(|_| name.ends_with(".log")).map(|(core, _)| core.to_owned());
-        if let Some(core) = core {
-            by_core.entry(core).or_default().push(at);
+        if let Call::Wrote(name, _, true) | Call::Synced(name) = call
+            && name.starts_with("core-0-")
+            && name.ends_with(".log")
+        {
+            ends.push(at);
         }
     }
-    by_core.into_values().collect()
+    ends
 }
 
 #[test]

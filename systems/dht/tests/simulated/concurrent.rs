@@ -2,7 +2,7 @@
 
 use crate::NODE;
 use crate::dump::dump;
-use crate::history::{Action, Ending, History, Kept, OPERATIONS_MAX, Operations};
+use crate::history::{Action, Ending, History, OPERATIONS_MAX, Operations, Required};
 use crate::model::{HOUR_MS, Model};
 use crate::resp::{Connection, Reply, Request};
 use crate::workload::Workload;
@@ -123,22 +123,22 @@ impl Run {
     }
 
     /// The operations whose replies had arrived `age` before `time`.
-    pub(crate) fn ended_before(&self, time: Instant, age: Duration) -> Kept {
+    pub(crate) fn ended_before(&self, time: Instant, age: Duration) -> Required {
         let always = self.timeline.iter().rfind(|(at, _)| *at + age <= time).map_or(0, |(_, ended)| *ended);
-        Kept { always, if_data_changed: 0 }
+        Required { always, if_data_changed: 0 }
     }
 
     /// The operations that a restart under `sync` must keep.
-    pub(crate) fn all_acknowledged(&self) -> Kept {
+    pub(crate) fn all_acknowledged(&self) -> Required {
         match self.disk {
             // While the disk is full, reads do not wait for it, so they can see a write that is in doubt.
-            Disk::Full | Disk::Freed => Kept { always: 0, if_data_changed: self.history.acknowledged() },
-            Disk::NeverFull => Kept { always: self.history.ended(), if_data_changed: 0 },
+            Disk::Full | Disk::Freed => Required { always: 0, if_data_changed: self.history.acknowledged() },
+            Disk::NeverFull => Required { always: self.history.ended(), if_data_changed: 0 },
         }
     }
 
     /// Ends the round: reads the server's data, which must include the operations in `kept`, and checks the history.
-    pub(crate) fn check(&mut self, kept: Kept) {
+    pub(crate) fn check(&mut self, kept: Required) {
         let found = dump(&mut self.simulation);
         let now_ms = self.workload.now_ms;
         let history = std::mem::take(&mut self.history);

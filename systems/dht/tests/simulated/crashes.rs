@@ -2,7 +2,7 @@
 //! everything that the durability promises.
 
 use crate::concurrent::{Disturbances, Run};
-use crate::history::{Kept, OPERATIONS_MAX};
+use crate::history::{OPERATIONS_MAX, Required};
 use crate::{NODE, crash, durable_config, fails, racing_setup};
 use dht::{Config, Durability};
 use sim::{BrokenGuarantees, Counts, Faults, Setup, for_seeds};
@@ -48,7 +48,7 @@ fn run_with(seed: u64, setup: Setup<Config>, promise: Promise, disturbances: Dis
         run.simulation.free_disk(NODE);
         run.simulation.restart(NODE);
         run.check(match promise {
-            Promise::Nothing => Kept::default(),
+            Promise::Nothing => Required::default(),
             Promise::OlderThan(age) => run.ended_before(crashed_at, age),
             Promise::Everything => run.all_acknowledged(),
         });

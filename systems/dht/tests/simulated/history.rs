@@ -36,7 +36,7 @@ pub(crate) enum Ending {
 
 /// The operations that the prefix must include.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct Required {
     pub(crate) always: Operations,
     pub(crate) if_data_changed: Operations,
 }
@@ -91,7 +91,13 @@ impl History {
 
     /// Checks that some serial order, starting from `initial`, explains all replies, and that `found` is the data after
     /// a prefix of that order which includes the operations in `kept`. `found` was read at `now_ms`.
-    pub(crate) fn check(&self, initial: &Model, kept: Kept, found: &Data, now_ms: i64) -> Result<(), String> {
+    pub(crate) fn check(
+        &self,
+        initial: &Model,
+        kept: Required,
+        found: &Data,
+        now_ms: i64,
+    ) -> Result<(), String> {
         let mut search = Search { history: self, kept, found, now_ms, visited: BTreeMap::new(), states: 0 };
         if search.explore(0, initial.clone(), false) {
             return Ok(());
@@ -133,7 +139,7 @@ impl Operation {
 
 struct Search<'a> {
     history: &'a History,
-    kept: Kept,
+    kept: Required,
     found: &'a Data,
     now_ms: i64,
     /// The models that were reached, by the applied operations and by whether a prefix has matched `found`.

@@ -279,7 +279,7 @@ fn requests_are_forwarded_and_answered() {
             assert_eq!(again, Ok(hash), "the same seed gave another run");
         }
     });
-    counts.assert_all(&["on_open dialled", "on_peer", "on_bytes held", "on_room"]);
+    counts.assert_all(&["on_open dialled", "on_peer parcel", "on_bytes held", "on_room"]);
 }
 
 /// Returns how many requests fail in all simulations with these faults, and what happens there.
