@@ -1,8 +1,8 @@
 //! Executes data commands on the cores that own their keys.
 //!
 //! A command on one key is executed at once if this core owns the key, and is otherwise added to the turn's batch for the owner.
-//! Everything else is a [transaction](transaction): a command on several cores, an EXEC, or a command that finds its slot locked.
-//! This layer does not know sessions. Its replies are addressed by connection and ticket, and go through the [outbox](outbox).
+//! Everything else is a [`transaction`]: a command on several cores, an EXEC, or a command that finds its slot locked.
+//! This layer does not know sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
 
 mod durability;
 mod forwarded;

@@ -1,6 +1,6 @@
 //! The ordered log of a node, its snapshots, and recovery.
 //!
-//! Every core sends the effects of a turn to the [sequencer](sequencer) on core 0, which appends them to one log in the order of
+//! Every core sends the effects of a turn to the [`sequencer`] on core 0, which appends them to one log in the order of
 //! their arrival. Delivery between cores is causal, so that order never puts an effect before one that it could depend on. A
 //! transaction is executed by one core, so all its effects are in one batch and therefore in one record. Whatever a crash keeps of
 //! the log is thus a prefix of the history that ends between commands, and recovery has nothing to undo.
