@@ -117,10 +117,11 @@ fn under_batch_a_power_cut_takes_back_no_more_than_what_the_last_groups_held() {
     let scratch = scratch();
     let worked = worked(scratch.path(), "batch");
     let groups = groups(&worked.journal);
-    // When it was acknowledged, a group may have been on its way and another waiting for it; the next one holds it.
+    // When a write is acknowledged, one group may be on its way to the disk and a second may wait for it. The sequencer may
+    // close a third before the effects arrive from their core. The fourth group holds them.
     let is_old = |length: u64, moment: usize| {
         let next = groups.partition_point(|end| *end < length as usize);
-        groups.get(next + 2).is_some_and(|end| *end <= moment)
+        groups.get(next + 3).is_some_and(|end| *end <= moment)
     };
     let safe = |said: &Reply, moment: usize| said.heard.partition_point(|length| is_old(*length, moment));
     let cuts = times("RINGWISE_CUTS", CUTS);
