@@ -8,7 +8,7 @@ use crate::message::ClientLoad;
 use core::time::Duration;
 use machine::{ConnId, Context, CoreId, ShardInfo};
 
-/// How often idle and stuck clients are looked for: a client may be idle for so much longer.
+/// The interval between checks for idle and stuck clients. A client can exceed its timeout by this long.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A number is sent when it changed by this part of a core's share.

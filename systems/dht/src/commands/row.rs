@@ -17,7 +17,7 @@ pub(crate) type Parse = for<'r> fn(Args<'r>) -> Result<ServerCommand<'r>>;
 pub(crate) struct Command {
     /// The name in lower case. A subcommand is named `command|subcommand`, and its row follows that of its command.
     pub(crate) name: &'static str,
-    /// The number of words including the name: exactly so many, or at least so many if it is negative.
+    /// The number of words, including the name. A negative value `-n` means at least `n` words.
     pub(crate) arity: i8,
     pub(crate) flags: Flags,
     pub(crate) keys: &'static [KeySpec],

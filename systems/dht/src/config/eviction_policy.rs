@@ -67,7 +67,7 @@ impl EvictionPolicy {
         matches!(self, Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl)
     }
 
-    /// What the table must remember of each use of a key.
+    /// Returns the access statistic that the table must keep for this policy.
     pub(crate) const fn track(self) -> state::Track {
         match self {
             Self::AllKeysLfu | Self::VolatileLfu => state::Track::Frequency,

@@ -85,7 +85,7 @@ impl Engine {
         own > 0 && own * u64::from(self.shard.cores) * 8 >= (own + self.memory.others.evictable) * 7
     }
 
-    /// Fails if a write of so many bytes exceeds the limit and eviction cannot help.
+    /// Fails if a write of `bytes` bytes exceeds the limit and eviction cannot help.
     pub(crate) fn check_memory(&self, bytes: u64) -> Result {
         let needed = bytes + WRITE_OVERHEAD;
         let is_hopeless =
@@ -97,7 +97,7 @@ impl Engine {
         }
     }
 
-    /// Evicts keys for a write of so many bytes.
+    /// Evicts keys to make room for a write.
     ///
     /// A write frees at most twice its own size and leaves the rest to the maintenance timer. So writes cannot outrun eviction, and
     /// none of them waits long after the limit was lowered.

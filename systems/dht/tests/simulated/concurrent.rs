@@ -21,7 +21,7 @@ const ABANDONED_FOR: usize = 12;
 /// The time after which the server has executed everything that it received.
 pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(1);
 
-/// What happens beside the requests, each as a chance per thousand requests.
+/// The rates of background events, each per thousand requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Disturbances {
     /// The wall clock jumps ahead, so that keys and fields expire.

@@ -38,7 +38,7 @@ struct Session {
     conflict: Conflict,
 }
 
-/// What has happened to the keys that a client watches.
+/// Whether the keys that a client watches have changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Conflict {
     #[default]

@@ -11,7 +11,7 @@ use state::Slot;
 /// The number of slots, as bytes of one bit each.
 pub(super) const SLOT_BYTES: usize = 16_384 / 8;
 
-/// What became of a key, or of the keys of some slots.
+/// A change to one key, or to all keys of some slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyChange<'a> {
     /// The key has this value and this expiry.
@@ -79,7 +79,7 @@ pub enum LogEntry<'a> {
         /// Whose log this is.
         core: CoreId,
     },
-    /// What follows is the snapshot with this number.
+    /// Marks the start of a snapshot.
     Snapshot {
         /// Its number.
         number: u64,

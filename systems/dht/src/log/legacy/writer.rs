@@ -11,7 +11,7 @@ const PART_HEAD: usize = 1 + 8 + 2 + 8 + 2 + 2 + 4;
 #[derive(Debug, Default)]
 pub(crate) struct LogWriter {
     pub(super) bytes: Vec<u8>,
-    /// What follows concerns this database.
+    /// The database that the next changes apply to.
     database: u8,
     /// Where the part that is being written begins, and the database before it.
     part: Option<(usize, u8)>,
@@ -64,7 +64,7 @@ impl LogWriter {
         self.change(one, &KeyChange::Swap { with: other, slots: Slots(&slot_bits(slots)) });
     }
 
-    /// What is added from here to [`end_part`](Self::end_part) is a part of a transaction.
+    /// Begins a part of a transaction, which lasts until [`end_part`](Self::end_part).
     pub(crate) fn begin_part(&mut self, id: TransactionId, parts: u16, at: CoreId) {
         self.part = Some((self.bytes.len(), core::mem::take(&mut self.database)));
         self.bytes.push(PART);
