@@ -404,6 +404,8 @@ impl Segment {
         bits(self.expiring).map(|at| self.record(at).deadline()).min().unwrap_or(NEVER)
     }
 
+    /// Not inlined: every look-up would read `larges` ahead of need, and wait for a cache line that is not prefetched.
+    #[inline(never)]
     fn large(&self, place: usize) -> &Large {
         self.larges.as_ref().expect("a record outside has its large").get(place)
     }
