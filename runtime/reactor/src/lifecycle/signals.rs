@@ -69,11 +69,11 @@ pub fn wait_for_shutdown(begin: impl FnOnce()) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Does what SIGTERM does, from a thread of this program: every core shuts down, and a second call ends the program at once.
+/// Does what SIGTERM does, from a thread of this program: every core shuts down. It does nothing if a shutdown has begun.
 pub fn terminate() {
     static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
     // A second signal ends the process at once, whatever it is writing.
-    if HAS_BEGUN.swap(true, Ordering::Relaxed) {
+    if shutdown_requested() || HAS_BEGUN.swap(true, Ordering::Relaxed) {
         return;
     }
     // SAFETY: plain numbers; the signal is this process's own, blocked everywhere and waited for since it runs.
