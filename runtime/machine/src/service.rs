@@ -39,6 +39,12 @@ pub trait Service: Sized + 'static {
     /// another core to finish publishing.
     const CAUSAL_DELIVERY: bool = false;
 
+    /// Whether a core with many busy clients may sleep for up to 150 µs without being woken, to handle their input together.
+    ///
+    /// That saves CPU time where requests are cheap, and adds that delay at each core that a request visits. A runtime that spins
+    /// before it sleeps never does it.
+    const COALESCE_WAKEUPS: bool = false;
+
     /// Makes this core's share. What is requested here, such as a listener, begins at once; only records can not be appended
     /// before [`on_ready`](Self::on_ready).
     fn start(config: &Self::Config, cx: &mut impl Context<Message = Self::Message>) -> Self;

@@ -3,6 +3,7 @@
 pub(crate) mod barrier;
 pub mod cgroup;
 pub(crate) mod channels;
+pub(crate) mod coalescing;
 pub(crate) mod executor;
 pub(crate) mod pinning;
 pub(crate) mod sleep;

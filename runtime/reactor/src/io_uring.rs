@@ -198,6 +198,15 @@ impl Ring {
     /// while there is more deferred work than the kernel does in one call, until there are [`COMPLETIONS_ENOUGH`]: clients
     /// that are answered together need one wake-up.
     pub(crate) fn enter(&mut self, wait: Option<Duration>) {
+        self.enter_for(1, wait);
+    }
+
+    /// The same, but it waits for the whole time unless [`COMPLETIONS_ENOUGH`] are ready before.
+    pub(crate) fn collect(&mut self, wait: Duration) {
+        self.enter_for(COMPLETIONS_ENOUGH, Some(wait));
+    }
+
+    fn enter_for(&mut self, completions: usize, wait: Option<Duration>) {
         let mut before = self.uring.completion().len();
         match wait {
             Some(wait) => {
@@ -206,7 +215,7 @@ impl Ring {
                 let args = SubmitArgs::new().timespec(&timeout);
                 // After every error the next turn tries again: ETIME (nothing came), EINTR (a signal), EBUSY (take
                 // completions first), EAGAIN (memory is short).
-                let _ = self.uring.submitter().submit_with_args(1, &args);
+                let _ = self.uring.submitter().submit_with_args(completions, &args);
             }
             None => self.submit(ENTER_GETEVENTS),
         }

@@ -7,6 +7,7 @@ mod pending_events;
 use crate::ExitError;
 use crate::context::{CoreContext, deliver, report_timing};
 use crate::cores::channels::CoreDelivery;
+use crate::cores::coalescing::Coalescing;
 use crate::io_uring::{COMPLETIONS_MAX, Completion, Op, ReceiveBuffers, Tag};
 use crate::lifecycle::commands::{CoreCommand, CoreReport};
 use crate::stall_detector::Step;
@@ -38,6 +39,7 @@ pub(crate) struct Core<S: Service> {
     /// Configurations that were read again, each announced by a command.
     pub(crate) configs: Receiver<S::Config>,
     pub(crate) reports: Sender<CoreReport>,
+    pub(crate) coalescing: Coalescing,
     /// The eventfd's count is read into this.
     wake_count: Box<u64>,
 }
@@ -60,6 +62,7 @@ impl<S: Service> Core<S> {
             commands,
             configs,
             reports,
+            coalescing: Coalescing::default(),
             wake_count: Box::new(0),
         }
     }

@@ -213,6 +213,9 @@ impl<S: Service> Core<S> {
             }
             return self.deliver_kept(id);
         }
+        if S::COALESCE_WAKEUPS {
+            self.coalescing.on_input(self.cx.now.at, conn.sent_at);
+        }
         let input = Input::lent(bytes, received_at, conn.sent_at);
         let (consumed, required) = deliver_input(&mut self.service, &mut self.cx, id, input);
         if let Some(conn) = self.cx.connections.usable(id) {

@@ -45,10 +45,22 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration) {
         }
         if core.cx.lifecycle.is_stopping() || !core.is_quiet() || now.since(busy_at) < spin {
             core.enter_ring();
+        } else if let Some(delay) = core.coalescing.delay(now).filter(|_| spin.is_zero()) {
+            collect_input(core, delay);
         } else {
             sleep(core);
         }
     }
+}
+
+/// Blocks in the ring for `delay`, or until a timer is due. Other cores do not wake this one meanwhile.
+fn collect_input<S: Service>(core: &mut Core<S>, delay: Duration) {
+    let span = core.next_timer().map_or(delay, |due| due.min(delay));
+    if span.is_zero() {
+        return core.enter_ring();
+    }
+    core.cx.counters.sleeps += 1;
+    core.cx.ring.collect(span);
 }
 
 /// Blocks in the ring until something completes or is due.

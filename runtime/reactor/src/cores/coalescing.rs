@@ -1,0 +1,83 @@
+//! Coalescing of wake-ups, as a network card does it with interrupts.
+//!
+//! A core that is woken for each request spends more on sleeping and waking than on the request. When many clients send at a high
+//! rate, it therefore sleeps for a fixed short time, during which neither input nor other cores wake it. That time is a third
+//! of the time that the clients themselves take between a reply and their next request. A few clients, or a low rate, are never
+//! delayed.
+
+use machine::Instant;
+use std::time::Duration;
+
+/// The longest delay, in nanoseconds.
+const DELAY_MAX: u64 = 150_000;
+/// The delay is at most the clients' own time divided by this.
+const DELAY_SHARE: u64 = 3;
+/// A delay must be expected to collect this many inputs.
+const INPUTS_MIN: u64 = 2;
+/// The averages follow about this many inputs.
+const SAMPLES: u64 = 32;
+
+/// Moving averages over the recent inputs of one core, in nanoseconds.
+#[derive(Debug, Default)]
+pub(crate) struct Coalescing {
+    last_input_at: Instant,
+    /// The time between two inputs of any connections.
+    interval: u64,
+    /// The time from a send to the next input of the same connection.
+    client_time: u64,
+}
+
+impl Coalescing {
+    /// Records an input on a connection that was last sent to at `sent_at`.
+    #[inline]
+    pub(crate) fn on_input(&mut self, now: Instant, sent_at: Option<Instant>) {
+        let add = |average: &mut u64, since: Instant| {
+            let sample = now.nanos_since(since).min(DELAY_MAX * DELAY_SHARE);
+            *average = (*average * (SAMPLES - 1) + sample) / SAMPLES;
+        };
+        add(&mut self.interval, self.last_input_at);
+        add(&mut self.client_time, sent_at.unwrap_or(now));
+        self.last_input_at = now;
+    }
+
+    /// Returns the time for which an idle core should sleep without being woken, if that is worth it.
+    #[inline]
+    pub(crate) fn delay(&self, now: Instant) -> Option<Duration> {
+        let delay = self.client_time / DELAY_SHARE;
+        let is_worth_it = delay >= INPUTS_MIN * self.interval && now.nanos_since(self.last_input_at) < delay;
+        is_worth_it.then(|| Duration::from_nanos(delay))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the delay after `clients` clients have each sent every `period_us`, and the core has then been idle for `idle_us`.
+    fn delay_us(clients: u64, period_us: u64, idle_us: u64) -> Option<u64> {
+        let mut coalescing = Coalescing::default();
+        let mut now = Instant::ZERO + Duration::from_secs(1);
+        for _ in 0..1000 {
+            now = now + Duration::from_nanos(period_us * 1000 / clients);
+            coalescing
+                .on_input(now, Some(Instant::from_nanos(now.nanos_since(Instant::ZERO) - period_us * 1000)));
+        }
+        coalescing
+            .delay(now + Duration::from_micros(idle_us))
+            .map(|delay| (delay.as_nanos() as u64).div_ceil(1000))
+    }
+
+    #[test]
+    fn many_busy_clients_are_delayed_by_a_share_of_their_own_time() {
+        assert_eq!(delay_us(50, 150, 0), Some(50));
+        assert_eq!(delay_us(1000, 10_000, 0), Some(150));
+    }
+
+    #[test]
+    fn few_clients_a_low_rate_and_an_idle_core_cause_no_delay() {
+        assert_eq!(delay_us(1, 20, 0), None);
+        assert_eq!(delay_us(5, 200, 0), None);
+        assert_eq!(delay_us(1000, 100_000, 0), None);
+        assert_eq!(delay_us(50, 150, 60), None);
+    }
+}
