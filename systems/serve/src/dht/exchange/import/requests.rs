@@ -8,6 +8,8 @@ use std::ops::Range;
 /// A batch ends with the element at which it has this many elements or bytes.
 const BATCH_ELEMENTS_MAX: usize = 1024;
 const BATCH_BYTES_MAX: u64 = 256 * 1024;
+/// The latest expiry that HPEXPIREAT accepts, in the year 4199. Valkey stores later ones.
+const FIELD_EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
 pub(super) fn write_set(
     socket: &mut dyn Write,
@@ -111,7 +113,7 @@ impl Batch<'_> {
                     write_text(socket, &field.value)?;
                 }
                 for (name, field) in fields {
-                    if let Some(at) = field.expiry.map(|at| at.to_string()) {
+                    if let Some(at) = field.expiry.map(|at| at.min(FIELD_EXPIRY_MAX_MS).to_string()) {
                         request(socket, &[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", name], 0)?;
                     }
                 }
