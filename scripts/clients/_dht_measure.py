@@ -3,13 +3,14 @@
 
     _dht_measure.py target/release/dht PEER [PEER ...]
 
-Each PEER is the path of a redis-server or valkey-server. The servers take turns, and a cell has the median of the rounds,
+Each PEER is the path of a redis-server or valkey-server. The servers take turns for each cell, which has the median of the rounds
 divided by that of the better peer. On one core, the server and the client have a CPU each. On all cores, nothing is pinned
 but dht's own threads, so the client shares the CPUs with the server. The machine must be otherwise idle.
 """
 
 import argparse
 import contextlib
+import itertools
 import os
 import socket
 import statistics
@@ -82,19 +83,23 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("dht")
     parser.add_argument("peers", nargs="+")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--setup", choices=SETUPS, action="append", help="measure only this set-up")
     arguments = parser.parse_args()
     print("| set-up | depth | " + " | ".join(COMMANDS) + " |\n|---|--:|" + "--:|" * len(COMMANDS))
     for setup in arguments.setup or SETUPS:
         has_one_core, has_log = SETUPS[setup]
         rates: dict[tuple[str, int, str], list[float]] = {}
-        for program in [arguments.dht, *arguments.peers] * arguments.rounds:
-            with server(program, program == arguments.dht, has_one_core, has_log) as (pid, port):
-                for depth in REQUESTS_BY_DEPTH:
-                    for name, request in COMMANDS.items():
-                        rate = measure(pid, port, has_one_core, request, depth)
-                        rates.setdefault((program, depth, name), []).append(rate)
+        with contextlib.ExitStack() as stack:
+            servers = {
+                program: stack.enter_context(server(program, program == arguments.dht, has_one_core, has_log))
+                for program in [arguments.dht, *arguments.peers]
+            }
+            for _, depth, name, program in itertools.product(
+                range(arguments.rounds), REQUESTS_BY_DEPTH, COMMANDS, servers
+            ):
+                rate = measure(*servers[program], has_one_core, COMMANDS[name], depth)
+                rates.setdefault((program, depth, name), []).append(rate)
         medians = {cell: statistics.median(values) for cell, values in rates.items()}
         for depth in sorted(REQUESTS_BY_DEPTH):
             cells = []
