@@ -49,11 +49,13 @@ pub(crate) struct Clients {
     pub(crate) writer: ReplyWriter,
     pub(crate) counts: ClientCounts,
     accepted: u64,
-    /// The client of SHUTDOWN gets no reply: its connection ends with the process.
-    shutdown_requested_by: Option<ReplyTo>,
+    /// The clients of SHUTDOWN get no reply: their connections end with the process.
+    shutdown_requested_by: Vec<ReplyTo>,
     /// Connections to other nodes take nothing more, so no framed text is read that may have to be forwarded.
     pub(crate) is_forwarding_blocked: bool,
     is_log_congested: bool,
+    /// A client's next request is read only when the previous one has its reply.
+    pub(crate) is_order_strict: bool,
     /// Clients that are read on in the next turn.
     next_turn: Vec<ConnId>,
     is_shutting_down: bool,
@@ -71,9 +73,10 @@ impl Clients {
             writer: ReplyWriter::default(),
             counts: ClientCounts::new(shard),
             accepted: 0,
-            shutdown_requested_by: None,
+            shutdown_requested_by: Vec::new(),
             is_forwarding_blocked: false,
             is_log_congested: false,
+            is_order_strict: false,
             next_turn: Vec::new(),
             is_shutting_down: false,
             has_idle_timer: false,
@@ -175,10 +178,13 @@ impl Clients {
         session.is_blocked(&self.limits) || self.writer.is_full() || self.is_held_up(session)
     }
 
-    /// Whether a client waits for the disk or for other nodes. A node never waits for nodes, because two could wait for each other.
+    /// Whether a client waits for the disk, for its previous request or for other nodes. A node never waits for nodes, because two
+    /// could wait for each other.
     #[inline]
     fn is_held_up(&self, session: &Session) -> bool {
-        self.is_log_congested || (self.is_forwarding_blocked && session.is_framed() && !session.is_node)
+        self.is_log_congested
+            || (self.is_order_strict && session.is_pipelining())
+            || (self.is_forwarding_blocked && session.is_framed() && !session.is_node)
     }
 
     /// Replies to the request that was just read.
@@ -283,6 +289,7 @@ impl Clients {
     /// After anything happened to a session: it is closed, read on, or waits.
     pub(crate) fn settle(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
+        session.is_at_barrier &= session.is_pipelining();
         if session.is_finished(self.is_shutting_down) {
             cx.close(session.conn);
             return self.sessions.remove(session);
@@ -367,22 +374,25 @@ impl Clients {
 
     /// A client wants the process to end, which follows. It is closed then, without a reply.
     pub(crate) fn shutdown_requested(&mut self, session: &mut Session, by: ReplyTo) {
-        self.shutdown_requested_by = Some(by);
         session.is_closing = true;
+        if self.is_shutting_down {
+            self.writer.complete(session, by.ticket, &Buffer::default(), Mark::default(), Mark::default());
+        } else {
+            self.shutdown_requested_by.push(by);
+        }
     }
 
     /// The same for a client whose request has waited.
-    pub(crate) fn shutdown_requested_late(&mut self, by: ReplyTo, cx: &mut impl Context) -> bool {
-        let Some(mut session) = self.sessions.take(by.conn) else { return false };
+    pub(crate) fn shutdown_requested_late(&mut self, by: ReplyTo, cx: &mut impl Context) {
+        let Some(mut session) = self.sessions.take(by.conn) else { return };
         self.shutdown_requested(&mut session, by);
         self.settle(session, cx);
-        true
     }
 
     /// The process ends: requests that were read get their replies, then connections are closed.
     pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
         self.is_shutting_down = true;
-        if let Some(by) = self.shutdown_requested_by {
+        for by in core::mem::take(&mut self.shutdown_requested_by) {
             self.reply_late(by, |_| Ok(()), cx);
         }
         for conn in self.sessions.conns(|_| true) {

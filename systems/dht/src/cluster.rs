@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::config::nodes::{self, Node};
 use crate::protocol::errors::{Error, Result};
 use machine::{Blob, CoreId, NodeId, ShardInfo};
+use prefetch_index::prefetch_index;
 use state::{Member, Placement, Slot, SlotSet};
 use std::net::IpAddr;
 use topology::{ReplyCache, View};
@@ -19,6 +20,8 @@ pub(crate) struct Cluster {
     shard: ShardInfo,
     placement: Placement,
     pub(crate) own_slots: SlotSet,
+    /// The owning core of each slot. It is smaller than `placement`, and can be prefetched.
+    cores: Box<[CoreId]>,
     /// Static nodes that share the keys; empty when this node has all of them.
     nodes: Vec<Node>,
     cache: ReplyCache,
@@ -39,7 +42,8 @@ impl Cluster {
         let placement = placement.expect("a node has at least one core, and all have few enough");
         let this = (shard.node, shard.core);
         let own_slots = Slot::all().filter(|slot| placement.owner(*slot) == this).collect();
-        Self { shard, placement, own_slots, nodes: config.nodes.clone(), cache: ReplyCache::default() }
+        let cores = Slot::all().map(|slot| placement.owner(slot).1).collect();
+        Self { shard, placement, own_slots, cores, nodes: config.nodes.clone(), cache: ReplyCache::default() }
     }
 
     /// The node and the core that own a slot.
@@ -51,7 +55,13 @@ impl Cluster {
     /// The core of this node that owns a slot.
     #[inline]
     pub(crate) fn core_of(&self, slot: Slot) -> CoreId {
-        self.owner(slot).1
+        self.cores[slot.index()]
+    }
+
+    /// Prefetches the memory that [`core_of`](Self::core_of) reads.
+    #[inline]
+    pub(crate) fn prefetch_owner(&self, slot: Slot) {
+        prefetch_index(&self.cores, slot.index());
     }
 
     /// Whether this core owns a slot.

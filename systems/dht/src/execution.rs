@@ -1,15 +1,17 @@
 //! Executes data commands on the cores that own their keys.
 //!
 //! A command on one key is executed at once if this core owns the key, and is otherwise added to the turn's batch for the owner.
-//! Everything else is a [`transaction`]: a command on several cores, an EXEC, or a command that finds its slot locked.
+//! Everything else is a [`transaction`]: a command or an EXEC on several cores, or a command that finds its slot locked.
 //! This layer does not know sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
 
 mod durability;
+pub(crate) mod exec;
 mod forwarded;
 mod locks;
 mod maintenance;
 mod memory;
 pub(crate) mod outbox;
+mod pipelined_writes;
 pub(crate) mod replies;
 mod snapshot;
 mod stops;
@@ -37,6 +39,7 @@ use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
 use maintenance::Maintenance;
 use memory::MemoryLimit;
 use outbox::{Outbox, Shipment};
+use pipelined_writes::PipelinedWrites;
 use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
@@ -56,6 +59,9 @@ pub(crate) struct Engine {
     /// The time that commands see. It never goes back.
     now: WallTime,
     locks: Locks<Box<Transaction>>,
+    pipelined_writes: PipelinedWrites,
+    /// The transactions under way that need strict order.
+    strict_transactions: usize,
     pub(crate) outbox: Outbox,
     memory: MemoryLimit,
     maintenance: Maintenance,
@@ -83,6 +89,8 @@ impl Engine {
             journal: Journal::new(config.durability),
             now: WallTime::default(),
             locks: Locks::default(),
+            pipelined_writes: PipelinedWrites::default(),
+            strict_transactions: 0,
             outbox: Outbox::new(shard),
             memory: MemoryLimit::new(shard),
             maintenance: Maintenance::default(),
@@ -139,10 +147,21 @@ impl Engine {
         self.sequencer.as_mut().expect("only core 0 gets the work of the sequencer")
     }
 
+    /// Whether a transaction needs the clients of this core to have one request under way at a time.
+    #[inline]
+    pub(crate) fn is_order_strict(&self) -> bool {
+        self.strict_transactions > 0
+    }
+
     /// Whether this core can execute a request on one key now.
     #[inline]
     pub(crate) fn can_execute(&self, request: &Request<'_>) -> bool {
         self.cluster.is_own(request.slot) && self.locks.allows(request.slot, request.command.has(WRITE))
+    }
+
+    /// Whether no transaction holds or awaits a lock on this core.
+    pub(crate) fn is_unlocked(&self) -> bool {
+        self.locks.is_idle()
     }
 
     /// Whether this core can execute a request on these slots now.
@@ -163,6 +182,9 @@ impl Engine {
         let command = request.command;
         let result = Reply::write(into, request.reply_to.format, |reply| {
             if command.has(WRITE) {
+                if request.is_pipelined {
+                    self.pipelined_writes.record_keys(request);
+                }
                 self.admit_write(command.has(DENYOOM).then_some(|| request.bytes()))?;
             }
             let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
@@ -196,6 +218,8 @@ impl Engine {
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
             Shipment::Transaction(transaction) => self.submit(transaction),
             Shipment::Release(release) => self.on_release(*release),
+            Shipment::BeginStrictOrder(transaction) => self.begin_strict_order(transaction),
+            Shipment::EndStrictOrder => self.strict_transactions -= 1,
             Shipment::Log(input) => self.sequencer().on_input(from, input, cx),
         }
         None
@@ -213,6 +237,7 @@ impl Engine {
             sequencer.on_turn_end(self.limits.snapshot_after, cx);
         }
         self.outbox.flush(cx);
+        self.pipelined_writes.end_turn(cx.now());
         self.publish_memory_use(cx);
         self.schedule_maintenance(cx);
         self.schedule_resume(cx);

@@ -9,6 +9,7 @@ mod collections;
 pub(crate) mod databases;
 pub(crate) mod effect;
 mod field_expiries;
+pub(crate) mod field_prefetch;
 pub(crate) mod hashes;
 pub(crate) mod journal;
 pub(crate) mod lists;
@@ -89,7 +90,14 @@ impl<'a> Keyspace<'a> {
         Key { name, location, store: store as u16, database: self.database }
     }
 
-    /// The same for a key that [`Store::locate`] has located in the only store.
+    /// Locates a key whose slot is known, if there is only one store.
+    #[inline]
+    pub(crate) fn locate(&self, slot: Slot, name: &[u8]) -> Option<EntryLocation> {
+        let [store] = &*self.stores else { return None };
+        Some(store.locate(slot, name))
+    }
+
+    /// Returns a key in the selected database that has been located in the only store.
     #[inline]
     pub(crate) fn located_key<'k>(&self, name: &'k [u8], location: EntryLocation) -> Key<'k> {
         Key { name, location, store: 0, database: self.database }

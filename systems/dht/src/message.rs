@@ -15,8 +15,16 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[doc(hidden)]
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub enum Message {
-    Query { id: u64, query: Query },
-    QueryDone { id: u64, result: QueryResult },
+    Query {
+        id: u64,
+        query: Query,
+    },
+    QueryDone {
+        id: u64,
+        result: QueryResult,
+    },
+    /// Core 0 repeats each CONFIG SET of another core, so that concurrent changes end alike on all cores.
+    Repeat(Query),
     ClientLoad(ClientLoad),
     MemoryUse(MemoryUse),
     ToSequencer(ToSequencer),

@@ -63,6 +63,7 @@ impl Service for Dht {
 
     /// The order of the log and the order of a pipeline's writes both depend on it.
     const CAUSAL_DELIVERY: bool = true;
+    const COALESCE_WAKEUPS: bool = true;
 
     fn start(config: &Config, cx: &mut impl Context<Message = Message>) -> Self {
         let shard = cx.shard();
@@ -203,6 +204,7 @@ impl Service for Dht {
         match unarchive(message) {
             Message::Query { id, query } => self.answer_core(from, id, &query, cx),
             Message::QueryDone { id, result } => self.on_query_result(id, result, cx),
+            Message::Repeat(query) => _ = self.answer(&query, cx),
             Message::ClientLoad(load) => self.clients.counts.update(from, load),
             Message::MemoryUse(memory) => self.engine.on_memory_use(from, memory),
             Message::ToSequencer(message) => self.engine.sequencer().on_message(from, message, cx),
@@ -234,7 +236,7 @@ impl Service for Dht {
     }
 
     fn on_event_timed(&mut self, timing: EventTiming, cx: &mut impl Context<Message = Message>) {
-        let memory = self.engine.store().map_or(0, |store| store.databases.bytes());
+        let memory = self.engine.store().map_or(0, |store| store.bytes());
         let client = |conn| self.clients.address_and_name(conn);
         self.engine.stats.event_timed(timing, cx.clocks(), cx.sent_bytes(), memory, client);
     }

@@ -251,3 +251,31 @@ fn shutdown_with_nosave_keeps_the_snapshot_before() {
     restart(&[("DBSIZE", ":1"), ("FLUSHALL", "+OK")], "SHUTDOWN NOSAVE\r\n");
     restart(&[("DBSIZE", ":1")], "SHUTDOWN\r\n");
 }
+
+#[test]
+fn overlapping_requests_to_shut_down_lose_nothing() {
+    use std::io::Write as _;
+    let signal = |name: &str, server: &kept::program::Program| {
+        let status = std::process::Command::new("kill").args([name, &server.child.id().to_string()]).status();
+        assert!(status.expect("kill runs").success());
+    };
+    let core = reactor::allowed_cores()[0].to_string();
+    let options = ["--durability", "memory", "--cores", &core];
+    for (requests, is_terminated) in [(["SHUTDOWN", "SHUTDOWN"], false), (["SHUTDOWN SAVE", "PING"], true)] {
+        let scratch = scratch();
+        let mut server = start(scratch.path(), &options);
+        let mut talks = requests.map(|_| Talk::to(&server));
+        talks.iter_mut().for_each(|talk| assert_eq!(talk.ask("SET a 1"), "+OK"));
+        // The stopped server finds everything in one turn.
+        signal("-STOP", &server);
+        for (talk, request) in talks.iter_mut().zip(requests) {
+            write!(talk.stream, "{request}\r\n").expect("the socket has room");
+        }
+        if is_terminated {
+            server.terminate();
+        }
+        signal("-CONT", &server);
+        assert_eq!(server.child.wait().expect("it ends").code(), Some(0), "{requests:?}");
+        assert_eq!(Talk::to(&start(scratch.path(), &options)).ask("DBSIZE"), ":1", "{requests:?}");
+    }
+}

@@ -3,9 +3,9 @@
 //! The length of a reply is not known when its request is forwarded. So the number of outstanding requests starts small, grows with
 //! each reply, and shrinks when a reply is long.
 
-use crate::commands::row::{Command, FAST, READONLY};
+use crate::commands::row::{COPIES, Command, FAST, READONLY};
 
-/// The requests that a new connection may have outstanding.
+/// The requests that a new connection may have outstanding, and any connection after a command such as HGET.
 const WINDOW_FIRST: usize = 64;
 /// The same after a command such as LRANGE or HGETALL, whose reply can be as long as a whole collection.
 const WINDOW_SLOW: usize = 16;
@@ -37,8 +37,16 @@ impl Forwarding {
     #[inline]
     pub(crate) fn on_request(&mut self, command: &Command) {
         self.in_event += 1;
+        self.expect_reply_to(command);
+    }
+
+    /// Narrows the window for a command whose reply may be long.
+    #[inline]
+    pub(crate) fn expect_reply_to(&mut self, command: &Command) {
         if command.flags & (READONLY | FAST) == READONLY {
             self.window = self.window.min(WINDOW_SLOW);
+        } else if command.has(COPIES) {
+            self.window = self.window.min(WINDOW_FIRST);
         }
     }
 
@@ -56,6 +64,12 @@ impl Forwarding {
     pub(crate) fn on_reply(&mut self, bytes: usize) {
         self.awaited = self.awaited.saturating_sub(1);
         self.window += 1;
+        self.expect_bytes(bytes);
+    }
+
+    /// Narrows the window for replies of this length.
+    #[inline]
+    pub(crate) fn expect_bytes(&mut self, bytes: usize) {
         if self.window.saturating_mul(bytes) > WINDOW_BYTES {
             self.window = (WINDOW_BYTES / bytes).max(1);
         }
@@ -64,5 +78,21 @@ impl Forwarding {
     #[inline]
     pub(super) fn is_awaited(&self) -> bool {
         self.awaited > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::table;
+
+    #[test]
+    fn short_replies_do_not_widen_the_window_for_commands_that_copy_elements() {
+        for (name, window) in [("get", 1064), ("hget", 64), ("lmove", 64), ("lrange", 16)] {
+            let mut forwarding = Forwarding::default();
+            (0..1000).for_each(|_| forwarding.on_reply(5));
+            forwarding.on_request(table::find(name.as_bytes()).unwrap());
+            assert_eq!(forwarding.window(), window, "{name}");
+        }
     }
 }

@@ -13,6 +13,7 @@ use crate::commands::row::Command;
 use crate::commands::server_command::ReplyMode;
 use crate::config::Limits;
 use crate::config::auth::DEFAULT;
+use crate::execution::exec::Queued;
 use crate::execution::transaction::WatchedKeys;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
@@ -47,6 +48,8 @@ pub(crate) struct Session {
     pub(crate) is_closing: bool,
     /// A transaction of it is under way that a later request could overtake, so none is read.
     pub(crate) is_in_transaction: bool,
+    /// The client's next request must not overtake a SAVE or a CONFIG SET, so none is read until all replies have arrived.
+    pub(crate) is_at_barrier: bool,
     /// The client is another node, and asks for keys of this one alone.
     pub(crate) is_node: bool,
     pub(crate) is_at_core_port: bool,
@@ -74,11 +77,13 @@ enum Protocol {
 /// The commands that a client has queued since MULTI.
 #[derive(Debug, Default)]
 pub(crate) struct Multi {
-    /// Encoded [requests](crate::commands::request).
-    pub(crate) requests: Buffer,
-    pub(crate) count: usize,
+    pub(crate) queued: Queued,
     /// The database that the next queued command uses.
     pub(crate) database: u8,
+    /// Those of the requests that are about the connection or the server.
+    pub(crate) deferred: Buffer,
+    /// Some command needs more than keys of this core.
+    pub(crate) needs_transaction: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
 }
@@ -114,6 +119,7 @@ impl Session {
             is_read_closed: false,
             is_closing: false,
             is_in_transaction: false,
+            is_at_barrier: false,
             is_node: false,
             is_at_core_port: port == Port::Core,
             must_authenticate: false,
@@ -264,6 +270,12 @@ impl Session {
         self.unread_at_shutdown > 0 || self.awaits_replies()
     }
 
+    /// Whether a request that is read now follows one that has no reply yet.
+    #[inline]
+    pub(crate) fn is_pipelining(&self) -> bool {
+        !self.replies.is_idle()
+    }
+
     pub(super) fn awaits_replies(&self) -> bool {
         self.is_in_transaction || !self.replies.is_idle()
     }
@@ -288,6 +300,7 @@ impl Session {
     pub(super) fn is_blocked(&self, limits: &Limits) -> bool {
         self.is_paused
             || self.is_in_transaction
+            || self.is_at_barrier
             || self.replies.len() >= limits.pending_max.min(self.forwarding.window())
             || self.replies.buffered_bytes() >= limits.buffered_max
     }
@@ -295,6 +308,7 @@ impl Session {
     /// Whether so little is outstanding that a paused connection is read again.
     pub(super) fn can_resume(&self, limits: &Limits) -> bool {
         !self.is_in_transaction
+            && !self.is_at_barrier
             && self.replies.len() <= limits.pending_max.min(self.forwarding.window()) / 2
             && self.replies.buffered_bytes() <= limits.buffered_max / 2
     }
@@ -317,7 +331,7 @@ impl Session {
     }
 
     fn queued_bytes(&self) -> usize {
-        self.multi.as_ref().map_or(0, |multi| multi.requests.len())
+        self.multi.as_ref().map_or(0, |multi| multi.queued.requests.len())
     }
 
     /// Its line of CLIENT LIST, with the line end.
@@ -342,7 +356,7 @@ impl Session {
             seconds(info.connected_at),
             seconds(self.last_request_at),
             self.database,
-            self.multi.as_ref().map_or(-1, |multi| multi.count as i64),
+            self.multi.as_ref().map_or(-1, |multi| multi.queued.count as i64),
             self.watched.len(),
             self.unread,
             self.queued_bytes(),

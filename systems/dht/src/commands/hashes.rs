@@ -14,21 +14,21 @@ use wire::resp::Version;
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"], commands: &[
-    on_keys("hdel", -3, WRITE | FAST, DELETES, hdel, "Deletes fields of a hash."),
-    on_keys("hexists", 3, READONLY | FAST, INSPECTS, hexists, "Returns whether a hash has a field."),
-    on_keys("hget", 3, READONLY | FAST, READS, hget, "Returns the value of a field."),
+    on_keys("hdel", -3, WRITE | FAST | ON_FIELD, DELETES, hdel, "Deletes fields of a hash."),
+    on_keys("hexists", 3, READONLY | FAST | ON_FIELD, INSPECTS, hexists, "Returns whether a hash has a field."),
+    on_keys("hget", 3, READONLY | FAST | ON_FIELD | COPIES, READS, hget, "Returns the value of a field."),
     on_keys("hgetall", 2, READONLY, READS, hgetall, "Returns all fields and values of a hash."),
-    on_keys("hincrby", 4, WRITE | DENYOOM | FAST, READS_AND_UPDATES, hincrby, "Adds a number to the integer in a field."),
-    on_keys("hincrbyfloat", 4, WRITE | DENYOOM | FAST, READS_AND_UPDATES, hincrbyfloat, "Adds to the floating-point number in a field."),
+    on_keys("hincrby", 4, WRITE | DENYOOM | FAST | ON_FIELD, READS_AND_UPDATES, hincrby, "Adds a number to the integer in a field."),
+    on_keys("hincrbyfloat", 4, WRITE | DENYOOM | FAST | ON_FIELD, READS_AND_UPDATES, hincrbyfloat, "Adds to the floating-point number in a field."),
     on_keys("hkeys", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| field.name), "Returns the names of all fields."),
     on_keys("hlen", 2, READONLY | FAST, INSPECTS, hlen, "Returns the number of fields."),
-    on_keys("hmget", -3, READONLY | FAST, READS, hmget, "Returns the values of several fields."),
-    on_keys("hmset", -4, WRITE | DENYOOM | FAST, UPDATES, hmset, "Sets fields of a hash, as HSET does."),
+    on_keys("hmget", -3, READONLY | FAST | ON_FIELD | COPIES, READS, hmget, "Returns the values of several fields."),
+    on_keys("hmset", -4, WRITE | DENYOOM | FAST | ON_FIELD, UPDATES, hmset, "Sets fields of a hash, as HSET does."),
     on_keys("hrandfield", -2, READONLY, READS, hrandfield, "Returns random fields of a hash."),
     on_keys("hscan", -3, READONLY, READS, hscan, "Iterates over the fields of a hash."),
-    on_keys("hset", -4, WRITE | DENYOOM | FAST, UPDATES, hset, "Sets fields of a hash."),
-    on_keys("hsetnx", 4, WRITE | DENYOOM | FAST, INSERTS, hsetnx, "Sets a field if it does not exist."),
-    on_keys("hstrlen", 3, READONLY | FAST, INSPECTS, hstrlen, "Returns the length of a field's value."),
+    on_keys("hset", -4, WRITE | DENYOOM | FAST | ON_FIELD, UPDATES, hset, "Sets fields of a hash."),
+    on_keys("hsetnx", 4, WRITE | DENYOOM | FAST | ON_FIELD, INSERTS, hsetnx, "Sets a field if it does not exist."),
+    on_keys("hstrlen", 3, READONLY | FAST | ON_FIELD, INSPECTS, hstrlen, "Returns the length of a field's value."),
     on_keys("hvals", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| field.value), "Returns the values of all fields."),
 ]};
 
@@ -197,9 +197,18 @@ fn hrandfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_
     } else {
         hash.len().min(count as usize)
     };
+    if count < 0 && length > args.limits.reply_max / b"$0\r\n\r\n".len() {
+        return Err(Error::REPLY_TOO_LONG);
+    }
     reply.array(if with_values && !is_nested { 2 * length } else { length });
     let distinct = if count > 0 { distinct_fields(hash, length, &mut random) } else { Vec::new() };
-    for field in distinct.into_iter().chain(core::iter::from_fn(|| hash.random(&mut random))).take(length) {
+    // A draw from a packed hash decodes half of it, so many draws take their fields from a list.
+    let all: Vec<Field<'_>> = if length > hash.len() { hash.iter().collect() } else { Vec::new() };
+    let draw = || match all.len() {
+        0 => hash.random(&mut random),
+        count => Some(all[random.below(count as u64) as usize]),
+    };
+    for field in distinct.into_iter().chain(core::iter::from_fn(draw)).take(length) {
         if is_nested {
             reply.array(2);
         }

@@ -25,9 +25,11 @@ pub(crate) struct Request<'r> {
     pub(crate) slot: Slot,
     /// The ticket is valid only once a place for the reply has been reserved.
     pub(crate) reply_to: ReplyTo,
+    /// An earlier request of the same client had no reply yet when this one was read.
+    pub(crate) is_pipelined: bool,
 }
 
-const HEADER: usize = 27;
+const HEADER: usize = 28;
 
 impl<'r> Request<'r> {
     #[inline]
@@ -54,6 +56,7 @@ impl<'r> Request<'r> {
             self.database,
             self.reply_to.format as u8,
             self.blob.is_some().into(),
+            self.is_pipelined.into(),
         ]);
         into.bytes.extend_from_slice(&header);
         for word in copied {
@@ -98,7 +101,9 @@ impl<'r> Decoded<'r> {
         };
         let command = &COMMANDS[usize::from(u16::from_le_bytes(field(header, 20)))];
         let slot = Slot::new(u16::from_le_bytes(field(header, 22)))?;
-        let without_words = Request { command, words: &[], blob, database: header[24], slot, reply_to };
+        let is_pipelined = header[27] != 0;
+        let without_words =
+            Request { command, words: &[], blob, database: header[24], slot, reply_to, is_pipelined };
         Some(Self { without_words, words: first..words.len() })
     }
 

@@ -168,6 +168,13 @@ impl Command {
         &words[usize::from(self.id != self.parent)..]
     }
 
+    /// Returns the key and the first field of a request on fields of a hash.
+    #[inline]
+    pub(crate) fn key_and_field<'r>(&self, words: &[&'r [u8]]) -> Option<[&'r [u8]; 2]> {
+        let [_, key, field, ..] = words else { return None };
+        self.has(ON_FIELD).then_some([key, field])
+    }
+
     /// Returns the keys of a request that has the right arity.
     pub(crate) fn keys_of<'r>(&self, words: &'r [&'r [u8]]) -> impl Iterator<Item = &'r [u8]> + use<'r> {
         self.keys.iter().flat_map(|spec| spec.positions(words)).map(|position| words[position])
@@ -175,7 +182,7 @@ impl Command {
 }
 
 /// A set of the flags below.
-pub(crate) type Flags = u16;
+pub(crate) type Flags = u32;
 
 pub(crate) const WRITE: Flags = 1;
 pub(crate) const READONLY: Flags = 1 << 1;
@@ -195,6 +202,10 @@ pub(crate) const NO_MULTI: Flags = 1 << 12;
 pub(crate) const ALLOW_BUSY: Flags = 1 << 13;
 /// Only the service sends it. Clients can neither use it nor see it.
 pub(crate) const INTERNAL: Flags = 1 << 14;
+/// Word 2 is a field of the hash that word 1 names, so it can be prefetched.
+pub(crate) const ON_FIELD: Flags = 1 << 15;
+/// Its reply is a copy of elements that stay stored, so a short pipeline can have very long replies.
+pub(crate) const COPIES: Flags = 1 << 16;
 
 /// The names of the flags in COMMAND, in the order of their bits.
 pub(super) const FLAG_NAMES: [&str; 14] = [

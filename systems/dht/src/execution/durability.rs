@@ -2,8 +2,6 @@
 //! could make wrong.
 
 use super::Engine;
-use crate::commands::request::Request;
-use crate::commands::row::WRITE;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
 use crate::log::SEQUENCER;
@@ -11,7 +9,7 @@ use crate::log::sequencer::LogInput;
 use crate::message::{DhtContext, LogState};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::StorageError;
-use crate::protocol::reply::Reply;
+use crate::protocol::reply::{Reply, ReplyTo};
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::CoreId;
@@ -58,10 +56,10 @@ impl Engine {
         self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_))
     }
 
-    /// Takes the reply to a client of this core, which is the end of `buffer` from `start` on, and delivers it to the request's
-    /// ticket when the log is durable.
-    pub(crate) fn hold(&mut self, request: &Request<'_>, buffer: &mut Buffer, start: Mark) {
-        let header = Header { to: request.reply_to, kind: Kind::Reply, is_write: request.command.has(WRITE) };
+    /// Takes the reply to a client of this core, which is the end of `buffer` from `start` on, and delivers it to its ticket when
+    /// the log is durable.
+    pub(crate) fn hold(&mut self, to: ReplyTo, is_write: bool, buffer: &mut Buffer, start: Mark) {
+        let header = Header { to, kind: Kind::Reply, is_write };
         let held = self.held.buffer(self.journal.last_batch(), self.shard.core);
         replies::write(header, held, |held| buffer.move_tail(start, held));
     }

@@ -2,8 +2,9 @@
 
 use super::Engine;
 use crate::commands::request::{Decoded, Request};
-use crate::commands::row::WRITE;
+use crate::commands::row::{ON_FIELD, WRITE};
 use crate::execution::replies::{self, Header, Kind};
+use crate::keyspace::field_prefetch::prefetch_fields;
 use crate::protocol::buffer::{Buffer, Mark};
 use machine::CoreId;
 use smallvec::SmallVec;
@@ -31,6 +32,7 @@ impl Engine {
         while position != requests.end() {
             let mut warming = Warming::default();
             let mut table = None;
+            let mut has_fields = false;
             while group.len() < PREFETCH_MAX
                 && let Some(decoded) = Decoded::next(requests, &mut position, &mut words)
             {
@@ -40,10 +42,20 @@ impl Engine {
                     locations.push(table.aim(request.slot, request.words[1]));
                     table.warm_along(&locations, &mut warming);
                 }
+                has_fields |= request.command.has(ON_FIELD);
                 group.push(decoded);
             }
             if let Some(table) = table {
                 table.warm_rest(&locations, warming);
+                if has_fields {
+                    prefetch_fields(
+                        table,
+                        group.iter().zip(&locations).filter_map(|(decoded, location)| {
+                            let request = decoded.request(&words);
+                            Some((*location, request.command.key_and_field(request.words)?))
+                        }),
+                    );
+                }
             }
             for (index, decoded) in group.drain(..).enumerate() {
                 self.execute_for(from, &decoded.request(&words), locations.get(index).copied(), &mut replies);

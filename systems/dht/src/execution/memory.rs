@@ -62,7 +62,7 @@ impl Engine {
     #[inline]
     fn own_bytes(&self) -> u64 {
         match &self.store {
-            Some(store) => store.databases.bytes() as u64 + self.memory.lent_bytes,
+            Some(store) => store.bytes() as u64 + self.memory.lent_bytes,
             None => self.lent_stats.bytes,
         }
     }

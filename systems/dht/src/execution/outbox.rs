@@ -17,6 +17,10 @@ pub(crate) enum Shipment {
     /// The receiver is the transaction's next stop.
     Transaction(Box<Transaction>),
     Release(Box<Release>),
+    /// The receiver begins [strict order](super::transaction::Order) for this transaction, and passes it on to the next core.
+    BeginStrictOrder(Box<Transaction>),
+    /// One such transaction has been executed.
+    EndStrictOrder,
     Log(LogInput),
 }
 
@@ -29,11 +33,13 @@ impl Shipment {
         size_of::<Self>()
             + match self {
                 Self::Requests(buffer) | Self::Replies(buffer) => buffer.len(),
-                Self::Transaction(transaction) => transaction.requests.len(),
+                Self::Transaction(transaction) | Self::BeginStrictOrder(transaction) => {
+                    transaction.requests.len()
+                }
                 Self::Log(LogInput::Batch { effects, .. } | LogInput::SnapshotChunk { effects, .. }) => {
                     effects.len()
                 }
-                Self::Release(_) | Self::Log(LogInput::SnapshotPoint(_)) => 0,
+                Self::Release(_) | Self::EndStrictOrder | Self::Log(LogInput::SnapshotPoint(_)) => 0,
             }
     }
 }

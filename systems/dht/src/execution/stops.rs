@@ -1,22 +1,21 @@
 //! A core's part in a [transaction](crate::execution::transaction): it locks and lends its keys, executes the commands if it is
 //! the last stop, and takes its keys back.
 
-use super::{AT_HOME, Engine, call};
+use super::{AT_HOME, Engine};
 use crate::commands::request::{self, Request};
-use crate::commands::row::{Handler, WRITE};
+use crate::commands::row::Handler;
+use crate::execution::exec::{self, EXEC_REPLY_MAX};
 use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
-use crate::execution::transaction::{Purpose, Release, Router, Stop, Transaction, WatchedKeys};
+use crate::execution::transaction::{Order, Purpose, Release, Router, Stop, Transaction};
 use crate::keyspace::Keyspace;
 use crate::keyspace::store::Store;
-use crate::protocol::errors::{Error, Result};
+use crate::protocol::errors::Result;
 use crate::protocol::reply::{Reply, ReplyTo};
 use crate::stats::core_stats::StoreStats;
 use machine::CoreId;
-
-/// Once the reply to an EXEC has this many bytes, its further reads return an error. Its writes are still executed.
-const EXEC_REPLY_MAX: usize = 1 << 30;
+use state::Slot;
 
 impl Engine {
     pub(crate) fn router(&self, is_at_core_port: bool) -> Router<'_> {
@@ -30,7 +29,7 @@ impl Engine {
     }
 
     /// Takes a transaction to its next stop.
-    pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
+    pub(crate) fn submit(&mut self, transaction: Box<Transaction>) {
         let stop = &transaction.stops[transaction.next_stop];
         if stop.core != self.shard.core {
             return self.send_on(transaction);
@@ -45,7 +44,9 @@ impl Engine {
         };
         if is_last && is_free {
             // The transaction ends within this call, so it needs no lock here.
-            self.finish(&mut transaction);
+            if let Some(mut transaction) = self.check_order(transaction) {
+                self.finish(&mut transaction);
+            }
         } else {
             let mut slots: Vec<_> = stop.loans.iter().map(|loan| loan.slot).collect();
             slots.dedup();
@@ -61,7 +62,11 @@ impl Engine {
     }
 
     pub(super) fn run_granted(&mut self) {
-        while let Some((lock, mut transaction)) = self.locks.next_granted() {
+        while let Some((lock, transaction)) = self.locks.next_granted() {
+            let Some(mut transaction) = self.check_order(transaction) else {
+                self.locks.release(lock);
+                continue;
+            };
             if transaction.next_stop + 1 == transaction.stops.len() {
                 self.finish(&mut transaction);
                 self.locks.release(lock);
@@ -76,14 +81,58 @@ impl Engine {
         }
     }
 
+    /// Returns a transaction that has reached its keys on this core, unless it has to start again.
+    fn check_order(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
+        let slots = transaction.stops[transaction.next_stop].loans.iter().map(|loan| loan.slot);
+        if let (Order::Optimistic { began_at }, 1..) = (transaction.order, transaction.next_stop) {
+            let has_conflict = match transaction.access {
+                Access::Store => self.pipelined_writes.has_any_since(began_at, (0..).map_while(Slot::new)),
+                Access::Shared | Access::Exclusive => {
+                    self.pipelined_writes.has_any_since(began_at, slots.clone())
+                }
+            };
+            if has_conflict {
+                self.restart(transaction);
+                return None;
+            }
+        }
+        if transaction.is_pipelined && transaction.writes {
+            slots.for_each(|slot| self.pipelined_writes.record(slot));
+        }
+        Some(transaction)
+    }
+
+    /// Releases the stops that a transaction has passed, and sends it to core 0 to begin strict order.
+    #[cold]
+    fn restart(&mut self, mut transaction: Box<Transaction>) {
+        let passed = core::mem::take(&mut transaction.next_stop);
+        for stop in &mut transaction.stops[..passed] {
+            let visited = core::mem::replace(stop, stop.unvisited());
+            let release = Release { stop: visited, now: self.now, has_changed: false, snapshot: None };
+            self.release(release, transaction.access);
+        }
+        transaction.order = Order::Strict;
+        self.outbox.ship(CoreId(0), Shipment::BeginStrictOrder(transaction));
+    }
+
+    pub(super) fn begin_strict_order(&mut self, transaction: Box<Transaction>) {
+        self.strict_transactions += 1;
+        let next = self.shard.core.0 + 1;
+        if next < self.shard.cores {
+            self.outbox.ship(CoreId(next), Shipment::BeginStrictOrder(transaction));
+        } else {
+            self.submit(transaction);
+        }
+    }
+
     fn lend(&mut self, stop: &mut Stop, access: Access) {
         let store = self.store.as_mut().expect(AT_HOME);
-        let bytes = store.databases.bytes();
+        let bytes = store.bytes();
         for loan in &mut stop.loans {
             self.journal.observe(loan.slot);
             if access == Access::Shared { store.lend_copy(loan, self.now) } else { store.lend(loan) }
         }
-        stop.lent_bytes = bytes.saturating_sub(store.databases.bytes()) as u64;
+        stop.lent_bytes = bytes.saturating_sub(store.bytes()) as u64;
         self.memory.lent_bytes += stop.lent_bytes;
         if access == Access::Store {
             self.journal.observe_all();
@@ -139,19 +188,25 @@ impl Engine {
                 self.execute_and_reply(transaction, *reply_to, admission, &mut stores);
             }
         }
-        let own = self.store.insert(stores.pop().expect("this core's store is the last"));
+        let mut own = stores.pop().expect("this core's store is the last");
         let has_changed = self.journal.changes != changes;
         for mut stop in transaction.stops.drain(..).rev() {
             stop.store = stores.pop();
             stop.loans.iter_mut().for_each(|loan| own.lend(loan));
-            if transaction.access == Access::Shared {
-                stop.loans.clear();
-            }
-            self.outbox.ship(
-                stop.core,
-                Shipment::Release(Box::new(Release { stop, now: self.now, has_changed, snapshot })),
-            );
+            self.release(Release { stop, now: self.now, has_changed, snapshot }, transaction.access);
         }
+        self.store = Some(own);
+        if transaction.order == Order::Strict {
+            self.shard.all_cores().for_each(|core| self.outbox.ship(core, Shipment::EndStrictOrder));
+        }
+    }
+
+    /// Sends the loans of a stop back. Copies are dropped instead.
+    fn release(&mut self, mut release: Release, access: Access) {
+        if access == Access::Shared {
+            release.stop.loans.clear();
+        }
+        self.outbox.ship(release.stop.core, Shipment::Release(Box::new(release)));
     }
 
     fn execute_and_reply(
@@ -178,7 +233,7 @@ impl Engine {
         let opening = Reply::write(&mut buffer, to.format, |reply| {
             is_allowed = match &transaction.purpose {
                 Purpose::Exec { count, watched, .. } => {
-                    open_exec(*count, watched, admission, &mut keyspace, reply)?
+                    exec::open(*count, watched, admission, &mut keyspace, reply)?
                 }
                 _ => admission.map(|()| true)?,
             };
@@ -194,14 +249,14 @@ impl Engine {
             }
             Handler::Keys(_) | Handler::Stores(..) => {
                 self.stats.work_for_core(request, home);
-                let has_room = buffer.len() < length_max || request.command.has(WRITE);
-                let result = Reply::write(&mut buffer, to.format, |reply| {
-                    if has_room {
-                        call(request, &self.limits, None, &mut keyspace, reply)
-                    } else {
-                        Err(Error::REPLY_TOO_LONG)
-                    }
-                });
+                let result = exec::execute_one(
+                    request,
+                    &self.limits,
+                    &mut keyspace,
+                    to.format,
+                    length_max,
+                    &mut buffer,
+                );
                 result.err().inspect(|error| self.stats.failed(request.command, error));
             }
         });
@@ -220,25 +275,4 @@ impl Engine {
         }
         self.outbox.add_replies(home, buffer);
     }
-}
-
-/// Ends the client's watches and begins the reply to its EXEC. Returns whether the commands are to be executed.
-fn open_exec(
-    count: usize,
-    watched: &WatchedKeys,
-    admission: Result,
-    keyspace: &mut Keyspace<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<bool> {
-    let mut is_unchanged = true;
-    for (database, name) in watched {
-        is_unchanged &= !keyspace.unwatch(keyspace.key(name).in_database(*database));
-    }
-    admission.map_err(|error| error.aborts_exec())?;
-    if is_unchanged {
-        reply.array(count)
-    } else {
-        reply.resp().null_array()
-    }
-    Ok(is_unchanged)
 }

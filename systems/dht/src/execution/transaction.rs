@@ -8,13 +8,14 @@ use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
 use crate::commands::row::{DENYOOM, Handler, Reach, StoreOf, WRITE};
 use crate::config::Limits;
+use crate::execution::exec::Queued;
 use crate::execution::locks::Access;
 use crate::keyspace::loan::Loan;
 use crate::keyspace::store::Store;
 use crate::protocol::buffer::Buffer;
 use crate::protocol::reply::ReplyTo;
 use machine::id::Key;
-use machine::{CoreId, ShardInfo, WallTime};
+use machine::{CoreId, Instant, ShardInfo, WallTime};
 use state::Slot;
 
 /// The keys that a client watches, each with its database.
@@ -31,6 +32,9 @@ pub(crate) struct Transaction {
     pub(super) stops: Vec<Stop>,
     /// The index of the stop that it is at, or on its way to.
     pub(super) next_stop: usize,
+    pub(crate) order: Order,
+    /// An earlier request of its client had no reply yet when it began.
+    pub(super) is_pipelined: bool,
     pub(super) writes: bool,
     pub(super) needs_memory: bool,
     /// Its reply is put together on the client's core, because it contains commands about the connection or the server.
@@ -48,6 +52,19 @@ pub(super) enum Purpose {
     Command(ReplyTo),
     Exec { reply_to: ReplyTo, count: usize, watched: WatchedKeys },
     BeginSnapshot(SnapshotStart),
+}
+
+/// How a transaction avoids seeing a later write of a pipeline without an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// It only waits for the lock of one key, or begins a snapshot.
+    Unchecked,
+    /// At each stop but the first, it checks for [pipelined writes](super::pipelined_writes). If it finds one, it releases its
+    /// locks and starts again in strict order.
+    Optimistic { began_at: Instant },
+    /// It has first visited every core. Until it ends, no core reads a client's request while an earlier one has no reply, so it
+    /// needs no second restart.
+    Strict,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +88,12 @@ pub(super) struct Stop {
 impl Stop {
     fn new(core: CoreId) -> Self {
         Self { core, loans: Vec::new(), store: None, lock: None, lent_bytes: 0 }
+    }
+
+    /// Returns a stop for the same keys that has not been visited.
+    pub(super) fn unvisited(&self) -> Self {
+        let loans = self.loans.iter().map(|loan| Loan::new(loan.slot, &loan.key)).collect();
+        Self { loans, ..Self::new(self.core) }
     }
 }
 
@@ -103,6 +126,8 @@ impl Transaction {
             access,
             stops: Vec::new(),
             next_stop: 0,
+            order: Order::Unchecked,
+            is_pipelined: false,
             writes: false,
             needs_memory: false,
             has_server_commands: false,
@@ -116,6 +141,7 @@ impl Transaction {
     pub(crate) fn for_command(request: &Request<'_>, home: CoreId, router: Router<'_>) -> Box<Self> {
         let mut transaction = Self::new(Purpose::Command(request.reply_to), home, Access::Shared);
         request.encode(&mut transaction.requests);
+        transaction.is_pipelined = request.is_pipelined;
         let mut loans = Vec::new();
         transaction.add(request, &mut loans);
         match request.command.handler {
@@ -125,11 +151,11 @@ impl Transaction {
         transaction
     }
 
-    /// Returns the transaction for an EXEC of `count` encoded requests.
     pub(crate) fn for_exec(
         reply_to: ReplyTo,
-        (requests, count): (Buffer, usize),
+        Queued { requests, count, .. }: Queued,
         watched: WatchedKeys,
+        is_pipelined: bool,
         router: Router<'_>,
     ) -> Box<Self> {
         let mut loans: Vec<Loan> = watched.iter().map(|(_, key)| Loan::new(Slot::of(key), key)).collect();
@@ -139,6 +165,7 @@ impl Transaction {
             Self::new(Purpose::Exec { reply_to, count, watched }, router.shard.core, access);
         request::for_each(&requests, |request| transaction.add(request, &mut loans));
         transaction.requests = requests;
+        transaction.is_pipelined = is_pipelined;
         if transaction.access == Access::Store {
             transaction.stops = router.shard.all_cores().map(Stop::new).collect();
         } else {

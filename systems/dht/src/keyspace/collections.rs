@@ -9,6 +9,9 @@ use core::any::Any;
 use state::Value;
 use state::table::Content;
 
+/// A collection that has shrunk to this many bytes is packed again. It is well below the size at which one is unpacked.
+const REPACK_BYTES_MAX: usize = 512;
+
 /// Records the effects on one collection.
 #[derive(Debug)]
 pub(super) struct KeyJournal<'a> {
@@ -51,14 +54,25 @@ impl Keyspace<'_> {
             (edit(collection, journal), collection.is_empty(), collection.next_expiry())
         };
         let (result, is_empty, next_expiry) = match place.zip(entry) {
-            Some((place, entry)) if entry.object().is_some() => table
-                .edit_object(place, |object| {
-                    edit(
-                        (object as &mut dyn Any).downcast_mut().expect("the tag names the type"),
-                        &mut journal,
-                    )
-                })
-                .expect("the value is an object"),
+            Some((place, entry)) if entry.object().is_some() => {
+                let expiry = entry.expiry;
+                let mut packed = None;
+                let outcome = table.edit_object(place, |object| {
+                    let collection: &mut C =
+                        (object as &mut dyn Any).downcast_mut().expect("the tag names the type");
+                    let outcome = edit(collection, &mut journal);
+                    packed = collection
+                        .packed()
+                        .filter(|bytes| bytes.len() <= REPACK_BYTES_MAX)
+                        .map(<[u8]>::to_vec);
+                    outcome
+                });
+                if let Some(bytes) = &packed {
+                    let content = Content::bytes(C::TYPE as u8, Value::Bytes(bytes));
+                    table.put((key.location, key.name), Some(place), content, expiry, self.now);
+                }
+                outcome.expect("the value is an object")
+            }
             _ => {
                 let expiry = entry.and_then(|entry| entry.expiry);
                 let mut collection = entry.map_or_else(C::default, |entry| C::unpack(entry.as_bytes()));

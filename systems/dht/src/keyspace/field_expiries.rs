@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The bytes that a key costs besides its name: reference counts, rounding, and a place in half-full nodes of both trees.
+const KEY_OVERHEAD: usize = 120;
+
 #[derive(Debug, Default)]
 pub(super) struct FieldExpiries {
     by_key: BTreeMap<Arc<[u8]>, u64>,
     by_time: BTreeSet<(u64, Arc<[u8]>)>,
+    bytes: usize,
 }
 
 impl FieldExpiries {
@@ -20,13 +24,20 @@ impl FieldExpiries {
 
     fn change(&mut self, key: &[u8], due: Option<u64>) {
         if let Some((key, before)) = self.by_key.remove_entry(key) {
+            self.bytes -= key.len() + KEY_OVERHEAD;
             self.by_time.remove(&(before, key));
         }
         if let Some(due) = due {
+            self.bytes += key.len() + KEY_OVERHEAD;
             let key: Arc<[u8]> = key.into();
             self.by_key.insert(Arc::clone(&key), due);
             self.by_time.insert((due, key));
         }
+    }
+
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn first(&self) -> Option<&(u64, Arc<[u8]>)> {

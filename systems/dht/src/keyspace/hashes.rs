@@ -39,9 +39,9 @@ impl HashEditor<'_, '_> {
 
     /// Sets or removes the expiry of a field, if the field exists.
     pub(crate) fn set_expiry(&mut self, name: &[u8], expiry: Option<u64>) {
-        let Some(value) = self.get(name).map(|field| field.value.to_vec()) else { return };
-        self.journal.record(&Effect::FieldExpiry { name, expiry });
-        self.hash.set(Field { name, value: &value, expiry }, self.seed);
+        if self.hash.set_expiry(name, expiry, self.seed) {
+            self.journal.record(&Effect::FieldExpiry { name, expiry });
+        }
     }
 }
 

@@ -80,6 +80,14 @@ impl Store {
         }
     }
 
+    /// The memory that counts towards the limit, in bytes.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        let indexes =
+            self.databases.numbers().map(|database| self.field_expiries[usize::from(database)].bytes());
+        self.databases.bytes() + indexes.sum::<usize>()
+    }
+
     /// Returns the location of a key, which is the same in all databases.
     #[inline]
     pub(crate) fn locate(&self, slot: Slot, key: &[u8]) -> EntryLocation {

@@ -44,6 +44,8 @@ pub(super) struct Snapshots {
 #[derive(Debug, Default)]
 struct Current {
     began_at: Instant,
+    /// The core and the waiter that asked for it. They get their answer at the point, so no later write is in the snapshot.
+    requested_by: Option<(CoreId, u64)>,
     /// The process ends after it.
     is_last: bool,
     /// The position in the log and the value of `log_bytes` there, once they are known.
@@ -90,20 +92,16 @@ impl Snapshots {
     pub(super) fn on_message(&mut self, from: CoreId, message: ToSequencer, cx: &mut impl DhtContext) {
         match message {
             ToSequencer::RequestSnapshot { waiter, is_urgent, is_scheduled } => {
-                let outcome = match self.current {
-                    None => RequestOutcome::Started,
-                    Some(_) if is_scheduled => RequestOutcome::Scheduled,
-                    Some(_) => RequestOutcome::Busy,
-                };
-                match outcome {
-                    RequestOutcome::Started => self.begin(is_urgent, cx),
-                    RequestOutcome::Scheduled => self.is_scheduled = true,
-                    RequestOutcome::Busy => {}
+                if self.current.is_none() {
+                    self.begin(is_urgent, cx).requested_by = Some((from, waiter));
+                } else {
+                    self.is_scheduled |= is_scheduled;
+                    let outcome = if is_scheduled { RequestOutcome::Scheduled } else { RequestOutcome::Busy };
+                    cx.send_to_core(
+                        from,
+                        Message::FromSequencer(FromSequencer::SnapshotRequested { waiter, outcome }),
+                    );
                 }
-                cx.send_to_core(
-                    from,
-                    Message::FromSequencer(FromSequencer::SnapshotRequested { waiter, outcome }),
-                );
             }
             ToSequencer::NoDataDirectory => {
                 self.current = Some(Current { began_at: cx.now(), ..Current::default() });
@@ -124,19 +122,27 @@ impl Snapshots {
         match &self.current {
             _ if !self.saves_at_stop => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),
             Some(current) if current.is_committing => self.is_scheduled = true,
-            Some(_) | None => self.begin(true, cx),
+            Some(_) | None => _ = self.begin(true, cx),
         }
     }
 
-    fn begin(&mut self, is_urgent: bool, cx: &mut impl DhtContext) {
+    fn begin(&mut self, is_urgent: bool, cx: &mut impl DhtContext) -> &mut Current {
+        self.report_start(cx);
         let is_last = self.saves_at_stop && self.drained == cx.shard().cores;
         self.last_number += 1;
         self.is_scheduled = false;
-        self.current = Some(Current { began_at: cx.now(), is_last, ..Current::default() });
         let begin =
             FromSequencer::BeginSnapshot { number: self.last_number, is_urgent: is_urgent || is_last };
         cx.send_to_core(SEQUENCER, Message::FromSequencer(begin));
         cx.send_to_all_cores(Message::FromSequencer(FromSequencer::SnapshotBegan));
+        self.current.insert(Current { began_at: cx.now(), is_last, ..Current::default() })
+    }
+
+    fn report_start(&mut self, cx: &mut impl DhtContext) {
+        if let Some((core, waiter)) = self.current.as_mut().and_then(|current| current.requested_by.take()) {
+            let started = FromSequencer::SnapshotRequested { waiter, outcome: RequestOutcome::Started };
+            cx.send_to_core(core, Message::FromSequencer(started));
+        }
     }
 
     pub(super) fn on_point(
@@ -152,6 +158,7 @@ impl Snapshots {
                 // This discards the parts of a snapshot that was replaced.
                 cx.abort_snapshot();
                 cx.write_snapshot(&record::snapshot_start(number));
+                self.report_start(cx);
             }
             Err(error) => self.end(Some(error), cx),
         }
@@ -226,6 +233,7 @@ impl Snapshots {
     }
 
     fn end(&mut self, error: Option<StorageError>, cx: &mut impl DhtContext) {
+        self.report_start(cx);
         let Some(current) = self.current.take() else { return };
         if let Some(error) = error {
             cx.abort_snapshot();
@@ -243,7 +251,7 @@ impl Snapshots {
         match (current.is_last, error) {
             (true, Some(_)) => cx.fail(LAST_SNAPSHOT_LOST),
             (true, None) => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),
-            (false, _) if self.is_scheduled => self.begin(false, cx),
+            (false, _) if self.is_scheduled => _ = self.begin(false, cx),
             (false, _) => {}
         }
     }

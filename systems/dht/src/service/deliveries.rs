@@ -13,6 +13,7 @@ impl Dht {
         if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
             self.deliver(&replies, cx);
         }
+        self.clients.is_order_strict = self.engine.is_order_strict();
     }
 
     /// Handles what this core has addressed to itself. No session may be taken out.

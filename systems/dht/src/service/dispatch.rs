@@ -3,13 +3,15 @@
 use super::Dht;
 use crate::clients::session::Session;
 use crate::commands::request::Request;
-use crate::commands::row::{Command, Handler, NO_AUTH};
+use crate::commands::row::{Command, Handler, NO_AUTH, WRITE};
 use crate::commands::table;
-use crate::execution::transaction::Transaction;
+use crate::execution::transaction::{Order, Transaction};
 use crate::message::DhtContext;
+use crate::protocol::buffer::Mark;
 use crate::protocol::errors::{Error, NOAUTH, Result};
+use crate::protocol::reply::ReplyFormat;
 use machine::Blob;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 use state::Slot;
 use state::table::EntryLocation;
 
@@ -28,7 +30,15 @@ impl<'r> Parsed<'r> {
     #[inline]
     pub(super) fn request(&self, command: &'static Command, session: &Session) -> Request<'r> {
         let Self { words, blob, key: (slot, _), .. } = *self;
-        Request { command, words, blob, database: session.database, slot, reply_to: session.reply_to() }
+        Request {
+            command,
+            words,
+            blob,
+            database: session.database,
+            slot,
+            reply_to: session.reply_to(),
+            is_pipelined: session.is_pipelining(),
+        }
     }
 }
 
@@ -82,11 +92,16 @@ impl Dht {
         if command.keys_of(words).any(|key| key.len() > key_max) {
             return Err(format!("ERR key is too long (maximum is {key_max} bytes)").into());
         }
-        let slots: SmallVec<[Slot; 16]> = command.keys_of(words).map(Slot::of).collect();
+        let slots: SmallVec<[Slot; 16]> = if command.has_one_key {
+            smallvec![parsed.key.0]
+        } else {
+            command.keys_of(words).map(Slot::of).collect()
+        };
         self.engine.cluster.check_slots(&slots, session.is_at_core_port)?;
         let request =
             Request { slot: slots.first().copied().unwrap_or_default(), ..parsed.request(command, session) };
-        if self.enqueue(session, &request)? {
+        session.forwarding.expect_reply_to(command);
+        if self.enqueue(session, &request, &slots)? {
             return Ok(());
         }
         match command.handler {
@@ -127,18 +142,31 @@ impl Dht {
 
     #[inline]
     fn execute_here(&mut self, session: &mut Session, request: Request<'_>, location: Option<EntryLocation>) {
-        let writer = &mut self.clients.writer;
-        let start = writer.buffer.end();
-        if self.engine.execute(&request, location, &mut writer.buffer) {
-            let reply_to = session.reserve_reply_as(request.reply_to.format);
-            self.engine.hold(&Request { reply_to, ..request }, &mut writer.buffer, start);
+        let buffer = &mut self.clients.writer.buffer;
+        let start = buffer.end();
+        if self.engine.execute(&request, location, buffer) {
+            self.hold_reply(session, request.reply_to.format, request.command.has(WRITE), start);
         } else {
-            writer.keep_order(session, start);
+            self.clients.writer.keep_order(session, start);
         }
     }
 
-    pub(super) fn submit(&mut self, session: &mut Session, transaction: Box<Transaction>) {
+    /// Holds the reply that was just written from `start` on until the log is durable.
+    pub(super) fn hold_reply(
+        &mut self,
+        session: &mut Session,
+        format: ReplyFormat,
+        is_write: bool,
+        start: Mark,
+    ) {
+        let buffer = &mut self.clients.writer.buffer;
+        session.forwarding.expect_bytes(buffer.end().bytes - start.bytes);
+        self.engine.hold(session.reserve_reply_as(format), is_write, buffer, start);
+    }
+
+    pub(super) fn submit(&mut self, session: &mut Session, mut transaction: Box<Transaction>) {
         session.is_in_transaction = transaction.blocks_client();
+        transaction.order = Order::Optimistic { began_at: session.last_request_at };
         self.engine.submit(transaction);
     }
 

@@ -113,6 +113,7 @@ impl Dht {
             .queries
             .insert(PendingQuery { reply_to: session.reserve_reply(), missing, results })
             .to_bits();
+        session.is_at_barrier |= matches!(query, Query::Configure(_));
         let message = Message::Query { id, query };
         for core in self.shard.other_cores() {
             self.engine.stats.counters.forwarded_to_core += 1;
@@ -126,6 +127,9 @@ impl Dht {
 
     pub(super) fn answer_core(&mut self, from: CoreId, id: u64, query: &Query, cx: &mut impl DhtContext) {
         let result = self.answer(query, cx);
+        if self.shard.core == CoreId(0) && matches!(query, Query::Configure(_)) {
+            self.shard.other_cores().for_each(|core| cx.send_to_core(core, Message::Repeat(query.clone())));
+        }
         cx.send_to_core(from, Message::QueryDone { id, result });
     }
 
@@ -141,7 +145,7 @@ impl Dht {
         }
     }
 
-    fn answer(&mut self, query: &Query, cx: &mut impl DhtContext) -> QueryResult {
+    pub(super) fn answer(&mut self, query: &Query, cx: &mut impl DhtContext) -> QueryResult {
         let stats = &mut self.engine.stats;
         match query {
             Query::Info(_) | Query::MemoryStats => return QueryResult::Stats(Box::new(self.core_stats())),

@@ -7,8 +7,9 @@
 use super::Dht;
 use super::dispatch::Parsed;
 use crate::clients::session::Session;
-use crate::commands::row::Command;
+use crate::commands::row::{Command, ON_FIELD};
 use crate::commands::table;
+use crate::keyspace::field_prefetch::prefetch_fields;
 use crate::message::DhtContext;
 use machine::blob::BLOB_MIN;
 use machine::{Blob, Input, Piece};
@@ -92,6 +93,7 @@ impl Dht {
         let mut batch: SmallVec<[ReadAhead; PREFETCH_MAX]> = SmallVec::new();
         let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
         let mut warming = Warming::default();
+        let mut has_fields = false;
         let table = self.engine.store().map(|store| store.databases.table(session.database));
         while batch.len() < PREFETCH_MAX
             && let Some((count, used)) = split_short(rest, &limits, &mut words[word_count..])
@@ -102,6 +104,7 @@ impl Dht {
             if let (Some(table), Some(location)) = (table, key.1) {
                 locations.push(location);
                 table.warm_along(&locations, &mut warming);
+                has_fields |= command.is_some_and(|command| command.has(ON_FIELD));
             }
             batch.push(ReadAhead { command, words: count as u16, bytes: used as u32, key });
             word_count += count;
@@ -109,6 +112,16 @@ impl Dht {
         }
         if let Some(table) = table.filter(|_| locations.len() >= PREFETCH_MIN) {
             table.warm_rest(&locations, warming);
+            if has_fields {
+                let mut rest = &words[..];
+                prefetch_fields(
+                    table,
+                    batch.iter().filter_map(|request| {
+                        let words = rest.split_off(..usize::from(request.words))?;
+                        Some((request.key.1?, request.command?.key_and_field(words)?))
+                    }),
+                );
+            }
         }
         let mut words = &words[..];
         for request in &batch {
@@ -136,8 +149,11 @@ impl Dht {
             return Default::default();
         };
         let slot = Slot::of(key);
-        let store = self.engine.store().filter(|_| self.engine.cluster.is_own(slot));
-        (slot, store.map(|store| store.locate(slot, key)))
+        if !self.engine.cluster.is_own(slot) {
+            self.engine.cluster.prefetch_owner(slot);
+            return (slot, None);
+        }
+        (slot, self.engine.store().map(|store| store.locate(slot, key)))
     }
 
     /// Prefetches the keys of several connections that have each sent one request. A pipeline prefetches for itself.

@@ -40,6 +40,7 @@ impl Dht {
             cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::NoDataDirectory));
             return Err(StorageError::NoDataDirectory.into());
         }
+        session.is_at_barrier = true;
         let waiter = self.snapshots.waiters.insert(Waiter {
             reply_to: session.reserve_reply(),
             request,
@@ -119,11 +120,8 @@ impl Dht {
                 (None, ..) => {}
                 (Some(RequestOutcome::Started), SnapshotRequest::Shutdown, None) => {
                     self.snapshots.waiters.remove(key);
-                    if let (true, Some(terminate)) =
-                        (self.clients.shutdown_requested_late(reply_to, cx), self.config.terminate)
-                    {
-                        terminate();
-                    }
+                    self.clients.shutdown_requested_late(reply_to, cx);
+                    self.config.terminate.inspect(|terminate| terminate());
                 }
                 (Some(RequestOutcome::Started), ..) => {
                     self.answer_waiter(key, error.map_or(Ok("OK"), Err), cx)

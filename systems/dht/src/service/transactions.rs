@@ -5,8 +5,8 @@
 
 use super::Dht;
 use crate::clients::session::{Deferred, Multi, Session};
-use crate::commands::request::{self, Decoded, Request};
-use crate::commands::row::{DENYOOM, Handler, NO_MULTI};
+use crate::commands::request::{Decoded, Request};
+use crate::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
 use crate::commands::server_command::ServerCommand;
 use crate::commands::table::{COMMANDS, id_of};
 use crate::execution::transaction::{Transaction, WatchedKeys};
@@ -26,12 +26,19 @@ const NEVER_QUEUED: [usize; 6] =
 
 /// The bytes of the requests that one transaction may queue, as in Redis.
 const QUEUE_BYTES_MAX: usize = 1 << 30;
+/// The capacity with which the queue starts, so that it seldom has to grow.
+const QUEUE_BYTES_FIRST: usize = 512;
 /// The keys that one client may watch.
 const WATCHED_MAX: usize = 1 << 20;
 
 impl Dht {
     /// Queues a request if the client has sent MULTI. Returns whether it did.
-    pub(super) fn enqueue(&mut self, session: &mut Session, request: &Request<'_>) -> Result<bool> {
+    pub(super) fn enqueue(
+        &mut self,
+        session: &mut Session,
+        request: &Request<'_>,
+        slots: &[Slot],
+    ) -> Result<bool> {
         let command = request.command;
         let Some(multi) = session.multi.as_mut().filter(|_| !NEVER_QUEUED.contains(&command.id.into()))
         else {
@@ -40,16 +47,23 @@ impl Dht {
         if command.has(NO_MULTI) {
             return Err("ERR Command not allowed inside a transaction".into());
         }
-        if multi.requests.len() + request.bytes() > QUEUE_BYTES_MAX {
+        if multi.queued.requests.len() + request.bytes() > QUEUE_BYTES_MAX {
             return Err(format!("ERR a transaction may queue at most {QUEUE_BYTES_MAX} bytes").into());
         }
         if command.has(DENYOOM) {
             self.engine.check_memory(request.bytes() as u64)?;
         }
         if !multi.has_failed {
-            Request { database: multi.database, ..*request }.encode(&mut multi.requests);
+            let request = Request { database: multi.database, ..*request };
+            request.encode(&mut multi.queued.requests);
+            if matches!(command.handler, Handler::Server(_)) {
+                request.encode(&mut multi.deferred);
+            }
         }
-        multi.count += 1;
+        multi.needs_transaction |= !matches!(command.handler, Handler::Keys(_))
+            || slots.iter().any(|slot| !self.engine.cluster.is_own(*slot));
+        multi.queued.count += 1;
+        multi.queued.flags |= command.flags;
         if let (SELECT, Handler::Server(parse)) = (command.id.into(), command.handler)
             && let Ok(ServerCommand::Select(database)) = parse(request.args(&self.config.limits, None))
         {
@@ -75,7 +89,8 @@ impl Dht {
         if session.multi.is_some() {
             return Err("ERR MULTI calls can not be nested".into());
         }
-        session.multi = Some(Box::new(Multi { database: session.database, ..Multi::default() }));
+        let multi = session.multi.insert(Box::new(Multi { database: session.database, ..Multi::default() }));
+        multi.queued.requests.bytes.reserve_exact(QUEUE_BYTES_FIRST);
         Ok(())
     }
 
@@ -92,24 +107,29 @@ impl Dht {
     }
 
     pub(super) fn exec(&mut self, session: &mut Session) -> Result {
-        let Multi { requests, count, has_failed, .. } =
+        let Multi { queued, deferred, needs_transaction, has_failed, .. } =
             *session.multi.take().ok_or("ERR EXEC without MULTI")?;
         if has_failed {
             self.unwatch(session);
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
         }
-        let mut deferred = Deferred::default();
-        request::for_each(&requests, |request| {
-            if matches!(request.command.handler, Handler::Server(_)) {
-                request.encode(&mut deferred.requests);
+        let is_pipelined = session.is_pipelining();
+        if !needs_transaction && session.watched.is_empty() && self.engine.is_unlocked() {
+            let buffer = &mut self.clients.writer.buffer;
+            let start = buffer.end();
+            if self.engine.execute_queued(&queued, session.format(), is_pipelined, buffer) {
+                self.hold_reply(session, session.format(), queued.flags & WRITE != 0, start);
+            } else {
+                self.clients.writer.keep_order(session, start);
             }
-        });
-        let reply_to =
-            if deferred.requests.is_empty() { session.reserve_reply() } else { session.reply_to() };
-        session.deferred = (!deferred.requests.is_empty()).then(|| Box::new(deferred));
+            return Ok(());
+        }
+        let reply_to = if deferred.is_empty() { session.reserve_reply() } else { session.reply_to() };
+        session.deferred =
+            (!deferred.is_empty()).then(|| Box::new(Deferred { requests: deferred, ..Deferred::default() }));
         let watched = core::mem::take(&mut session.watched);
         let router = self.engine.router(session.is_at_core_port);
-        self.submit(session, Transaction::for_exec(reply_to, (requests, count), watched, router));
+        self.submit(session, Transaction::for_exec(reply_to, queued, watched, is_pipelined, router));
         Ok(())
     }
 
@@ -180,6 +200,7 @@ impl Dht {
             database,
             slot: Slot::of(key),
             reply_to,
+            is_pipelined: false,
         });
     }
 }

@@ -93,7 +93,7 @@ impl StoreStats {
     pub(crate) fn of(store: &Store) -> Self {
         let databases =
             store.databases.iter().map(|(_, table)| (table.len() as u64, table.expiring() as u64)).collect();
-        Self { databases, bytes: store.databases.bytes() as u64, counters: store.counters }
+        Self { databases, bytes: store.bytes() as u64, counters: store.counters }
     }
 }
 

@@ -47,6 +47,14 @@ impl<'a> Field<'a> {
         (Self { name, value, expiry }, rest)
     }
 
+    /// Replaces the expiry in the encoding of one field. Returns false if the field has none.
+    pub(super) fn overwrite_expiry(bytes: &mut [u8], expiry: u64) -> bool {
+        let (Field { name, value, expiry: Some(_) }, _) = Field::decode(bytes) else { return false };
+        let end = bytes.len() - name.len() - value.len();
+        bytes[end - 8..end].copy_from_slice(&expiry.to_le_bytes());
+        true
+    }
+
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {
         self.expiry.is_some_and(|expiry| expiry <= now_ms)
     }

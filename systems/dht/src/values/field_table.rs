@@ -1,13 +1,16 @@
 //! The fields of a large hash, sorted by a keyed hash of their names and divided into copy-on-write segments.
 //!
 //! The table grows by splitting one segment, so it never rehashes. A field never changes its position in the order, so a hash value
-//! is a valid HSCAN cursor whatever happens between calls.
+//! is a valid HSCAN cursor whatever happens between calls. The cursor also has a fingerprint of the hash key, and a scan starts again
+//! if RENAME or a restart has replaced the table by one with another order.
 
 use crate::values::block_size::BlockSize;
 use crate::values::field::Field;
 use ahash::RandomState;
 use machine::Rng;
+use prefetch_index::prefetch_index;
 use state::table::Relocator;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A segment with more fields is split.
@@ -17,6 +20,8 @@ const MERGE_MAX: usize = SEGMENT_MAX / 2;
 /// The bytes that a field costs besides its encoding: reference counts, allocator rounding, and its share of a segment.
 const FIELD_OVERHEAD: usize = 16 + 8 + 32;
 const NEVER: u64 = u64::MAX;
+/// With this many bits of fingerprint, a cursor still fits the numbers of JavaScript.
+const FINGERPRINT_BITS: u32 = 20;
 
 #[derive(Clone, Debug)]
 pub(crate) struct FieldTable {
@@ -26,8 +31,8 @@ pub(crate) struct FieldTable {
     segments: Vec<Arc<Segment>>,
     /// For each segment, a time before which none of its fields expires.
     expiries: Vec<u64>,
-    /// The same for the whole table.
-    next_expiry: u64,
+    /// The same times, except `NEVER`, each with the start of its segment.
+    due: BTreeSet<(u64, u32)>,
     len: usize,
     bytes: usize,
     block: BlockSize,
@@ -53,19 +58,60 @@ fn decode(bytes: &Arc<[u8]>) -> Field<'_> {
     Field::decode(bytes).0
 }
 
-impl Segment {
-    /// Returns the index of a field, or else the index at which it would be inserted.
+/// A look-up whose memory is being prefetched. Each step reads only what the one before has fetched.
+#[derive(Debug)]
+pub(crate) struct FieldSearch<'a> {
+    segment: &'a Segment,
+    position: Position,
+}
+
+impl FieldSearch<'_> {
     #[inline]
-    fn find(&self, Position { hash, fraction, .. }: Position, name: &[u8]) -> Result<usize, usize> {
-        // Hashes are uniform, so an estimate is usually in the right cache line. A binary search would wait for several.
-        let mut index = (fraction * self.hashes.len() as f32) as usize;
-        while index > 0 && self.hashes[index - 1] >= hash {
+    pub(crate) fn prefetch_index(&self) {
+        // The estimate is off by a few places, which may be in the next cache line.
+        let estimate = self.segment.estimate(self.position);
+        for index in [estimate.saturating_sub(4), estimate + 4] {
+            prefetch_index(&self.segment.hashes, index);
+        }
+        for index in [estimate.saturating_sub(4), estimate, estimate + 4] {
+            prefetch_index(&self.segment.fields, index);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_field(&self) {
+        if let Some(field) = self.segment.fields.get(self.segment.lower_bound(self.position)) {
+            prefetch_index(field, 0);
+            prefetch_index(field, field.len().min(64) - 1);
+        }
+    }
+}
+
+impl Segment {
+    /// Hashes are uniform, so an estimate is usually in the right cache line. A binary search would wait for several.
+    #[inline]
+    fn estimate(&self, position: Position) -> usize {
+        (position.fraction * self.hashes.len() as f32) as usize
+    }
+
+    /// Returns the index of the first hash that is not less than that of `position`.
+    #[inline]
+    fn lower_bound(&self, position: Position) -> usize {
+        let mut index = self.estimate(position);
+        while index > 0 && self.hashes[index - 1] >= position.hash {
             index -= 1;
         }
-        while self.hashes.get(index).is_some_and(|other| *other < hash) {
+        while self.hashes.get(index).is_some_and(|other| *other < position.hash) {
             index += 1;
         }
-        while self.hashes.get(index) == Some(&hash) {
+        index
+    }
+
+    /// Returns the index of a field, or else the index at which it would be inserted.
+    #[inline]
+    fn find(&self, position: Position, name: &[u8]) -> Result<usize, usize> {
+        let mut index = self.lower_bound(position);
+        while self.hashes.get(index) == Some(&position.hash) {
             if decode(&self.fields[index]).name == name {
                 return Ok(index);
             }
@@ -83,7 +129,7 @@ impl FieldTable {
             starts: vec![0],
             segments: vec![Arc::default()],
             expiries: vec![NEVER],
-            next_expiry: NEVER,
+            due: BTreeSet::new(),
             len: 0,
             bytes: 0,
             block: BlockSize::default(),
@@ -98,8 +144,24 @@ impl FieldTable {
         self.bytes
     }
 
+    #[inline]
     pub(super) fn next_expiry(&self) -> Option<u64> {
-        (self.next_expiry != NEVER).then_some(self.next_expiry)
+        self.due.first().map(|(expiry, _)| *expiry)
+    }
+
+    fn set_due(&mut self, number: usize, expiry: u64) {
+        let start = self.starts[number];
+        self.due.remove(&(core::mem::replace(&mut self.expiries[number], expiry), start));
+        if expiry != NEVER {
+            self.due.insert((expiry, start));
+        }
+    }
+
+    #[inline]
+    fn note_expiry(&mut self, number: usize, expiry: Option<u64>) {
+        if let Some(expiry) = expiry.filter(|expiry| *expiry < self.expiries[number]) {
+            self.set_due(number, expiry);
+        }
     }
 
     #[inline]
@@ -123,13 +185,20 @@ impl FieldTable {
         segment.find(position, name).ok().map(|index| decode(&segment.fields[index]))
     }
 
+    /// Begins to prefetch the memory that a look-up of this name will read.
+    #[inline]
+    pub(crate) fn prefetch_segment(&self, name: &[u8]) -> FieldSearch<'_> {
+        let position = self.locate(name);
+        let segment = &*self.segments[position.segment];
+        prefetch_index(core::slice::from_ref(&segment.hashes), 0);
+        prefetch_index(core::slice::from_ref(&segment.fields), 0);
+        FieldSearch { segment, position }
+    }
+
     /// Returns whether the field is new.
     pub(super) fn set(&mut self, field: Field<'_>) -> bool {
         let position @ Position { segment: number, .. } = self.locate(field.name);
-        if let Some(expiry) = field.expiry {
-            self.expiries[number] = self.expiries[number].min(expiry);
-            self.next_expiry = self.next_expiry.min(expiry);
-        }
+        self.note_expiry(number, field.expiry);
         let segment = Arc::make_mut(&mut self.segments[number]);
         let found = segment.find(position, field.name);
         if let Ok(index) = found
@@ -156,56 +225,65 @@ impl FieldTable {
         found.is_err()
     }
 
+    /// Changes the expiry of a field without copying its value. Returns false, and changes nothing, if that is not possible.
+    pub(super) fn overwrite_expiry(&mut self, name: &[u8], expiry: Option<u64>) -> bool {
+        let position @ Position { segment: number, .. } = self.locate(name);
+        let segment = Arc::make_mut(&mut self.segments[number]);
+        let Ok(index) = segment.find(position, name) else { return false };
+        let stored = &mut segment.fields[index];
+        let is_done = decode(stored).expiry == expiry
+            || expiry
+                .zip(Arc::get_mut(stored))
+                .is_some_and(|(expiry, bytes)| Field::overwrite_expiry(bytes, expiry));
+        if is_done {
+            self.note_expiry(number, expiry);
+        }
+        is_done
+    }
+
     /// Returns whether the field existed.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
         let position @ Position { segment: number, .. } = self.locate(name);
         let Ok(index) = self.segments[number].find(position, name) else { return false };
         self.remove_at(number, index);
-        self.merge_with_next(number);
-        self.merge_with_next(number.saturating_sub(1));
+        self.merge_with_neighbours(number);
         true
     }
 
     /// Removes the expired fields of at most `segments_max` segments, and passes their names to `gone`.
-    pub(super) fn remove_expired(
-        &mut self,
-        now_ms: u64,
-        mut segments_max: usize,
-        mut gone: impl FnMut(&[u8]),
-    ) {
-        // A merge removes the next segment, so the walk goes backwards.
-        for number in (0..self.segments.len()).rev() {
-            if self.expiries[number] > now_ms || segments_max == 0 {
-                continue;
-            }
-            segments_max -= 1;
-            self.expiries[number] = NEVER;
+    pub(super) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
+        for _ in 0..segments_max {
+            let Some(&(_, start)) = self.due.first().filter(|(due, _)| *due <= now_ms) else { return };
+            let number = self.segment_of(start);
+            let mut next_expiry = NEVER;
             for index in (0..self.segments[number].fields.len()).rev() {
                 let field = decode(&self.segments[number].fields[index]);
                 if field.is_expired(now_ms) {
                     gone(field.name);
                     self.remove_at(number, index);
                 } else {
-                    self.expiries[number] = self.expiries[number].min(field.expiry.unwrap_or(NEVER));
+                    next_expiry = next_expiry.min(field.expiry.unwrap_or(NEVER));
                 }
             }
-            self.merge_with_next(number);
+            self.set_due(number, next_expiry);
+            self.merge_with_neighbours(number);
         }
-        self.next_expiry = self.expiries.iter().copied().min().unwrap_or(NEVER);
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
         self.segments.iter().flat_map(|segment| &segment.fields).map(decode)
     }
 
-    /// Visits about `count` fields from the hash `cursor` on. Returns the next cursor, or 0 at the end.
-    pub(super) fn scan<'a>(&'a self, cursor: u32, count: usize, mut visit: impl FnMut(Field<'a>)) -> u32 {
+    /// Visits about `count` fields from `cursor` on. Returns the next cursor, or 0 at the end.
+    pub(super) fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(Field<'a>)) -> u64 {
+        let fingerprint = self.hasher.hash_one(0_u8) >> (u64::BITS - FINGERPRINT_BITS);
+        let cursor = if cursor >> u32::BITS == fingerprint { cursor as u32 } else { 0 };
         let fields = self.segments[self.segment_of(cursor)..].iter();
         let fields = fields.flat_map(|segment| segment.hashes.iter().zip(&segment.fields));
         let mut previous = 0;
         for (visited, (hash, field)) in fields.skip_while(|(hash, _)| **hash < cursor).enumerate() {
             if visited >= count.max(1) && *hash != previous {
-                return *hash;
+                return fingerprint << u32::BITS | u64::from(*hash);
             }
             visit(decode(field));
             previous = *hash;
@@ -269,7 +347,13 @@ impl FieldTable {
             Segment { hashes: lower.hashes.split_off(middle), fields: lower.fields.split_off(middle) };
         self.starts.insert(number + 1, start);
         self.segments.insert(number + 1, Arc::new(upper));
-        self.expiries.insert(number + 1, self.expiries[number]);
+        self.expiries.insert(number + 1, NEVER);
+        self.set_due(number + 1, self.expiries[number]);
+    }
+
+    fn merge_with_neighbours(&mut self, number: usize) {
+        self.merge_with_next(number);
+        self.merge_with_next(number.saturating_sub(1));
     }
 
     fn merge_with_next(&mut self, number: usize) {
@@ -281,9 +365,10 @@ impl FieldTable {
         let first = Arc::make_mut(&mut self.segments[number]);
         first.hashes.extend(second.hashes);
         first.fields.extend(second.fields);
-        self.starts.remove(number + 1);
+        let start = self.starts.remove(number + 1);
         let expiry = self.expiries.remove(number + 1);
-        self.expiries[number] = self.expiries[number].min(expiry);
+        self.due.remove(&(expiry, start));
+        self.note_expiry(number, Some(expiry));
     }
 }
 

@@ -3,11 +3,13 @@
 //! The packed form has one byte for the number of fields, one for the number of fields with an expiry, and then the fields.
 
 pub(crate) use crate::values::field::Field;
+pub(crate) use crate::values::field_table::FieldSearch;
 use crate::values::field_table::FieldTable;
 use crate::values::{Collection, Type};
 use core::ops::Range;
 use machine::Rng;
 use state::table::{Object, Relocator};
+use std::sync::Arc;
 
 /// The most fields and bytes of a packed hash. A look-up reads all of them, and a change copies them.
 const PACKED_FIELDS_MAX: usize = 128;
@@ -70,9 +72,7 @@ impl<'a> HashRef<'a> {
                 self.iter().for_each(visit);
                 0
             }
-            Self::Table(table) => {
-                u32::try_from(cursor).map_or(0, |cursor| table.scan(cursor, count, visit).into())
-            }
+            Self::Table(table) => table.scan(cursor, count, visit),
         }
     }
 
@@ -100,7 +100,8 @@ impl<'a> HashRef<'a> {
 #[derive(Clone, Debug)]
 pub(crate) enum Hash {
     Packed(Vec<u8>),
-    Table(FieldTable),
+    /// A copy for another core costs the same for any size.
+    Table(Arc<FieldTable>),
 }
 
 impl Default for Hash {
@@ -122,7 +123,7 @@ impl Hash {
     #[inline]
     pub(crate) fn set(&mut self, field: Field<'_>, seed: u64) -> bool {
         let bytes = match self {
-            Self::Table(table) => return table.set(field),
+            Self::Table(table) => return Arc::make_mut(table).set(field),
             Self::Packed(bytes) => bytes,
         };
         let old = packed_fields(bytes).find(|(_, old)| old.name == field.name);
@@ -135,7 +136,7 @@ impl Hash {
             for field in HashRef::Packed(bytes).iter().chain([field]) {
                 table.set(field);
             }
-            *self = Self::Table(table);
+            *self = Self::Table(Arc::new(table));
             return is_new;
         }
         let end = bytes.len();
@@ -154,10 +155,22 @@ impl Hash {
         is_new
     }
 
+    /// Sets or removes the expiry of a field. Returns whether the field exists.
+    pub(crate) fn set_expiry(&mut self, name: &[u8], expiry: Option<u64>, seed: u64) -> bool {
+        if let Self::Table(table) = self
+            && Arc::make_mut(table).overwrite_expiry(name, expiry)
+        {
+            return true;
+        }
+        let Some(value) = self.as_ref().get(name).map(|field| field.value.to_vec()) else { return false };
+        self.set(Field { name, value: &value, expiry }, seed);
+        true
+    }
+
     /// Returns whether the field existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let bytes = match self {
-            Self::Table(table) => return table.remove(name),
+            Self::Table(table) => return Arc::make_mut(table).remove(name),
             Self::Packed(bytes) => bytes,
         };
         let Some((range, field)) = packed_fields(bytes).find(|(_, field)| field.name == name) else {
@@ -172,7 +185,7 @@ impl Hash {
     /// Removes expired fields, at most those of `segments_max` segments, and passes their names to `gone`.
     pub(crate) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
         if let Self::Table(table) = self {
-            return table.remove_expired(now_ms, segments_max, gone);
+            return Arc::make_mut(table).remove_expired(now_ms, segments_max, gone);
         }
         for field in self.clone().as_ref().iter().filter(|field| field.is_expired(now_ms)) {
             gone(field.name);
@@ -181,7 +194,11 @@ impl Hash {
     }
 
     pub(super) fn free_some(&mut self) -> bool {
-        if let Self::Table(table) = self { table.free_some() } else { false }
+        if let Self::Table(table) = self {
+            Arc::get_mut(table).is_some_and(FieldTable::free_some)
+        } else {
+            false
+        }
     }
 }
 
@@ -214,7 +231,7 @@ impl Object for Hash {
         size_of::<Self>()
             + match self {
                 Self::Packed(bytes) => bytes.len(),
-                Self::Table(table) => table.bytes(),
+                Self::Table(table) => size_of::<FieldTable>() + table.bytes(),
             }
     }
 
@@ -232,7 +249,9 @@ impl Object for Hash {
     fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
         match self {
             Self::Packed(bytes) => relocator.vec(bytes),
-            Self::Table(table) => return table.relocate(from as usize, relocator).map(|next| next as u64),
+            Self::Table(table) => {
+                return Arc::get_mut(table)?.relocate(from as usize, relocator).map(|next| next as u64);
+            }
         }
         None
     }
@@ -262,6 +281,22 @@ mod tests {
     }
 
     #[test]
+    fn a_scan_misses_no_field_when_the_table_is_replaced() {
+        let names: Vec<String> = (0..1000).map(|number| number.to_string()).collect();
+        let [old, new] = [1, 2].map(|seed| {
+            let mut hash = Hash::default();
+            for name in &names {
+                hash.set(Field { name: name.as_bytes(), value: b"", expiry: None }, seed);
+            }
+            hash
+        });
+        let mut seen = std::collections::BTreeSet::new();
+        let cursor = old.as_ref().scan(0, 500, |field| _ = seen.insert(field.name));
+        assert_eq!(new.as_ref().scan(cursor, 1000, |field| _ = seen.insert(field.name)), 0);
+        assert_eq!(seen.len(), names.len());
+    }
+
+    #[test]
     fn a_hash_matches_a_model_and_its_copies_do_not_change() {
         for seed in 0..40 {
             let mut random = Seed::new(seed).stream("changes");
@@ -278,6 +313,11 @@ mod tests {
                     }
                     let value = vec![random.below(256) as u8; [0, 3, 3, 130][random.below(4) as usize]];
                     let expiry = (random.below(3) == 0).then(|| round + random.below(5));
+                    if random.below(4) == 0 {
+                        let stored = model.get_mut(&name).map(|(_, stored)| *stored = expiry);
+                        assert_eq!(hash.set_expiry(&name, expiry, seed), stored.is_some());
+                        continue;
+                    }
                     let is_new = hash.set(Field { name: &name, value: &value, expiry }, seed);
                     assert_eq!(is_new, model.insert(name, (value, expiry)).is_none());
                 }
@@ -291,7 +331,7 @@ mod tests {
                 assert_eq!(hash.as_ref().random(&mut random).is_some(), !model.is_empty());
             }
             model.keys().for_each(|name| assert!(hash.remove(name)));
-            assert!(hash.bytes() <= size_of::<Hash>() + HEADER, "seed {seed}");
+            assert!(hash.bytes() <= size_of::<Hash>() + size_of::<FieldTable>(), "seed {seed}");
         }
     }
 }

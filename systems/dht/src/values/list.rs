@@ -108,9 +108,14 @@ impl Chunk {
 
     /// Moves the elements to the other end of a buffer that has at least `length` free bytes.
     fn make_room(&mut self, end: End, length: usize) {
-        let used = self.end - self.start;
-        let needed = used + length;
+        let needed = self.end - self.start + length;
         let capacity = if needed > CHUNK_BYTES_MAX { needed } else { needed.next_power_of_two().max(64) };
+        self.resize(end, capacity);
+    }
+
+    /// Moves the elements to a new buffer whose free bytes are at `end`.
+    fn resize(&mut self, end: End, capacity: usize) {
+        let used = self.end - self.start;
         let start = if end == End::Front { capacity - used } else { 0 };
         let mut buffer = vec![0; capacity].into_boxed_slice();
         buffer[start..start + used].copy_from_slice(self.elements().0);
@@ -181,7 +186,8 @@ impl<'a> ListRef<'a> {
 /// A list that can be changed. No chunk is empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct List {
-    chunks: VecDeque<Arc<Chunk>>,
+    /// A copy for another core costs the same for any length.
+    chunks: Arc<VecDeque<Arc<Chunk>>>,
     len: usize,
     bytes: usize,
     block: BlockSize,
@@ -208,16 +214,30 @@ impl List {
     #[inline]
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
         if !self.chunks.get(self.chunk_at(end)).is_some_and(|chunk| chunk.has_room(element)) {
-            self.chunks.insert(if end == End::Front { 0 } else { self.chunks.len() }, Arc::default());
-            self.bytes += CHUNK_OVERHEAD;
+            self.add_chunk(end);
         }
         let number = self.chunk_at(end);
-        let chunk = Arc::make_mut(&mut self.chunks[number]);
+        let chunk = Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[number]);
         self.bytes -= chunk.cost();
         chunk.push(end, element);
         self.bytes += chunk.cost();
         self.len += 1;
         self.block.update(self.bytes, self.chunks.len());
+    }
+
+    /// Adds an empty chunk at one end. The chunk that was there gives up its free bytes if they are many.
+    fn add_chunk(&mut self, end: End) {
+        let number = self.chunk_at(end);
+        let chunks = Arc::make_mut(&mut self.chunks);
+        if let Some(full) = chunks.get_mut(number).and_then(Arc::get_mut) {
+            let (used, capacity) = (full.end - full.start, full.buffer.len());
+            if used < capacity - capacity / 8 {
+                full.resize(end, used);
+                self.bytes -= capacity - used;
+            }
+        }
+        chunks.insert(if end == End::Front { 0 } else { chunks.len() }, Arc::default());
+        self.bytes += CHUNK_OVERHEAD;
     }
 
     /// Removes up to `count` elements from one end.
@@ -227,13 +247,14 @@ impl List {
         self.len -= left;
         while left > 0 {
             let number = self.chunk_at(end);
-            let chunk = &mut self.chunks[number];
+            let chunks = Arc::make_mut(&mut self.chunks);
+            let chunk = &mut chunks[number];
             if chunk.len > left {
                 return Arc::make_mut(chunk).remove(end, left);
             }
             left -= chunk.len;
             self.bytes -= chunk.cost();
-            self.chunks.remove(number);
+            chunks.remove(number);
         }
     }
 
@@ -250,10 +271,11 @@ impl List {
     /// Removes the first `count_max` elements that equal `element`, as seen from one end. Returns their number.
     pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
         let mut left = count_max;
-        let mut has_empty_chunk = false;
-        let chunks = self.chunks.len();
-        for step in 0..chunks {
-            let chunk = &mut self.chunks[if end == End::Front { step } else { chunks - 1 - step }];
+        let mut emptied = Vec::new();
+        let chunks = Arc::make_mut(&mut self.chunks);
+        for step in 0..chunks.len() {
+            let number = if end == End::Front { step } else { chunks.len() - 1 - step };
+            let chunk = &mut chunks[number];
             let matches = chunk.elements().filter(|other| *other == element).count();
             let removed = matches.min(left);
             if removed > 0 {
@@ -266,7 +288,7 @@ impl List {
                     }
                 }
                 self.bytes = self.bytes - chunk.cost() + if kept.len > 0 { kept.cost() } else { 0 };
-                has_empty_chunk |= kept.len == 0;
+                emptied.extend((kept.len == 0).then_some(number));
                 *chunk = Arc::new(kept);
                 left -= removed;
             }
@@ -274,8 +296,11 @@ impl List {
                 break;
             }
         }
-        if has_empty_chunk {
-            self.chunks.retain(|chunk| chunk.len > 0);
+        // Removing one chunk near an end is cheap, but `retain` reads them all.
+        match emptied[..] {
+            [] => {}
+            [number] => _ = chunks.remove(number),
+            _ => chunks.retain(|chunk| chunk.len > 0),
         }
         self.len -= count_max - left;
         count_max - left
@@ -299,8 +324,9 @@ impl List {
         }
         self.len = self.len + 1 - removed;
         self.bytes = self.bytes - old.cost() + new.iter().map(Chunk::cost).sum::<usize>();
+        let chunks = Arc::make_mut(&mut self.chunks);
         for (step, chunk) in new.into_iter().map(Arc::new).enumerate() {
-            if step == 0 { self.chunks[number] = chunk } else { self.chunks.insert(number + step, chunk) }
+            if step == 0 { chunks[number] = chunk } else { chunks.insert(number + step, chunk) }
         }
     }
 
@@ -320,8 +346,9 @@ impl List {
     }
 
     pub(super) fn free_some(&mut self) -> bool {
-        self.chunks.truncate(self.chunks.len().saturating_sub(512));
-        !self.chunks.is_empty()
+        let Some(chunks) = Arc::get_mut(&mut self.chunks) else { return false };
+        chunks.truncate(chunks.len().saturating_sub(512));
+        !chunks.is_empty()
     }
 }
 
@@ -333,7 +360,7 @@ impl Collection for List {
         Self {
             len: chunk.len,
             bytes: chunk.cost(),
-            chunks: [Arc::new(chunk)].into(),
+            chunks: Arc::new([Arc::new(chunk)].into()),
             block: BlockSize::default(),
         }
     }
@@ -362,7 +389,7 @@ impl Object for List {
     }
 
     fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
-        for (number, chunk) in self.chunks.iter_mut().enumerate().skip(from as usize) {
+        for (number, chunk) in Arc::get_mut(&mut self.chunks)?.iter_mut().enumerate().skip(from as usize) {
             if let Some(chunk) = Arc::get_mut(chunk) {
                 relocator.boxed(&mut chunk.buffer);
             }

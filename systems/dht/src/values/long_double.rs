@@ -207,8 +207,9 @@ fn decimal(text: &[u8]) -> Option<LongDouble> {
         return None;
     }
     let mut scale = BigNatural::from(1);
-    for _ in 0..power.abs() {
-        scale.push_digit(0, 10);
+    scale.push_digit(0, 10_u32.pow((power.abs() % 9) as u32));
+    for _ in 0..power.abs() / 9 {
+        scale.push_digit(0, 1_000_000_000);
     }
     if power >= 0 {
         let (bits, exponent) = digits.times(&scale).leading_bits();

@@ -1,8 +1,8 @@
 //! Snapshots, shutdowns and restarts in fixed scenarios. `crashes` and `replay` test them with random requests.
 
-use crate::{NODE, ask, check, config};
+use crate::{NODE, ask, check, config, racing_setup};
 use dht::{Config, Dht, Durability, Limits};
-use sim::{Client, Setup, Simulation};
+use sim::{Client, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
 /// A simulation without faults, in which no snapshot starts automatically.
@@ -129,4 +129,21 @@ fn on_a_full_disk_a_snapshot_fails_and_the_log_continues() {
     simulation.restart(NODE);
     let client = simulation.client();
     check(&mut simulation, client, &[("DBSIZE", ":201")]);
+}
+
+#[test]
+fn a_snapshot_lacks_the_writes_that_follow_its_command() {
+    for_seeds(16, |seed| {
+        let config = Config { has_data: true, ..config(Limits::default()) };
+        let mut simulation: Simulation<Dht> = Simulation::new(seed, racing_setup(seed, config));
+        let client = simulation.client();
+        let save = if seed < 8 { "SAVE" } else { "BGSAVE" };
+        let pipeline = format!("MSET a 1 b 2 c 3 d 4\r\n{save}\r\nDEL a\r\nDEL b\r\nDEL c\r\nDEL d\r\nPING");
+        ask(&mut simulation, client, &pipeline, "+PONG\r\n");
+        simulation.run_for(Duration::from_secs(5));
+        simulation.kill(NODE);
+        simulation.restart(NODE);
+        let client = simulation.client();
+        check(&mut simulation, client, &[("DBSIZE", ":4")]);
+    });
 }

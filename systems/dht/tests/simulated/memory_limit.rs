@@ -109,3 +109,47 @@ fn multi_key_writes_are_atomic_without_eviction() {
 fn multi_key_writes_are_atomic_with_eviction() {
     check(EvictionPolicy::AllKeysLru);
 }
+
+fn used_memory(simulation: &mut Simulation<Dht>, client: Client) -> usize {
+    let info = crate::ask(simulation, client, "INFO memory\r\nPING", "+PONG\r\n");
+    info.lines()
+        .find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok())
+        .expect("INFO has it")
+}
+
+#[test]
+fn the_index_of_field_expiries_is_counted() {
+    let mut simulation: Simulation<Dht> = Simulation::new(0, Setup::new(config(Limits::default())).cores(2));
+    let client = simulation.client();
+    let mut for_each_key = |command: &str, rest: &str| {
+        for key in 0..200 {
+            ask(
+                &mut simulation,
+                client,
+                format!("{command} key{key} {rest}\r\n"),
+                if command == "HSET" { 1 } else { 2 },
+            );
+        }
+        used_memory(&mut simulation, client)
+    };
+    let without = for_each_key("HSET", "field value");
+    let with = for_each_key("HEXPIRE", "1000 FIELDS 1 field");
+    assert!(with > without + 200 * 100, "{without} and {with}");
+    assert!(for_each_key("HPERSIST", "FIELDS 1 field") < with - 200 * 100);
+}
+
+#[test]
+fn a_list_that_has_shrunk_is_packed_again_and_keeps_its_expiry() {
+    let mut simulation: Simulation<Dht> = Simulation::new(0, Setup::new(config(Limits::default())));
+    let client = simulation.client();
+    let dialog = [
+        (&*format!("RPUSH list{}", " element".repeat(1000)), ":1000"),
+        ("EXPIREAT list 33333333333", ":1"),
+        ("OBJECT ENCODING list", "$9\r\nquicklist"),
+        ("LTRIM list 0 0", "+OK"),
+        ("OBJECT ENCODING list", "$8\r\nlistpack"),
+        ("EXPIRETIME list", ":33333333333"),
+        ("LPOP list", "$7\r\nelement"),
+    ];
+    crate::check(&mut simulation, client, &dialog);
+}

@@ -1,7 +1,7 @@
 //! Commands on keys of several cores are atomic: no client sees a part of an MSET, of a RENAME, or of an MSETNX and
 //! the DEL after it, however requests are pipelined, split and delayed.
 
-use crate::{config, racing_setup};
+use crate::{ask, config, racing_setup};
 use dht::{Dht, Limits};
 use sim::{Client, Faults, Setup, Simulation, for_seeds};
 use std::time::Duration;
@@ -117,5 +117,24 @@ fn a_transaction_of_a_closed_client_leaves_no_lock() {
         simulation.send(client, "MSET a 5 b 5 c 5 d 5 e 5\r\nMGET a b c d e\r\nDEL a b c d e\r\nDBSIZE\r\n");
         simulation.run_until(|simulation| simulation.received(client).ends_with(b":5\r\n:0\r\n"));
         simulation.shut_down();
+    });
+}
+
+#[test]
+fn concurrent_changes_of_the_configuration_end_alike_on_all_cores() {
+    for_seeds(16, |seed| {
+        let mut simulation: Simulation<Dht> =
+            Simulation::new(seed, racing_setup(seed, config(Limits::default())));
+        let clients = simulation.clients(8);
+        for (number, client) in clients.iter().enumerate() {
+            simulation.send(*client, format!("CONFIG SET maxmemory {}mb\r\n", 100 + number));
+        }
+        simulation.run_for(Duration::from_secs(5));
+        let mut replies: Vec<String> = clients
+            .iter()
+            .map(|client| ask(&mut simulation, *client, "CONFIG GET maxmemory\r\nPING", "+PONG\r\n"))
+            .collect();
+        replies.dedup();
+        assert_eq!(replies.len(), 1, "{replies:?}");
     });
 }

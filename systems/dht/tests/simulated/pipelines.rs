@@ -1,12 +1,10 @@
 //! Pipelines keep their causal order: a client that sees a later write of a pipeline also sees the earlier ones.
 //!
 //! One client writes ascending numbers to keys of several cores without waiting for replies. Other clients read one
-//! request at a time. Once any of them has seen write `n`, every later read must reflect all writes up to `n`.
-//!
-//! The guarantee does not cover the keys within one read: a pipeline can pass an `MGET` that is between two cores.
+//! request at a time. A read that sees write `n`, and every read after it, must reflect all writes up to `n`.
 
 use crate::resp::{Connection, Reply, Request};
-use crate::{config, racing_setup};
+use crate::{config, fails, racing_setup};
 use dht::{Config, Dht, Durability, Limits};
 use machine::Rng;
 use sim::{Simulation, for_seeds};
@@ -65,7 +63,7 @@ impl Read {
     /// Checks the reply against the keys of each write, and returns the latest write that has been seen.
     fn check(&self, reply: &Reply, writes: &[Vec<usize>]) -> usize {
         let values = if self.keys.len() == 1 { std::slice::from_ref(reply) } else { reply.items() };
-        let seen = self.seen;
+        let seen = values.iter().map(|value| value.number() as usize).fold(self.seen, usize::max);
         for (key, value) in self.keys.iter().zip(values) {
             let least = writes[..=seen].iter().rposition(|keys| keys.contains(key)).unwrap_or(0);
             assert!(
@@ -75,7 +73,7 @@ impl Read {
                 writes[seen],
             );
         }
-        values.iter().map(|value| value.number() as usize).fold(seen, usize::max)
+        seen
     }
 }
 
@@ -130,6 +128,25 @@ fn draw_pipeline(rng: &mut Rng, writes: &mut Vec<Vec<usize>>) -> Vec<Request> {
 }
 
 #[test]
-fn a_later_read_sees_the_earlier_writes_of_a_pipeline() {
+fn a_read_sees_the_earlier_writes_of_a_pipeline() {
     for_seeds(80, run);
+}
+
+/// One client counts up in all keys at once. Another reads the keys in a pipeline, and checks that the numbers never go back.
+fn run_pipelined_reads(seed: u64, limits: Limits) {
+    let mut simulation: Simulation<Dht> = Simulation::new(seed, racing_setup(seed, config(limits)));
+    let [writer, mut reader] = [(); 2].map(|()| Connection::open(&mut simulation));
+    let write = |number| Request::command(&format!("MSET a {number} b {number} c {number} d {number}"));
+    writer.send(&mut simulation, &(1..200).map(write).collect::<Vec<_>>());
+    let reads = ["a", "b", "c", "d"].map(|key| Request::command(&format!("GET {key}")));
+    for _ in 0..50 {
+        let numbers: Vec<i64> = reader.ask(&mut simulation, &reads).iter().map(Reply::number).collect();
+        assert!(numbers.is_sorted(), "{numbers:?}");
+    }
+}
+
+#[test]
+fn only_a_strict_pipeline_executes_its_reads_in_order() {
+    for_seeds(16, |seed| run_pipelined_reads(seed, Limits { pending_max: 1, ..Limits::default() }));
+    assert!(fails(16, |seed| run_pipelined_reads(seed, Limits::default())));
 }

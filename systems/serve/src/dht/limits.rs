@@ -20,7 +20,7 @@ pub struct LimitOptions {
     #[arg(long, env = "RINGWISE_MAX_CLIENTS", default_value_t = Limits::default().clients_max, value_name = "COUNT",
           value_parser = clap::value_parser!(u32).range(1..))]
     pub max_clients: u32,
-    /// Memory limit for all keys and values, divided equally among the cores; 0 for no limit
+    /// Memory limit for all keys and values of this node; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_MEMORY", default_value = "0", value_name = "BYTES", value_parser = bytes)]
     pub max_memory: u64,
     /// Eviction policy at the memory limit: noeviction (writes are refused), allkeys-lru, allkeys-lfu, allkeys-random,
@@ -49,6 +49,10 @@ pub struct LimitOptions {
     /// Disconnect clients that are idle for this long; 0 for never
     #[arg(long, env = "RINGWISE_TIMEOUT", default_value = "0", value_parser = crate::values::span)]
     pub timeout: Duration,
+    /// Execute the commands of a pipeline one after another, as a single Redis does, instead of in parallel on their
+    /// cores. Pipelines are then much slower
+    #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
+    pub strict_pipelines: bool,
     /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most
     /// once a minute, unless they occurred because the machine was running something else
     #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = crate::values::span)]
@@ -57,7 +61,7 @@ pub struct LimitOptions {
     /// batch with --data, otherwise memory]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
     pub durability: Option<Durability>,
-    /// Size of a write-ahead log segment. Each core creates two at its first start
+    /// Size of a write-ahead log segment. Two are created at the first start
     #[arg(long, env = "RINGWISE_LOG_SEGMENT", default_value = "32mb", value_name = "BYTES", value_parser = segment)]
     pub log_segment: u64,
     /// Start a snapshot when the log has grown, since the last snapshot, by both this size and the size of that
@@ -114,6 +118,7 @@ impl LimitOptions {
             snapshot_after: self.snapshot_after,
             // A part of a second would be rounded to no bound at all.
             idle_max_s: u32::try_from(self.timeout.as_millis().div_ceil(1000)).unwrap_or(u32::MAX),
+            pending_max: if self.strict_pipelines { 1 } else { Limits::default().pending_max },
             ..Limits::default()
         }
     }

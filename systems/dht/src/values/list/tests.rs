@@ -63,3 +63,12 @@ fn a_list_matches_a_model_and_its_copies_do_not_change() {
         }
     }
 }
+
+#[test]
+fn long_elements_cost_little_more_than_their_bytes() {
+    for length in [1_400, 2_100, 5_000] {
+        let mut list = List::default();
+        (0..100).for_each(|_| list.push(End::Back, &vec![0; length]));
+        assert!(list.bytes < 100 * length * 11 / 10, "{} bytes for elements of {length}", list.bytes);
+    }
+}

@@ -1,0 +1,102 @@
+//! The commands of an EXEC, once all their keys are on this core.
+
+use super::{Engine, call};
+use crate::commands::request::{self, Request};
+use crate::commands::row::{DENYOOM, Flags, WRITE};
+use crate::config::Limits;
+use crate::execution::transaction::WatchedKeys;
+use crate::keyspace::Keyspace;
+use crate::protocol::buffer::Buffer;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::{Reply, ReplyFormat};
+
+/// Once the reply to an EXEC has this many bytes, further reads and long replies become an error. Its writes are still executed.
+pub(super) const EXEC_REPLY_MAX: usize = 1 << 30;
+/// The bytes of a status or a number.
+const SHORT_REPLY_MAX: usize = 64;
+
+/// The commands that a client has queued.
+#[derive(Debug, Default)]
+pub(crate) struct Queued {
+    /// `count` encoded [requests](crate::commands::request).
+    pub(crate) requests: Buffer,
+    pub(crate) count: usize,
+    /// The flags of all commands together.
+    pub(crate) flags: Flags,
+}
+
+impl Engine {
+    /// Executes data commands whose keys are here and not locked, for a client that watches no key. They need no transaction, because
+    /// nothing else runs on this core meanwhile.
+    ///
+    /// Returns whether the reply must be [held](Self::hold) until the log is durable.
+    pub(crate) fn execute_queued(
+        &mut self,
+        queued: &Queued,
+        format: ReplyFormat,
+        is_pipelined: bool,
+        into: &mut Buffer,
+    ) -> bool {
+        let bytes = (queued.flags & DENYOOM != 0).then_some(|| queued.requests.len());
+        let admission = if queued.flags & WRITE != 0 { self.admit_write(bytes) } else { Ok(()) };
+        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        let opening = Reply::write(into, format, |reply| {
+            open(queued.count, &WatchedKeys::new(), admission, &mut keyspace, reply).map(drop)
+        });
+        if let Err(error) = opening {
+            self.stats.error(&error);
+            return self.end_execution();
+        }
+        let length_max = into.len() + EXEC_REPLY_MAX;
+        request::for_each(&queued.requests, |request| {
+            if is_pipelined && request.command.has(WRITE) {
+                self.pipelined_writes.record_keys(request);
+            }
+            let result = execute_one(request, &self.limits, &mut keyspace, format, length_max, into);
+            result.err().inspect(|error| self.stats.failed(request.command, error));
+        });
+        self.end_execution()
+    }
+}
+
+/// Ends the client's watches and begins the reply to its EXEC. Returns whether the commands are to be executed.
+pub(super) fn open(
+    count: usize,
+    watched: &WatchedKeys,
+    admission: Result,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<bool> {
+    let mut is_unchanged = true;
+    for (database, name) in watched {
+        is_unchanged &= !keyspace.unwatch(keyspace.key(name).in_database(*database));
+    }
+    admission.map_err(|error| error.aborts_exec())?;
+    if is_unchanged {
+        reply.array(count)
+    } else {
+        reply.resp().null_array()
+    }
+    Ok(is_unchanged)
+}
+
+/// Executes one data command, and appends its reply to a buffer that should not grow beyond `length_max` bytes.
+#[inline]
+pub(super) fn execute_one(
+    request: &Request<'_>,
+    limits: &Limits,
+    keyspace: &mut Keyspace<'_>,
+    format: ReplyFormat,
+    length_max: usize,
+    into: &mut Buffer,
+) -> Result {
+    let has_room = into.len() < length_max;
+    Reply::write(into, format, |reply| {
+        if !has_room && !request.command.has(WRITE) {
+            return Err(Error::REPLY_TOO_LONG);
+        }
+        let first_key = request.command.has_one_key.then(|| keyspace.locate(request.slot, request.words[1]));
+        call(request, limits, first_key.flatten(), keyspace, reply)?;
+        reply.check_length(if has_room { usize::MAX } else { SHORT_REPLY_MAX })
+    })
+}

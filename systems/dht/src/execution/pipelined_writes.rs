@@ -1,0 +1,111 @@
+//! The writes that may have overtaken an earlier request of their pipeline.
+//!
+//! The commands of a pipeline run in parallel. In `SET x 1; SET y 1`, the first write can find `x` locked by an `MGET x y` that is on
+//! its way to the core of `y`, where the second write has already been executed. The `MGET` would see the later write without the
+//! earlier one.
+//!
+//! That is possible only if the pipeline's core sent the earlier write after the transaction began. Delivery between cores is causal,
+//! so anything that was sent before is ahead of the transaction at every stop. This file records, for each slot, a time by which the
+//! predecessors of its last pipelined write had been sent. A transaction that began before that time starts again in
+//! [strict order](crate::execution::transaction::Order).
+
+use crate::commands::request::Request;
+use machine::Instant;
+use state::Slot;
+use std::collections::VecDeque;
+
+/// The generations whose times are kept. A transaction that is older than all of them conflicts with every slot.
+const GENERATIONS_MAX: usize = 1024;
+const NOT_SENT_YET: Instant = Instant::from_nanos(u64::MAX);
+
+/// The pipelined writes of one turn form a generation.
+#[derive(Debug)]
+pub(super) struct PipelinedWrites {
+    /// By slot, the generation of its last such write. The numbers wrap around, which can only cause a needless restart.
+    generations: Box<[u16; Slot::COUNT]>,
+    /// The generation of this turn.
+    current: u16,
+    has_written: bool,
+    /// For the earlier generations, newest first, the start of the following turn. A core sends its requests when its turn ends.
+    sent_by: VecDeque<Instant>,
+}
+
+impl Default for PipelinedWrites {
+    fn default() -> Self {
+        Self {
+            generations: Box::new([0; Slot::COUNT]),
+            current: 1,
+            has_written: false,
+            sent_by: VecDeque::new(),
+        }
+    }
+}
+
+impl PipelinedWrites {
+    #[inline]
+    pub(super) fn record(&mut self, slot: Slot) {
+        self.generations[slot.index()] = self.current;
+        self.has_written = true;
+    }
+
+    #[inline]
+    pub(super) fn record_keys(&mut self, request: &Request<'_>) {
+        if request.command.has_one_key {
+            self.record(request.slot);
+        } else {
+            request.command.keys_of(request.words).for_each(|key| self.record(Slot::of(key)));
+        }
+    }
+
+    /// Must be called at the end of every turn, with the time at which the turn began.
+    #[inline]
+    pub(super) fn end_turn(&mut self, began_at: Instant) {
+        if let Some(newest) = self.sent_by.front_mut() {
+            *newest = began_at.min(*newest);
+        }
+        if core::mem::take(&mut self.has_written) {
+            self.sent_by.truncate(GENERATIONS_MAX - 1);
+            self.sent_by.push_front(NOT_SENT_YET);
+            self.current = self.current.wrapping_add(1);
+        }
+    }
+
+    /// Whether one of the slots has a write whose predecessors may have been sent at `since` or later.
+    pub(super) fn has_any_since(&self, since: Instant, mut slots: impl Iterator<Item = Slot>) -> bool {
+        let recent = self.sent_by.partition_point(|sent_by| *sent_by >= since);
+        let is_recent =
+            |slot: Slot| usize::from(self.current.wrapping_sub(self.generations[slot.index()])) <= recent;
+        (recent > 0 || self.has_written) && (recent == GENERATIONS_MAX || slots.any(is_recent))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn has_since(writes: &PipelinedWrites, nanos: u64, slot: u16) -> bool {
+        writes.has_any_since(Instant::from_nanos(nanos), Slot::new(slot).into_iter())
+    }
+
+    #[test]
+    fn a_write_conflicts_until_the_turn_after_it_began() {
+        let mut writes = PipelinedWrites::default();
+        writes.record(Slot::new(7).unwrap());
+        assert!(has_since(&writes, 99, 7) && !has_since(&writes, 0, 8));
+        writes.end_turn(Instant::from_nanos(10));
+        assert!(has_since(&writes, 99, 7));
+        writes.end_turn(Instant::from_nanos(20));
+        writes.end_turn(Instant::from_nanos(30));
+        assert!(has_since(&writes, 20, 7) && !has_since(&writes, 21, 7));
+    }
+
+    #[test]
+    fn a_write_still_conflicts_after_its_generation_is_forgotten() {
+        let mut writes = PipelinedWrites::default();
+        for turn in 0..70_000 {
+            writes.record(Slot::new(if turn == 5 { 7 } else { 8 }).unwrap());
+            writes.end_turn(Instant::from_nanos(turn));
+        }
+        assert!(has_since(&writes, 3, 7) && !has_since(&writes, 69_990, 7));
+    }
+}

@@ -1,0 +1,35 @@
+//! Prefetches the fields of large hashes for a batch of requests.
+//!
+//! A look-up in a large hash waits for memory three times, as one in the table does. The waits of a batch overlap when each step is
+//! made for all requests before the next.
+
+use crate::values::ValueRef;
+use crate::values::hash::{FieldSearch, HashRef};
+use machine::WallTime;
+use smallvec::SmallVec;
+use state::Table;
+use state::table::{EntryLocation, PREFETCH_MAX};
+
+/// Each request is the location of a key, the key, and a field.
+#[inline(never)]
+pub(crate) fn prefetch_fields<'r>(
+    table: &Table,
+    requests: impl Iterator<Item = (EntryLocation, [&'r [u8]; 2])>,
+) {
+    let mut searches: SmallVec<[FieldSearch<'_>; PREFETCH_MAX]> = SmallVec::new();
+    let mut previous = None;
+    for (location, [key, field]) in requests {
+        let value = match previous {
+            Some((previous, value)) if previous == key => value,
+            _ => table
+                .place_of(location, key)
+                .map(|place| ValueRef::of(&table.entry_at(place, WallTime::default()))),
+        };
+        previous = Some((key, value));
+        if let Some(ValueRef::Hash(HashRef::Table(fields))) = value {
+            searches.push(fields.prefetch_segment(field));
+        }
+    }
+    searches.iter().for_each(FieldSearch::prefetch_index);
+    searches.iter().for_each(FieldSearch::prefetch_field);
+}
