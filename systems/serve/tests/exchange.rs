@@ -382,6 +382,16 @@ fn keys_that_do_not_fit_in_memory_are_reported() {
 }
 
 #[test]
+fn a_list_that_is_evicted_between_its_parts_is_not_left_incomplete() {
+    let scratch = scratch();
+    let options = ["--durability", "memory", "--max-memory", "4mb", "--max-memory-policy", "allkeys-lru"];
+    let server = start(scratch.path(), &options);
+    let push = requests(&format!("RPUSH long {}", "x".repeat(10_000)));
+    check_contains(&import(&push.repeat(600), &server, 5), "\"long\": it was evicted");
+    assert_eq!(Talk::to(&server).ask("EXISTS long"), ":0");
+}
+
+#[test]
 fn databases_travel_with_their_keys() {
     let (scratch, other) = (scratch(), scratch());
     let server = start(scratch.path(), &[]);

@@ -79,7 +79,7 @@ impl Collection {
     }
 }
 
-/// A transaction that adds some elements of a collection. The first one of a key also deletes the old value.
+/// A transaction that adds some elements of a collection. The first one of a key begins with `DEL`, and the others with `EXISTS`.
 pub(super) struct Batch<'a> {
     key: &'a [u8],
     collection: &'a Collection,
@@ -97,9 +97,7 @@ impl Batch<'_> {
             begin(socket, words, more)
         };
         request(socket, &[b"MULTI"], 0)?;
-        if self.range.start == 0 {
-            request(socket, &[b"DEL", key], 0)?;
-        }
+        request(socket, &[if self.range.start == 0 { b"DEL" } else { b"EXISTS" }, key], 0)?;
         match self.collection {
             Collection::List(elements) => {
                 request(socket, &[b"RPUSH", key], self.range.len())?;

@@ -127,7 +127,12 @@ impl Target {
         self.receive_replies()?;
         for (index, batch) in batches.iter().enumerate() {
             let replies = self.server.send(|socket| batch.write(socket))?;
-            if let Some(error) = self.receive_error(replies)? {
+            let Outcome { mut error, was_missing } = self.receive_outcome(replies)?;
+            // A hash is also missing if all fields so far have expired, and then nothing is lost.
+            if index > 0 && was_missing && evicted_keys(&mut self.server)? > self.evicted_before {
+                error.get_or_insert_with(|| "it was evicted before all its parts were sent".to_owned());
+            }
+            if let Some(error) = error {
                 if index > 0 {
                     self.server.call(&[b"DEL", key], |_| ())?;
                 }
@@ -159,7 +164,7 @@ impl Target {
     fn receive_replies(&mut self) -> Result<(), ExitError> {
         self.pending_replies = 0;
         for (key, replies) in std::mem::take(&mut self.pending) {
-            match self.receive_error(replies)? {
+            match self.receive_outcome(replies)?.error {
                 None => self.report.imported += 1,
                 Some(error) => self.report.refuse(&key, &error),
             }
@@ -167,18 +172,29 @@ impl Target {
         Ok(())
     }
 
-    /// Receives this many replies, and returns the first error among them or within a reply to `EXEC`.
-    fn receive_error(&mut self, replies: usize) -> Result<Option<String>, ExitError> {
-        let mut first = None;
+    fn receive_outcome(&mut self, replies: usize) -> Result<Outcome, ExitError> {
+        let mut outcome = Outcome::default();
         for _ in 0..replies {
-            let error = self.server.receive(|reply| match reply {
-                Reply::Array(results) => results.iter().find_map(error_text),
-                _ => error_text(reply),
+            let (error, was_missing) = self.server.receive(|reply| match reply {
+                Reply::Array(results) => (
+                    results.iter().find_map(error_text),
+                    matches!(results.iter().next(), Some(Reply::Integer(0))),
+                ),
+                _ => (error_text(reply), false),
             })?;
-            first = first.or(error);
+            outcome = Outcome { error: outcome.error.or(error), was_missing };
         }
-        Ok(first)
+        Ok(outcome)
     }
+}
+
+/// The result of a `SET` or a [`Batch`].
+#[derive(Default)]
+struct Outcome {
+    /// The first error among the replies, or within the reply to `EXEC`.
+    error: Option<String>,
+    /// The key did not exist before the batch.
+    was_missing: bool,
 }
 
 /// Returns the value in a reply to `CONFIG GET`, if it is a number.
