@@ -4,8 +4,8 @@
     _dht_measure.py target/release/dht PEER [PEER ...]
 
 Each PEER is the path of a redis-server or valkey-server. The servers take turns for each cell, which has the median of the rounds
-divided by that of the better peer. On one core, the server and the client have a CPU each. On all cores, nothing is pinned
-but dht's own threads, so the client shares the CPUs with the server. The machine must be otherwise idle.
+divided by that of the better peer, and then both in thousands. On one core, the server and the client have a CPU each. On all
+cores, nothing is pinned but dht's own threads, so the client shares the CPUs with the server. The machine must be otherwise idle.
 """
 
 import argparse
@@ -106,7 +106,7 @@ def main() -> None:
             for name in COMMANDS:
                 ours = medians[arguments.dht, depth, name]
                 best = max(medians[peer, depth, name] for peer in arguments.peers)
-                cells.append(f"{ours / best:.2f} ({ours / 1000:,.0f}k)")
+                cells.append(f"{ours / best:.2f} ({ours / 1000:,.0f} / {best / 1000:,.0f})")
             print(f"| {setup} | {depth} | " + " | ".join(cells) + " |", flush=True)
 
 

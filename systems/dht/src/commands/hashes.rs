@@ -202,7 +202,7 @@ fn hrandfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_
     }
     reply.array(if with_values && !is_nested { 2 * length } else { length });
     let distinct = if count > 0 { distinct_fields(hash, length, &mut random) } else { Vec::new() };
-    // A draw from a packed hash decodes half of it, so many draws take their fields from a list.
+    // A draw from a packed hash decodes half of it, so repeated draws take their fields from a list.
     let all: Vec<Field<'_>> = if length > hash.len() { hash.iter().collect() } else { Vec::new() };
     let draw = || match all.len() {
         0 => hash.random(&mut random),
