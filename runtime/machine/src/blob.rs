@@ -1,45 +1,48 @@
-//! Counted bytes that cross a core by moving. A value that the kernel wrote into a buffer of its own goes from
-//! there to the table, to another core, to a socket, without being copied again: each holder counts, the last
-//! one frees. Small values are copied instead: below some KiB the copy costs less than the count and its cache
-//! line.
+//! Reference-counted bytes that move between cores without being copied.
+//!
+//! A large value that the kernel wrote into a dedicated buffer can go to a table, another core or a socket without
+//! another copy. Small values should be copied instead: below a few KiB, a copy is cheaper than the reference count and
+//! its cache line.
 
 use core::fmt;
 use core::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// From this many bytes on a value is worth a blob; below it is cheaper to copy.
+/// The size in bytes from which sharing a blob is cheaper than copying the value.
 pub const BLOB_MIN: usize = 16 * 1024;
 
-/// A range of shared, immutable bytes. Cloning counts; it never copies.
+/// A range of shared, immutable bytes. Cloning increments a reference count and never copies the bytes.
 #[derive(Clone)]
 pub struct Blob {
-    whole: Arc<Vec<u8>>,
+    buffer: Arc<Vec<u8>>,
     start: usize,
     end: usize,
 }
 
 impl Blob {
-    /// The part `range` of these bytes, sharing them.
+    /// Returns a blob for `range` that shares this blob's buffer.
     ///
     /// # Panics
-    /// When the range does not lie within.
+    /// Panics if the range is out of bounds.
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Self {
         assert!(range.start <= range.end && range.end <= self.len(), "a slice must lie within its blob");
-        Self { whole: self.whole.clone(), start: self.start + range.start, end: self.start + range.end }
+        Self { buffer: self.buffer.clone(), start: self.start + range.start, end: self.start + range.end }
     }
 
-    /// Whether somebody else holds these bytes, such as a connection that still sends them: dropping this one frees nothing then.
+    /// Returns whether another blob shares the buffer, for example in a connection that is still sending it. If so,
+    /// dropping this blob frees no memory.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        Arc::strong_count(&self.whole) > 1
+        Arc::strong_count(&self.buffer) > 1
     }
 
-    /// The same bytes in a vector: moved when nobody else holds them and the range is whole, else copied.
+    /// Converts the blob into a vector. The bytes are copied if the buffer is shared or the blob covers only part of
+    /// it.
     #[must_use]
     pub fn into_vec(self) -> Vec<u8> {
-        if self.start == 0 && self.end == self.whole.len() {
-            Arc::try_unwrap(self.whole).unwrap_or_else(|shared| shared.to_vec())
+        if self.start == 0 && self.end == self.buffer.len() {
+            Arc::try_unwrap(self.buffer).unwrap_or_else(|shared| shared.to_vec())
         } else {
             self[..].to_vec()
         }
@@ -49,14 +52,14 @@ impl Blob {
 impl From<Vec<u8>> for Blob {
     fn from(bytes: Vec<u8>) -> Self {
         let end = bytes.len();
-        Self { whole: Arc::new(bytes), start: 0, end }
+        Self { buffer: Arc::new(bytes), start: 0, end }
     }
 }
 
 impl Deref for Blob {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
-        &self.whole[self.start..self.end]
+        &self.buffer[self.start..self.end]
     }
 }
 
@@ -94,14 +97,14 @@ mod tests {
     }
 
     #[test]
-    fn the_last_holder_gets_the_buffer_back_uncopied() {
+    fn into_vec_does_not_copy_an_unshared_buffer() {
         let blob = Blob::from(vec![7; 100]);
-        let place = blob.as_ptr();
+        let address = blob.as_ptr();
         let other = blob.clone();
         assert!(blob.is_shared());
         drop(other);
         assert!(!blob.is_shared());
         let bytes = blob.into_vec();
-        assert_eq!(bytes.as_ptr(), place);
+        assert_eq!(bytes.as_ptr(), address);
     }
 }

@@ -1,15 +1,15 @@
-//! The blob store: large values that a node keeps on disk, a file each, and reads when it needs them. The log cannot do that, for it is
-//! read only at the start.
+//! The blob store, which keeps large values on disk, one file each, and reads them on demand. The log cannot serve this
+//! purpose, because it is read only at startup.
 
 use crate::blob::Blob;
 use core::fmt;
 
-/// The name of a stored blob, such as the SHA-256 of its bytes. All cores of a node have the same names.
+/// The name of a stored blob, such as the SHA-256 of its bytes. All cores of a node share one namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobKey(pub [u8; 32]);
 
 impl BlobKey {
-    /// Reads 64 hexadecimal digits.
+    /// Parses a key from 64 hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut key = [0; 32];
@@ -29,38 +29,38 @@ impl fmt::Display for BlobKey {
     }
 }
 
-/// What a service requests of the blob store.
+/// A request to the blob store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobRequest {
-    /// Stores bytes, in place of those that the key had: whole or not at all, also when the power fails.
+    /// Stores a blob, replacing any blob with the same key. The write is atomic, even if the power fails.
     Store(BlobKey, Blob),
-    /// Reads them into memory.
+    /// Reads a blob into memory.
     Load(BlobKey),
-    /// Removes them. No event follows, and after a power cut they may be there again.
+    /// Removes a blob. No event follows, and the blob may reappear after a power cut.
     Remove(BlobKey),
-    /// Asks for all keys.
+    /// Lists all keys.
     List,
 }
 
-/// What came of a [`BlobRequest`].
+/// The result of a [`BlobRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobEvent {
     /// A blob is durable, or could not be stored.
     Stored(BlobKey, Result<(), BlobError>),
     /// The bytes of a blob.
     Loaded(BlobKey, Result<Blob, BlobError>),
-    /// All keys, in their order.
+    /// All keys, in sorted order.
     Listed(Result<Vec<BlobKey>, BlobError>),
 }
 
-/// Why a request of the blob store failed.
+/// The reason why a blob store request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobError {
     /// No blob has this key.
     Missing,
-    /// Its file does not hold what was written.
+    /// The blob's file is corrupt.
     Damaged,
-    /// What the system said, such as that the disk is full. It may work later.
+    /// An operating system error, such as a full disk. A retry may succeed.
     Io(Box<str>),
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_read_as_it_is_written() {
+    fn key_round_trips_through_text() {
         let key = BlobKey([0xa7; 32]);
         assert_eq!(BlobKey::parse(&key.to_string()), Some(key));
         for wrong in ["", "a7", &"g".repeat(64), &"+1".repeat(32), &"ä".repeat(32)] {

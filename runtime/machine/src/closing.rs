@@ -1,54 +1,57 @@
-//! The end of a connection that its shard has closed: how long what was written is still sent.
+//! Decides how long a connection keeps sending buffered output after the service has closed it.
 //!
-//! Who reads slowly gets everything, and who takes nothing is given up: progress counts, not time. The one hard thing is
-//! that nobody is told of it when the other side takes something, so each world looks now and then, while somebody
-//! waits, and this decides what follows.
+//! The timeout is based on progress: a slow reader receives all output, and a peer that stops reading is reset. No
+//! event is raised when the peer acknowledges bytes, so the reactor and the simulator poll each closing connection and
+//! pass its progress to [`Closing::next_step`].
 
 use crate::time::Instant;
 use core::time::Duration;
 
-/// How far the bytes of a connection have got, both ways.
+/// The transfer progress of a connection, in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The other side has all that was written, and the FIN where there was one.
+    /// Whether the peer has received all output, including the FIN if one was sent.
     pub is_delivered: bool,
-    /// Bytes that the other side has taken since the connection began, read or not.
+    /// The total number of bytes that the peer has received. Its application may not have read them yet.
     pub taken: u64,
-    /// Bytes that came from there and were not used.
+    /// The number of bytes received from the peer that have not been consumed.
     pub unread: usize,
 }
 
 impl Progress {
-    /// Of a connection that is gone, and in a world that does not know.
+    /// The value for a connection that has ended, and for a context that does not track progress.
     pub const NONE: Self = Self { is_delivered: true, taken: 0, unread: 0 };
 }
 
-/// Between two looks at a connection that is closing. So long it also lingers, at least, when the other side has everything:
-/// what they still send then would be answered by a reset, which destroys what they have not read.
+/// The interval at which a closing connection is polled.
+///
+/// This is also the minimum time that the connection lingers after all output is delivered. Without lingering, late
+/// input from the peer would trigger a reset, which discards the data that the peer has not read yet.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Bytes taken in and dropped after a close, for somebody who says all before they listen. Over it they are reset.
+/// The maximum number of bytes that are received and discarded after a close. This allows a peer to finish sending its
+/// request before it reads the response. A peer that sends more is reset.
 pub const DROPPED_MAX: u64 = 64 << 20;
 
-/// Bytes a second with which the slowest reads who gets everything.
+/// The lowest read rate, in bytes per second, at which a peer is guaranteed to receive all output.
 const READ_RATE_MIN: u64 = 16 * 1024;
-/// What the other side's kernel may hold for whoever reads there.
+/// The assumed maximum size of the peer's kernel receive buffer, in bytes.
 const UNREAD_MAX: u64 = 4 << 20;
 
-/// Somebody who reads what is written to them, as far as that can be seen from here.
+/// Estimates how long the peer needs to read the bytes that it has received.
 ///
-/// The one hard thing is their kernel: it takes megabytes at once, and then nothing before most of that is read. So whoever
-/// has taken much may seem to do nothing for minutes.
+/// The peer's kernel can accept megabytes at once, and then accepts nothing until the application has read most of
+/// them. A slow but active reader can therefore appear idle for minutes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reader {
     taken: u64,
-    /// Until then they may be reading what they had taken at the last look.
+    /// The time until which the peer may still be reading the bytes that it had received at the last poll.
     pub reads_until: Instant,
 }
 
 impl Reader {
-    /// They have taken so many bytes in all. Until when they may be reading: not before now if they have taken something
-    /// since the last look.
+    /// Records that the peer has received `taken` bytes in total, and returns the time until which it may still be
+    /// reading. The result is at least `now` if `taken` has changed since the last call.
     pub fn look(&mut self, now: Instant, taken: u64) -> Instant {
         if taken != self.taken {
             let until = self.reads_until.max(now) + time_to_read(taken.saturating_sub(self.taken));
@@ -62,60 +65,61 @@ fn time_to_read(bytes: u64) -> Duration {
     Duration::from_millis(bytes.min(UNREAD_MAX) * 1000 / READ_RATE_MIN)
 }
 
-/// A closed connection on which something may still wait to be sent.
+/// The state of a closed connection that may still have output to send.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Closing {
     reader: Reader,
     dropped: u64,
     dropped_before: u64,
-    moved_at: Instant,
+    active_at: Instant,
 }
 
-/// How a closed connection is over.
+/// The way in which a closing connection ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The other side has everything.
+    /// The peer has received all output.
     Delivered,
-    /// They take nothing more, or say too much: they are reset.
+    /// The peer has stopped reading or has sent too much. The connection must be reset.
     GivenUp,
 }
 
-/// What follows from a look.
+/// The result of polling a closing connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// It goes on; another look is due then.
+    /// The connection stays open and must be polled again at this time.
     LookAt(Instant),
-    /// It is over.
+    /// The connection has ended.
     End(Ending),
 }
 
 impl Closing {
-    /// Closed at that instant.
+    /// Creates the state for a connection that was closed at `now`.
     #[must_use]
     pub fn new(now: Instant) -> Self {
-        Self { moved_at: now, ..Self::default() }
+        Self { active_at: now, ..Self::default() }
     }
 
-    /// When it is to be looked at for the first time.
+    /// Returns the time of the first poll.
     #[must_use]
     pub fn first_look(&self, patience: Duration) -> Instant {
-        self.moved_at + patience.min(LOOK_EVERY)
+        self.active_at + patience.min(LOOK_EVERY)
     }
 
-    /// So many bytes came that nobody wants any more.
+    /// Records that `count` bytes of input were discarded.
     pub fn drop_bytes(&mut self, count: usize) {
         self.dropped += count as u64;
     }
 
-    /// Looks at it: `patience` is how long the other side may take nothing and say nothing.
+    /// Decides whether the connection stays open. `patience` is the longest time for which the peer may neither read
+    /// nor send.
     pub fn next_step(&mut self, now: Instant, progress: Progress, patience: Duration) -> Next {
-        let speaks = self.dropped != self.dropped_before;
-        let moves = speaks || self.reader.taken != progress.taken;
-        if speaks {
-            (self.moved_at, self.dropped_before) = (now, self.dropped);
+        let sends = self.dropped != self.dropped_before;
+        let has_progressed = sends || self.reader.taken != progress.taken;
+        if sends {
+            (self.active_at, self.dropped_before) = (now, self.dropped);
         }
-        let until = self.reader.look(now, progress.taken).max(self.moved_at) + patience;
-        if progress.is_delivered && !moves {
+        let until = self.reader.look(now, progress.taken).max(self.active_at) + patience;
+        if progress.is_delivered && !has_progressed {
             Next::End(Ending::Delivered)
         } else if until <= now || self.dropped > DROPPED_MAX {
             Next::End(Ending::GivenUp)
@@ -135,8 +139,8 @@ mod tests {
         Instant::from_nanos(seconds * 1_000_000_000)
     }
 
-    /// Looks whenever it is due, until it ends; gives when that was, and how.
-    fn end_of(mut seen: impl FnMut(&mut Closing, u64) -> Progress) -> (u64, Ending) {
+    /// Polls a connection until it ends. Returns the end time in seconds and the outcome.
+    fn run_to_end(mut seen: impl FnMut(&mut Closing, u64) -> Progress) -> (u64, Ending) {
         let mut closing = Closing::new(at(0));
         let mut due = closing.first_look(PATIENCE);
         loop {
@@ -144,7 +148,7 @@ mod tests {
             let progress = seen(&mut closing, second);
             match closing.next_step(due, progress, PATIENCE) {
                 Next::LookAt(next) => {
-                    assert!(next > due, "time passes between two looks");
+                    assert!(next > due, "the next poll must be in the future");
                     due = next;
                 }
                 Next::End(how) => return (second, how),
@@ -153,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_something_is_waited_for_and_who_takes_nothing_is_not() {
+    fn waits_for_a_slow_reader_and_resets_a_stalled_one() {
         let waits = |taken| Progress { is_delivered: false, taken, unread: 0 };
         let reads = |until: u64| {
             move |_: &mut Closing, second: u64| match second {
@@ -161,26 +165,26 @@ mod tests {
                 _ => waits(second),
             }
         };
-        assert_eq!(end_of(reads(1000)), (1002, Ending::Delivered));
-        assert_eq!(end_of(|_, second| waits(second.min(500))), (510, Ending::GivenUp));
-        assert_eq!(end_of(|_, _| waits(0)), (10, Ending::GivenUp));
-        // Their kernel holds two megabytes, which take them 128 s.
+        assert_eq!(run_to_end(reads(1000)), (1002, Ending::Delivered));
+        assert_eq!(run_to_end(|_, second| waits(second.min(500))), (510, Ending::GivenUp));
+        assert_eq!(run_to_end(|_, _| waits(0)), (10, Ending::GivenUp));
+        // The peer's kernel buffers 2 MiB, which takes 128 s to read at the minimum rate.
         let holds = |second: u64| waits(if second < 130 { 2 << 20 } else { 3 << 20 });
-        assert_eq!(end_of(|_, second| holds(second)), (204, Ending::GivenUp));
-        assert_eq!(end_of(|_, _| waits(u64::MAX)), (268, Ending::GivenUp));
+        assert_eq!(run_to_end(|_, second| holds(second)), (204, Ending::GivenUp));
+        assert_eq!(run_to_end(|_, _| waits(u64::MAX)), (268, Ending::GivenUp));
     }
 
     #[test]
-    fn who_has_everything_is_heard_out_in_bounds() {
+    fn discards_a_bounded_amount_of_input_after_delivery() {
         let all = Progress { is_delivered: true, taken: 1, unread: 0 };
-        assert_eq!(end_of(|_, _| all), (4, Ending::Delivered));
-        let speaks = |bytes: usize, until: u64| {
+        assert_eq!(run_to_end(|_, _| all), (4, Ending::Delivered));
+        let sends = |bytes: usize, until: u64| {
             move |closing: &mut Closing, second: u64| {
                 closing.drop_bytes(if second < until { bytes } else { 0 });
                 all
             }
         };
-        assert_eq!(end_of(speaks(1000, 100)), (100, Ending::Delivered));
-        assert_eq!(end_of(speaks(16 << 20, 100)), (10, Ending::GivenUp));
+        assert_eq!(run_to_end(sends(1000, 100)), (100, Ending::Delivered));
+        assert_eq!(run_to_end(sends(16 << 20, 100)), (10, Ending::GivenUp));
     }
 }

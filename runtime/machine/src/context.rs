@@ -1,4 +1,4 @@
-//! What a service can request.
+//! The operations that a service can request from the runtime.
 
 use crate::blob::Blob;
 use crate::blob_store::BlobRequest;
@@ -14,47 +14,49 @@ use core::borrow::Borrow;
 use core::time::Duration;
 use std::net::SocketAddr;
 
-/// The handle by which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends messages.
+/// The handle through which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends
+/// messages.
 ///
-/// Nothing here fails or waits: what comes of a request is told by a later event. What is requested of a connection that is
-/// gone, was closed, or belongs to another core is dropped.
+/// No method fails or blocks. The result of a request arrives as a later event. Requests for a connection that has
+/// ended, has been closed or belongs to another core are ignored.
 pub trait Context {
-    /// What the cores of the service send to each other.
+    /// The type of the messages that the service's cores send to each other.
     type Message;
 
-    /// The time of the event at hand, by both clocks.
+    /// Returns the monotonic time and the wall-clock time of the current event.
     fn clocks(&self) -> Now;
 
-    /// The time of the event at hand, by a clock that never goes back.
+    /// Returns the monotonic time of the current event.
     fn now(&self) -> Instant {
         self.clocks().at
     }
 
-    /// The date of the event at hand.
+    /// Returns the wall-clock time of the current event.
     fn wall_time(&self) -> WallTime {
         self.clocks().wall
     }
 
-    /// Which core this is, of which node, and how many there are.
+    /// Returns this core's id, its node's id and the node's number of cores.
     fn shard(&self) -> ShardInfo;
 
-    /// Which core this is, counted from 0.
+    /// Returns this core's id. Ids start at 0.
     fn core(&self) -> CoreId {
         self.shard().core
     }
 
-    /// Where all random numbers of this core come from, so that a simulation repeats from its seed.
+    /// Returns this core's seed. Derive all random numbers from it, so that simulations are reproducible.
     fn seed(&self) -> Seed;
 
-    /// Sends these bytes, copied once. When more waits than `output_max` the connection ends, [`BufferLimit`].
+    /// Copies `bytes` to the connection's output buffer. If more than `output_max` bytes are buffered, the connection
+    /// ends with [`BufferLimit`].
     ///
     /// [`BufferLimit`]: crate::DisconnectReason::BufferLimit
     fn write(&mut self, conn: ConnId, bytes: &[u8]);
 
-    /// Sends these bytes, not copied.
+    /// Sends a blob without copying it.
     fn write_blob(&mut self, conn: ConnId, blob: Blob);
 
-    /// Sends a piece of a reply that a [`ReplyQueue`](crate::ReplyQueue) let go.
+    /// Sends a piece of a reply that a [`ReplyQueue`](crate::ReplyQueue) has released.
     fn write_piece(&mut self, conn: ConnId, piece: Piece<'_>) {
         match piece {
             Piece::Bytes(bytes) => self.write(conn, bytes),
@@ -62,56 +64,57 @@ pub trait Context {
         }
     }
 
-    /// How many bytes can be written before too many wait: a service with much to write stops at 0, until `on_writable`. 0
-    /// for a connection that is gone.
+    /// Returns how many more bytes can be written before back-pressure applies, or 0 if the connection has ended. A
+    /// service with a lot of output should stop at 0 and continue in `on_writable`.
     fn writable_bytes(&self, conn: ConnId) -> usize;
 
-    /// How far the connection's bytes have got: for a deadline that is due, to tell who is slow from who does nothing. It may
-    /// take a system call, so it is not for the path of a request.
+    /// Returns the connection's transfer progress. Use it when a timeout expires, to distinguish a slow peer from a
+    /// stalled one. It may make a system call, so do not call it for every request.
     fn progress(&self, conn: ConnId) -> Progress {
         let _ = conn;
         Progress::NONE
     }
 
-    /// Who runs the other side: for what only whoever runs this program may ask. It may take several system calls, so it is
-    /// for a connection's first request.
+    /// Returns which user runs the peer process. Use it to restrict operations to the user who runs this program. It
+    /// may make several system calls, so call it only for a connection's first request.
     fn user(&self, conn: ConnId) -> User {
         let _ = conn;
         User::Own
     }
 
-    /// The address of this side of an accepted connection: where the listener takes several, the one that the client has
-    /// dialled. None where it is not known. It takes a system call.
+    /// Returns the local address of an accepted connection, or `None` if it is unknown. For a listener on a wildcard
+    /// address, this is the address that the client connected to. It makes a system call.
     fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
         let _ = conn;
         None
     }
 
-    /// Bytes that this core has sent on all its connections since the start; 0 where they are not counted.
+    /// Returns the total number of bytes that this core has sent on all connections, or 0 if the context does not count
+    /// them.
     fn sent_bytes(&self) -> u64 {
         0
     }
 
-    /// Brings nothing more of this connection for now; at most [`READ_SLACK`](crate::READ_SLACK) bytes still come.
-    /// `on_read_closed` comes after the last byte, so perhaps only after `resume`; `on_close` comes all the same, and what had
-    /// not been brought is lost then.
+    /// Stops reading from the connection. At most [`READ_SLACK`](crate::READ_SLACK) more bytes are delivered.
+    ///
+    /// `on_read_closed` follows the last byte, so it may be delayed until `resume`. `on_close` is called even while the
+    /// connection is paused, and undelivered input is then lost.
     fn pause(&mut self, conn: ConnId);
 
-    /// Brings again what arrives, beginning with what was not consumed.
+    /// Resumes reading from the connection, starting with the input that was not consumed.
     fn resume(&mut self, conn: ConnId);
 
-    /// Sends what waits, then says that nothing more will come (FIN). What the other side sends is still brought.
+    /// Shuts down the write side (FIN) after all buffered output is sent. The connection can still receive.
     fn close_write(&mut self, conn: ConnId);
 
-    /// Closes the connection once all that was written has been sent, however slowly the other side reads. Who reads nothing
-    /// for long is cut off. `on_close` does not follow: forget the connection now.
+    /// Closes the connection after all buffered output is sent. A slow reader receives everything, but a peer that
+    /// stops reading for a long time is reset. `on_close` is not called, so release the connection's state now.
     fn close(&mut self, conn: ConnId);
 
-    /// Ends the connection at once: what waits is dropped, and the other side sees a reset. `on_close` does
-    /// not follow.
+    /// Resets the connection immediately and discards its buffered output. `on_close` is not called.
     fn abort(&mut self, conn: ConnId);
 
-    /// The connections of this core that the service has not closed.
+    /// Returns the connections of this core that the service has not closed.
     fn connections(&self) -> Vec<ConnId>;
 
     /// [Closes](Self::close) every connection of this core.
@@ -121,32 +124,33 @@ pub trait Context {
         }
     }
 
-    /// Makes a connection; `on_open` or `on_close` follows. It can be written to at once.
+    /// Opens an outgoing connection, which accepts writes immediately. `on_open` or `on_close` reports the result.
     ///
     /// Every address of a name is tried. The next attempt starts when one fails or after at most 250 ms, and the first
     /// connection that is established is used.
     fn dial(&mut self, dial: Dial) -> ConnId;
 
-    /// Looks a host's name up; `on_resolved` follows with the ticket, which the service picks, and with every address or the
-    /// reason why there is none. Nothing is remembered: each call asks anew.
+    /// Resolves a host name. `on_resolved` receives the ticket, which the service chooses, and either all addresses or
+    /// an error. Results are not cached.
     fn resolve(&mut self, ticket: Ticket, host: &str) {
         let _ = (ticket, host);
     }
 
-    /// Listens; `on_listen` follows. Cores of a node that listen at the same address share it: each connection goes to the
-    /// core that has fewest.
+    /// Starts listening at an address. `on_listen` reports the result. Cores of a node that listen at the same address
+    /// share it, and each new connection goes to the core with the fewest connections.
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
 
-    /// Sends a message to whoever sent one, or to any other core.
+    /// Sends a message to a core of this node or of another node.
     ///
-    /// Within a node, also to itself, messages arrive in order and are never lost. To another node they arrive in order while the
-    /// link is up, are lost with it, and are dropped without one.
+    /// Within a node, messages arrive in order and are never lost. This includes messages that a core sends to itself.
+    /// Messages to another node arrive in order while the link is up. They may be lost when the link fails, and are
+    /// dropped while it is down.
     fn send(&mut self, to: Peer, message: impl Borrow<Self::Message>) {
         self.send_parts(to, message.borrow(), None);
     }
 
-    /// The same with bytes beside the message, which are not copied within a node. `on_message_with_blob` receives it, or
-    /// `on_message` where there is no blob.
+    /// [Sends](Self::send) a message with an attached blob, which is not copied within a node. The receiver gets
+    /// `on_message_with_blob`, or `on_message` if `blob` is `None`.
     fn send_with_blob(
         &mut self,
         to: Peer,
@@ -161,7 +165,7 @@ pub trait Context {
         self.send_parts(Peer::Core(core), message.borrow(), None);
     }
 
-    /// [Sends](Self::send) a message to every core of this node, this one too.
+    /// [Sends](Self::send) a message to every core of this node, including this core.
     fn send_to_all_cores(&mut self, message: impl Borrow<Self::Message>) {
         for core in self.shard().all_cores() {
             self.send_parts(Peer::Core(core), message.borrow(), None);
@@ -176,12 +180,12 @@ pub trait Context {
     /// Moves a value to a core of this node, in order with the messages to that core. `on_parcel` receives it.
     ///
     /// # Panics
-    /// In a context that is neither the reactor's nor the simulator's and does not implement this method.
+    /// Panics if the context does not implement this method. The reactor and the simulator implement it.
     fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
         panic!("this context cannot send a {parcel:?} to {core:?}");
     }
 
-    /// What every way of sending comes to.
+    /// The primitive that all methods for sending messages call.
     #[doc(hidden)]
     fn send_parts(&mut self, to: Peer, message: &Self::Message, blob: Option<Blob>);
 
@@ -204,72 +208,81 @@ pub trait Context {
         None
     }
 
-    /// How many bytes can be sent to that core before too many wait. A service that sends without being asked looks here
-    /// first, and leaves the rest to a timer.
+    /// Returns how many more bytes can be sent to `core` before back-pressure applies. A service that generates
+    /// messages on its own initiative should check this first, and send the rest from a timer.
     fn core_queue_free(&self, core: CoreId) -> usize;
 
-    /// `on_timer` after this time, never before. It takes the place of an earlier one of the same id.
+    /// Schedules `on_timer` after at least the given delay. Replaces any pending timer with the same id.
     fn set_timer(&mut self, timer: TimerId, after: Duration) {
         self.set_timer_at(timer, self.now() + after);
     }
 
-    /// `on_timer` at this moment or soon after, never before. It takes the place of an earlier one of the same id; `None` only
-    /// cancels that.
+    /// Schedules `on_timer` at the given time or soon afterwards. Replaces any pending timer with the same id. `None`
+    /// cancels the timer.
     fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
 
-    /// Forgets a timer.
+    /// Cancels a timer.
     fn cancel_timer(&mut self, timer: TimerId) {
         self.set_timer_at(timer, None);
     }
 
-    /// Appends a record to this core's log; `on_storage` tells when everything before the position is durable.
+    /// Appends a record to this core's log and returns the position after it. `on_storage` reports when the log is
+    /// durable up to that position.
     fn append_record(&mut self, record: &[u8]) -> LogPosition;
 
-    /// Adds a part to the snapshot that is being written, beginning one where there is none.
+    /// Adds a part to the current snapshot, starting a new snapshot if none is in progress.
     fn write_snapshot(&mut self, part: &[u8]);
 
-    /// How many bytes of a snapshot can be written before too many wait for the disk. Who writes much looks here first, and
-    /// leaves the rest to a timer.
+    /// Returns how many more snapshot bytes can be buffered for the disk. A service with a large snapshot should check
+    /// this first, and write the rest from a timer.
     fn snapshot_bytes_free(&self) -> usize;
 
-    /// The parts written stand for everything appended before `upto`. When they are durable `on_storage` tells, and that part
-    /// of the log is removed.
+    /// Commits the current snapshot, which replaces all records before `upto`. Once the snapshot is durable,
+    /// `on_storage` is called and those records are removed from the log.
     fn commit_snapshot(&mut self, upto: LogPosition);
 
-    /// Gives up the snapshot that is being written; the last one committed stands.
+    /// Discards the snapshot in progress. The last committed snapshot remains valid.
     fn abort_snapshot(&mut self);
 
-    /// Stores, loads, removes or lists large values in the data directory; `on_blob_store` follows. The requests of one core are
-    /// carried out one at a time, in their order. Those that wait hold their bytes: store the next blob when the last is durable.
+    /// Stores, loads, removes or lists large values in the data directory. `on_blob_store` reports the result.
+    ///
+    /// The requests of a core run one at a time, in order. Queued requests keep their bytes in memory, so store the
+    /// next blob only when the previous one is durable.
     fn blob_store(&mut self, request: BlobRequest) {
         let _ = request;
     }
 
-    /// Starts a process in a group of its own; `on_child` follows.
+    /// Starts a child process in its own process group. `on_child` reports the result.
     fn spawn(&mut self, command: Command) -> ChildId;
 
-    /// Signals a child's whole group. Nothing happens for a child that has ended.
+    /// Sends a signal to a child's process group. Does nothing if the child has exited.
     fn signal(&mut self, child: ChildId, signal: Signal);
 
-    /// Takes over a child of the process before this one, with the id that it had there. `on_child` tells that it was
-    /// started, or that it is no more, and later its end. Its pipes stay with the other process.
+    /// Adopts a child of the previous process after a hot upgrade, using the id that the child had there. `on_child`
+    /// reports whether the child is still running, and later its exit. The child's pipes stay with the previous
+    /// process.
     fn adopt(&mut self, child: ChildId);
 
-    /// What the process that takes over needs of this core: once for each [`on_upgrade`](crate::Service::on_upgrade).
+    /// Exports this core's state to the new process in a hot upgrade. Call it once for each
+    /// [`on_upgrade`](crate::Service::on_upgrade).
     fn export_state(&mut self, state: &[u8]);
 
-    /// Has the configuration read again, as SIGHUP does: `on_reload` or `on_reload_failed` follows on every core.
+    /// Reloads the configuration, as SIGHUP does. Every core then receives `on_reload` or `on_reload_failed`.
     fn reload_config(&mut self);
 
-    /// Asks every core of this node, this one too, for its metrics; `on_metrics` follows with the ticket, which the service
-    /// picks. A core that does not answer within a second has none. Every core copies its metrics for it, so it is for who
-    /// looks, not for the path of a request.
+    /// Collects the metrics of all cores of this node, including this core. `on_metrics` receives them with the ticket,
+    /// which the service chooses.
+    ///
+    /// A core that does not respond within a second contributes no metrics. Every core copies its metrics, so use this
+    /// for monitoring and not for ordinary requests.
     fn collect_metrics(&mut self, ticket: Ticket);
 
-    /// This core is done, because it was asked to shut down or because its work is finished. When every core has said so, and
-    /// everything that was written is sent, the program ends; until then events go on, so other cores can still ask this one.
+    /// Reports that this core has finished, either after `on_shutdown` or because its work is done.
+    ///
+    /// The program exits when every core has called this and all output is sent. Until then, this core still receives
+    /// events, so it can serve requests from other cores.
     fn shutdown_complete(&mut self);
 
-    /// Ends the program with this reason: the service cannot go on.
+    /// Terminates the program with an error message. Use it when the service cannot continue.
     fn fail(&mut self, why: &str);
 }

@@ -1,5 +1,4 @@
-//! What happens, and what is asked for: the nouns that cross the seam. Plain values without behaviour; each says
-//! who makes it and what follows it.
+//! The plain data types of the events and requests that pass between a service and the runtime.
 
 use crate::id::{ChildId, ListenerId, LogPosition};
 use crate::time::Instant;
@@ -10,14 +9,14 @@ use std::net::SocketAddr;
 #[doc(hidden)]
 pub use crate::released::{Close, End, Kept, Link, Stored, Why};
 
-/// Where something listens or is reached.
+/// An address to listen at or connect to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Address {
     /// An IP address and a TCP port.
     Ip(SocketAddr),
     /// The path of a unix stream socket.
     Unix(Box<str>),
-    /// A host name and a TCP port, resolved when it is dialled. Never listened on.
+    /// A host name and a TCP port. The name is resolved for each dial, and cannot be used for listening.
     Name(Box<str>, u16),
 }
 
@@ -37,188 +36,192 @@ impl From<SocketAddr> for Address {
     }
 }
 
-/// Whom a peer has proved to be by its certificate.
+/// The identity in a peer's verified certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The subject's common name.
     pub subject: Box<str>,
 }
 
-/// How a connection came to be.
+/// The origin of a new connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Opened {
-    /// Somebody connected to a listener of ours.
+    /// A client connected to a listener.
     Accepted {
         /// The listener.
         listener: ListenerId,
-        /// Where they are.
+        /// The client's address.
         from: Address,
-        /// Whom they proved to be, where a client certificate was asked for.
+        /// The client's identity, if a client certificate was requested.
         identity: Option<Identity>,
     },
-    /// A [`Dial`] of ours succeeded.
+    /// A [`Dial`] succeeded.
     Dialled,
-    /// A stream of a child of ours.
+    /// A standard stream of a child process.
     Pipe(ChildId, PipeKind),
 }
 
-/// Who runs the other side of a connection.
+/// The user who runs the peer process of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum User {
-    /// The user who runs this program, or root, who may do all that he may.
+    /// The user who runs this program, or root.
     Own,
-    /// Another user of this machine, or somebody here who is gone.
+    /// Another local user, or a local peer that no longer exists.
     Other,
-    /// Somebody on another machine.
+    /// A peer on another machine.
     Remote,
 }
 
-/// Which standard stream of a child. Input can only be written, the others only be read.
+/// A standard stream of a child. The service can only write to `Input`, and only read from the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PipeKind {
-    /// Its standard input: what we write, it reads.
+    /// Standard input.
     Input,
-    /// Its standard output.
+    /// Standard output.
     Output,
-    /// Its standard error.
+    /// Standard error.
     Error,
 }
 
-/// Why a connection or a link is no more.
+/// The reason why a connection or a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum DisconnectReason {
-    /// Both sides had said all.
+    /// Both sides closed the connection normally.
     Closed,
-    /// They reset it.
+    /// The peer reset the connection.
     Reset,
-    /// Nobody listens there.
+    /// Nothing is listening at the address.
     Refused,
-    /// There is no way there, or no such host.
+    /// There is no route to the host, or the host does not exist.
     Unreachable,
-    /// Not connected by the time that was given, or the kernel gave up on them.
+    /// The dial's deadline passed, or the kernel timed the connection out.
     TimedOut,
-    /// More waited to be sent than `output_max` allows: they read too slowly.
+    /// The buffered output exceeded `output_max`, because the peer reads too slowly.
     BufferLimit,
-    /// TLS: their certificate or ours was not accepted, or this build speaks none.
+    /// A TLS certificate was rejected by either side, or this build does not support TLS.
     Untrusted,
-    /// This machine lacks something: descriptors, ports, memory.
+    /// This machine has run out of file descriptors, ports or memory.
     Exhausted,
-    /// Any other error of the kernel.
+    /// Any other operating system error.
     Broken,
 }
 
-/// With whom to speak TLS on a dialled connection.
+/// The TLS settings of an outgoing connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// The name their certificate must carry.
+    /// The name that the server's certificate must contain.
     pub server_name: Box<str>,
 }
 
-/// A connection to be made.
+/// The parameters of an outgoing connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dial {
-    /// Where to.
+    /// The address to connect to.
     pub to: Address,
-    /// From which local address; the kernel picks port and, if none, address.
+    /// The local address to bind to. The kernel chooses the port, and also the address if this is `None`.
     pub from: Option<SocketAddr>,
-    /// Whether to speak TLS.
+    /// The TLS settings, or `None` for plain TCP.
     pub tls: Option<Tls>,
-    /// Given up at this instant, with [`DisconnectReason::TimedOut`].
+    /// The deadline, after which the dial fails with [`DisconnectReason::TimedOut`].
     pub by: Instant,
 }
 
-/// What became of a listener.
+/// The result of starting a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listening {
-    /// It accepts, at this address (the port found, where 0 was asked for).
+    /// The listener accepts connections at this address. If port 0 was requested, the address has the assigned port.
     Bound(Address),
-    /// It cannot: taken, forbidden, no such address. The sentence says which.
+    /// The listener could not be bound, for example because the address is in use. Contains the error message.
     Failed(Box<str>),
 }
 
-/// What became of records and snapshots.
+/// The outcome of writing log records or a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StorageEvent {
-    /// Every record before this position outlives a power cut.
+    /// Every record before this position is durable.
     LogDurable(LogPosition),
-    /// The snapshot is whole and outlives a power cut; the log before this position is gone.
+    /// The snapshot is complete and durable. The log before this position has been removed.
     SnapshotCommitted(LogPosition),
-    /// There was no room for the snapshot that was being written: it is given up, the one before it stands. Nothing
-    /// happened to the log. What is written before the service calls `abort_snapshot` is thrown away: it would be half a
+    /// The snapshot in progress was discarded for lack of disk space. The previous snapshot and the log are intact.
+    /// Further parts are ignored until the service calls `abort_snapshot`, because they would form an incomplete
     /// snapshot.
     SnapshotAborted,
     /// The disk is full. Appended records wait in memory and are retried; the next `LogDurable` reports that there is room
     /// again. Refuse writes until then. If a service appends another 16 MiB instead, its core stops reading from all
     /// connections until there is room.
     DiskFull,
-    /// The disk failed. What was not `LogDurable` may be lost, and nothing will be written until a restart.
+    /// The disk failed. Records that were not reported as `LogDurable` may be lost, and nothing more is written until a
+    /// restart.
     DiskFailed,
 }
 
-/// A piece of what was stored before the last end.
+/// A piece of stored data that is replayed at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovered<'a> {
-    /// A part of the last whole snapshot, in the order in which parts were written; all parts come first.
+    /// A part of the last complete snapshot. Parts are replayed in the order of writing, before any record.
     SnapshotPart(&'a [u8]),
-    /// A record appended after that snapshot, in order.
+    /// A record that was appended after that snapshot. Records are replayed in order.
     Record(&'a [u8]),
 }
 
-/// What became of a link to another node.
+/// A state change of the link to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// It carries what is sent from now on. The version is the one both sides speak.
+    /// The link is established and carries messages from now on.
     Up {
-        /// The version of what nodes say to each other.
+        /// The protocol version that the two nodes negotiated.
         version: u32,
     },
-    /// It is no more. What was sent and not answered is lost: it may have arrived or not.
+    /// The link has failed. Unanswered messages may or may not have arrived.
     Down(DisconnectReason),
 }
 
-/// A process to be started in a group of its own.
+/// The description of a child process, which is started in its own process group.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Command {
     /// The program: a path, or a name looked up in PATH.
     pub program: Box<str>,
-    /// Its arguments, without its own name.
+    /// The arguments, excluding the program name.
     pub args: Vec<Box<str>>,
-    /// Its whole environment; nothing is inherited but PATH, HOME and LANG where these do not name them.
+    /// The environment. Only `PATH`, `HOME` and `LANG` are inherited, unless they are set here.
     pub env: Vec<(Box<str>, Box<str>)>,
-    /// Where it runs; ours when none.
+    /// The working directory, or `None` to inherit it.
     pub dir: Option<Box<str>>,
     /// The streams that become connections; the others are `/dev/null`, but see [`Limit::StandardError`].
     pub pipes: Vec<PipeKind>,
-    /// What it may use.
+    /// The resource limits and sandbox settings.
     pub limits: Vec<Limit>,
 }
 
-/// One bound on a child, or a right that it has only by it; those with a number are setrlimit(2)'s.
+/// A restriction or permission for a child process. Except for `ResidentMemory`, numeric limits use setrlimit(2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// Bytes of address space.
     Memory(u64),
-    /// Bytes that it and all it starts have in memory and in swap together; files that can be read again do not count. Who has
-    /// more is ended, and its end is an [`ChildEvent::Unstarted`] that says so.
+    /// Bytes of memory and swap that the child and its descendants may use together, excluding reclaimable file pages.
+    /// A child that exceeds the limit is killed, which is reported as [`ChildEvent::Unstarted`] with the reason.
     ResidentMemory(u64),
     /// CPU time, in whole seconds, rounded up.
     Cpu(Duration),
-    /// Open descriptors.
+    /// The number of open file descriptors.
     Files(u64),
-    /// Bytes of a file it writes.
+    /// The size in bytes of any file that the child writes.
     FileSize(u64),
-    /// Processes and threads of its user.
+    /// The number of processes and threads of the child's user.
     Processes(u64),
-    /// Somebody else's program: it begins in a new folder within `dir`, which is its `TMPDIR` and is removed when it has ended, and
-    /// sees neither what the process that starts it was told to hide nor, where that can be, files of other users. All that it has
-    /// started, also what has left its group, ends at most a second after it, and at once by [`Signal::Kill`].
+    /// Runs an untrusted program in a sandbox.
+    ///
+    /// The child starts in a new directory inside `dir`, which is also its `TMPDIR` and is removed when the child
+    /// exits. It cannot see the paths that the parent was configured to hide or, where the system supports this, the
+    /// files of other users. All its descendants, including those that left its process group, are killed at most a
+    /// second after it exits, or immediately by [`Signal::Kill`].
     Isolated,
     /// Its standard output and standard error go to this program's standard error, unless they are pipes. After a hot upgrade
     /// from an older release, the supervisor of that release may discard them until the next restart.
     StandardError,
 }
 
-/// What to send to a child's whole group.
+/// A signal for a child's process group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// SIGINT.
@@ -239,19 +242,21 @@ pub enum Signal {
     User2,
 }
 
-/// What became of a child.
+/// A state change of a child process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChildEvent {
-    /// It runs. An `on_open` for each of its pipes follows.
+    /// The child is running. `on_open` follows for each of its pipes.
     Started {
-        /// Its process id.
+        /// The process id.
         pid: u32,
     },
-    /// It could not be started; the sentence says why. Nothing follows. After `Started`: it had more than
-    /// [`Limit::ResidentMemory`] and was ended. (A variant of its own would break every service that names all.)
+    /// The child could not be started, for the given reason. No further event follows.
+    ///
+    /// After `Started`, this event means that the child exceeded [`Limit::ResidentMemory`] and was killed. A separate
+    /// variant would break services that match this enum exhaustively.
     Unstarted(Box<str>),
-    /// It exited with this status. Its pipes may still hold output: they end by themselves.
+    /// The child exited with this status. Its pipes may still hold output, and are closed separately.
     Exited(i32),
-    /// This signal ended it.
+    /// The child was terminated by this signal.
     Killed(i32),
 }

@@ -1,34 +1,35 @@
-//! Who and what: every id of the seam, each with a type of its own so that none is taken for another.
+//! Identifiers. Each kind has its own type, so that they cannot be confused.
 
 use core::fmt;
 
 #[doc(hidden)]
 pub use crate::released::{LogMark, Seat};
 
-/// A node: one process of a system that runs on several. At most 65,535.
+/// Identifies a node, which is one process of a distributed service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct NodeId(pub u16);
 
-/// A core of a node, counted from zero in the order of `--cores`; not the number the kernel gives it.
+/// Identifies a core within a node. Ids start at 0 and follow the order of `--cores`; they are not the kernel's CPU
+/// numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct CoreId(pub u16);
 
 impl CoreId {
-    /// As an index.
+    /// Returns the id as an index.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 }
 
-/// Which shard this is, and of how many.
+/// The position of a shard (one core's instance of a service) in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ShardInfo {
-    /// The node it is on.
+    /// The shard's node.
     pub node: NodeId,
-    /// Its core there.
+    /// The shard's core within the node.
     pub core: CoreId,
-    /// How many cores that node has: at least 1.
+    /// The node's number of cores, which is at least 1.
     pub cores: u16,
 }
 
@@ -44,32 +45,32 @@ impl ShardInfo {
     }
 }
 
-/// Who sent a message.
+/// The sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Peer {
-    /// A core of this node, by its lane.
+    /// A core of this node.
     Core(CoreId),
-    /// A core of another node, by its link.
+    /// A core of another node.
     Node(NodeId, CoreId),
 }
 
-/// A place in a slab and which tenant of that place: an id whose tenant has left never names the next one.
+/// A slab index with a generation. The key of a removed value does not match a later value in the same slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// The place.
+    /// The index of the slot.
     pub index: u32,
-    /// Which tenant of it; never 0.
+    /// The generation of the slot, which is never 0.
     pub generation: u32,
 }
 
 impl Key {
-    /// In one word, as the kernel's `user_data` wants it.
+    /// Packs the key into 64 bits, for example for io_uring's `user_data`.
     #[must_use]
     pub const fn to_bits(self) -> u64 {
         (self.generation as u64) << 32 | self.index as u64
     }
 
-    /// The key that [`Key::to_bits`] gave.
+    /// Unpacks a result of [`Key::to_bits`].
     #[must_use]
     pub const fn from_bits(bits: u64) -> Self {
         Self { index: bits as u32, generation: (bits >> 32) as u32 }
@@ -82,7 +83,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// A connection: accepted, dialled, or a child's pipe. The id is not used again after its end.
+/// Identifies an accepted connection, an outgoing connection or a child's pipe. Ids are not reused.
 ///
 /// Ids are unique among the cores of a process, so an id that was sent to another core never names a connection there. It has no
 /// meaning in another process.
@@ -90,7 +91,7 @@ impl fmt::Debug for Key {
 pub struct ConnId(pub Key);
 
 impl ConnId {
-    /// The place of this connection among those of its core: small, reused after its end.
+    /// Returns a small index that is unique among this core's open connections. It is reused after the connection ends.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0.index as usize
@@ -103,13 +104,13 @@ impl ConnId {
         CoreId((self.0.generation.saturating_sub(1) % cores as u32) as u16)
     }
 
-    /// As a number, for a message that another core will answer.
+    /// Returns the id as a number, for use in a message to another core.
     #[must_use]
     pub const fn to_bits(self) -> u64 {
         self.0.to_bits()
     }
 
-    /// The connection that [`to_bits`](Self::to_bits) gave. Made from any other number it names nobody.
+    /// Restores an id from a result of [`to_bits`](Self::to_bits). Other numbers do not give a meaningful id.
     #[must_use]
     pub const fn from_bits(bits: u64) -> Self {
         Self(Key::from_bits(bits))
@@ -122,19 +123,19 @@ impl fmt::Debug for ConnId {
     }
 }
 
-/// A listener of this core.
+/// Identifies a listener of this core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerId(pub u32);
 
-/// A timer of this shard. The shard picks the number; the world only gives it back.
+/// Identifies a timer of this core. The service chooses the number, and the runtime passes it back unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerId(pub u64);
 
-/// A process that this core owns. Unique in a node for as long as its keeper lives.
+/// Identifies a child process of this core. Ids are unique within a node for the lifetime of its process supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChildId(pub u64);
 
-/// A position in this core's log: everything before it. Positions only grow, also over restarts.
+/// A position in this core's log. Positions only increase, even across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogPosition(pub u64);
 
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_survives_the_kernel() {
+    fn key_round_trips_through_bits() {
         for key in [Key { index: 0, generation: 1 }, Key { index: u32::MAX, generation: u32::MAX }] {
             assert_eq!(Key::from_bits(key.to_bits()), key);
         }
@@ -151,8 +152,8 @@ mod tests {
 
     #[test]
     fn other_cores_leaves_out_only_this_one() {
-        let seat = ShardInfo { node: NodeId(0), core: CoreId(1), cores: 3 };
-        assert_eq!(seat.other_cores().collect::<Vec<_>>(), [CoreId(0), CoreId(2)]);
-        assert_eq!(seat.all_cores().count(), 3);
+        let shard = ShardInfo { node: NodeId(0), core: CoreId(1), cores: 3 };
+        assert_eq!(shard.other_cores().collect::<Vec<_>>(), [CoreId(0), CoreId(2)]);
+        assert_eq!(shard.all_cores().count(), 3);
     }
 }

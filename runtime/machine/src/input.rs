@@ -1,81 +1,81 @@
-//! What has arrived on a connection and was not used yet, lent to a service for one call.
+//! The unconsumed input of a connection, which a service borrows for one call.
 //!
-//! Small input is a slice of the buffer that the kernel filled; what a service does not use is kept and comes
-//! again, longer. A large value is asked for by [`need`](Input::need): the world then receives into one buffer
-//! of that size, and [`take`](Input::take) hands over that buffer itself.
+//! Small input is a slice of the buffer that the kernel filled. Bytes that the service does not consume are delivered
+//! again when more arrive. For a large value, call [`require`](Input::require): the runtime then receives into a single
+//! buffer of that size, and [`take`](Input::take) returns that buffer without copying it.
 
 use crate::blob::Blob;
 use crate::time::Instant;
 
-/// The longest line that [`Input::line`] gives in one piece.
+/// The maximum length in bytes of a line that [`Input::line`] returns in one piece.
 pub const LINE_MAX: usize = 64 * 1024;
 
-/// Bytes that have arrived, in order, from the first that was not used.
+/// The received bytes of a connection, starting at the first unconsumed byte.
 #[derive(Debug)]
 pub struct Input<'a> {
     source: Source<'a>,
-    used: usize,
-    need: usize,
-    /// When the kernel had the last of these bytes, where that can be known, else when they were read.
+    consumed: usize,
+    required: usize,
+    /// The time at which the kernel received the last of these bytes or, if that is unknown, the time of the read.
     pub received_at: Instant,
-    /// When this connection's output was last handed to the kernel; none before the first time.
+    /// The time at which this connection's output was last passed to the kernel, if ever.
     pub sent_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Source<'a> {
-    Lent(&'a [u8]),
-    Held(&'a Blob),
+    Borrowed(&'a [u8]),
+    Shared(&'a Blob),
 }
 
 impl<'a> Input<'a> {
-    /// Input in a buffer that is only lent: `take` copies.
+    /// Creates input from a borrowed buffer, from which `take` copies.
     #[inline]
     #[must_use]
     pub fn lent(bytes: &'a [u8], received_at: Instant, sent_at: Option<Instant>) -> Self {
-        Self { source: Source::Lent(bytes), used: 0, need: 0, received_at, sent_at }
+        Self { source: Source::Borrowed(bytes), consumed: 0, required: 0, received_at, sent_at }
     }
 
-    /// Input in a buffer of its own: `take` shares it.
+    /// Creates input from a blob, which `take` shares without copying.
     #[must_use]
     pub fn held(blob: &'a Blob, received_at: Instant, sent_at: Option<Instant>) -> Self {
-        Self { source: Source::Held(blob), used: 0, need: 0, received_at, sent_at }
+        Self { source: Source::Shared(blob), consumed: 0, required: 0, received_at, sent_at }
     }
 
     #[inline]
-    fn whole(&self) -> &'a [u8] {
+    fn buffer(&self) -> &'a [u8] {
         match self.source {
-            Source::Lent(bytes) => bytes,
-            Source::Held(blob) => blob,
+            Source::Borrowed(bytes) => bytes,
+            Source::Shared(blob) => blob,
         }
     }
 
-    /// All that is here and was not used. It stays valid for the whole call, also after `consume`.
+    /// Returns all unconsumed bytes. The slice stays valid for the whole call, even after `consume`.
     #[inline]
     #[must_use]
     pub fn bytes(&self) -> &'a [u8] {
-        &self.whole()[self.used..]
+        &self.buffer()[self.consumed..]
     }
 
-    /// The first `count` bytes are done with.
+    /// Marks the first `count` bytes as consumed.
     ///
     /// # Panics
-    /// When there are fewer.
+    /// Panics if fewer than `count` bytes are available.
     #[inline]
     pub fn consume(&mut self, count: usize) {
-        assert!(count <= self.bytes().len(), "what was used must have been there");
-        self.used += count;
-        self.need = 0;
+        assert!(count <= self.bytes().len(), "cannot consume more bytes than are available");
+        self.consumed += count;
+        self.required = 0;
     }
 
-    /// The next line, with its line end, and it is consumed; none until it is whole. One of more than [`LINE_MAX`] bytes comes in
-    /// pieces, of which only the last has a line end.
+    /// Consumes and returns the next line, including its line ending, or returns `None` if the line is incomplete. A
+    /// line longer than [`LINE_MAX`] bytes is returned in pieces, and only the last piece has a line ending.
     pub fn line(&mut self) -> Option<&'a [u8]> {
         let bytes = self.bytes();
         let within = &bytes[..bytes.len().min(LINE_MAX)];
         let end = match within.iter().position(|byte| *byte == b'\n') {
             Some(at) => at + 1,
-            // It would be searched again from its beginning with whatever comes.
+            // Without this limit, a long line would be rescanned from its start whenever more bytes arrive.
             None if within.len() == LINE_MAX => LINE_MAX,
             None => return None,
         };
@@ -83,10 +83,10 @@ impl<'a> Input<'a> {
         Some(&bytes[..end])
     }
 
-    /// The next message that begins with its length in four bytes, the highest first; it is consumed. None until it is whole.
+    /// Consumes a frame with a 4-byte big-endian length prefix and returns its payload, or `None` if it is incomplete.
     ///
     /// # Errors
-    /// The length that was announced, when it is over `longest`: whoever sends it does not speak this protocol.
+    /// Returns the announced length if it exceeds `longest`. The peer is then violating the protocol.
     pub fn frame(&mut self, longest: usize) -> Result<Option<&'a [u8]>, usize> {
         let bytes = self.bytes();
         let Some((head, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
@@ -102,33 +102,35 @@ impl<'a> Input<'a> {
         Ok(Some(frame))
     }
 
-    /// Come again when `count` bytes are there, counted from the first that was not used, and hold them in one
-    /// buffer. Without it any new byte is a reason to come again. Bound `count` before asking: the world gives
-    /// that much memory as the bytes arrive.
+    /// Defers the next `on_bytes` until `count` unconsumed bytes are available in one buffer. By default, any new byte
+    /// triggers `on_bytes`.
+    ///
+    /// Limit `count` before calling this: the runtime allocates up to that much memory as the bytes arrive.
     pub fn require(&mut self, count: usize) {
-        self.need = count;
+        self.required = count;
     }
 
-    /// The next `count` bytes as a blob, and they are used: the buffer itself where it is one of its own, else a
-    /// copy.
+    /// Consumes the next `count` bytes and returns them as a blob. The bytes are copied unless the input has a
+    /// dedicated buffer.
     ///
     /// # Panics
-    /// When fewer are there.
+    /// Panics if fewer than `count` bytes are available.
     pub fn take(&mut self, count: usize) -> Blob {
-        let (from, to) = (self.used, self.used + count);
-        assert!(to <= self.whole().len(), "what is taken must have arrived");
+        let (from, to) = (self.consumed, self.consumed + count);
+        assert!(to <= self.buffer().len(), "cannot take more bytes than are available");
         self.consume(count);
         match self.source {
-            Source::Lent(bytes) => Blob::from(bytes[from..to].to_vec()),
-            Source::Held(blob) => blob.slice(from..to),
+            Source::Borrowed(bytes) => Blob::from(bytes[from..to].to_vec()),
+            Source::Shared(blob) => blob.slice(from..to),
         }
     }
 
-    /// For the world: how many bytes were used, and how many the shard waits for (0: any).
+    /// Returns the number of consumed bytes and the number of required bytes (0 if none). The runtime calls this after
+    /// `on_bytes`.
     #[inline]
     #[must_use]
     pub fn outcome(&self) -> (usize, usize) {
-        (self.used, self.need)
+        (self.consumed, self.required)
     }
 }
 
@@ -137,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_used_does_not_come_again() {
+    fn consume_advances_the_input() {
         let mut input = Input::lent(b"abcdef", Instant::ZERO, None);
         let all = input.bytes();
         input.consume(2);
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_and_frames_come_whole() {
+    fn returns_only_complete_lines_and_frames() {
         let mut input = Input::lent(b"a\n\nrest", Instant::ZERO, None);
         assert_eq!([input.line(), input.line(), input.line()], [Some(&b"a\n"[..]), Some(b"\n"), None]);
         assert_eq!(input.bytes(), b"rest");

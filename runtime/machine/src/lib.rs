@@ -1,13 +1,13 @@
-//! What a service and the runtime have in common.
+//! The interface between a service and the runtime.
 //!
-//! A service is a state machine: a value for each core that *receives events* and *requests I/O*. [`Service`] is what it
-//! implements, [`Context`] the handle by which it requests. The crate `reactor` runs it on real cores, `sim` runs the same
-//! code in a seeded simulation; the crate `ringwise` has all that a user needs of the three.
+//! A service is a state machine, with one instance per core, that *receives events* and *requests I/O*. It implements
+//! [`Service`] and makes requests through a [`Context`]. The `reactor` crate runs it on real cores, and the `sim` crate
+//! runs the same code in a seeded simulation. The `ringwise` crate re-exports the parts of all three that users need.
 //!
-//! This crate knows nothing about io_uring, threads, files or sockets. What else it holds is what every service and both
-//! worlds need: [ids](id), [integer time](time), [seeded random numbers](rng), [messages](message) between cores, a
-//! [slab], the [queue](reply_queue) that keeps replies in the order of their requests, the [timers] of a core, the end of a
-//! [closing] connection and [metrics].
+//! This crate does not depend on io_uring, threads, files or sockets. It also provides the building blocks that
+//! services, the reactor and the simulator share: [ids](id), [integer time](time), [seeded random numbers](rng),
+//! [messages](message) between cores, a [slab], a [queue](reply_queue) that keeps replies in request order, [timers],
+//! the timeout policy for [closing] connections, and [metrics].
 
 #![forbid(unsafe_code)]
 
@@ -62,12 +62,12 @@ pub use time::{Instant, Now, WallTime};
 pub use timers::Timers;
 pub use timing::{Event, EventTiming};
 
-/// The most bytes that still reach a service for a connection after it called [`Context::pause`].
+/// The maximum number of bytes that a service can still receive on a connection after [`Context::pause`].
 ///
-/// What the kernel had already handed over when the pause was asked for; both worlds hold to it.
+/// These are bytes that the kernel had already delivered. Both the reactor and the simulator respect this bound.
 pub const READ_SLACK: usize = 256 * 1024;
 
-/// The most [messages](Context::send) that one event should send.
+/// The maximum number of [messages](Context::send) that one event should send.
 ///
 /// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues. More
 /// messages are still delivered, because a client that sends many requests at once must not be able to end the program. A

@@ -1,12 +1,12 @@
-//! What cores and nodes say to each other: rkyv archives in envelopes, many in one aligned batch, read in place.
+//! The encoding of messages between cores and nodes: rkyv archives in envelopes, batched and read in place.
 //!
-//! A message is written straight into the batch that will cross the lane; nothing is built in between. The one
-//! hard thing is alignment: an archive may be read in place only where its bytes begin at a multiple of 16, so
-//! the batch's memory, every header and every padded archive are multiples of 16.
+//! A message is serialized directly into the batch that is sent to the other core. An archive can be read in place only
+//! if it is aligned to 16 bytes, so the batch's memory is aligned to 16 bytes, and every header and archive is padded
+//! to a multiple of 16.
 //!
 //! An envelope is a header of 16 bytes, the archive, and zeros up to the next multiple of 16:
 //!
-//! | bytes | what |
+//! | bytes | content |
 //! |---|---|
 //! | 0..4 | length of the archive alone, little-endian, without padding: rkyv finds an archive's root from its end |
 //! | 4..8 | flags: 1 = a blob travels with this message |
@@ -23,29 +23,30 @@ use rkyv::validation::archive::ArchiveValidator;
 use rkyv::{Archive, Portable, Serialize};
 use std::fmt;
 
-/// What the memory of a batch and each archive in it are aligned to, in bytes.
+/// The alignment of a batch and of each archive in it, in bytes.
 pub const ALIGN: usize = 16;
 
-/// Bytes before each archive.
+/// The size of an envelope's header, in bytes.
 pub const HEADER: usize = 16;
 
 const FLAG_BLOB: u32 = 1;
 
-/// What a message is written with. No sharing: a message holds no `Rc`, and need not pay for a table of them.
+/// The serializer for messages. It does not support shared pointers such as `Rc`, which avoids the cost of tracking
+/// them.
 pub type MessageSerializer<'a> =
     Strategy<Serializer<&'a mut AlignedVec<ALIGN>, ArenaHandle<'a>, ()>, Failure>;
 
-/// What a message is checked with when it comes from elsewhere.
+/// The validator for received messages.
 pub type MessageValidator<'a> = Strategy<Validator<ArchiveValidator<'a>, ()>, Failure>;
 
-/// Bytes that are no batch, or no message of the kind they were read as.
+/// An error in parsing a batch or a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParseError {
     /// The bytes end within an envelope.
     Cut,
-    /// A header has flags or reserved bytes that no one sets.
+    /// A header has unknown flags or nonzero reserved bytes.
     Header,
-    /// The archive is not a valid one of its type.
+    /// The archive is not valid for its type.
     Archive,
 }
 
@@ -61,21 +62,21 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// Something one core says to another: any rkyv type without shared pointers.
+/// A message between cores. Any rkyv type without shared pointers implements this trait.
 pub trait Message {
-    /// The same as it arrives, read in the bytes that carried it. Portable, so whoever trusts the bytes may
-    /// use `rkyv::access_unchecked` for it.
+    /// The archived form, which the receiver reads in place. It is `Portable`, so trusted bytes may be read with
+    /// `rkyv::access_unchecked`.
     type Archived: Portable + 'static;
 
-    /// Appends one envelope; `blob` says whether a blob travels with it.
+    /// Appends the message to a batch. `blob` indicates whether a blob is attached.
     fn write(&self, into: &mut Batch, blob: bool);
 
-    /// Reads an archive in place after checking all of it. The bytes must be aligned to [`ALIGN`], as those of
-    /// an [`Envelope`] are; others are a fault, not a panic.
+    /// Validates an archive and returns a reference into it. The bytes must be aligned to [`ALIGN`], as those of an
+    /// [`Envelope`] are. Misaligned bytes cause an error, not a panic.
     fn access(archive: &[u8]) -> Result<&Self::Archived, ParseError>;
 
     #[doc(hidden)]
-    /// [`access`](Self::access).
+    /// The former name of [`access`](Self::access).
     fn hear(archive: &[u8]) -> Result<&Self::Archived, ParseError> {
         Self::access(archive)
     }
@@ -102,25 +103,28 @@ where
 
     #[inline]
     fn access(archive: &[u8]) -> Result<&T::Archived, ParseError> {
-        let mut doubt = Validator::new(ArchiveValidator::new(archive), ());
-        access_with_context::<T::Archived, _, Failure>(archive, &mut doubt).map_err(|_| ParseError::Archive)
+        let mut validator = Validator::new(ArchiveValidator::new(archive), ());
+        access_with_context::<T::Archived, _, Failure>(archive, &mut validator)
+            .map_err(|_| ParseError::Archive)
     }
 }
 
-/// A message as it arrives, read in the bytes that carried it.
+/// The archived form of a message, which the receiver reads in place.
 pub type Archived<M> = <M as Message>::Archived;
 
-/// One message as bytes.
+/// One serialized message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Envelope<'a> {
     /// The archive, aligned to [`ALIGN`] if it came from a [`Batch`]; its root is at its end.
     pub archive: &'a [u8],
-    /// Whether a blob travels with it.
+    /// Whether a blob is attached.
     pub blob: bool,
 }
 
-/// Envelopes one after another, in order, in memory aligned for reading them in place. What it holds is
-/// well-formed by construction; its length is bounded by whoever fills it (a turn ends, a lane is full).
+/// A sequence of envelopes, aligned for reading in place.
+///
+/// The framing is well-formed by construction. The batch has no size limit of its own: the sender stops filling it when
+/// a turn ends or the queue to the receiver is full.
 #[derive(Debug, Default)]
 pub struct Batch {
     bytes: AlignedVec<ALIGN>,
@@ -128,40 +132,40 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// An empty batch; allocates nothing.
+    /// Creates an empty batch without allocating.
     pub fn new() -> Self {
         Batch::default()
     }
 
-    /// An empty batch with room for `bytes` bytes of envelopes.
+    /// Creates an empty batch with a capacity of `bytes` bytes.
     pub fn with_capacity(bytes: usize) -> Self {
         Batch { bytes: AlignedVec::with_capacity(bytes), count: 0 }
     }
 
-    /// Messages held.
+    /// Returns the number of messages.
     #[inline]
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Bytes held, headers and padding included.
+    /// Returns the size in bytes, including headers and padding.
     #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether it holds no message.
+    /// Returns whether the batch has no messages.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Bytes it can hold without growing: what an emptied batch keeps for its next use.
+    /// Returns the allocated capacity in bytes.
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Forgets the messages and keeps the memory.
+    /// Removes all messages and keeps the allocation.
     #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
@@ -174,20 +178,20 @@ impl Batch {
         &self.bytes
     }
 
-    /// Appends an archive that was made elsewhere, as a link delivers it, copied to where it can be read in
-    /// place. Whether it is a valid archive is said by [`Message::hear`].
+    /// Appends a copy of an already serialized archive, such as one received from another node. The archive is not
+    /// validated until [`Message::access`] is called.
     #[inline]
     pub fn carry(&mut self, archive: &[u8], blob: bool) {
         self.append(blob, |bytes| bytes.extend_from_slice(archive));
     }
 
-    /// The messages as bytes, in the order they were written.
+    /// Iterates over the serialized messages in order.
     #[inline]
     pub fn envelopes(&self) -> impl Iterator<Item = Envelope<'_>> {
         envelopes(&self.bytes).map_while(Result::ok)
     }
 
-    /// The messages, each checked and read in place, and whether a blob travels with it.
+    /// Validates each message and yields it with a flag that indicates whether a blob is attached.
     #[inline]
     pub fn heard<M: Message>(&self) -> impl Iterator<Item = Result<(&M::Archived, bool), ParseError>> {
         self.envelopes().map(|envelope| Ok((M::access(envelope.archive)?, envelope.blob)))
@@ -212,13 +216,13 @@ impl Batch {
     }
 }
 
-/// The envelopes in `bytes`, which may come from anywhere; nothing follows a fault.
+/// Iterates over the envelopes in `bytes`, which may be untrusted. The iterator ends after the first error.
 #[inline]
 pub fn envelopes(bytes: &[u8]) -> Envelopes<'_> {
     Envelopes { rest: bytes }
 }
 
-/// Walks envelopes.
+/// The iterator that [`envelopes`] returns.
 #[derive(Debug, Clone)]
 pub struct Envelopes<'a> {
     rest: &'a [u8],
@@ -232,7 +236,7 @@ impl<'a> Iterator for Envelopes<'a> {
         if self.rest.is_empty() {
             return None;
         }
-        let outcome = first(self.rest);
+        let outcome = split_envelope(self.rest);
         self.rest = match outcome {
             Ok((_, rest)) => rest,
             Err(_) => &[],
@@ -242,7 +246,7 @@ impl<'a> Iterator for Envelopes<'a> {
 }
 
 #[inline]
-fn first(bytes: &[u8]) -> Result<(Envelope<'_>, &[u8]), ParseError> {
+fn split_envelope(bytes: &[u8]) -> Result<(Envelope<'_>, &[u8]), ParseError> {
     let (header, rest) = bytes.split_first_chunk::<HEADER>().ok_or(ParseError::Cut)?;
     let [l0, l1, l2, l3, f0, f1, f2, f3, reserved @ ..] = *header;
     let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;

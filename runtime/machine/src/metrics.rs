@@ -1,5 +1,7 @@
-//! What a core can count, as it is gathered: names with values, added up over cores. Gathering happens when
-//! somebody asks, never on the data path; a shard keeps plain integers and writes them here.
+//! Named metrics that can be summed over cores.
+//!
+//! A service counts in plain integers and copies them into [`Metrics`] only when metrics are collected, so collection
+//! adds no cost to the data path.
 
 mod prometheus;
 
@@ -7,7 +9,7 @@ use hdrhistogram::Histogram;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Named values of one core, or added over several.
+/// The metrics of one core, or the sum over several cores.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     entries: Vec<Entry>,
@@ -33,41 +35,41 @@ impl Totals {
 pub struct Entry {
     /// Its name in Prometheus form: `ringwise_requests_total`; may carry labels: `x_total{kind="get"}`.
     pub name: Cow<'static, str>,
-    /// What it says, in one line.
+    /// A one-line description.
     pub help: &'static str,
     /// The value.
     pub value: Value,
 }
 
-/// A value and how it adds up.
+/// The value of a metric.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// Only grows; cores add.
+    /// A counter, which only increases. The values of cores are summed.
     Counter(u64),
-    /// Goes up and down; cores add.
+    /// A gauge, which can increase and decrease. The values of cores are summed.
     Level(i64),
-    /// A distribution; cores merge.
+    /// A histogram. The histograms of cores are merged.
     Spread(Box<Histogram<u64>>),
 }
 
 impl Metrics {
-    /// None.
+    /// Creates an empty set of metrics.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A number that only grows. Its name ends in `_total`.
+    /// Adds a counter, which only increases. Its name should end in `_total`.
     pub fn counter(&mut self, name: impl Into<Cow<'static, str>>, help: &'static str, value: u64) {
         self.entries.push(Entry { name: name.into(), help, value: Value::Counter(value) });
     }
 
-    /// A number that goes up and down.
+    /// Adds a gauge, which can increase and decrease.
     pub fn gauge(&mut self, name: impl Into<Cow<'static, str>>, help: &'static str, value: i64) {
         self.entries.push(Entry { name: name.into(), help, value: Value::Level(value) });
     }
 
-    /// A distribution; its unit ends the name: `_us`, `_bytes`.
+    /// Adds a histogram. Its name should end in its unit, such as `_us` or `_bytes`.
     pub fn histogram(
         &mut self,
         name: impl Into<Cow<'static, str>>,
@@ -91,13 +93,13 @@ impl Metrics {
         self.histogram(name, help, recent);
     }
 
-    /// All values, in the order in which they were given.
+    /// Returns all entries in insertion order.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    /// The counter or level of that name; 0 when there is none.
+    /// Returns the value of the named counter or gauge, or 0 if there is none.
     #[must_use]
     pub fn number(&self, name: &str) -> i64 {
         match self.entries.iter().find(|entry| entry.name == name).map(|entry| &entry.value) {
@@ -107,7 +109,7 @@ impl Metrics {
         }
     }
 
-    /// The distribution of that name.
+    /// Returns the named histogram.
     #[must_use]
     pub fn distribution(&self, name: &str) -> Option<&Histogram<u64>> {
         self.entries.iter().find(|entry| entry.name == name).and_then(|entry| match &entry.value {
@@ -132,9 +134,9 @@ impl Metrics {
                 (Value::Counter(sum), Value::Counter(more)) => *sum += more,
                 (Value::Level(sum), Value::Level(more)) => *sum += more,
                 (Value::Spread(sum), Value::Spread(more)) => {
-                    sum.add(&**more).expect("distributions of one name have one range");
+                    sum.add(&**more).expect("histograms with the same name have the same range");
                 }
-                _ => unreachable!("{} is of one kind on every core", ours.name),
+                _ => unreachable!("{} must have the same type on every core", ours.name),
             }
         }
     }

@@ -1,8 +1,9 @@
-//! What a host's name leads to, as services get it from the reactor and from the simulator.
+//! Normalizes the results of host name resolution for the reactor and the simulator.
 
 use std::net::IpAddr;
 
-/// Each address once, and IPv4 before IPv6, as many machines have no way to the latter; otherwise the order stays.
+/// Removes duplicate addresses and puts IPv4 before IPv6, because many machines have no IPv6 route. The order is
+/// otherwise preserved.
 #[must_use]
 pub fn distinct_addresses(found: impl IntoIterator<Item = IpAddr>) -> Vec<IpAddr> {
     let mut all = Vec::new();
@@ -20,7 +21,7 @@ mod tests {
     use super::distinct_addresses;
 
     #[test]
-    fn addresses_come_once_and_ipv4_first() {
+    fn removes_duplicates_and_puts_ipv4_first() {
         for (found, expected) in [
             ("", ""),
             ("10.0.0.2 10.0.0.1", "10.0.0.2 10.0.0.1"),

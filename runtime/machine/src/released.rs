@@ -1,5 +1,5 @@
-//! The names that released versions had, and what leads from them to today's: services written against those go on
-//! working. Nothing new is added here.
+//! The names of released versions, as aliases and adapters for the current API, so that existing services keep working.
+//! Do not add new features here.
 
 use crate::blob::Blob;
 use crate::closing::Progress;
@@ -56,7 +56,7 @@ pub mod shard {
     pub use super::{Outbox, Shard};
 }
 
-/// An enum whose variants have other names now, made from today's.
+/// Defines an enum with the former variant names, and a conversion from the current enum.
 macro_rules! renamed_enum {
     ($(#[$about:meta])* $old:ident $(<$life:lifetime>)? from $new:ident {
         $($was:ident $(($value:ident: $type:ty))? => $is:ident,)*
@@ -78,7 +78,7 @@ macro_rules! renamed_enum {
 }
 
 renamed_enum! {
-    /// Why a connection or a link is no more.
+    /// The former version of [`DisconnectReason`].
     #[derive(Hash, PartialOrd, Ord)]
     Why from DisconnectReason {
         Closed => Closed,
@@ -94,7 +94,7 @@ renamed_enum! {
 }
 
 renamed_enum! {
-    /// What became of what was logged or saved.
+    /// The former version of [`StorageEvent`].
     Stored from StorageEvent {
         Logged(upto: LogMark) => LogDurable,
         Saved(upto: LogMark) => SnapshotCommitted,
@@ -105,22 +105,22 @@ renamed_enum! {
 }
 
 renamed_enum! {
-    /// A piece of what was kept, handed to a shard before it starts.
+    /// The former version of [`Recovered`].
     Kept<'a> from Recovered {
         Part(part: &'a [u8]) => SnapshotPart,
         Record(record: &'a [u8]) => Record,
     }
 }
 
-/// What became of a link to another node.
+/// The former version of [`LinkEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
-    /// It carries what is sent from now on. The version is the one both sides speak.
+    /// The link is established and carries messages from now on.
     Up {
-        /// The version of what nodes say to each other.
+        /// The protocol version that the two nodes negotiated.
         version: u32,
     },
-    /// It is no more. What was sent and not answered is lost: it may have arrived or not.
+    /// The link has failed. Unanswered messages may or may not have arrived.
     Down(Why),
 }
 
@@ -133,13 +133,13 @@ impl From<LinkEvent> for Link {
     }
 }
 
-/// How far a connection has ended. A child's stream goes one way only, so it has no half: it ends `Gone(Closed)`
-/// when the child closed its side, or when we finished ours.
+/// The end of a connection or of its input. A child's pipe is one-way, so it is never half closed: it ends with
+/// `Gone(Closed)` when either side closes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// They have said all (FIN); we may still speak.
+    /// The peer has shut down its write side (FIN). The service can still write.
     Half,
-    /// The connection is no more and its id names nobody. Also how a dial that failed ends.
+    /// The connection has ended or the dial has failed. The id is no longer valid.
     Gone(Why),
 }
 
@@ -155,30 +155,31 @@ pub enum Close {
 /// `Service::on_reload` and `Service::on_shutdown`.
 #[derive(Debug)]
 pub enum Order<'a, Config> {
-    /// The configuration was read again.
+    /// The configuration was reloaded.
     Reload(&'a Config),
-    /// Take nothing new, finish what is in flight, then say [`drained`](Outbox::drained). Listeners no longer accept.
+    /// The shard must refuse new work, finish pending work and then call [`drained`](Outbox::drained). Listeners have
+    /// stopped accepting.
     Drain {
-        /// When the world stops waiting.
+        /// The deadline of the shutdown.
         by: Instant,
     },
 }
 
-/// [`Shard`], and what makes a [`Service`] of it. The first table has those methods of which only the name has changed, and
-/// their bodies for shards that have none; the second has the other events of a service, and what a shard is told of them.
+/// Defines [`Shard`] and implements [`Service`] for every shard. The first table lists the methods that were only
+/// renamed, with their default bodies. The second maps the remaining service events to calls of the shard.
 macro_rules! shard {
     (
         { $($was:ident($($value:ident: $type:ty),*) => $is:ident $body:tt)* }
-        { $($event:ident($($part:ident: $kind:ty),*) => $told:ident($($what:expr),*);)* }
+        { $($event:ident($($part:ident: $kind:ty),*) => $handler:ident($($what:expr),*);)* }
     ) => {
-        /// [`Service`] under its earlier name: whatever implements it is one.
-        #[allow(unused_variables, reason = "the names are for who writes these methods")]
+        /// The former version of [`Service`]. Every type that implements this trait is a service.
+        #[allow(unused_variables, reason = "the parameter names document the methods for implementers")]
         pub trait Shard: Sized + 'static {
-            /// As the operator meant it, the same on every core.
+            /// The configuration, which is the same on every core.
             type Config;
-            /// What a core of this system says to another.
+            /// The type of the messages between cores.
             type Said;
-            /// The same as it arrives, read in the bytes that carried it.
+            /// The archived form of a message, which is read in place.
             type Heard;
 
             /// `Service::start`.
@@ -186,7 +187,7 @@ macro_rules! shard {
 
             /// `Service::on_recover`.
             fn on_replay(&mut self, what: Kept<'_>) {
-                unreachable!("a system that keeps nothing has nothing replayed");
+                unreachable!("a shard with stored data must implement `on_replay`");
             }
 
             $(#[doc = concat!("`Service::", stringify!($is), "`.")]
@@ -216,12 +217,12 @@ macro_rules! shard {
                 link: Link,
                 out: &mut impl Outbox<Said = Self::Said>,
             ) {
-                unreachable!("a system of one node has no links");
+                unreachable!("a shard in a cluster must implement `on_link`");
             }
 
             /// `Service::on_storage`.
             fn on_stored(&mut self, now: Now, what: Stored, out: &mut impl Outbox<Said = Self::Said>) {
-                unreachable!("a system that logs nothing has nothing stored");
+                unreachable!("a shard that logs records must implement `on_stored`");
             }
 
             /// `Service::on_import_state`.
@@ -266,7 +267,7 @@ macro_rules! shard {
 
             $(#[inline]
             fn $event(&mut self, $($part: $kind,)* cx: &mut impl Context<Message = S::Said>) {
-                Shard::$told(self, cx.clocks(), $($what,)* cx);
+                Shard::$handler(self, cx.clocks(), $($what,)* cx);
             })*
 
             #[inline]
@@ -291,13 +292,13 @@ shard! {
         on_open(conn: ConnId, how: Opened) => on_open;
         on_bytes(conn: ConnId, input: &mut Input<'_>) => on_bytes;
         on_room(conn: ConnId) => on_writable {}
-        on_timer(timer: TimerId) => on_timer { unreachable!("a system that asks for no wake is not woken") }
+        on_timer(timer: TimerId) => on_timer { unreachable!("a shard that calls `wake` must implement `on_timer`") }
         on_child(child: ChildId, what: ChildEvent) => on_child {
-            unreachable!("a system that spawns nothing has no children")
+            unreachable!("a shard that calls `spawn` must implement `on_child`")
         }
         on_listen(listener: ListenerId, what: Listening) => on_listen {}
         on_gathered(ticket: Ticket, gauges: &[Gauges]) => on_metrics {
-            unreachable!("a system that asks for no gauges is told none")
+            unreachable!("a shard that calls `gather` must implement `on_gathered`")
         }
         on_take_back() => on_upgrade_aborted {}
         on_unread(why: &str) => on_reload_failed {}
@@ -317,25 +318,25 @@ shard! {
     }
 }
 
-/// [`Outbox`], and what leads from it to [`Context`] and back. The tables have those methods of which only the name has
-/// changed, and their bodies for outboxes that have none: first what is asked, then what is requested.
+/// Defines [`Outbox`] and the adapters between it and [`Context`]. The tables list the methods that were only renamed,
+/// with their default bodies: first the queries, then the requests.
 macro_rules! outbox {
     (
         &self {
-            $($asked:ident($($about:ident: $of:ty),*) -> $answer:ty => $asks:ident $answers:tt)*
+            $($old_query:ident($($about:ident: $of:ty),*) -> $answer:ty => $new_query:ident $query_body:tt)*
         }
         &mut self {
             $($was:ident($($value:ident: $type:ty),*) $(-> $result:ty)? => $is:ident $body:tt)*
         }
     ) => {
-        /// [`Context`] under its earlier name: every one is also this.
-        #[allow(unused_variables, reason = "the names are for who writes these methods")]
+        /// The former version of [`Context`]. Every context implements this trait.
+        #[allow(unused_variables, reason = "the parameter names document the methods for implementers")]
         pub trait Outbox {
-            /// What a core of this system says to another.
+            /// The type of the messages between cores.
             type Said;
 
-            $(#[doc = concat!("`Context::", stringify!($asks), "`.")]
-            fn $asked(&self, $($about: $of),*) -> $answer $answers)*
+            $(#[doc = concat!("`Context::", stringify!($new_query), "`.")]
+            fn $old_query(&self, $($about: $of),*) -> $answer $query_body)*
 
             $(#[doc = concat!("`Context::", stringify!($is), "`.")]
             fn $was(&mut self, $($value: $type),*) $(-> $result)? $body)*
@@ -368,8 +369,8 @@ macro_rules! outbox {
             type Said = C::Message;
 
             $(#[inline]
-            fn $asked(&self, $($about: $of),*) -> $answer {
-                Context::$asks(self, $($about),*)
+            fn $old_query(&self, $($about: $of),*) -> $answer {
+                Context::$new_query(self, $($about),*)
             })*
 
             $(#[inline]
@@ -406,8 +407,8 @@ macro_rules! outbox {
         impl<O: Outbox> Context for OutboxContext<'_, O> {
             type Message = O::Said;
 
-            $(fn $asks(&self, $($about: $of),*) -> $answer {
-                self.out.$asked($($about),*)
+            $(fn $new_query(&self, $($about: $of),*) -> $answer {
+                self.out.$old_query($($about),*)
             })*
 
             $(fn $is(&mut self, $($value: $type),*) $(-> $result)? {
@@ -451,11 +452,11 @@ macro_rules! outbox {
             }
 
             fn resolve(&mut self, _: Ticket, host: &str) {
-                unreachable!("an outbox looks up no name, such as {host}")
+                unreachable!("an outbox cannot resolve {host}")
             }
 
             fn fail(&mut self, why: &str) {
-                unreachable!("an outbox does not end the program: {why}")
+                unreachable!("an outbox cannot terminate the program: {why}")
             }
         }
     };
@@ -493,17 +494,17 @@ outbox! {
     }
 }
 
-/// An [`Outbox`] as the [`Context`] of an event at that time: for parts of a service that want one. What an outbox cannot do is
-/// asked of nobody who was written for one.
+/// Adapts an [`Outbox`] and an event time to a [`Context`], for components that need a context. Operations that an
+/// outbox lacks panic, but code that was written for an outbox never calls them.
 #[derive(Debug)]
 pub struct OutboxContext<'a, O> {
     /// The time of the event.
     pub now: Now,
-    /// Where requests go.
+    /// The outbox that receives the requests.
     pub out: &'a mut O,
 }
 
-/// Methods that have another name now.
+/// Defines the former names of renamed methods.
 macro_rules! renamed {
     ($($was:ident($($value:ident: $type:ty),*) $(-> $result:ty)? => $is:ident;)*) => {
         $(#[doc(hidden)]

@@ -1,43 +1,44 @@
-//! Replies keep request order, whoever answers first. A connection's requests may be answered here and now, or
-//! by another core later; what is answered behind an unanswered one waits for it. The common case, everything
-//! answered here, passes straight through without a place in any queue.
+//! Keeps the replies of one connection in request order.
+//!
+//! A request may be answered immediately, or later by another core. A reply is buffered while an earlier request is
+//! unanswered. In the common case, when no request is pending, replies bypass the queue.
 
 use crate::blob::Blob;
 use std::collections::VecDeque;
 
-/// A part of an answer on its way out.
+/// A piece of an outgoing reply.
 #[derive(Debug)]
 pub enum Piece<'a> {
-    /// To be copied.
+    /// Bytes that are copied.
     Bytes(&'a [u8]),
-    /// To be moved.
+    /// A blob that is moved without copying.
     Blob(Blob),
 }
 
-/// The place of a request whose answer is to come.
+/// Identifies a request whose reply will arrive later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// The order of one connection's replies.
+/// A queue that releases the replies of one connection in request order.
 #[derive(Debug, Default)]
 pub struct ReplyQueue {
-    /// The ticket of the front place.
+    /// The ticket of the first slot.
     first: u64,
-    places: VecDeque<Place>,
-    /// Bytes that wait behind an unanswered request.
-    held: usize,
+    slots: VecDeque<Slot>,
+    /// The number of reply bytes that are buffered behind an unanswered request.
+    buffered: usize,
 }
 
 #[derive(Debug, Default)]
-struct Place {
+struct Slot {
     answered: bool,
     parts: Parts,
 }
 
-/// The bytes of a reply that can wait without an allocation.
+/// The number of bytes of a reply that can be buffered without an allocation.
 const HEAD_MAX: usize = 62;
 
-/// A reply that waits: its first bytes, then all other pieces.
+/// A buffered reply. The first bytes are stored inline, and the remaining pieces on the heap.
 #[derive(Debug)]
 struct Parts {
     head: [u8; HEAD_MAX],
@@ -52,7 +53,7 @@ impl Default for Parts {
 }
 
 impl Parts {
-    /// Passes all pieces to `out` in order and forgets them. Returns their length in bytes.
+    /// Removes all pieces and passes them to `out` in order. Returns their total length in bytes.
     #[inline]
     fn release(&mut self, out: &mut impl FnMut(Piece<'_>)) -> usize {
         let mut bytes = usize::from(core::mem::take(&mut self.head_len));
@@ -62,7 +63,7 @@ impl Parts {
         if !self.rest.is_empty() {
             for part in self.rest.drain(..) {
                 bytes += part.len();
-                part.let_go(out);
+                part.release(out);
             }
         }
         bytes
@@ -83,7 +84,7 @@ impl Part {
         }
     }
 
-    fn let_go(self, out: &mut impl FnMut(Piece<'_>)) {
+    fn release(self, out: &mut impl FnMut(Piece<'_>)) {
         match self {
             Self::Bytes(bytes) => out(Piece::Bytes(&bytes)),
             Self::Blob(blob) => out(Piece::Blob(blob)),
@@ -92,110 +93,110 @@ impl Part {
 }
 
 impl ReplyQueue {
-    /// Nothing asked.
+    /// Creates an empty queue.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Nothing asked, with tickets from this number on.
+    /// Creates an empty queue whose first ticket is `first`.
     pub(crate) fn beginning_at(first: u64) -> Self {
         Self { first, ..Self::default() }
     }
 
     /// The number of the next ticket.
     pub(crate) fn next_ticket(&self) -> u64 {
-        self.first + self.places.len() as u64
+        self.first + self.slots.len() as u64
     }
 
-    /// Whether every request is answered and gone: then an answer may be written directly.
+    /// Returns whether all replies have been released, so that the next reply may be written directly.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.places.is_empty()
+        self.slots.is_empty()
     }
 
-    /// How many places wait: unanswered requests, and answers behind them.
+    /// Returns the number of slots, which hold unanswered requests and the replies buffered behind them.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.slots.len()
     }
 
-    /// Whether none waits.
+    /// Returns whether the queue has no slots.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.slots.is_empty()
     }
 
-    /// Bytes of answers that wait behind an unanswered request.
+    /// Returns the number of reply bytes that are buffered behind an unanswered request.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
-        self.held
+        self.buffered
     }
 
-    /// A request that is answered at once: let go when nothing is before it, else kept in its place.
+    /// Adds a reply that is already available. It is passed to `out` if the queue is empty, and buffered otherwise.
     pub fn reply_now(&mut self, piece: Piece<'_>, out: &mut impl FnMut(Piece<'_>)) {
-        match self.places.back_mut() {
+        match self.slots.back_mut() {
             None => out(piece),
-            // Answers of one run share a place: what is let go together needs no order of its own.
-            Some(last) if last.answered => self.held += keep(&mut last.parts, piece),
+            // Consecutive complete replies share a slot, because they are released together.
+            Some(last) if last.answered => self.buffered += buffer_piece(&mut last.parts, piece),
             Some(_) => {
-                let mut place = Place { answered: true, parts: Parts::default() };
-                self.held += keep(&mut place.parts, piece);
-                self.places.push_back(place);
+                let mut slot = Slot { answered: true, parts: Parts::default() };
+                self.buffered += buffer_piece(&mut slot.parts, piece);
+                self.slots.push_back(slot);
             }
         }
     }
 
-    /// A request that somebody else answers later.
+    /// Reserves a slot for a request that will be answered later.
     #[inline]
     pub fn reserve(&mut self) -> Ticket {
-        self.places.push_back(Place::default());
-        Ticket(self.first + self.places.len() as u64 - 1)
+        self.slots.push_back(Slot::default());
+        Ticket(self.first + self.slots.len() as u64 - 1)
     }
 
-    /// A part of the answer to a waiting request. It is let go at once when nothing is before it.
+    /// Adds a piece to a reserved reply. The piece is passed to `out` if the slot is first, and buffered otherwise.
     pub fn part(&mut self, ticket: Ticket, piece: Piece<'_>, out: &mut impl FnMut(Piece<'_>)) {
-        let Some(place) = self.place(ticket) else { return };
+        let Some(slot) = self.slot(ticket) else { return };
         if ticket.0 == self.first {
             out(piece);
         } else {
-            self.held += keep(&mut self.places[place].parts, piece);
+            self.buffered += buffer_piece(&mut self.slots[slot].parts, piece);
         }
     }
 
-    /// The answer is whole. It and all that waited only for it are let go in order.
+    /// Marks a reply as complete, and passes all replies that are no longer blocked to `out` in order.
     pub fn complete(&mut self, ticket: Ticket, out: &mut impl FnMut(Piece<'_>)) {
-        let Some(place) = self.place(ticket) else { return };
-        self.places[place].answered = true;
+        let Some(slot) = self.slot(ticket) else { return };
+        self.slots[slot].answered = true;
         // The first unanswered reply is not complete, but the parts that it has are next in order.
-        while let Some(front) = self.places.front_mut() {
-            self.held -= front.parts.release(out);
+        while let Some(front) = self.slots.front_mut() {
+            self.buffered -= front.parts.release(out);
             if !front.answered {
                 return;
             }
-            self.places.pop_front();
+            self.slots.pop_front();
             self.first += 1;
         }
     }
 
-    /// [`part`](Self::part) and [`complete`](Self::complete) for an answer of one piece.
+    /// Calls [`part`](Self::part) and [`complete`](Self::complete) for a reply that consists of one piece.
     pub fn complete_with(&mut self, ticket: Ticket, piece: Piece<'_>, out: &mut impl FnMut(Piece<'_>)) {
         self.part(ticket, piece, out);
         self.complete(ticket, out);
     }
 
-    /// The index of the ticket's place; none when it was answered already or never given.
+    /// Returns the index of the ticket's slot, or `None` if the ticket is unknown or already complete.
     #[inline]
-    fn place(&self, ticket: Ticket) -> Option<usize> {
+    fn slot(&self, ticket: Ticket) -> Option<usize> {
         let index = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
-        self.places.get(index).filter(|place| !place.answered)?;
+        self.slots.get(index).filter(|slot| !slot.answered)?;
         Some(index)
     }
 }
 
-/// Keeps a piece behind those that wait; gives its bytes.
+/// Appends a piece to a buffered reply and returns the piece's length in bytes.
 #[inline]
-fn keep(parts: &mut Parts, piece: Piece<'_>) -> usize {
+fn buffer_piece(parts: &mut Parts, piece: Piece<'_>) -> usize {
     let Parts { head, head_len, rest: parts } = parts;
     if let Piece::Bytes(bytes) = piece
         && parts.is_empty()
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_waits_for_those_before_it() {
+    fn reply_waits_for_earlier_replies() {
         let mut sent = Vec::new();
         let mut queue = ReplyQueue::new();
         let mut collector = collect(&mut sent);
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn any_order_of_answers_gives_the_order_of_requests() {
+    fn replies_completed_in_any_order_are_sent_in_request_order() {
         for seed in 0..500 {
             let mut stream = Seed::new(seed).stream("order");
             let mut sent = Vec::new();

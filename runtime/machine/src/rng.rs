@@ -1,27 +1,29 @@
-//! Named streams of pseudo-random numbers, all from one seed. A stream is named after what it decides
-//! ("schedule", "network", "keys"), so that drawing more in one place never changes what another place draws,
-//! and a run is told whole by its seed. Not for secrets.
+//! Named streams of pseudo-random numbers, all derived from one seed.
+//!
+//! Each stream is named after its purpose, such as "schedule", "network" or "keys". Streams are independent, so drawing
+//! more numbers from one never affects another, and the seed determines the whole run. The generator is not
+//! cryptographically secure.
 
-/// A seed, from which streams are drawn by name.
+/// A seed from which named random streams are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seed {
     seed: u64,
 }
 
 impl Seed {
-    /// All that `seed` decides.
+    /// Creates a seed from a number.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self { seed }
     }
 
-    /// The stream called `name`. The same name gives the same stream again, from its beginning.
+    /// Returns the stream called `name`. Each call with the same name restarts the same sequence.
     #[must_use]
     pub fn stream(&self, name: &str) -> Rng {
         Rng::new(self.mixed(name))
     }
 
-    /// A chance of its own for a part of the world, such as one core: `derive("core", 3)`.
+    /// Derives an independent seed for a component. For example, `derive("core", 3)` gives a seed for core 3.
     #[must_use]
     pub fn derive(&self, name: &str, number: u64) -> Self {
         Self { seed: mix(self.mixed(name) ^ mix(number.wrapping_add(GOLDEN))) }
@@ -42,7 +44,7 @@ fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// One stream: xoshiro256++ (Blackman and Vigna 2019), period 2^256 - 1.
+/// A random number generator: xoshiro256++ (Blackman and Vigna 2019), with a period of 2^256 - 1.
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: [u64; 4],
@@ -58,7 +60,7 @@ impl Rng {
         Self { state }
     }
 
-    /// The next 64 bits.
+    /// Returns 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         let s = &mut self.state;
         let result = s[0].wrapping_add(s[3]).rotate_left(23).wrapping_add(s[0]);
@@ -72,40 +74,43 @@ impl Rng {
         result
     }
 
-    /// A number under `bound`, uniform but for a bias under 2^-32 for bounds under 2^32 (Lemire 2019).
+    /// Returns a uniformly random number in `0..bound` (Lemire 2019). The bias is below 2^-32 for bounds below 2^32.
     ///
     /// # Panics
-    /// When `bound` is 0.
+    /// Panics if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "nothing is below zero");
+        assert!(bound > 0, "the bound must be positive");
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a random number in `low..=high`.
+    ///
+    /// # Panics
+    /// Panics if `low` is greater than `high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
-        assert!(low <= high, "from low to high");
+        assert!(low <= high, "the range must not be empty");
         match (high - low).checked_add(1) {
             Some(span) => low + self.below(span),
             None => self.next_u64(),
         }
     }
 
-    /// True `per_mille` times in a thousand.
+    /// Returns true with a probability of `per_mille` / 1000.
     pub fn chance_per_mille(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
 
-    /// A number in [0, 1) with 53 bits.
+    /// Returns a random number in [0, 1) with 53 bits of precision.
     pub fn unit(&mut self) -> f64 {
         (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// One of these, or none when there is none.
+    /// Returns a random element, or `None` if the slice is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         if from.is_empty() { None } else { Some(&from[self.below(from.len() as u64) as usize]) }
     }
 
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let word = self.next_u64().to_le_bytes();
@@ -119,17 +124,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_is_told_by_seed_and_name_alone() {
+    fn stream_depends_only_on_seed_and_name() {
         let draw = |seed, name: &str| Seed::new(seed).stream(name).next_u64();
         assert_eq!(draw(1, "keys"), draw(1, "keys"));
         assert_ne!(draw(1, "keys"), draw(1, "network"));
         assert_ne!(draw(1, "keys"), draw(2, "keys"));
-        let chance = Seed::new(9);
-        assert_ne!(chance.derive("core", 0), chance.derive("core", 1));
+        let root = Seed::new(9);
+        assert_ne!(root.derive("core", 0), root.derive("core", 1));
     }
 
     #[test]
-    fn below_stays_below_and_reaches_all() {
+    fn numbers_are_in_range_and_evenly_distributed() {
         let mut stream = Seed::new(3).stream("test");
         let mut seen = [0u32; 7];
         for _ in 0..7_000 {

@@ -1,4 +1,4 @@
-//! What a user of the runtime writes: one core's share of a service, as a state machine.
+//! The trait that users of the runtime implement.
 
 use crate::blob::Blob;
 use crate::blob_store::BlobEvent;
@@ -15,19 +15,21 @@ use crate::timing::EventTiming;
 use core::any::type_name;
 use std::net::IpAddr;
 
-/// One core's share of a service.
+/// The state machine that runs a service on one core.
 ///
-/// Every core has one value of this type. The runtime calls it with one event at a time; it changes its own state, requests
-/// I/O through the [`Context`], and returns. It never waits, and shares nothing with other cores but messages. So the same
-/// code runs on real cores and in a seeded simulation.
+/// Every core has one instance, called a shard. The runtime calls it with one event at a time. It updates its state,
+/// requests I/O through the [`Context`], and returns. It never blocks, and communicates with other cores only by
+/// messages. The same code therefore runs on real cores and in a seeded simulation.
 ///
-/// Only [`start`](Self::start) and [`on_bytes`](Self::on_bytes) have to be written. Most other methods do nothing by default;
-/// those that can only be called after a request of the service's own, such as a timer, panic with their name.
-#[allow(unused_variables, reason = "the names are for who writes these methods")]
+/// Only [`start`](Self::start) and [`on_bytes`](Self::on_bytes) are required. Most other methods do nothing by default.
+/// Handlers for events that the service must have requested, such as `on_timer`, by default panic with a message that
+/// names the missing method.
+#[allow(unused_variables, reason = "the parameter names document the methods for implementers")]
 pub trait Service: Sized + 'static {
-    /// What the service is configured with, the same on every core.
+    /// The service's configuration, which is the same on every core.
     type Config;
-    /// What its cores send to each other; `()` when they send nothing. Its declaration is marked `#[ringwise::message]`.
+    /// The type of the messages between cores, or `()` if there are none. Mark its declaration with
+    /// `#[ringwise::message]`.
     type Message: Message;
 
     /// Whether the cores of a node need causal delivery, which adds two guarantees:
@@ -45,22 +47,22 @@ pub trait Service: Sized + 'static {
     /// before it sleeps never does it.
     const COALESCE_WAKEUPS: bool = false;
 
-    /// Makes this core's share. What is requested here, such as a listener, begins at once; only records can not be appended
-    /// before [`on_ready`](Self::on_ready).
+    /// Creates this core's instance. Requests made here, such as for a listener, take effect immediately. However,
+    /// records cannot be appended before [`on_ready`](Self::on_ready).
     fn start(config: &Self::Config, cx: &mut impl Context<Message = Self::Message>) -> Self;
 
-    /// What was stored before the last end, piece by piece: after `start`, before everything else.
+    /// Called for each stored snapshot part and log record, after `start` and before any other event.
     fn on_recover(&mut self, stored: Recovered<'_>) {
-        missing::<Self>("on_recover", "there is data from before the last end");
+        missing::<Self>("on_recover", "there is stored data to recover");
     }
 
-    /// All that was stored has been recovered. Once, before every other event.
+    /// Called once when recovery is complete, before any event other than those that restore state.
     fn on_ready(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// A connection is open: accepted, dialled, or a child's pipe.
+    /// Called when a connection is accepted, a dial succeeds or a child's pipe is opened.
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// Bytes have arrived. What is not [consumed](Input::consume) comes again with the next ones.
+    /// Called when bytes arrive. Bytes that are not [consumed](Input::consume) are delivered again with the next input.
     fn on_bytes(
         &mut self,
         conn: ConnId,
@@ -68,23 +70,25 @@ pub trait Service: Sized + 'static {
         cx: &mut impl Context<Message = Self::Message>,
     );
 
-    /// These bytes have arrived on several connections and are about to be brought one after another: a service that knows
-    /// which memory they will touch can fetch it here. It changes nothing, and what is seen here may never be brought.
+    /// Previews the input of several connections before it is delivered, so that the service can prefetch the memory
+    /// that the requests will access. This is only a hint: the input may never be delivered.
     #[inline]
     fn prefetch(&self, coming: &[&[u8]]) {}
 
-    /// There is room again on a connection on which [`writable_bytes`](Context::writable_bytes) was 0.
+    /// Called when a connection whose [`writable_bytes`](Context::writable_bytes) was 0 can accept more output.
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// The other side will send nothing more but still reads. By default the connection is closed, once all that was written
-    /// has been sent. A service whose answers come later, from another core, a timer or the disk, would lose those: it closes
-    /// after the last one, as [`Replies`](crate::Replies) do.
+    /// Called when the peer has shut down its write side. The peer can still receive.
+    ///
+    /// By default, the connection is closed after all buffered output is sent. This would lose replies that are
+    /// produced later by another core, a timer or a disk write. A service with such replies should close the connection
+    /// after the last one, as [`Replies`](crate::Replies) does.
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Self::Message>) {
         cx.close(conn);
     }
 
-    /// A connection is gone, or could not be made; its id will not be used again. Not called for those that the service has
-    /// closed itself.
+    /// Called when a connection has ended or a dial has failed. The id is not reused. This is not called for
+    /// connections that the service itself has closed.
     fn on_close(
         &mut self,
         conn: ConnId,
@@ -93,8 +97,8 @@ pub trait Service: Sized + 'static {
     ) {
     }
 
-    /// A message of another core, or of this one. Those of one sender arrive in the order in which it sent them. The message is an
-    /// `&Archived<Message>`: read where it arrived.
+    /// Called for a message from any core, including this one. Messages from the same sender arrive in order. The
+    /// message is in its archived form, which is read in place from the receive buffer.
     fn on_message(
         &mut self,
         from: Peer,
@@ -104,7 +108,7 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_message", "it sends messages");
     }
 
-    /// The same for a message that was sent [with a blob](Context::send_with_blob).
+    /// Like [`on_message`](Self::on_message), for a message that was sent [with a blob](Context::send_with_blob).
     fn on_message_with_blob(
         &mut self,
         from: Peer,
@@ -120,29 +124,31 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_parcel", "it sends parcels");
     }
 
-    /// The last call of a turn, before its messages and writes leave. A service that gathers work for other cores sends it here.
+    /// Called at the end of a turn (one iteration of the event loop), before its messages and writes are flushed. A
+    /// service that batches work for other cores sends it here.
     #[inline]
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// A link to another node came up or went down.
     fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// A timer is due.
+    /// Called when a timer expires.
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = Self::Message>) {
         missing::<Self>("on_timer", "it sets timers");
     }
 
-    /// Records or a snapshot are durable, or cannot be.
+    /// Called when records or a snapshot have become durable, or could not be written.
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = Self::Message>) {
         missing::<Self>("on_storage", "it appends records");
     }
 
-    /// What came of a request of the [blob store](Context::blob_store).
+    /// Called with the result of a [blob store](Context::blob_store) request.
     fn on_blob_store(&mut self, event: BlobEvent, cx: &mut impl Context<Message = Self::Message>) {
         missing::<Self>("on_blob_store", "it uses the blob store");
     }
 
-    /// A child process started, could not, or ended. Its output comes by connections.
+    /// Called when a child process has started, failed to start or exited. Its output arrives on its pipes, which are
+    /// connections.
     fn on_child(
         &mut self,
         child: ChildId,
@@ -152,7 +158,8 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_child", "it starts child processes");
     }
 
-    /// A listener accepts, or cannot be had. By default the latter ends the program with the reason.
+    /// Called with the result of [`Context::listen`]. By default, a failure terminates the program with the error
+    /// message.
     fn on_listen(
         &mut self,
         listener: ListenerId,
@@ -164,7 +171,7 @@ pub trait Service: Sized + 'static {
         }
     }
 
-    /// What every core of this node counts, by core: the answer to [`Context::collect_metrics`].
+    /// Called with the result of [`Context::collect_metrics`]: the metrics of this node, indexed by core.
     fn on_metrics(
         &mut self,
         ticket: Ticket,
@@ -174,7 +181,8 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_metrics", "it collects metrics");
     }
 
-    /// The addresses of a host, each once and IPv4 first, or why there is none: the answer to [`Context::resolve`].
+    /// Called with the result of [`Context::resolve`]: either the host's distinct addresses, IPv4 first, or an error
+    /// message.
     fn on_resolved(
         &mut self,
         ticket: Ticket,
@@ -183,43 +191,46 @@ pub trait Service: Sized + 'static {
     ) {
     }
 
-    /// The configuration was read again.
+    /// Called when the configuration has been reloaded.
     fn on_reload(&mut self, config: &Self::Config, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// The configuration was to be read again and cannot be, for this reason. All stays as it was.
+    /// Called when reloading the configuration has failed. The previous configuration stays in effect.
     fn on_reload_failed(&mut self, why: &str, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// The program is to end, by this moment at the latest. Listeners no longer accept. By default every connection is closed
-    /// once all that was written has been sent, and this core is done.
+    /// Called when a shutdown begins. The program exits at `by` at the latest, and listeners have stopped accepting.
     ///
-    /// A service with more to finish, such as requests that other cores will answer, says
-    /// [`shutdown_complete`](Context::shutdown_complete) when that is done. [`Replies`](crate::Replies) do it for you.
+    /// By default, every connection is closed after its buffered output is sent, and the core reports completion. A
+    /// service with pending work, such as requests that other cores will answer, should instead call
+    /// [`shutdown_complete`](Context::shutdown_complete) when that work is done. [`Replies`](crate::Replies) does this
+    /// for you.
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = Self::Message>) {
         cx.close_all();
         cx.shutdown_complete();
     }
 
-    /// Another process of this program is to take over: [export](Context::export_state), now or as soon as it is known, what
-    /// it needs. Everything goes on until the shutdown; what changes of it meanwhile is lost to the other.
+    /// Called when a hot upgrade begins. [Export](Context::export_state) the state that the new process needs, either
+    /// now or as soon as it is available. This process keeps serving until its shutdown, and the new process does not
+    /// see changes made after the export.
     fn on_upgrade(&mut self, cx: &mut impl Context<Message = Self::Message>) {
         cx.export_state(&[]);
     }
 
-    /// The other process did not come to serve: what was exported is this one's again.
+    /// Called when the new process of a hot upgrade has failed to start. This process owns the exported state again.
     fn on_upgrade_aborted(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// What a core of the process before this one exported. Every core is given every core's, before `on_ready`.
+    /// Called with the state that a core of the previous process exported. Every core receives the state of every
+    /// previous core, before `on_ready`.
     fn on_import_state(&mut self, from: CoreId, state: &[u8]) {}
 
-    /// How long the event before this took: called after each, so it should do little.
+    /// Reports the duration of the previous event. This is called after every event, so it must be cheap.
     #[inline]
     fn on_event_timed(&mut self, timing: EventTiming, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// Writes what this core counts. The runtime adds its own, and adds up all cores.
+    /// Adds this core's metrics to `into`. The runtime adds its own metrics and sums over all cores.
     fn metrics(&self, into: &mut Metrics) {}
 }
 
-/// A method is called that only a request of the service's own leads to.
+/// Panics because the service has caused an event for which it has no handler.
 #[cold]
 fn missing<S>(method: &str, because: &str) -> ! {
     panic!("{} has no `{method}`, and needs one because {because}", type_name::<S>())

@@ -1,13 +1,14 @@
-//! Things by small index, with generations. Taking and leaving a place are O(1) and allocate only to grow. A
-//! place that was left gets a new generation, so that a late completion for an old tenant finds nobody instead
-//! of somebody else.
+//! A slab with generational keys.
+//!
+//! Insertion and removal take O(1) time and allocate only when the slab grows. A slot gets a new generation when its
+//! value is removed, so a stale key, such as one in a late I/O completion, does not match the slot's next value.
 
 use crate::id::{Key, ShardInfo};
 
-/// Things by [`Key`].
+/// A collection of values that are addressed by [`Key`].
 #[derive(Debug, Clone)]
 pub struct Slab<T> {
-    places: Vec<Place<T>>,
+    slots: Vec<Slot<T>>,
     free: Vec<u32>,
     /// Generations are `first`, `first + step`, and so on.
     first: u32,
@@ -15,14 +16,14 @@ pub struct Slab<T> {
 }
 
 #[derive(Debug, Clone)]
-struct Place<T> {
+struct Slot<T> {
     generation: u32,
-    tenant: Option<T>,
+    value: Option<T>,
 }
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { places: Vec::new(), free: Vec::new(), first: 1, step: 1 }
+        Self { slots: Vec::new(), free: Vec::new(), first: 1, step: 1 }
     }
 }
 
@@ -39,86 +40,85 @@ impl<T> Slab<T> {
         Self { first: u32::from(shard.core.0) + 1, step: u32::from(shard.cores), ..Self::default() }
     }
 
-    /// Puts `tenant` in a free place. At most 2^32 - 1 places.
-    pub fn insert(&mut self, tenant: T) -> Key {
+    /// Stores `value` in a free slot and returns its key. A slab has at most 2^32 - 1 slots.
+    pub fn insert(&mut self, value: T) -> Key {
         if let Some(index) = self.free.pop() {
-            let place = &mut self.places[index as usize];
-            place.tenant = Some(tenant);
-            return Key { index, generation: place.generation };
+            let slot = &mut self.slots[index as usize];
+            slot.value = Some(value);
+            return Key { index, generation: slot.generation };
         }
-        let index = u32::try_from(self.places.len()).expect("fewer than 2^32 tenants");
-        self.places.push(Place { generation: self.first, tenant: Some(tenant) });
+        let index = u32::try_from(self.slots.len()).expect("fewer than 2^32 slots");
+        self.slots.push(Slot { generation: self.first, value: Some(value) });
         Key { index, generation: self.first }
     }
 
-    /// The key that the next [`Slab::insert`] will give.
+    /// Returns the key that the next [`Slab::insert`] will return.
     #[must_use]
     pub fn next_key(&self) -> Key {
         match self.free.last() {
-            Some(&index) => Key { index, generation: self.places[index as usize].generation },
-            None => Key { index: self.places.len() as u32, generation: self.first },
+            Some(&index) => Key { index, generation: self.slots[index as usize].generation },
+            None => Key { index: self.slots.len() as u32, generation: self.first },
         }
     }
 
-    /// Takes the tenant out; its key names nobody from now on.
+    /// Removes and returns a value. Its key becomes invalid.
     pub fn remove(&mut self, key: Key) -> Option<T> {
-        let place =
-            self.places.get_mut(key.index as usize).filter(|place| place.generation == key.generation)?;
-        let tenant = place.tenant.take()?;
-        place.generation = place.generation.checked_add(self.step).unwrap_or(self.first);
+        let slot = self.slots.get_mut(key.index as usize).filter(|slot| slot.generation == key.generation)?;
+        let value = slot.value.take()?;
+        slot.generation = slot.generation.checked_add(self.step).unwrap_or(self.first);
         self.free.push(key.index);
-        Some(tenant)
+        Some(value)
     }
 
-    /// Who lives there.
+    /// Returns the value for `key`, or `None` if it has been removed.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<&T> {
-        let place = self.places.get(key.index as usize)?;
-        place.tenant.as_ref().filter(|_| place.generation == key.generation)
+        let slot = self.slots.get(key.index as usize)?;
+        slot.value.as_ref().filter(|_| slot.generation == key.generation)
     }
 
-    /// Who lives there, to be changed.
+    /// Returns the value for `key` mutably, or `None` if it has been removed.
     pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        let place = self.places.get_mut(key.index as usize)?;
-        place.tenant.as_mut().filter(|_| place.generation == key.generation)
+        let slot = self.slots.get_mut(key.index as usize)?;
+        slot.value.as_mut().filter(|_| slot.generation == key.generation)
     }
 
-    /// The key of whoever lives in that place now.
+    /// Returns the key of the value in slot `index`, if the slot is occupied.
     #[must_use]
     pub fn key_at(&self, index: u32) -> Option<Key> {
-        let place = self.places.get(index as usize)?;
-        place.tenant.as_ref().map(|_| Key { index, generation: place.generation })
+        let slot = self.slots.get(index as usize)?;
+        slot.value.as_ref().map(|_| Key { index, generation: slot.generation })
     }
 
-    /// How many tenants there are.
+    /// Returns the number of values.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.slots.len() - self.free.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the slab is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// All tenants with their keys, by place.
+    /// Iterates over all keys and values in slot order.
     pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        self.places.iter().enumerate().filter_map(|(index, place)| {
-            let key = Key { index: index as u32, generation: place.generation };
-            place.tenant.as_ref().map(|tenant| (key, tenant))
+        self.slots.iter().enumerate().filter_map(|(index, slot)| {
+            let key = Key { index: index as u32, generation: slot.generation };
+            slot.value.as_ref().map(|value| (key, value))
         })
     }
 
-    /// All tenants with their keys, by place, to be changed.
+    /// Iterates over all keys and mutable values in slot order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (Key, &mut T)> {
-        self.places.iter_mut().enumerate().filter_map(|(index, place)| {
-            let key = Key { index: index as u32, generation: place.generation };
-            place.tenant.as_mut().map(|tenant| (key, tenant))
+        self.slots.iter_mut().enumerate().filter_map(|(index, slot)| {
+            let key = Key { index: index as u32, generation: slot.generation };
+            slot.value.as_mut().map(|value| (key, value))
         })
     }
 
-    /// The keys of all tenants, by place, at this moment.
+    /// Returns all current keys in slot order.
     #[must_use]
     pub fn keys(&self) -> Vec<Key> {
         self.iter().map(|(key, _)| key).collect()
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_key_finds_nobody() {
+    fn stale_key_does_not_match_a_reused_slot() {
         let mut slab = Slab::new();
         let first = slab.insert("first");
         assert_eq!(slab.remove(first), Some("first"));
@@ -150,7 +150,7 @@ mod tests {
             let mut slab = Slab::of_core(ShardInfo { node: NodeId(0), core, cores: 3 });
             let first = slab.insert(());
             slab.remove(first);
-            slab.places[0].generation += (u32::MAX / 3 - 3) * 3;
+            slab.slots[0].generation += (u32::MAX / 3 - 3) * 3;
             for _ in 0..6 {
                 let key = slab.insert(());
                 assert_eq!(ConnId(key).core(3), core, "{key:?}");
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_key_is_the_one_given() {
+    fn next_key_predicts_insert() {
         let mut slab = Slab::new();
         for round in 0..10 {
             let next = slab.next_key();

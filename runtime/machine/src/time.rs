@@ -1,12 +1,14 @@
-//! Integer time. Two clocks that must never be mixed: one that never goes back and only measures distances,
-//! and the wall's, which may jump and is only ever shown or compared with what people wrote. Both are plain
-//! integers, so that a simulated hour costs an addition and every comparison is exact.
+//! Integer time, with separate types for two clocks that must not be mixed.
+//!
+//! The monotonic clock measures durations. The wall clock may jump, and is used only for display and for comparison
+//! with dates that users supply. Both are plain integers, so advancing simulated time is an addition and comparisons
+//! are exact.
 
 use core::fmt;
 use core::ops::{Add, AddAssign, Sub};
 use core::time::Duration;
 
-/// Nanoseconds since an origin that the world picks at start. Never goes back. Range: 584 years.
+/// A monotonic time, in nanoseconds since an origin that the runtime chooses at startup. The range is 584 years.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Instant(u64);
 
@@ -26,20 +28,20 @@ impl Instant {
         self.0
     }
 
-    /// How long after `earlier` this is; zero when it is not after it.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// Nanoseconds after `earlier`; zero when it is not after it.
+    /// Returns the nanoseconds elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn nanos_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Nanoseconds of a duration, at most `u64::MAX` (584 years).
+/// Converts a duration to nanoseconds, saturating at `u64::MAX` (584 years).
 #[must_use]
 pub fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
@@ -71,7 +73,7 @@ impl fmt::Debug for Instant {
     }
 }
 
-/// Microseconds since 1970-01-01T00:00:00Z, leap seconds left out as POSIX does. May jump either way.
+/// A wall-clock time, in microseconds since the Unix epoch, excluding leap seconds. It may jump in either direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WallTime(u64);
 
@@ -110,12 +112,12 @@ impl Add<Duration> for WallTime {
     }
 }
 
-/// Both clocks as they were read for this batch of events.
+/// The readings of both clocks for the current batch of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Now {
-    /// Measures distances; never goes back.
+    /// The monotonic time.
     pub at: Instant,
-    /// What a wall clock shows; may jump.
+    /// The wall-clock time, which may jump.
     pub wall: WallTime,
 }
 
@@ -124,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instant_never_goes_below_its_origin_or_over_its_end() {
+    fn instant_arithmetic_saturates() {
         let early = Instant::from_nanos(5);
         let late = Instant::from_nanos(9);
         assert_eq!(late - early, Duration::from_nanos(4));

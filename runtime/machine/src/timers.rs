@@ -1,6 +1,7 @@
-//! The timers of a core, by deadline. Most deadlines are moved further away again and again (an idle
-//! connection's, a lease's) and seldom reached, so moving one later costs a look-up and no heap work: the heap
-//! keeps the old entry, which is corrected when it comes up.
+//! The timers of a core, ordered by deadline.
+//!
+//! Most timers, such as idle timeouts and leases, are postponed repeatedly and rarely expire. Postponing therefore
+//! costs only a hash lookup: the heap keeps the old entry, which is corrected when it reaches the top.
 
 use crate::id::TimerId;
 use crate::time::Instant;
@@ -9,83 +10,84 @@ use core::hash::{BuildHasherDefault, Hasher};
 use std::collections::BinaryHeap;
 use std::collections::hash_map::{Entry, HashMap};
 
-/// Timers with at most one deadline each. Those due come in order of deadline, then of id: both worlds agree.
+/// A set of timers with one deadline each. Timers expire in order of deadline and then of id, so the reactor and the
+/// simulator agree on the order.
 #[derive(Debug, Default)]
 pub struct Timers {
-    /// Entries that are not before the timer's true deadline wait here; there is exactly one "live" one each.
+    /// Each timer has a live entry, at its `queued` time. All other entries are stale and are skipped.
     heap: BinaryHeap<Reverse<(Instant, TimerId)>>,
-    wanted: HashMap<TimerId, Wanted, BuildHasherDefault<IdHasher>>,
+    pending: HashMap<TimerId, Deadline, BuildHasherDefault<IdHasher>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct Deadline {
     at: Instant,
-    /// The deadline of its entry in the heap: never after `at`.
+    /// The deadline of the timer's heap entry, which is never later than `at`.
     queued: Instant,
 }
 
 impl Timers {
-    /// No timers.
+    /// Creates an empty set of timers.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets the timer's deadline in place of its earlier one; none forgets it.
+    /// Sets or replaces the timer's deadline. `None` cancels the timer.
     pub fn set(&mut self, timer: TimerId, at: Option<Instant>) {
         let Some(at) = at else {
-            self.wanted.remove(&timer);
+            self.pending.remove(&timer);
             self.shrink();
             return;
         };
-        match self.wanted.entry(timer) {
+        match self.pending.entry(timer) {
             Entry::Occupied(mut entry) if entry.get().queued <= at => entry.get_mut().at = at,
             entry => {
-                entry.insert_entry(Wanted { at, queued: at });
+                entry.insert_entry(Deadline { at, queued: at });
                 self.heap.push(Reverse((at, timer)));
             }
         }
         self.shrink();
     }
 
-    /// The next timer that is due at `now`, which is then forgotten.
+    /// Removes and returns the next timer that has expired at `now`.
     pub fn due(&mut self, now: Instant) -> Option<TimerId> {
-        self.settle();
+        self.refresh_top();
         let Reverse((at, timer)) = *self.heap.peek()?;
         if at > now {
             return None;
         }
         self.heap.pop();
-        self.wanted.remove(&timer);
+        self.pending.remove(&timer);
         Some(timer)
     }
 
-    /// When the next timer is due.
+    /// Returns the earliest deadline.
     pub fn earliest(&mut self) -> Option<Instant> {
-        self.settle();
+        self.refresh_top();
         self.heap.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// How many timers have a deadline.
+    /// Returns the number of pending timers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.wanted.len()
+        self.pending.len()
     }
 
-    /// Whether none has.
+    /// Returns whether no timer is pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.wanted.is_empty()
+        self.pending.is_empty()
     }
 
-    /// Makes the top of the heap a true deadline.
-    fn settle(&mut self) {
+    /// Removes stale entries and requeues postponed timers until the top of the heap is a current deadline.
+    fn refresh_top(&mut self) {
         while let Some(&Reverse((at, timer))) = self.heap.peek() {
-            match self.wanted.get_mut(&timer) {
-                Some(wanted) if wanted.queued == at && wanted.at == at => return,
-                Some(wanted) if wanted.queued == at => {
-                    wanted.queued = wanted.at;
-                    let later = wanted.at;
+            match self.pending.get_mut(&timer) {
+                Some(deadline) if deadline.queued == at && deadline.at == at => return,
+                Some(deadline) if deadline.queued == at => {
+                    deadline.queued = deadline.at;
+                    let later = deadline.at;
                     self.heap.pop();
                     self.heap.push(Reverse((later, timer)));
                 }
@@ -96,20 +98,20 @@ impl Timers {
         }
     }
 
-    /// Entries left behind are at most as many as timers, plus a few.
+    /// Rebuilds the heap when stale entries outnumber the timers by more than 64.
     fn shrink(&mut self) {
-        if self.heap.len() > 2 * self.wanted.len() + 64 {
+        if self.heap.len() > 2 * self.pending.len() + 64 {
             let mut live = core::mem::take(&mut self.heap).into_sorted_vec();
             live.dedup();
             live.retain(|Reverse((at, timer))| {
-                self.wanted.get(timer).is_some_and(|wanted| wanted.queued == *at)
+                self.pending.get(timer).is_some_and(|deadline| deadline.queued == *at)
             });
             self.heap = BinaryHeap::from(live);
         }
     }
 }
 
-/// Timer ids are the shard's own numbers, so one multiplication spreads them.
+/// A cheap multiplicative hasher. It is sufficient because the service chooses the timer ids.
 #[derive(Debug, Default, Clone, Copy)]
 struct IdHasher(u64);
 
@@ -138,40 +140,40 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_moved_later_is_due_later_only() {
-        let mut deadlines = Timers::new();
-        deadlines.set(TimerId(1), Some(at(10)));
-        deadlines.set(TimerId(1), Some(at(30)));
-        deadlines.set(TimerId(2), Some(at(20)));
-        assert_eq!(deadlines.earliest(), Some(at(20)));
-        assert_eq!(deadlines.due(at(25)), Some(TimerId(2)));
-        assert_eq!(deadlines.due(at(25)), None);
-        assert_eq!(deadlines.due(at(30)), Some(TimerId(1)));
-        assert!(deadlines.is_empty());
+    fn postponed_timer_expires_only_at_its_new_deadline() {
+        let mut timers = Timers::new();
+        timers.set(TimerId(1), Some(at(10)));
+        timers.set(TimerId(1), Some(at(30)));
+        timers.set(TimerId(2), Some(at(20)));
+        assert_eq!(timers.earliest(), Some(at(20)));
+        assert_eq!(timers.due(at(25)), Some(TimerId(2)));
+        assert_eq!(timers.due(at(25)), None);
+        assert_eq!(timers.due(at(30)), Some(TimerId(1)));
+        assert!(timers.is_empty());
     }
 
     #[test]
     fn agrees_with_a_sorted_map_over_random_work() {
         for seed in 0..200 {
             let mut stream = Seed::new(seed).stream("work");
-            let mut deadlines = Timers::new();
+            let mut timers = Timers::new();
             let mut model: BTreeMap<u64, u64> = BTreeMap::new();
             let mut now = 0;
             for _ in 0..400 {
                 let timer = stream.below(12);
                 match stream.below(4) {
                     0 => {
-                        deadlines.set(TimerId(timer), None);
+                        timers.set(TimerId(timer), None);
                         model.remove(&timer);
                     }
                     1 | 2 => {
                         let when = now + stream.below(50);
-                        deadlines.set(TimerId(timer), Some(at(when)));
+                        timers.set(TimerId(timer), Some(at(when)));
                         model.insert(timer, when);
                     }
                     _ => {
                         now += stream.below(20);
-                        while let Some(due) = deadlines.due(at(now)) {
+                        while let Some(due) = timers.due(at(now)) {
                             let first = model.iter().map(|(id, when)| (*when, *id)).min().unwrap();
                             assert_eq!(first.1, due.0, "seed {seed}");
                             assert!(first.0 <= now);
@@ -179,8 +181,8 @@ mod tests {
                         }
                     }
                 }
-                assert_eq!(deadlines.earliest(), model.values().min().map(|when| at(*when)), "seed {seed}");
-                assert_eq!(deadlines.len(), model.len());
+                assert_eq!(timers.earliest(), model.values().min().map(|when| at(*when)), "seed {seed}");
+                assert_eq!(timers.len(), model.len());
             }
         }
     }

@@ -1,15 +1,16 @@
-//! How long an event took. A shard never looks at a clock, and the one reading that a whole turn is told says nothing
-//! about the work in it; so the world takes the time between events and tells it, for a service that shows its users
-//! what was slow.
+//! Event durations, for services that report slow operations to their users.
+//!
+//! A service never reads a clock, and all events of a turn share one timestamp. The runtime therefore measures the time
+//! between events and reports it to the service.
 
 use core::time::Duration;
 
-/// Which call of a service an event was.
+/// The kind of an event, by the service method that handled it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Event {
     /// `on_timer`.
     Timer,
-    /// `on_reload`, `on_shutdown` and what belongs to an upgrade.
+    /// `on_reload`, `on_shutdown` and the hot upgrade events.
     Order,
     /// `on_message`.
     Peer,
@@ -29,18 +30,18 @@ pub enum Event {
     Child,
     /// `on_listen`.
     Listen,
-    /// `on_metrics` and `on_resolved`: what was asked for has been gathered.
+    /// `on_metrics` and `on_resolved`.
     Gathered,
 }
 
 impl Event {
-    /// All of them.
+    /// All kinds of events.
     pub const ALL: [Self; 12] = {
         use Event::*;
         [Timer, Order, Peer, Open, Bytes, Room, End, Link, Stored, Child, Listen, Gathered]
     };
 
-    /// In one word, for people.
+    /// Returns a one-word name for display.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,14 +61,14 @@ impl Event {
     }
 }
 
-/// How long the event before this took, by a clock that never goes back: the work, and whatever kept the core from
-/// it meanwhile.
+/// The duration of the previous event on the monotonic clock. It includes any time for which the thread was not
+/// running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventTiming {
-    /// Which.
+    /// The kind of event.
     pub event: Event,
-    /// How many of them in a row were measured together: messages that came in one batch.
+    /// The number of consecutive events that were measured together, such as the messages of one batch.
     pub count: u32,
-    /// How long all of them took.
+    /// The total duration of these events.
     pub took: Duration,
 }
