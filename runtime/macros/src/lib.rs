@@ -3,17 +3,17 @@
 
 use proc_macro::TokenStream;
 
-/// Marks what the cores of a service send to each other: a struct or an enum, whose fields are marked in turn where they are
-/// types of your own.
+/// Marks a struct or an enum as a message between the cores of a service. Your own types that it contains need the
+/// attribute too.
 ///
-/// Another core reads a message in the bytes that carried it: as `ArchivedX`, which this also makes, with archived fields. An
-/// archived `Vec<u8>` is a slice, an archived number turns into one by `to_native`.
+/// For a type `X`, the attribute generates `ArchivedX`, which the receiving core reads in place. An archived `Vec<u8>`
+/// dereferences to a slice, and `to_native` converts an archived number to a native one.
 #[proc_macro_attribute]
 pub fn message(_: TokenStream, item: TokenStream) -> TokenStream {
-    // By these paths a service needs nothing but `ringwise`.
+    // These paths let a service depend on `ringwise` alone, without `rkyv`.
     let attributes = "#[derive(::ringwise::rkyv::Archive, ::ringwise::rkyv::Serialize)] \
                       #[rkyv(crate = ::ringwise::rkyv)]";
-    let mut marked: TokenStream = attributes.parse().expect("these are attributes");
+    let mut marked: TokenStream = attributes.parse().expect("the attributes are valid Rust");
     marked.extend(item);
     marked
 }

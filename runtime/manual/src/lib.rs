@@ -1,9 +1,8 @@
-//! What programs say of their own command line: tables in Markdown for docs/options.md, man pages, and completions for
-//! shells.
+//! Generates command line documentation: Markdown tables for docs/options.md, man pages and shell completions.
 //!
-//! Each is made from the definitions that the program itself reads its options with, so none of them can be wrong alone.
-//! Programs have it as a command that `--help` does not list: `manual` prints Markdown, and `manual DIR` writes man pages
-//! and completions.
+//! All output is generated from the clap definitions that the program parses its options with, so it cannot get out of
+//! date. Each program has a hidden subcommand for it: `manual` prints Markdown, and `manual DIR` writes man pages and
+//! completions.
 
 mod markdown;
 
@@ -13,19 +12,21 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Does what `manual` asks for, where that is the command that was typed; else nothing.
+/// Runs the `manual` subcommand if the command line contains it. Returns `None` for any other command line.
 pub fn answer(command: &Command) -> Option<io::Result<()>> {
-    let typed: Vec<OsString> = std::env::args_os().skip(1).collect();
-    match &typed[..] {
-        [word] if word == "manual" => Some(io::stdout().write_all(markdown::of(command.clone()).as_bytes())),
-        [word, folder] if word == "manual" && !folder.as_encoded_bytes().starts_with(b"-") => {
-            Some(write(command, Path::new(folder)))
+    let args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    match &args[..] {
+        [word] if word == "manual" => {
+            Some(io::stdout().write_all(markdown::render(command.clone()).as_bytes()))
+        }
+        [word, directory] if word == "manual" && !directory.as_encoded_bytes().starts_with(b"-") => {
+            Some(write(command, Path::new(directory)))
         }
         _ => None,
     }
 }
 
-/// Writes man pages and completions to the places that they have below /usr/share.
+/// Writes man pages and completions under `share`, using the layout of /usr/share.
 fn write(command: &Command, share: &Path) -> io::Result<()> {
     let name = command.get_name().to_owned();
     let pages = share.join("man/man1");

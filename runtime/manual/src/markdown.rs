@@ -1,14 +1,14 @@
-//! A command line as Markdown: a heading and a table for each subcommand.
+//! Renders a command line as Markdown, with a heading and a table for each subcommand.
 //!
-//! Defaults that depend on something cannot be told to clap; help texts end with them, `[default: 6379, or …]`. They
-//! belong in the same column as the others.
+//! clap cannot express conditional defaults, so help texts end with them, as in `[default: 6379, or …]`. This module
+//! moves them to the column for defaults.
 
 use clap::{Arg, ArgAction, Command};
 
 const DEFAULT: &str = "[default: ";
 
-/// The whole of a program, each subcommand under a heading of its own.
-pub(crate) fn of(mut command: Command) -> String {
+/// Renders a program and all its visible subcommands.
+pub(crate) fn render(mut command: Command) -> String {
     command.build();
     let mut text = format!("## {}\n\n{}\n", command.get_name(), sentence(&about(&command)));
     for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set() && sub.get_name() != "help") {
@@ -36,10 +36,10 @@ fn section(command: &Command) -> String {
 }
 
 fn row(arg: &Arg) -> String {
-    let (meaning, said) = divided(&help(arg));
+    let (meaning, documented) = split_default(&help(arg));
     let defaults: Vec<_> = arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
-    let default = match said {
-        Some(said) => said,
+    let default = match documented {
+        Some(documented) => documented,
         None if arg.get_action().takes_values() && !defaults.concat().is_empty() => code(&defaults.join(" ")),
         None => String::new(),
     };
@@ -47,15 +47,15 @@ fn row(arg: &Arg) -> String {
     format!("| {} |\n", cells.map(|text| cell(&text)).join(" | "))
 }
 
-/// As it is typed: `-c, --connections <COUNT>`, or `<FILE>`.
+/// Returns the argument's syntax, such as `-c, --connections <COUNT>` or `<FILE>`.
 fn name(arg: &Arg) -> String {
     let short = arg.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
-    // Of a built command it has everything but the short name where there is a long one.
-    let typed = arg.to_string();
-    if arg.get_long().is_some() { short + &typed } else { typed }
+    // clap's `Display` omits the short name if there is a long one.
+    let syntax = arg.to_string();
+    if arg.get_long().is_some() { short + &syntax } else { syntax }
 }
 
-/// The values that can be chosen from, and what each means.
+/// Lists the argument's possible values with their descriptions.
 fn values(arg: &Arg) -> String {
     let values = if arg.get_action().takes_values() { arg.get_possible_values() } else { Vec::new() };
     let each = values.iter().filter(|value| !value.is_hide_set()).map(|value| match value.get_help() {
@@ -66,11 +66,11 @@ fn values(arg: &Arg) -> String {
     if each.is_empty() { String::new() } else { format!(" One of {}.", each.join("; ")) }
 }
 
-/// A help text without the default that it ends with, and that.
-fn divided(help: &str) -> (String, Option<String>) {
+/// Splits a help text into the description and the trailing `[default: …]` value.
+fn split_default(help: &str) -> (String, Option<String>) {
     match help.split_once(DEFAULT) {
-        Some((meaning, said)) => {
-            (meaning.trim_end().to_owned(), Some(said.trim_end_matches(['.', ']']).to_owned()))
+        Some((meaning, documented)) => {
+            (meaning.trim_end().to_owned(), Some(documented.trim_end_matches(['.', ']']).to_owned()))
         }
         None => (help.to_owned(), None),
     }
@@ -96,7 +96,7 @@ fn code(text: &str) -> String {
     format!("`{text}`")
 }
 
-/// Text in a table's cell, where a bar would end it and an angle bracket outside of code would begin HTML.
+/// Escapes text for a table cell, where `|` would end the cell and `<` outside code would start an HTML tag.
 fn cell(text: &str) -> String {
     let parts = text.split('`').enumerate();
     let escaped =
@@ -111,7 +111,7 @@ mod tests {
     #[track_caller]
     fn check(arg: Arg, expected: &str) {
         let command = Command::new("tally").subcommand(Command::new("serve").about("Count").arg(arg));
-        let text = of(command);
+        let text = render(command);
         assert_eq!(text.lines().last(), Some(expected), "{text}");
     }
 

@@ -1,4 +1,4 @@
-//! Sends back what it receives. `cargo run --release --example echo`, then `nc 127.0.0.1 7000`.
+//! An echo server. Run `cargo run --release --example echo`, then `nc 127.0.0.1 7000`.
 
 use ringwise::prelude::*;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ impl Service for Echo {
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
         cx.write(conn, input.bytes());
         input.consume(input.bytes().len());
-        // Whoever does not read what comes back is not read from either.
+        // Apply back-pressure: stop reading from a client that does not read its replies.
         if cx.writable_bytes(conn) == 0 {
             cx.pause(conn);
         }
@@ -33,7 +33,7 @@ fn main() -> ringwise::Result {
 }
 
 #[test]
-fn everything_comes_back_in_order() {
+fn echoes_all_bytes_in_order() {
     use ringwise::sim::{self, Faults};
     let listen = "127.0.0.1:7000".parse().unwrap();
     let sent: Vec<u8> = (0..1_000_000u32).map(|number| number as u8).collect();

@@ -1,4 +1,4 @@
-//! One task at a time, each on a page of its own. Begin with [`service`].
+//! The user guide, with one page per task. Start with [`service`].
 
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
@@ -6,7 +6,7 @@ pub mod service {}
 pub mod messages {}
 #[doc = include_str!("../guide/persistence.md")]
 ///
-/// # A whole service
+/// # A complete example
 ///
 /// ```no_run
 #[doc = include_str!("../examples/key_value.rs")]

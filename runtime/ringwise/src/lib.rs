@@ -1,9 +1,11 @@
 //! A runtime for network services on Linux.
 //!
-//! A service is a state machine, and every core has one of its own. The runtime calls it with events: a connection is open,
-//! bytes have arrived, a timer is due. It changes its state, requests what follows through a [`Context`], and returns. It never
-//! waits and shares nothing with other cores but messages, so there are no locks, no `async` and no data races; and the same code
-//! runs in a [simulation](sim), where a test meets slow clients, lost connections and power cuts, and repeats them from a seed.
+//! A service is a state machine with one instance per core. The runtime calls it with events, such as a new connection,
+//! received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`], and returns.
+//! It never blocks, and cores communicate only by messages, so there are no locks, no `async` and no data races.
+//!
+//! The same code runs in a [simulation](sim), which injects slow clients, lost connections and power cuts, and
+//! reproduces any run from its seed.
 //!
 //! This is a chat server on all cores, and its test:
 //!
@@ -11,16 +13,16 @@
 #![doc = include_str!("../examples/chat.rs")]
 //! ```
 //!
-//! With `ringwise = { git = "…" }` as the only dependency, `cargo run` serves (`nc 127.0.0.1 6500`), and `cargo test` runs the
-//! simulation. It needs Linux 6.1 or newer.
+//! With `ringwise = { git = "…" }` as the only dependency, `cargo run` starts the server (connect with `nc 127.0.0.1
+//! 6500`), and `cargo test` runs the simulation. The runtime needs Linux 6.1 or newer.
 //!
-//! # Where to go on
+//! # Next steps
 //!
-//! [`Service`] lists all events, [`Context`] all requests, [`Runtime`] what can be set. The [guide] explains them one task at a
-//! time, and says what this runtime is not for.
+//! [`Service`] lists all events, [`Context`] all requests, and [`Runtime`] all settings. The [guide] explains them task
+//! by task, and describes the runtime's limitations.
 #![forbid(unsafe_code)]
 
-/// What the README shows compiles.
+/// Compiles the README's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct Readme;
@@ -53,7 +55,7 @@ pub use sim;
 #[doc(inline)]
 pub use web as http;
 
-/// What nearly every service names.
+/// The items that almost every service uses.
 pub mod prelude {
     pub use crate::{
         Address, Archived, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Peer,

@@ -1,10 +1,11 @@
-//! Where lines of the `log` crate go when the program has no logger of its own: to standard error, with the core.
+//! The default logger, which writes to standard error with the core's number. It is used unless the program installs
+//! its own.
 
 use log::{LevelFilter, Log, Metadata, Record};
 
-struct ToStandardError;
+struct StderrLogger;
 
-impl Log for ToStandardError {
+impl Log for StderrLogger {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }
@@ -12,17 +13,18 @@ impl Log for ToStandardError {
     fn log(&self, record: &Record<'_>) {
         let thread = std::thread::current();
         let core = thread.name().and_then(|name| name.rsplit_once('-')).map(|(_, core)| core);
-        let place = core.filter(|core| core.parse::<u16>().is_ok()).map(|core| format!(" core {core}"));
+        let label = core.filter(|core| core.parse::<u16>().is_ok()).map(|core| format!(" core {core}"));
         let level = record.level().as_str().to_ascii_lowercase();
-        eprintln!("{level}{}: {}", place.unwrap_or_default(), record.args());
+        eprintln!("{level}{}: {}", label.unwrap_or_default(), record.args());
     }
 
     fn flush(&self) {}
 }
 
-/// From the level that `RUST_LOG` names (`off`, `error`, `warn`, `info`, `debug`, `trace`), else `info`.
+/// Installs the logger with the level in `RUST_LOG` (`off`, `error`, `warn`, `info`, `debug` or `trace`). The default
+/// is `info`.
 pub(crate) fn install() {
-    if log::set_logger(&ToStandardError).is_ok() {
+    if log::set_logger(&StderrLogger).is_ok() {
         let level = std::env::var("RUST_LOG").ok().and_then(|level| level.parse().ok());
         log::set_max_level(level.unwrap_or(LevelFilter::Info));
     }

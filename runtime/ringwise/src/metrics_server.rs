@@ -1,5 +1,5 @@
-//! Metrics for Prometheus, for services that speak no HTTP themselves. One thread answers one scrape at a time: it waits, and the
-//! cores do not.
+//! A Prometheus endpoint for services that do not serve HTTP themselves. A dedicated thread handles one scrape at a
+//! time with blocking I/O, so the cores never wait for it.
 
 use machine::Metrics;
 use reactor::MetricsCollector;
@@ -7,9 +7,9 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// How long somebody who connects may say or take nothing.
+/// The read and write timeout of a scrape.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A longer request is none for metrics.
+/// The size limit of a request, in bytes. Longer requests are dropped.
 const REQUEST_MAX: usize = 8 * 1024;
 
 /// How often a process tries the port that its predecessor still holds.
@@ -43,22 +43,22 @@ impl Port {
     }
 }
 
-/// Answers every request that comes there with what all cores count.
+/// Starts a thread that responds to every request on `port` with the metrics of all cores.
 pub(crate) fn start(port: Port, cores: MetricsCollector) {
     let serve = move || {
         let listener = match port.wait() {
             Ok(listener) => listener,
-            Err(error) => return log::error!("there are no metrics: {error}"),
+            Err(error) => return log::error!("cannot serve metrics: {error}"),
         };
-        // Who breaks off has no need of an answer.
-        listener.incoming().flatten().for_each(|client| drop(answer(client, &cores)));
+        // An I/O error affects only that client, so it is ignored.
+        listener.incoming().flatten().for_each(|client| drop(respond(client, &cores)));
     };
     if let Err(error) = std::thread::Builder::new().name("metrics".to_owned()).spawn(serve) {
-        log::error!("there are no metrics: {error}");
+        log::error!("cannot serve metrics: {error}");
     }
 }
 
-fn answer(mut client: TcpStream, cores: &MetricsCollector) -> io::Result<()> {
+fn respond(mut client: TcpStream, cores: &MetricsCollector) -> io::Result<()> {
     client.set_read_timeout(Some(TIMEOUT))?;
     client.set_write_timeout(Some(TIMEOUT))?;
     let mut request = Vec::new();

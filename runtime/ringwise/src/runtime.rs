@@ -1,4 +1,4 @@
-//! How a service is run: what can be set, and the run itself.
+//! Configures and runs a service.
 
 use crate::{error::Result, logger, metrics_server};
 use machine::{NodeId, Service};
@@ -10,13 +10,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Runs a service on every core of this machine until SIGTERM or Ctrl-C: what `main` ends with.
+/// Runs a service on every core of this machine until SIGTERM or Ctrl-C. Call it at the end of `main`.
 ///
-/// What keeps it from starting or going on ends the program with a sentence and a status: 3 where the machine lacks something, such as
-/// a free port, or the service [fails](crate::Context::fail), 5 for data that cannot be read, 6 when a core does not complete its shutdown, 101 after a panic.
+/// On a fatal error, the program prints a message and exits with one of these statuses:
+///
+/// - 3: a resource such as a free port is unavailable, or the service [fails](crate::Context::fail).
+/// - 5: the stored data cannot be read.
+/// - 6: a core did not complete its shutdown.
+/// - 101: the program panicked.
 ///
 /// # Errors
-/// None are returned: the type is that of `main`.
+/// Never returns an error. The return type matches that of `main`.
 pub fn run<S>(config: S::Config) -> Result
 where
     S: Service + Send,
@@ -25,79 +29,84 @@ where
     Runtime::new(config).run::<S>()
 }
 
-/// A service's configuration, and how it is to be run.
+/// A builder that holds a service's configuration and the runtime's settings.
 pub struct Runtime<C> {
-    plan: RuntimeConfig<C>,
+    settings: RuntimeConfig<C>,
     metrics: Option<SocketAddr>,
     has_children: bool,
 }
 
 impl<C: Clone + Send> Runtime<C> {
-    /// On every core of this machine, with nothing stored.
+    /// Creates a runtime that uses every core of this machine and has no persistent storage.
     #[must_use]
     pub fn new(config: C) -> Self {
-        let mut plan = RuntimeConfig::new("", config);
-        plan.must_complete = true;
-        plan.warn = |sentence| log::warn!("{sentence}");
-        Self { plan, metrics: None, has_children: false }
+        let mut settings = RuntimeConfig::new("", config);
+        settings.must_complete = true;
+        settings.warn = |message| log::warn!("{message}");
+        Self { settings, metrics: None, has_children: false }
     }
 
-    /// On these cores, by the kernel's numbers.
+    /// Runs the service on these CPUs, identified by the kernel's CPU numbers.
     #[must_use]
     pub fn cores(self, cores: impl IntoIterator<Item = usize>) -> Self {
-        self.with(|plan| plan.cores = cores.into_iter().collect())
+        self.with(|settings| settings.cores = cores.into_iter().collect())
     }
 
-    /// Stores records and snapshots in this folder, which is made where there is none.
+    /// Stores records and snapshots in this directory, which is created if necessary.
     #[must_use]
-    pub fn data(self, folder: impl Into<PathBuf>) -> Self {
-        self.with(|plan| (plan.data, plan.recovery) = (Some(folder.into()), RecoveryScope::All))
+    pub fn data(self, directory: impl Into<PathBuf>) -> Self {
+        self.with(|settings| {
+            (settings.data, settings.recovery) = (Some(directory.into()), RecoveryScope::All)
+        })
     }
 
-    /// Answers every HTTP request at this address with the metrics of all cores, for Prometheus. They include what the runtime
-    /// counts: connections, bytes, messages between cores, and events that took long.
+    /// Serves the metrics of all cores in Prometheus format at this address, under any path. They include the runtime's
+    /// own metrics for connections, bytes, messages between cores and slow events.
     #[must_use]
     pub fn metrics(self, at: SocketAddr) -> Self {
         Self { metrics: Some(at), ..self }
     }
 
-    /// The service starts child processes. Whoever calls `run` then has no other thread yet.
+    /// Allows the service to start child processes. The process must still be single-threaded when `run` is called.
     #[must_use]
     pub fn child_processes(self) -> Self {
         Self { has_children: true, ..self }
     }
 
-    /// As one of several nodes, each a process, which send messages to each other's cores.
+    /// Runs the service as a node of a cluster. Each node is a process, and can send messages to the cores of the
+    /// others.
     #[must_use]
     pub fn cluster(self, node: NodeId, others: ClusterConfig) -> Self {
-        self.with(|plan| (plan.node, plan.cluster) = (node, Some(others)))
+        self.with(|settings| (settings.node, settings.cluster) = (node, Some(others)))
     }
 
-    /// SIGUSR2 starts the program anew, with the same command line, and the new process takes its place: both accept connections until
-    /// it serves, then this one shuts down. What a core's share knows goes over by [`on_upgrade`](Service::on_upgrade) and
-    /// [`on_import_state`](Service::on_import_state). Whoever calls `run` then has no other thread yet.
+    /// Enables hot upgrades. On SIGUSR2, the program starts a new process with the same command line. Both processes
+    /// accept connections until the new one is ready, and then the old one shuts down.
+    ///
+    /// State is transferred through [`on_upgrade`](Service::on_upgrade) and
+    /// [`on_import_state`](Service::on_import_state). The process must still be single-threaded when `run` is called.
     #[must_use]
     pub fn hot_upgrade(self) -> Self {
-        self.with(|plan| plan.hot_upgrade = true)
+        self.with(|settings| settings.hot_upgrade = true)
     }
 
-    /// How long a shutdown may take (10 s).
+    /// Sets the maximum duration of a shutdown. The default is 10 s.
     #[must_use]
     pub fn shutdown_timeout(self, timeout: Duration) -> Self {
-        self.with(|plan| plan.shutdown_timeout = timeout)
+        self.with(|settings| settings.shutdown_timeout = timeout)
     }
 
-    /// Everything else that can be set: limits, reloading, spinning.
+    /// Changes any other setting, such as limits, reloading or spinning.
     #[must_use]
     pub fn with(mut self, change: impl FnOnce(&mut RuntimeConfig<C>)) -> Self {
-        change(&mut self.plan);
+        change(&mut self.settings);
         self
     }
 
-    /// Runs the service as [`run`] does, which also says how it ends.
+    /// Runs the service. See [`run`] for the exit statuses.
     ///
     /// # Errors
-    /// None are returned: the type is that of `main`.
+    /// Never returns an error. The return type matches that of `main`.
     pub fn run<S: Service<Config = C> + Send>(self) -> Result {
         fatal::install(name::<S>());
         match self.try_run::<S>() {
@@ -106,42 +115,43 @@ impl<C: Clone + Send> Runtime<C> {
         }
     }
 
-    /// Runs the service and gives back the share of each core, for a program that has more to do.
+    /// Runs the service and returns the final state of each core, for a program that continues afterwards.
     ///
     /// # Errors
-    /// What keeps it from starting or going on.
+    /// Returns the fatal error that prevented the service from starting or continuing.
     pub fn try_run<S: Service<Config = C> + Send>(mut self) -> std::result::Result<Vec<S>, ExitError> {
         logger::install();
-        let cores = core_count(&self.plan.cores);
-        let mut handover = if self.plan.hot_upgrade { UpgradeHandover::take(cores)? } else { None };
+        let cores = core_count(&self.settings.cores);
+        let mut handover = if self.settings.hot_upgrade { UpgradeHandover::take(cores)? } else { None };
         if let Some(handover) = &mut handover {
-            (self.plan.listen, self.plan.supervisor) = (handover.listen_addresses(), handover.supervisor());
+            (self.settings.listen, self.settings.supervisor) =
+                (handover.listen_addresses(), handover.supervisor());
         }
         let is_upgrade = handover.is_some();
-        self.plan.handover = handover;
-        if self.has_children && self.plan.supervisor.is_none() {
-            self.plan.supervisor = Some(ProcessSupervisor::fork(cores)?);
+        self.settings.handover = handover;
+        if self.has_children && self.settings.supervisor.is_none() {
+            self.settings.supervisor = Some(ProcessSupervisor::fork(cores)?);
         }
         let metrics = self.metrics.map(|at| {
             let port = metrics_server::Port::open(at, is_upgrade);
             port.map_err(|error| ExitError::taken(format!("metrics at {at}: {error}")))
         });
-        let (metrics, gatherer) = (metrics.transpose()?, self.plan.metrics.clone());
-        self.plan.name = name::<S>();
-        let on_ready = std::mem::replace(&mut self.plan.on_ready, Box::new(|| {}));
-        self.plan.on_ready = Box::new(move || {
+        let (metrics, collector) = (metrics.transpose()?, self.settings.metrics.clone());
+        self.settings.name = name::<S>();
+        let on_ready = std::mem::replace(&mut self.settings.on_ready, Box::new(|| {}));
+        self.settings.on_ready = Box::new(move || {
             log::info!("{} runs on {cores} cores", name::<S>());
-            // Not earlier: a thread from before the runtime's would receive the signals that are for it.
+            // Start the thread only now. If it were started before the runtime, it would receive the runtime's signals.
             if let Some(port) = metrics {
-                metrics_server::start(port, gatherer);
+                metrics_server::start(port, collector);
             }
             on_ready();
         });
-        reactor::run::<S>(self.plan)
+        reactor::run::<S>(self.settings)
     }
 }
 
-/// What a service is called in messages, files and links: its type, without the path.
+/// Returns the service's name for messages, files and links, which is its type name without the module path.
 fn name<S>() -> &'static str {
     let path = std::any::type_name::<S>();
     let path = path.split('<').next().unwrap_or(path);

@@ -17,7 +17,7 @@ const AS_SERVER: &str = "FULL_DISK_SERVER";
 /// Set to the mount point for the process that runs the test within the namespace.
 const AS_CLIENT: &str = "FULL_DISK_CLIENT";
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Several times as many requests as one event should send messages.
+/// Several times `FANOUT_MAX`, the number of messages that one event should send.
 const BURST: usize = 20_000;
 
 fn main() {
@@ -34,7 +34,7 @@ fn main() {
     }
     if let Some(disk) = std::env::var_os(AS_CLIENT).map(PathBuf::from) {
         fill_and_free(&disk);
-        return append_without_end(&disk);
+        return append_until_blocked(&disk);
     }
     let can_mount =
         Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|status| status.success());
@@ -89,7 +89,7 @@ impl Server {
         BufReader::new(stream)
     }
 
-    fn ask(&self, line: &str) -> String {
+    fn request(&self, line: &str) -> String {
         self.send(line).lines().next().expect("a reply").unwrap()
     }
 }
@@ -108,7 +108,7 @@ fn fill_and_free(disk: &Path) {
     let burst = server.send(&"set a 1\n".repeat(BURST));
     assert_eq!(burst.lines().take(BURST).filter(|reply| reply.as_ref().unwrap() == "ok").count(), BURST);
 
-    // The write that meets the full disk waits, so writes go on on a new connection when one is not answered.
+    // The write that finds the disk full gets no reply yet, so continue on a new connection after a timeout.
     let large = format!("set large {}\n", "x".repeat(60_000));
     let mut waiting = Vec::new();
     let mut client = server.send("");
@@ -122,7 +122,7 @@ fn fill_and_free(disk: &Path) {
         reply == "error: the disk is full\n"
     });
     assert!(is_refused);
-    assert_eq!(server.ask("get a\n"), "1");
+    assert_eq!(server.request("get a\n"), "1");
 
     std::fs::remove_file(&ballast).unwrap();
     let replies = waiting.into_iter().map(|client| {
@@ -130,16 +130,16 @@ fn fill_and_free(disk: &Path) {
         client.lines().next().expect("a reply").unwrap()
     });
     assert!(replies.collect::<Vec<_>>().contains(&"ok".to_owned()));
-    assert_eq!(server.ask("set large last\n"), "ok");
+    assert_eq!(server.request("set large last\n"), "ok");
 
     drop(server);
     assert!(std::fs::write(&ballast, vec![0; 16 << 20]).is_err(), "the disk is full again");
     let server = Server::start("example", &data);
-    assert_eq!([server.ask("get a\n"), server.ask("get large\n")], ["1", "last"]);
+    assert_eq!([server.request("get a\n"), server.request("get large\n")], ["1", "last"]);
 }
 
 /// The memory of a service that ignores `DiskFull` is bounded, because its core stops reading.
-fn append_without_end(disk: &Path) {
+fn append_until_blocked(disk: &Path) {
     std::fs::remove_file(disk.join("ballast")).unwrap();
     let mut server = Server::start("appender", &disk.join("appended"));
     let mut client = server.send("").into_inner();

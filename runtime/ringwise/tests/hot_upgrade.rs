@@ -1,4 +1,4 @@
-//! A service is upgraded while it serves. The server is this binary run again.
+//! Tests hot upgrades of a running service. The test runs its own binary as the server.
 #![allow(
     clippy::disallowed_methods,
     reason = "the test starts processes and waits in real time; the service does not"
@@ -12,14 +12,14 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// For everything that is waited for.
+/// The timeout of every wait in these tests.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// For a shutdown of those that never end by themselves.
+/// The shutdown timeout of the service that never completes its shutdown.
 const SHUTDOWN: Duration = Duration::from_millis(400);
 
-/// Answers each line with the number of the process, and of the one that it took over from.
+/// Answers each line with its process id and that of its predecessor.
 struct WhoAmI {
-    before: u32,
+    predecessor: u32,
     is_shutting_down: bool,
 }
 
@@ -29,12 +29,12 @@ impl Service for WhoAmI {
 
     fn start(listen: &SocketAddr, cx: &mut impl Context<Message = ()>) -> Self {
         cx.listen(*listen);
-        Self { before: 0, is_shutting_down: false }
+        Self { predecessor: 0, is_shutting_down: false }
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
         while input.line().is_some() {
-            cx.write(conn, format!("{} {}\n", std::process::id(), self.before).as_bytes());
+            cx.write(conn, format!("{} {}\n", std::process::id(), self.predecessor).as_bytes());
         }
     }
 
@@ -55,14 +55,14 @@ impl Service for WhoAmI {
     }
 
     fn on_import_state(&mut self, _: CoreId, state: &[u8]) {
-        self.before = u32::from_le_bytes(state.try_into().expect("a process number"));
+        self.predecessor = u32::from_le_bytes(state.try_into().expect("a process id"));
     }
 }
 
-/// Answers the same, and never ends by itself.
-struct Stays;
+/// Answers like `WhoAmI`, but never completes its shutdown.
+struct NeverExits;
 
-impl Service for Stays {
+impl Service for NeverExits {
     type Config = SocketAddr;
     type Message = ();
 
@@ -82,13 +82,13 @@ impl Service for Stays {
 
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
-    if let [_, word, at] = &arguments[..]
+    if let [_, mode, at] = &arguments[..]
         && let Ok(at) = at.parse::<SocketAddr>()
     {
         let runtime = Runtime::new(at).hot_upgrade();
-        let ended = match &word[..] {
+        let ended = match &mode[..] {
             "serve" => runtime.metrics(metrics_address(at)).run::<WhoAmI>(),
-            _ => runtime.shutdown_timeout(SHUTDOWN).with(may_stay).run::<Stays>(),
+            _ => runtime.shutdown_timeout(SHUTDOWN).with(may_stay).run::<NeverExits>(),
         };
         return ended.unwrap_or_else(|error| panic!("{error:?}"));
     }
@@ -110,46 +110,46 @@ fn metrics_address(at: SocketAddr) -> SocketAddr {
     SocketAddr::new([127, 0, 0, 2].into(), at.port())
 }
 
-fn may_stay(plan: &mut RuntimeConfig<SocketAddr>) {
-    (plan.upgrade_timeout, plan.must_complete) = (Some(Duration::from_secs(3600)), false);
+fn may_stay(settings: &mut RuntimeConfig<SocketAddr>) {
+    (settings.upgrade_timeout, settings.must_complete) = (Some(Duration::from_secs(3600)), false);
 }
 
 struct Server(Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Nothing to do for one that has ended.
+        // Errors mean that the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Starts this binary as a server at a free address, and waits until it answers. Between the choice of a port and its use
-/// another program may take it: then there is another choice.
-fn start(word: &str) -> (Server, SocketAddr) {
-    let program = std::env::current_exe().expect("this test has a file");
+/// Starts this binary as a server on a free port and waits until it responds. Retries with another port if a different
+/// program takes the port first.
+fn start(mode: &str) -> (Server, SocketAddr) {
+    let program = std::env::current_exe().expect("the path of the test binary");
     wait_for(|| {
         let at = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
-        let server = Command::new(&program).args([word, &at.to_string()]).spawn().expect("it starts");
+        let server = Command::new(&program).args([mode, &at.to_string()]).spawn().expect("the server starts");
         let mut server = Server(server);
-        let has_ended = |server: &mut Server| server.0.try_wait().expect("it is ours").is_some();
-        wait_for(|| (has_ended(&mut server) || ask(at).is_some()).then_some(()));
+        let has_ended = |server: &mut Server| server.0.try_wait().expect("the child's status").is_some();
+        wait_for(|| (has_ended(&mut server) || query(at).is_some()).then_some(()));
         (!has_ended(&mut server)).then_some((server, at))
     })
 }
 
-/// The numbers of the process that serves, and of the one before it; none while nobody answers.
-fn ask(at: SocketAddr) -> Option<(u32, u32)> {
-    ask_on(&TcpStream::connect(at).ok()?)
+/// Returns the ids of the serving process and its predecessor, or `None` if no server responds.
+fn query(at: SocketAddr) -> Option<(u32, u32)> {
+    query_on(&TcpStream::connect(at).ok()?)
 }
 
-fn ask_on(mut stream: &TcpStream) -> Option<(u32, u32)> {
+fn query_on(mut stream: &TcpStream) -> Option<(u32, u32)> {
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     stream.write_all(b"?\n").ok()?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line).ok()?;
-    let (own, before) = line.trim_end().split_once(' ')?;
-    Some((own.parse().ok()?, before.parse().ok()?))
+    let (own, predecessor) = line.trim_end().split_once(' ')?;
+    Some((own.parse().ok()?, predecessor.parse().ok()?))
 }
 
 fn wait_for<T>(mut found: impl FnMut() -> Option<T>) -> T {
@@ -158,49 +158,49 @@ fn wait_for<T>(mut found: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = found() {
             return found;
         }
-        assert!(Instant::now() < until, "it does not come");
+        assert!(Instant::now() < until, "timed out");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 fn signal(name: &str, process: u32) {
     let sent = Command::new("kill").args([name, &process.to_string()]).status();
-    assert!(sent.expect("kill is there").success());
+    assert!(sent.expect("kill is installed").success());
 }
 
 fn takes_over() {
     let (mut first, at) = start("serve");
     let first_id = first.0.id();
-    assert_eq!(ask(at), Some((first_id, 0)));
+    assert_eq!(query(at), Some((first_id, 0)));
     signal("-USR2", first_id);
     let second_id = wait_for(|| {
-        let (own, before) = ask(at).expect("somebody answers at every moment");
+        let (own, predecessor) = query(at).expect("a server responds throughout the upgrade");
         (own != first_id).then(|| {
-            assert_eq!(before, first_id);
+            assert_eq!(predecessor, first_id);
             own
         })
     });
-    assert!(first.0.wait().expect("it ends").success());
-    assert_eq!(ask(at), Some((second_id, first_id)));
+    assert!(first.0.wait().expect("the old process exits").success());
+    assert_eq!(query(at), Some((second_id, first_id)));
     let mut scraper = wait_for(|| TcpStream::connect(metrics_address(at)).ok());
-    scraper.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("it reads");
-    assert!(std::io::read_to_string(scraper).expect("it answers").starts_with("HTTP/1.1 200"));
+    scraper.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("the request is sent");
+    assert!(std::io::read_to_string(scraper).expect("a response").starts_with("HTTP/1.1 200"));
     signal("-TERM", second_id);
-    wait_for(|| ask(at).is_none().then_some(()));
+    wait_for(|| query(at).is_none().then_some(()));
 }
 
 fn may_stay_longer() {
     let (mut first, at) = start("stay");
     let first_id = first.0.id();
-    let client = TcpStream::connect(at).expect("it listens");
-    assert_eq!(ask_on(&client), Some((first_id, 0)));
+    let client = TcpStream::connect(at).expect("the server is listening");
+    assert_eq!(query_on(&client), Some((first_id, 0)));
     signal("-USR2", first_id);
-    let second_id = wait_for(|| ask(at).map(|(own, _)| own).filter(|own| *own != first_id));
+    let second_id = wait_for(|| query(at).map(|(own, _)| own).filter(|own| *own != first_id));
     std::thread::sleep(3 * SHUTDOWN);
-    assert_eq!(ask_on(&client), Some((first_id, 0)));
+    assert_eq!(query_on(&client), Some((first_id, 0)));
     signal("-TERM", second_id);
     wait_for(|| TcpListener::bind(at).ok());
-    assert_eq!(ask_on(&client), Some((first_id, 0)), "the end of the second is not that of the first");
+    assert_eq!(query_on(&client), Some((first_id, 0)), "the old process outlives the new one");
     signal("-TERM", first_id);
-    assert!(first.0.wait().expect("it ends").success());
+    assert!(first.0.wait().expect("the old process exits").success());
 }
