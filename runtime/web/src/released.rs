@@ -1,4 +1,4 @@
-//! The names that released versions had, and what leads from them to today's. Nothing new is added here.
+//! The names of released versions, as aliases and adapters for the current API. Do not add new features here.
 
 use crate::request::{Request, RequestId};
 use crate::response::Response;
@@ -9,14 +9,24 @@ use machine::released::OutboxContext;
 use machine::{ConnId, DisconnectReason, End, Gauges, Input, Now, Outbox};
 use serde::Serialize;
 
-pub use crate::config::HttpConfig as Face;
-pub use crate::request::{Request as Ask, RequestId as AskId};
-pub use crate::response::{Response as Answer, ResponseBody as Content};
+// Prefer type aliases, because rustc may print the name of a renaming `pub use` in its error messages. Enums need
+// `pub use`, because variants cannot be imported through an alias.
+pub use crate::response::ResponseBody as Content;
 pub use crate::server::Ended as Over;
+
+/// The former name of `HttpConfig`.
+pub type Face = crate::config::HttpConfig;
+/// The former name of [`Request`].
+pub type Ask<'i, R> = Request<'i, R>;
+/// The former name of [`RequestId`].
+pub type AskId = RequestId;
+/// The former name of [`Response`].
+pub type Answer<'a> = Response<'a>;
 
 /// `config`.
 pub mod face {
-    pub use crate::config::{HttpConfig as Face, Refusal, View, Watched, everything, plain, value};
+    pub use super::Face;
+    pub use crate::config::{Refusal, View, Watched, everything, plain, value};
 }
 
 /// [`HttpEvent`].
@@ -44,7 +54,7 @@ impl<'i, R> From<HttpEvent<'i, R>> for Event<'i, R> {
     }
 }
 
-/// [`HttpServer`], driven through an [`Outbox`].
+/// An [`HttpServer`] that is driven through an [`Outbox`].
 #[derive(Debug)]
 pub struct Site<R: 'static>(HttpServer<R>);
 
@@ -62,7 +72,7 @@ impl<R> DerefMut for Site<R> {
     }
 }
 
-/// Methods that only took the time of the event and an outbox in place of a context.
+/// Defines methods that differ from the current ones only in taking a time and an outbox instead of a context.
 macro_rules! with_outbox {
     ($($old:ident($($name:ident: $type:ty),*) $(-> $result:ty)? => $new:ident;)*) => {
         $(#[doc = concat!("`HttpServer::", stringify!($new), "`.")]
@@ -105,7 +115,7 @@ impl<R: Copy> Site<R> {
         let cx = &mut OutboxContext { now, out };
         match end {
             End::Half => self.0.on_read_closed(conn, cx),
-            // Only that it is gone matters to the server.
+            // The server ignores the reason.
             End::Gone(_) => self.0.on_close(conn, DisconnectReason::Closed, cx),
         }
     }
@@ -156,7 +166,7 @@ impl<R: Copy> Site<R> {
         self.0.send_event(id, kind, data, &mut OutboxContext { now: Now::default(), out });
     }
 
-    /// Whether there is room for more on that connection.
+    /// Returns whether the connection can accept more output.
     #[must_use]
     pub fn has_room(&self, conn: ConnId, out: &impl Outbox) -> bool {
         out.room(conn) > 0
