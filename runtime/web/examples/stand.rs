@@ -1,7 +1,8 @@
-//! The small service of this crate's tests as a process of its own, for clients that people have: it says where it
-//! listens, in one line, and serves until SIGTERM. Given the word `patient` it has the server's own bounds, not those that
-//! transcripts reach without waiting long.
-#![allow(dead_code, clippy::disallowed_methods, reason = "the files are the tests', which use more of them")]
+//! Runs this crate's test service as a process, for tests with real HTTP clients.
+//!
+//! It prints its listen address on one line and serves until SIGTERM. With the argument `patient`, it uses the server's
+//! default limits instead of the short timeouts that the transcripts need.
+#![allow(dead_code, clippy::disallowed_methods, reason = "the modules are shared with the tests")]
 
 #[path = "../tests/http/real.rs"]
 mod real;

@@ -112,7 +112,7 @@ const kit = (() => {
     function toggle() {
       paused = !paused;
       for (const button of document.querySelectorAll("[data-kit=pause]")) {
-        say(button, paused ? "Go on" : "Pause");
+        say(button, paused ? "Resume" : "Pause");
         button.setAttribute("aria-pressed", String(paused));
       }
       settle();

@@ -1,53 +1,54 @@
-//! Files that are part of the program: pages, style sheets, scripts. Each has an ETag, so a browser that has it is answered 304.
+//! Static files that are compiled into the program, such as pages, style sheets and scripts. Each has an ETag, so a
+//! browser with a cached copy gets status 304.
 
 /// A file in the binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asset {
-    /// Where it is served: `/kit.css`.
+    /// The URL path, such as `/kit.css`.
     pub path: &'static str,
-    /// Its media type.
+    /// The media type.
     pub media: &'static str,
-    /// Its bytes.
+    /// The content.
     pub bytes: &'static [u8],
-    /// Its fingerprint in quotes, as ETag has it.
+    /// The ETag: a hash of the content, in quotes.
     tag: [u8; TAG_LENGTH],
 }
 
-/// A quote, sixteen digits, a quote.
+/// The length of an ETag: 16 hexadecimal digits and two quotes.
 const TAG_LENGTH: usize = 18;
 
 impl Asset {
-    /// That file; the fingerprint is taken when the program is compiled.
+    /// Creates an asset. In a constant, the ETag is computed at compile time.
     #[must_use]
     pub const fn new(path: &'static str, media: &'static str, bytes: &'static [u8]) -> Self {
         Self { path, media, bytes, tag: tag(fingerprint(bytes)) }
     }
 
-    /// A page.
+    /// Creates an HTML page.
     #[must_use]
     pub const fn html(path: &'static str, text: &'static str) -> Self {
         Self::new(path, "text/html; charset=utf-8", text.as_bytes())
     }
 
-    /// A style sheet.
+    /// Creates a style sheet.
     #[must_use]
     pub const fn css(path: &'static str, text: &'static str) -> Self {
         Self::new(path, "text/css; charset=utf-8", text.as_bytes())
     }
 
-    /// A script.
+    /// Creates a script.
     #[must_use]
     pub const fn js(path: &'static str, text: &'static str) -> Self {
         Self::new(path, "text/javascript; charset=utf-8", text.as_bytes())
     }
 
-    /// Its ETag, quotes included.
+    /// Returns the ETag, including its quotes.
     #[must_use]
     pub fn tag(&self) -> &str {
         core::str::from_utf8(&self.tag).expect("hexadecimal digits")
     }
 
-    /// Whether somebody who has what `If-None-Match` names has this (RFC 9110, section 13.1.2).
+    /// Returns whether the value of an `If-None-Match` header matches this asset (RFC 9110, section 13.1.2).
     #[must_use]
     pub fn is_among(&self, tags: &str) -> bool {
         let mut tags = tags.split(',').map(str::trim);
@@ -57,13 +58,13 @@ impl Asset {
 
 /// The style sheet of every page.
 pub const STYLE: Asset = Asset::css("/kit.css", include_str!("../kit/kit.css"));
-/// The sign of every page.
+/// The icon of every page.
 pub const ICON: Asset = Asset::new("/icon.svg", "image/svg+xml", include_bytes!("../kit/icon.svg"));
 /// The script of every page.
 pub const SCRIPT: Asset = Asset::js("/kit.js", include_str!("../kit/kit.js"));
 
-/// FNV-1a. It only has to tell one version of a file from the next.
-#[allow(long_running_const_eval, reason = "a step for each byte of a file of some ten kilobytes")]
+/// Computes the FNV-1a hash, which is sufficient to distinguish versions of a file.
+#[allow(long_running_const_eval, reason = "the loop runs once per byte, and files have tens of kilobytes")]
 const fn fingerprint(bytes: &[u8]) -> u64 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     let mut at = 0;
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_known_by_its_bytes() {
+    fn etag_depends_on_the_content() {
         const ONE: Asset = Asset::html("/", "one");
         const OTHER: Asset = Asset::html("/", "other");
         assert_ne!(ONE.tag(), OTHER.tag());
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kit_names_nothing_outside() {
+    fn kit_loads_no_external_resources() {
         for asset in [STYLE, SCRIPT, ICON] {
             let text = core::str::from_utf8(asset.bytes).expect("text");
             let text = text.replace("http://www.w3.org/2000/svg", "");

@@ -1,4 +1,4 @@
-//! What a server is configured with, the same on every core.
+//! The server's configuration, which is the same on every core.
 
 use crate::asset::Asset;
 use crate::limits::Limits;
@@ -8,41 +8,42 @@ use core::fmt::Write as _;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
 
-/// Writes the body of a refusal for a status and a sentence, and returns its media type.
+/// Formats the body of an error response from a status and a message, and returns its media type.
 pub type Refusal = fn(status: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str;
 
-/// Writes the JSON of `/live` from the metrics of all cores, by core.
+/// Formats the JSON for `/live` from the metrics of all cores, indexed by core.
 pub type View = fn(now: Now, cores: &[Metrics], into: &mut String);
 
-/// How an HTTP server behaves. The default has `/healthz`, `/metrics`, `/live`, the page kit and nothing else.
+/// The configuration of an HTTP server. By default, it serves only `/healthz`, `/metrics`, `/live` and the page kit
+/// (the shared style sheet, script and icon).
 #[derive(Clone, Debug)]
 pub struct HttpConfig {
-    /// Its pages, beside the kit.
+    /// The static files to serve in addition to the page kit.
     pub assets: &'static [Asset],
-    /// Whether a slash at the end of a path means something.
+    /// Whether a trailing slash in a path is significant.
     pub slash: Slash,
-    /// Its limits.
+    /// The size limits and timeouts.
     pub limits: Limits,
-    /// How it refuses.
+    /// Formats the bodies of error responses.
     pub refusal: Refusal,
-    /// Whether `/metrics`, `/healthz` and `/live` are here.
+    /// Whether the server provides `/metrics`, `/healthz` and `/live`.
     pub watched: Watched,
-    /// What `/live` shows.
+    /// Formats the events of `/live`.
     pub view: View,
-    /// Pages of other origins (`http://localhost:3000`) that may change something here, open sockets and read
-    /// answers. Those of this host always may.
+    /// Other origins, such as `http://localhost:3000`, whose pages may change state, open WebSockets and read
+    /// responses. The server's own pages always may.
     pub origins: Vec<Box<str>>,
-    /// The names of this server besides `localhost` and addresses: a request for another host is refused.
+    /// The server's host names, in addition to `localhost` and IP addresses. Requests for other hosts are refused.
     pub host_names: Vec<Box<str>>,
 }
 
-/// Whether a server shows metrics.
+/// Whether a server provides the built-in monitoring routes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Watched {
-    /// At `/metrics`, `/healthz` and `/live`.
+    /// The server provides `/metrics`, `/healthz` and `/live`.
     #[default]
     Here,
-    /// These paths are the system's own.
+    /// The server leaves these paths to the service.
     Elsewhere,
 }
 
@@ -61,24 +62,24 @@ impl Default for HttpConfig {
     }
 }
 
-/// The sentence and nothing else.
+/// Formats an error response as the plain message.
 pub fn plain(_: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str {
     into.extend_from_slice(sentence.as_bytes());
     into.push(b'\n');
     TEXT
 }
 
-/// Every metric of every core: `{"at_ms":…,"cores":[{"name":value,…},…]}`. A distribution is
+/// Formats all metrics of all cores as `{"at_ms":…,"cores":[{"name":value,…},…]}`. A histogram is formatted as
 /// `{"count":…,"p50":…,"p99":…,"p999":…,"max":…}`.
 pub fn everything(now: Now, cores: &[Metrics], into: &mut String) {
     let _ = write!(into, "{{\"at_ms\":{},\"cores\":[", now.at.nanos() / 1_000_000);
-    for (core, gauges) in cores.iter().enumerate() {
+    for (core, metrics) in cores.iter().enumerate() {
         into.push_str(if core == 0 { "{" } else { ",{" });
-        for (index, entry) in gauges.entries().iter().enumerate() {
+        for (index, entry) in metrics.entries().iter().enumerate() {
             if index > 0 {
                 into.push(',');
             }
-            let name = serde_json::to_string(&*entry.name).expect("a text can be written as JSON");
+            let name = serde_json::to_string(&*entry.name).expect("a string serializes to JSON");
             let _ = write!(into, "{name}:");
             value(&entry.value, into);
         }
@@ -87,19 +88,19 @@ pub fn everything(now: Now, cores: &[Metrics], into: &mut String) {
     into.push_str("]}");
 }
 
-/// One value as JSON.
+/// Formats one metric value as JSON.
 pub fn value(value: &Value, into: &mut String) {
     let _ = match value {
         Value::Counter(count) => write!(into, "{count}"),
         Value::Level(level) => write!(into, "{level}"),
-        Value::Spread(spread) => write!(
+        Value::Spread(histogram) => write!(
             into,
             "{{\"count\":{},\"p50\":{},\"p99\":{},\"p999\":{},\"max\":{}}}",
-            spread.len(),
-            spread.value_at_quantile(0.5),
-            spread.value_at_quantile(0.99),
-            spread.value_at_quantile(0.999),
-            spread.max()
+            histogram.len(),
+            histogram.value_at_quantile(0.5),
+            histogram.value_at_quantile(0.99),
+            histogram.value_at_quantile(0.999),
+            histogram.max()
         ),
     };
 }
@@ -109,13 +110,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_json() {
-        let mut gauges = Metrics::new();
-        gauges.counter("x_total{kind=\"a\"}", "things", 7);
-        gauges.gauge("y", "a level", -2);
+    fn default_view_is_valid_json() {
+        let mut metrics = Metrics::new();
+        metrics.counter("x_total{kind=\"a\"}", "things", 7);
+        metrics.gauge("y", "a level", -2);
         let mut text = String::new();
-        everything(Now::default(), &[gauges, Metrics::new()], &mut text);
-        let value: serde_json::Value = serde_json::from_str(&text).expect("it is JSON");
+        everything(Now::default(), &[metrics, Metrics::new()], &mut text);
+        let value: serde_json::Value = serde_json::from_str(&text).expect("valid JSON");
         assert_eq!(value["cores"][0]["x_total{kind=\"a\"}"], 7);
         assert_eq!(value["cores"][0]["y"], -2);
         assert_eq!(value["cores"][1], serde_json::json!({}));

@@ -1,9 +1,10 @@
 //! The response headers that protect pages in browsers.
 
-/// Fields of every answer that a browser shows or runs. Nothing from outside is loaded, no page is shown in a frame of
-/// another (clickjacking), and no address of ours is sent to others.
+/// The headers of every response that a browser renders or executes. They forbid external resources, prevent framing
+/// (clickjacking), and keep this server's URLs out of `Referer` headers sent to other sites.
 ///
-/// `same-origin` and not `no-referrer`: with that, browsers send forms with `Origin: null`, as if of another site.
+/// The referrer policy is `same-origin` because with `no-referrer`, browsers submit forms with `Origin: null`, which
+/// looks like a cross-site request.
 pub(crate) const PAGE_HEADERS: &[(&str, &str)] = &[
     (
         "Content-Security-Policy",
@@ -14,7 +15,7 @@ pub(crate) const PAGE_HEADERS: &[(&str, &str)] = &[
     ("Referrer-Policy", "same-origin"),
 ];
 
-/// The fields that an answer of that media type has besides its own.
+/// Returns the security headers that are added to a response of this media type.
 #[must_use]
 pub fn page_headers(media: &str) -> &'static [(&'static str, &'static str)] {
     const SHOWN: [&str; 4] = ["text/html", "text/css", "text/javascript", "image/"];
@@ -26,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_have_them_and_data_has_not() {
+    fn only_pages_and_their_assets_get_security_headers() {
         for asset in [crate::STYLE, crate::SCRIPT, crate::ICON, crate::Asset::html("/", "")] {
             assert_eq!(page_headers(asset.media), PAGE_HEADERS, "{}", asset.path);
         }

@@ -1,28 +1,32 @@
-//! Which host names a server answers to.
+//! Checks the `Host` header to prevent DNS rebinding.
 //!
-//! Browsers keep pages of one host from reading those of another, and go by names. A page of a stranger's name that
-//! resolves to 127.0.0.1 is therefore "the same host" as whatever listens there, and only the name in the request tells
-//! the difference (DNS rebinding). So a name that nobody gave to this server is refused before anything else happens.
+//! Browsers isolate pages by host name. If an attacker's name resolves to 127.0.0.1, the attacker's page has the same
+//! origin as any server that listens there, and only the name in the request reveals the attack. The server therefore
+//! refuses unknown names before it does anything else.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use wire::http::RequestHead;
 
-/// Whether a request is for the server of these names. Programs may also ask it by any name without a dot, such as that
-/// of a service among containers: such names are those of a local network, and only pages in a browser are the danger.
+/// Returns whether a request is addressed to a server with these names.
+///
+/// Clients other than browsers may also use any name without a dot, such as a container's service name. Such names
+/// belong to a local network, and the attack requires a browser.
 #[must_use]
 pub fn is_own_host(head: &RequestHead<'_>, names: &[Box<str>]) -> bool {
     is_own_name(head.host, names)
         || (head.host.is_some_and(|host| !name_of(host).contains('.')) && !is_from_browser(head))
 }
 
-/// Headers by which a browser is recognized: each sends at least one of them. Node sends `Accept-Language: *`, too.
+/// Returns whether the request has any header that identifies a browser. Every browser sends at least one of them.
+/// `Accept-Language: *` does not count, because Node.js sends it.
 pub(crate) fn is_from_browser(head: &RequestHead<'_>) -> bool {
     ["origin", "referer", "sec-fetch-site"].iter().any(|name| head.fields.get(name).is_some())
         || head.fields.get("accept-language").is_some_and(|languages| languages != b"*")
         || head.fields.get("user-agent").is_some_and(|agent| agent.starts_with(b"Mozilla/"))
 }
 
-/// `localhost`, names under it, and addresses are always its own, and a request without a host is from no browser.
+/// Accepts the configured names, `localhost` and its subdomains, and IP addresses. Also accepts a missing host, because
+/// browsers always send one.
 fn is_own_name(host: Option<&str>, names: &[Box<str>]) -> bool {
     let name = host.map_or("", name_of);
     name.is_empty()
@@ -31,17 +35,17 @@ fn is_own_name(host: Option<&str>, names: &[Box<str>]) -> bool {
         || names.iter().any(|known| known.trim_end_matches('.').eq_ignore_ascii_case(name))
 }
 
-/// The answer to a request for another host, with the option that adds that name.
+/// Returns the error message for a request to an unknown host, which names the option that allows the host.
 #[must_use]
 pub fn misdirected(host: Option<&str>) -> String {
     let name = host.map_or("", name_of);
-    format!("{name} is no name of this server; if it should be, start it with --host-name {name}")
+    format!("{name} is not a name of this server; to allow it, start the server with --host-name {name}")
 }
 
 /// The status of a request for another host (RFC 9110, section 15.5.20).
 pub const MISDIRECTED: u16 = 421;
 
-/// A host without its port and the dot of a full name.
+/// Removes the port and a trailing dot from a host.
 fn name_of(host: &str) -> &str {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -55,7 +59,7 @@ fn is_address(name: &str) -> bool {
     in_brackets.map_or_else(|| name.parse::<Ipv4Addr>().is_ok(), |name| name.parse::<Ipv6Addr>().is_ok())
 }
 
-/// `localhost` and what is under it never leave the machine (RFC 6761, section 6.3).
+/// `localhost` and its subdomains always resolve to this machine (RFC 6761, section 6.3).
 fn is_localhost(name: &str) -> bool {
     let (above, last) = name.rsplit_once('.').unwrap_or(("own", name));
     !above.is_empty() && last.eq_ignore_ascii_case("localhost")
@@ -66,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_this_server_are_answered() {
+    fn accepts_only_the_names_of_this_server() {
         let names = ["tower".into(), "jobs.example.com".into()];
         let ours = "localhost LOCALHOST:3001 localhost. node-1.localhost:80 127.0.0.1:3001 10.1.2.3 [::1]:3001 [::1] \
                     tower:3001 Jobs.Example.com jobs.example.com.:80 :80";

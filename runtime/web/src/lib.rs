@@ -1,11 +1,11 @@
-//! An HTTP/1.1 server for one core's share of a service: routes, JSON, pages, streams of events, WebSockets.
+//! An HTTP/1.1 server for one core of a service, with routing, JSON, static files, server-sent events and WebSockets.
 //!
-//! `wire` reads and writes the bytes of HTTP. This crate stands between it and a service: it keeps the order of a connection's
-//! requests and responses, its limits and its deadlines. Like a service it receives events and requests I/O, so it runs in the
-//! simulator as it does on cores.
+//! The `wire` crate parses and serializes HTTP. This crate adds the connection handling: it keeps responses in request
+//! order and enforces limits and timeouts. Like a service, it receives events and requests I/O, so it runs unchanged in
+//! the simulator.
 //!
-//! A service holds one [`HttpServer`], passes each event of its connections on to the method of the same name, and answers what
-//! comes of it:
+//! A service owns one [`HttpServer`], forwards each connection event to the method of the same name, and responds to
+//! the requests that the server returns:
 //!
 //! ```
 //! # use machine::{ConnId, Context, Input};
@@ -32,11 +32,11 @@
 //!
 //! Every server has `/metrics`, `/healthz`, `/live` (the metrics of all cores as server-sent events), `/kit.css` and `/kit.js`.
 //!
-//! What changes something is closed to pages of other sites, and so is every route that does not say that it only reads
-//! ([`Route::read_only`]). Requests for a host name that is not the server's ([`HttpConfig::host_names`]) are refused.
+//! Cross-site requests are refused for every route that is not marked [`Route::read_only`]. Requests for unknown host
+//! names are also refused (see [`HttpConfig::host_names`]).
 //!
-//! A request may be answered later, and on any core of the process: its [`RequestId`] is two words that fit in a message.
-//! Responses leave in the order of the requests, whichever is ready first.
+//! A request may be answered later, and on any core of the process. Its [`RequestId`] converts to two integers that can
+//! be sent in a message. Responses are always sent in request order.
 #![forbid(unsafe_code)]
 
 mod asset;

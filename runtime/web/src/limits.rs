@@ -3,44 +3,53 @@
 use core::time::Duration;
 use wire::http;
 
-/// The limits of one core's share.
+/// The server's limits, which apply to each core separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections. One more is answered 503 and closed.
+    /// The maximum number of connections. Further connections get status 503 and are closed.
     pub connections_max: usize,
-    /// Heads and what surrounds bodies: 414, 431, 400.
+    /// The size limits for request heads and body framing. Violations get status 414, 431 or 400.
     pub http: http::Limits,
-    /// Requests of one connection that wait for an answer or behind one; at this many no more are read until one is
-    /// answered. More hides more latency to who pipelines; each place costs 40 bytes.
+    /// The maximum number of pipelined requests per connection whose responses have not been sent. At the limit, the
+    /// server stops reading until a response is sent. A higher limit hides more latency from pipelining clients, and
+    /// costs memory for each pending request.
     pub places_max: usize,
-    /// Bytes of answers of one connection held back by an earlier request; over it no more are read.
+    /// The maximum number of response bytes per connection that are buffered behind an unanswered request. At the
+    /// limit, the server stops reading.
     pub held_max: usize,
-    /// From a head's first byte to its last. Then 408.
+    /// The timeout from the first byte of a request head to its last. It results in status 408.
     pub head: Duration,
-    /// From a head to the end of its body, and a second more for each `body_rate` bytes that came; and how long nothing
-    /// of it may come. Then 408.
+    /// The timeout for a request body, which results in status 408. It is extended by a second for every `body_rate`
+    /// bytes received. It also limits the pause between two pieces of the body.
     pub body: Duration,
-    /// Bytes a second that a body must come with.
+    /// The minimum transfer rate of a request body, in bytes per second.
     pub body_rate: u64,
-    /// How long a connection may wait for its first or next request. Then it is closed without a word.
+    /// How long a connection may be idle before its first or next request. It is then closed without a response.
     pub idle: Duration,
-    /// How long somebody may take nothing of what waits for them, and seem to have read what they took before. Then the
-    /// connection is reset; who reads on, however slowly, gets everything.
+    /// How long a client may make no progress in reading its output before the connection is reset. The timeout starts
+    /// after the estimated time that the client needs to read what it has already received, so a slow reader gets all
+    /// output.
     pub stall: Duration,
-    /// Bytes of a WebSocket message. A longer one ends it, 1009.
+    /// The maximum size of a WebSocket message, in bytes. A longer message closes the socket with code 1009.
     pub message_max: usize,
-    /// How long a WebSocket or a stream of events may be silent before something is said: a ping, an empty line. Who
-    /// has not answered a ping by the next is gone.
+    /// The heartbeat interval. An idle WebSocket is sent a ping, and an idle event stream an empty line. A client that
+    /// has not answered a ping by the next heartbeat is disconnected.
     pub beat: Duration,
-    /// Events in a row that a slow listener may miss; at one more it is cut, and comes back by itself.
+    /// The number of consecutive events that a slow listener may miss. If it misses more, it is disconnected, and a
+    /// browser then reconnects automatically.
     pub missed_max: u32,
-    /// The shortest time between two live updates of one core.
+    /// The minimum interval between two `/live` updates from one core.
     pub live: Duration,
 }
 
 impl Default for Limits {
-    /// 10,000 connections, the heads of `http::Limits`, 64 places, 1 MiB held, 10 s for a head, 30 s for a body, 1 KiB
-    /// a second, 60 s idle, 60 s stalled, messages of 256 KiB, a beat of 20 s, 20 events missed, 2 updates a second.
+    /// The defaults are:
+    ///
+    /// - 10,000 connections, and the defaults of `http::Limits`
+    /// - 64 pipelined requests and 1 MiB of buffered responses
+    /// - timeouts of 10 s for a head, 30 s for a body (at 1 KiB per second), and 60 s for idle or stalled clients
+    /// - WebSocket messages of 256 KiB, and a heartbeat every 20 s
+    /// - 20 missed events, and 2 live updates per second
     fn default() -> Self {
         Self {
             connections_max: 10_000,

@@ -1,33 +1,34 @@
-//! Whether a request comes from this machine, where that is allowed what others need a token for.
+//! Detects requests from this machine, which may be allowed to do things that otherwise need a token.
 //!
-//! A proxy on this machine makes every request look local. Proxies give themselves away by the headers that they add, and what a
-//! stranger puts into those can only make a request less local.
+//! A proxy on this machine makes every request look local, so proxies are detected by the headers that they add. A
+//! client that forges those headers can only make its request look remote.
 
 use crate::network::Network;
 use std::net::{IpAddr, SocketAddr};
 use wire::http::Fields;
 
-/// Fields that tell for whom something is passed on.
-const TELLS: [&str; 3] = ["x-forwarded-for", "x-real-ip", "forwarded"];
+/// The headers in which proxies report the original client.
+const FORWARDING_HEADERS: [&str; 3] = ["x-forwarded-for", "x-real-ip", "forwarded"];
 
-/// Whether a request with these fields, which came from that address (none for a socket of this machine), was asked on
-/// this machine. One that was passed on was so only if a trusted proxy says that all before it were here.
+/// Returns whether a request originated on this machine. `from` is the peer's address, or `None` for a Unix socket.
+///
+/// A forwarded request is local only if it comes from a trusted proxy and all earlier hops are loopback addresses.
 #[must_use]
 pub fn is_local(from: Option<IpAddr>, fields: &Fields<'_>, trusted: &[Network]) -> bool {
     let from = from.map(|ip| ip.to_canonical());
-    let tells = || TELLS.into_iter().flat_map(|name| fields.all(name));
-    let was_passed_on = tells().next().is_some() || fields.get("via").is_some();
-    if !was_passed_on {
+    let forwarding_values = || FORWARDING_HEADERS.into_iter().flat_map(|name| fields.all(name));
+    let is_forwarded = forwarding_values().next().is_some() || fields.get("via").is_some();
+    if !is_forwarded {
         return from.is_none_or(|ip| ip.is_loopback());
     }
     let is_trusted = from.is_some_and(|from| trusted.iter().any(|network| network.contains(from)));
-    let mut before = tells().flat_map(|value| value.split(|byte| *byte == b',')).peekable();
-    is_trusted && before.peek().is_some() && before.all(is_here)
+    let mut hops = forwarding_values().flat_map(|value| value.split(|byte| *byte == b',')).peekable();
+    is_trusted && hops.peek().is_some() && hops.all(is_loopback_entry)
 }
 
-/// Whether one entry of such a field names an address of this machine: `127.0.0.1`, `"[::1]:80"`,
+/// Returns whether one entry of a forwarding header is a loopback address, as in `127.0.0.1`, `"[::1]:80"` or
 /// `for=127.0.0.1;proto=http` (RFC 7239, section 4).
-fn is_here(entry: &[u8]) -> bool {
+fn is_loopback_entry(entry: &[u8]) -> bool {
     let Ok(entry) = str::from_utf8(entry) else { return false };
     let pairs = || entry.split(';').filter_map(|pair| pair.trim().split_once('='));
     let named = pairs().find(|(name, _)| name.eq_ignore_ascii_case("for")).map(|(_, value)| value);
@@ -44,7 +45,7 @@ mod tests {
     use wire::http::{Limits, RequestReader};
 
     #[test]
-    fn what_a_proxy_passes_on_was_not_asked_here_unless_a_trusted_one_says_so() {
+    fn forwarded_request_is_local_only_through_a_trusted_proxy() {
         #[track_caller]
         fn check(from: &str, fields: &str, expected: (bool, bool)) {
             let text = format!("GET / HTTP/1.1\r\nHost: here\r\n{fields}\r\n");

@@ -1,29 +1,29 @@
-//! A range of addresses, as people name it: `10.0.0.0/8`.
+//! IP networks in CIDR notation, such as `10.0.0.0/8`.
 
 use std::net::IpAddr;
 
-/// All addresses that begin like this one.
+/// The IP addresses that share a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     ip: IpAddr,
-    /// How many bits of it count.
+    /// The prefix length in bits.
     prefix: u32,
 }
 
 impl Network {
-    /// Those that have so many first bits in common with this address; none for more bits than it has.
+    /// Creates a network from an address and a prefix length. Returns `None` if the prefix is longer than the address.
     #[must_use]
     pub fn new(ip: IpAddr, prefix: u32) -> Option<Self> {
         (prefix <= length(ip)).then_some(Self { ip, prefix })
     }
 
-    /// Whether this is one of them. An IPv4 address that came over IPv6 is what it is.
+    /// Returns whether `ip` is in this network. An IPv4-mapped IPv6 address is treated as IPv4.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
-        let others = length(ip) - self.prefix.min(length(ip));
-        // A shift by all bits is none to the processor.
-        length(ip) == length(self.ip) && (bits(ip) ^ bits(self.ip)).checked_shr(others).unwrap_or(0) == 0
+        let host_bits = length(ip) - self.prefix.min(length(ip));
+        // For `::/0`, the shift is 128 bits, which would overflow a plain `>>`.
+        length(ip) == length(self.ip) && (bits(ip) ^ bits(self.ip)).checked_shr(host_bits).unwrap_or(0) == 0
     }
 }
 
@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_holds_what_begins_like_it() {
+    fn contains_the_addresses_with_its_prefix() {
         #[track_caller]
         fn check(network: &str, ip: &str, expected: bool) {
             let (base, prefix) = network.split_once('/').expect("a prefix");
             let network = Network::new(base.parse().expect("an address"), prefix.parse().expect("a number"));
             assert_eq!(
-                network.expect("it has that many").contains(ip.parse().expect("one")),
+                network.expect("a valid prefix").contains(ip.parse().expect("an address")),
                 expected,
                 "{ip}"
             );
@@ -72,10 +72,10 @@ mod tests {
         check("fd00::/8", "fe80::1", false);
         check("::/0", "2001:db8::1", true);
         check("127.0.0.1/32", "127.0.0.2", false);
-        assert!(Network::new("10.0.0.0".parse().expect("one"), 33).is_none());
+        assert!(Network::new("10.0.0.0".parse().expect("an address"), 33).is_none());
         assert!(
-            Network::from("::ffff:1.2.3.4".parse::<IpAddr>().expect("one"))
-                .contains("1.2.3.4".parse().expect("one"))
+            Network::from("::ffff:1.2.3.4".parse::<IpAddr>().expect("an address"))
+                .contains("1.2.3.4".parse().expect("an address"))
         );
     }
 }

@@ -1,19 +1,20 @@
-//! Cross-site request forgery: whether a page of another site makes a browser send this request.
+//! Detects cross-site request forgery, in which a page of another site makes a browser send a request.
 //!
-//! Browsers say where a request comes from, and no page can make them lie about it. Programs that are no browsers say
-//! nothing, and nobody uses them against their owner.
+//! Browsers report the origin of a request in headers that pages cannot forge. Other clients send no such headers, and
+//! are not subject to this attack.
 //!
-//! The hard thing is a link or an image over plain HTTP from another machine's address: there browsers leave out what
-//! would tell, and a page that gives the link may keep the `Referer` back as well. So there a browser must show that it
-//! comes from a page of ours, and what changes something cannot be typed into its address bar.
+//! Over plain HTTP to a non-local address, however, browsers omit those headers for links and images, and the linking
+//! page can also suppress `Referer`. In that case, a browser must send a `Referer` that names this server. As a result,
+//! a URL that changes state cannot be typed into the address bar there.
 
 use crate::host::is_from_browser;
 use wire::http::RequestHead;
 
-/// Whether a browser asks for a page of another origin than this server and `friends` (`http://localhost:3000`).
+/// Returns whether a browser sent the request for a page whose origin is neither this server nor one of `friends` (such
+/// as `http://localhost:3000`).
 ///
-/// `Sec-Fetch-Site` decides where it is there: it comes with images and links, too, which have no `Origin`. Another port
-/// of this host is another origin, because somebody else's program may serve there.
+/// `Sec-Fetch-Site` takes precedence, because it is also sent for images and links, which have no `Origin`. Another
+/// port of the same host counts as another origin, because a different program may listen there.
 #[must_use]
 pub fn is_of_another_site(head: &RequestHead<'_>, friends: &[Box<str>]) -> bool {
     let origin = head.fields.get("origin");
@@ -31,7 +32,7 @@ pub fn is_of_another_site(head: &RequestHead<'_>, friends: &[Box<str>]) -> bool 
     }
 }
 
-/// Whether an address names this server.
+/// Returns whether a URL has the same host and port as the request's `Host` header.
 fn is_ours(head: &RequestHead<'_>, address: &[u8]) -> bool {
     let address = String::from_utf8_lossy(address);
     let host = address.split_once("://").and_then(|(_, rest)| rest.split('/').next());
@@ -53,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_browser_says_for_whom_it_asks() {
+    fn detects_cross_site_requests_from_browser_headers() {
         check("", false);
         check("Sec-Fetch-Site: same-origin\r\n", false);
         check("Sec-Fetch-Site: none\r\n", false);

@@ -1,15 +1,13 @@
-//! What stands behind the question mark, and parts of a path, as meant: percent-decoded. Nothing is copied that needs
-//! no decoding.
+//! Percent-decoding of query strings and path segments. Text that needs no decoding is not copied.
 
 use std::borrow::Cow;
 
-/// `name=value` pairs, in the order in which they were written.
+/// The `name=value` pairs of a query string, in their original order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Query<'a>(&'a str);
 
 impl<'a> Query<'a> {
-    /// The pairs of what stands behind the question mark; also of a form's body
-    /// (`application/x-www-form-urlencoded`).
+    /// Wraps a query string (without the `?`) or an `application/x-www-form-urlencoded` body.
     #[must_use]
     pub fn new(text: &'a str) -> Self {
         Self(text)
@@ -17,19 +15,20 @@ impl<'a> Query<'a> {
 
     /// All pairs, decoded. A name without `=` has an empty value.
     pub fn pairs(self) -> impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)> {
-        wire::http::pairs(self.0).map(|(name, value)| (spaced(name), spaced(value.unwrap_or_default())))
+        wire::http::pairs(self.0)
+            .map(|(name, value)| (decode_form(name), decode_form(value.unwrap_or_default())))
     }
 
-    /// The first value of that name.
+    /// Returns the first value for `name`.
     #[must_use]
     pub fn get(self, name: &str) -> Option<Cow<'a, str>> {
         self.pairs().find(|(found, _)| found == name).map(|(_, value)| value)
     }
 
-    /// The first value of that name as a number or anything else that is parsed; none where it is missing.
+    /// Parses the first value for `name`, or returns `None` if there is none.
     ///
     /// # Errors
-    /// The value, when it cannot be parsed.
+    /// Returns the value if it cannot be parsed.
     pub fn parse<T: core::str::FromStr>(self, name: &str) -> Result<Option<T>, Cow<'a, str>> {
         match self.get(name) {
             None => Ok(None),
@@ -38,18 +37,18 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Decoded as queries and forms are, where a plus sign is a space.
-fn spaced(text: &str) -> Cow<'_, str> {
+/// Decodes a query or form component, in which `+` represents a space.
+fn decode_form(text: &str) -> Cow<'_, str> {
     if text.contains('+') { Cow::Owned(decoded(&text.replace('+', " ")).into_owned()) } else { decoded(text) }
 }
 
-/// Percent-decoded (RFC 3986, section 2.1). A text with a percent sign that begins no code stands for itself, as
-/// browsers have it; bytes that are no UTF-8 become U+FFFD.
+/// Percent-decodes text (RFC 3986, section 2.1). Text with an invalid escape is returned unchanged, and invalid UTF-8
+/// is replaced by U+FFFD.
 pub(crate) fn decoded(text: &str) -> Cow<'_, str> {
     match wire::http::decode(text) {
         Ok(Cow::Owned(bytes)) => Cow::Owned(match String::from_utf8(bytes) {
             Ok(text) => text,
-            Err(wrong) => String::from_utf8_lossy(wrong.as_bytes()).into_owned(),
+            Err(error) => String::from_utf8_lossy(error.as_bytes()).into_owned(),
         }),
         Ok(Cow::Borrowed(_)) | Err(wire::http::BadEscape) => Cow::Borrowed(text),
     }
@@ -76,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_parsed_or_told() {
+    fn parse_returns_the_invalid_value_as_its_error() {
         let query = Query::new("wait=5&count=many");
         assert_eq!(query.parse::<u32>("wait"), Ok(Some(5)));
         assert_eq!(query.parse::<u32>("count"), Err("many".into()));
@@ -84,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plus_in_a_path_is_itself() {
+    fn plus_in_a_path_is_not_a_space() {
         assert_eq!(decoded("a+b%2fc"), "a+b/c");
     }
 }

@@ -1,4 +1,4 @@
-//! A request as the service receives it, and the id by which it is answered, now or later, from this core or another.
+//! A request as the service receives it, and the id with which any core can answer it later.
 
 use crate::query::Query;
 use crate::route::Parameters;
@@ -18,27 +18,27 @@ pub struct RequestId {
     pub(crate) form: ResponseForm,
 }
 
-/// What the form of a response depends on.
+/// The properties of a request that determine how its response is framed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ResponseForm {
-    /// The connection goes on after it.
-    pub(crate) keeps: bool,
-    /// It was HEAD: the answer has a head alone.
+    /// Whether the connection stays open after the response.
+    pub(crate) keep_alive: bool,
+    /// Whether the method was HEAD, so that the response has no body.
     pub(crate) head_only: bool,
-    /// They speak HTTP/1.0: no chunks.
-    pub(crate) is_old: bool,
-    /// Which of the server's origins asked, from 1; 0 for none of them.
+    /// Whether the client uses HTTP/1.0, which has no chunked encoding.
+    pub(crate) is_http10: bool,
+    /// The 1-based index of the request's origin in `HttpConfig::origins`, or 0 if it is not listed.
     pub(crate) origin: u8,
 }
 
 impl ResponseForm {
-    /// Of a response to bytes that are no request: it ends the connection.
-    pub(crate) const LAST: Self = Self { keeps: false, head_only: false, is_old: false, origin: 0 };
+    /// The form of a response that closes the connection, such as the response to a malformed request.
+    pub(crate) const LAST: Self = Self { keep_alive: false, head_only: false, is_http10: false, origin: 0 };
 }
 
-const KEEPS: u64 = 1 << 63;
+const KEEP_ALIVE: u64 = 1 << 63;
 const HEAD_ONLY: u64 = 1 << 62;
-const IS_OLD: u64 = 1 << 61;
+const IS_HTTP10: u64 = 1 << 61;
 const ORIGIN_SHIFT: u32 = 53;
 const NODE_SHIFT: u32 = 37;
 
@@ -46,64 +46,65 @@ const NODE_SHIFT: u32 = 37;
 pub(crate) const REQUESTS_MAX: u64 = 1 << (NODE_SHIFT - 1);
 
 impl RequestId {
-    /// The connection it came by.
+    /// Returns the connection on which the request arrived.
     #[must_use]
     pub const fn conn(self) -> ConnId {
         self.conn
     }
 
-    /// The same for a response that ends the connection.
+    /// Returns this id, changed so that the response closes the connection.
     pub(crate) fn last(self) -> Self {
         Self { form: ResponseForm::LAST, ..self }
     }
 
-    /// In two words, for a message to another core.
+    /// Packs the id into two integers, for a message to another core.
     #[must_use]
     pub const fn to_bits(self) -> (u64, u64) {
-        let ResponseForm { keeps, head_only, is_old, origin } = self.form;
-        let flags = keeps as u64 * KEEPS + head_only as u64 * HEAD_ONLY + is_old as u64 * IS_OLD;
-        let manner = flags | (origin as u64) << ORIGIN_SHIFT;
-        (self.conn.0.to_bits(), self.ticket.0 | (self.node.0 as u64) << NODE_SHIFT | manner)
+        let ResponseForm { keep_alive, head_only, is_http10, origin } = self.form;
+        let flags =
+            keep_alive as u64 * KEEP_ALIVE + head_only as u64 * HEAD_ONLY + is_http10 as u64 * IS_HTTP10;
+        let form_bits = flags | (origin as u64) << ORIGIN_SHIFT;
+        (self.conn.0.to_bits(), self.ticket.0 | (self.node.0 as u64) << NODE_SHIFT | form_bits)
     }
 
-    /// The id that [`to_bits`](Self::to_bits) gave.
+    /// Unpacks a result of [`to_bits`](Self::to_bits).
     #[must_use]
     pub const fn from_bits((conn, ticket): (u64, u64)) -> Self {
-        let manner = ResponseForm {
-            keeps: ticket & KEEPS != 0,
+        let form = ResponseForm {
+            keep_alive: ticket & KEEP_ALIVE != 0,
             head_only: ticket & HEAD_ONLY != 0,
-            is_old: ticket & IS_OLD != 0,
+            is_http10: ticket & IS_HTTP10 != 0,
             origin: (ticket >> ORIGIN_SHIFT) as u8,
         };
         let node = NodeId((ticket >> NODE_SHIFT) as u16);
         let ticket = Ticket(ticket & ((1 << NODE_SHIFT) - 1));
-        Self { conn: ConnId(Key::from_bits(conn)), ticket, node, form: manner }
+        Self { conn: ConnId(Key::from_bits(conn)), ticket, node, form }
     }
 }
 
-/// A request. Its texts lie in the bytes that brought it.
+/// An HTTP request, which borrows from the connection's input.
 #[derive(Debug)]
 pub struct Request<'i, R> {
-    /// By which it is answered. Every request is to be answered, or its connection waits for ever.
+    /// The id to respond with. Every request must be answered, or its connection waits forever.
     pub id: RequestId,
-    /// What its route stands for.
+    /// The value of the matching route.
     pub to: R,
-    /// Its method, target and fields.
+    /// The method, target and headers.
     pub head: RequestHead<'i>,
-    /// What the route names of the path.
+    /// The path parameters of the matching route.
     pub parameters: Parameters<'i>,
-    /// All of its body; empty for a route whose body comes in parts.
+    /// The complete body. It is empty if the route streams its body in parts.
     pub body: Cow<'i, [u8]>,
 }
 
 impl<'i, R> Request<'i, R> {
-    /// What stands behind the question mark.
+    /// Returns the query string.
     #[must_use]
     pub fn query(&self) -> Query<'i> {
         Query::new(self.head.query().unwrap_or(""))
     }
 
-    /// Whether the body says that it is JSON: `application/json`, or any `+json`.
+    /// Returns whether the `Content-Type` is `application/json` or ends in `+json`.
     #[must_use]
     pub fn is_json(&self) -> bool {
         let media = self.head.fields.get("content-type").unwrap_or_default();
@@ -111,10 +112,10 @@ impl<'i, R> Request<'i, R> {
         media.eq_ignore_ascii_case(b"application/json") || media.to_ascii_lowercase().ends_with(b"+json")
     }
 
-    /// The body as JSON.
+    /// Deserializes the body from JSON.
     ///
     /// # Errors
-    /// A sentence for who sent it: what is wrong, and at which line and column.
+    /// Returns a message for the client that describes the error, with its line and column.
     pub fn json<'b, T: Deserialize<'b>>(&'b self) -> Result<T, String> {
         serde_json::from_slice(&self.body).map_err(|error| error.to_string())
     }
@@ -125,17 +126,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_survives_another_core() {
-        for manner in 0..8 {
+    fn id_round_trips_through_bits() {
+        for flags in 0..8 {
             let id = RequestId {
                 conn: ConnId(Key { index: 7, generation: u32::MAX }),
                 ticket: Ticket(2 * REQUESTS_MAX - 1),
-                node: NodeId(u16::MAX - u16::from(manner)),
+                node: NodeId(u16::MAX - u16::from(flags)),
                 form: ResponseForm {
-                    keeps: manner & 1 > 0,
-                    head_only: manner & 2 > 0,
-                    is_old: manner & 4 > 0,
-                    origin: 36 * manner,
+                    keep_alive: flags & 1 > 0,
+                    head_only: flags & 2 > 0,
+                    is_http10: flags & 4 > 0,
+                    origin: 36 * flags,
                 },
             };
             assert_eq!(RequestId::from_bits(id.to_bits()), id);

@@ -1,30 +1,30 @@
-//! What a system answers: a status, a media type, some fields and the bytes.
+//! HTTP responses and their validation.
 
 use crate::headers::page_headers;
 use core::fmt;
 use machine::Blob;
 use wire::http::{Unsayable, check_field};
 
-/// An answer. What is not said here (length, date, what becomes of the connection) is added when it is sent.
+/// An HTTP response. The server adds the length, date and connection headers when it sends the response.
 #[derive(Clone, Debug)]
 pub struct Response<'a> {
-    /// Its status: 200.
+    /// The status code, such as 200.
     pub status: u16,
-    /// The media type of its body; empty for none.
+    /// The media type of the body, or an empty string for none.
     pub media: &'a str,
     /// Further headers, which must pass [`check`](Self::check). Spaces and tabs around a value are removed. `Content-Length` and
     /// `Transfer-Encoding` are ignored, because the server sets them.
     pub fields: &'a [(&'a str, &'a str)],
-    /// Its body.
+    /// The body.
     pub body: ResponseBody<'a>,
 }
 
-/// A body.
+/// The body of a response.
 #[derive(Clone, Debug)]
 pub enum ResponseBody<'a> {
-    /// Copied into the connection's output, once.
+    /// Bytes that are copied to the connection's output.
     Bytes(&'a [u8]),
-    /// Moved there: for what is large.
+    /// A blob that is sent without copying. Use it for large bodies.
     Blob(Blob),
 }
 
@@ -43,37 +43,38 @@ pub const JSON: &str = "application/json";
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
 impl<'a> Response<'a> {
-    /// An answer of these bytes.
+    /// Creates a response with the given media type and body.
     #[must_use]
     pub const fn new(status: u16, media: &'a str, bytes: &'a [u8]) -> Self {
         Self { status, media, fields: &[], body: ResponseBody::Bytes(bytes) }
     }
 
-    /// Nothing but a status.
+    /// Creates a response without a body.
     #[must_use]
     pub const fn empty(status: u16) -> Self {
         Self::new(status, "", b"")
     }
 
-    /// A text.
+    /// Creates a plain text response.
     #[must_use]
     pub const fn text(status: u16, text: &'a str) -> Self {
         Self::new(status, TEXT, text.as_bytes())
     }
 
-    /// JSON that is already bytes; a value is answered by [`HttpServer::respond_json`](crate::HttpServer::respond_json).
+    /// Creates a response from serialized JSON. To serialize a value, use
+    /// [`HttpServer::respond_json`](crate::HttpServer::respond_json).
     #[must_use]
     pub const fn json(status: u16, bytes: &'a [u8]) -> Self {
         Self::new(status, JSON, bytes)
     }
 
-    /// Bytes that are moved.
+    /// Creates a response whose body is sent without copying.
     #[must_use]
     pub const fn blob(status: u16, media: &'a str, blob: Blob) -> Self {
         Self { status, media, fields: &[], body: ResponseBody::Blob(blob) }
     }
 
-    /// The same with these further fields.
+    /// Sets the response's additional headers.
     #[must_use]
     pub const fn with(mut self, fields: &'a [(&'a str, &'a str)]) -> Self {
         self.fields = fields;

@@ -1,56 +1,57 @@
-//! Which request goes where: a table of methods and paths, each with what the system calls it. A path's part in
-//! braces takes anything and is given to the system by its name: `/tasks/{id}`; a last part `{name..}` takes the
-//! rest, slashes and all. Of several that match, the one listed first is taken.
+//! The routing table, which maps a method and a path to a value that the service chooses.
+//!
+//! A segment in braces, as in `/tasks/{id}`, matches any non-empty segment and captures it under that name. A final
+//! `{name..}` captures the rest of the path, including slashes. If several routes match, the first one wins.
 
 use crate::query::decoded;
 use std::borrow::Cow;
 use wire::http::Method;
 
-/// Parts of a path that one route may name.
+/// The maximum number of path parameters in one route.
 pub const PARAMETERS_MAX: usize = 4;
 
-/// What becomes of a request's body.
+/// How a route receives request bodies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyRule {
-    /// It is brought whole, and may have so many bytes; over it the answer is 413. The price is that memory, for each
-    /// connection that sends one.
+    /// The body is buffered and delivered whole. A body over this many bytes gets status 413. Each connection that
+    /// sends a body may use this much memory.
     Whole(usize),
-    /// It is brought in parts as it comes, and may have so many bytes.
+    /// The body is delivered in parts as it arrives, up to this many bytes in total.
     Parts(u64),
 }
 
-/// What kind of exchange a route has.
+/// The protocol of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteKind {
-    /// Request and answer.
+    /// An ordinary request and response.
     Plain(BodyRule),
     /// A WebSocket.
     Socket,
 }
 
-/// A line of the table.
+/// An entry of the routing table.
 #[derive(Clone, Copy, Debug)]
 pub struct Route<R> {
     method: Method<'static>,
     path: &'static str,
     pub(crate) to: R,
     pub(crate) kind: RouteKind,
-    /// Pages of other sites may ask it.
+    /// Whether cross-site requests are allowed.
     pub(crate) is_read_only: bool,
 }
 
-/// The body of a route that says nothing else: 64 KiB.
+/// The default body limit of a route: 64 KiB.
 pub const BODY_MAX: usize = 64 * 1024;
 
 impl<R> Route<R> {
-    /// That method and path mean `to`. A GET is also asked by HEAD.
+    /// Creates a route that maps a method and a path to `to`. A GET route also matches HEAD.
     #[must_use]
     pub const fn new(method: Method<'static>, path: &'static str, to: R) -> Self {
         Self { method, path, to, kind: RouteKind::Plain(BodyRule::Whole(BODY_MAX)), is_read_only: false }
     }
 
-    /// A route for GET and HEAD. It may change something, and so pages of other sites cannot ask it, nor link to it,
-    /// unless it is [`read_only`](Self::read_only).
+    /// A route for GET and HEAD. It is assumed to change state, so other sites cannot request it or link to it, unless
+    /// it is marked [`read_only`](Self::read_only).
     #[must_use]
     pub const fn get(path: &'static str, to: R) -> Self {
         Self::new(Method::Get, path, to)
@@ -68,16 +69,16 @@ impl<R> Route<R> {
         Self::new(Method::Delete, path, to)
     }
 
-    /// A route for WebSockets (GET with an upgrade). Anything else there is told so: 426.
+    /// A route for WebSockets. A GET without the upgrade gets status 426.
     #[must_use]
     pub const fn socket(path: &'static str, to: R) -> Self {
         Self { method: Method::Get, path, to, kind: RouteKind::Socket, is_read_only: false }
     }
 
-    /// The same for what changes nothing, however often and for whomever it is asked: other sites may link to it.
+    /// Declares that the route never changes state, which allows other sites to link to it.
     ///
     /// # Panics
-    /// When it is no route for GET: other methods are for changes.
+    /// Panics unless this is a plain GET route.
     #[must_use]
     pub const fn read_only(mut self) -> Self {
         assert!(matches!(self.method, Method::Get) && matches!(self.kind, RouteKind::Plain(_)));
@@ -85,7 +86,7 @@ impl<R> Route<R> {
         self
     }
 
-    /// The same with another rule for its body.
+    /// Sets how the route receives request bodies.
     #[must_use]
     pub fn body(mut self, rule: BodyRule) -> Self {
         self.kind = RouteKind::Plain(rule);
@@ -93,17 +94,17 @@ impl<R> Route<R> {
     }
 }
 
-/// Whether `/tasks/` is `/tasks`.
+/// Whether a trailing slash is significant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Slash {
-    /// It is another path.
+    /// `/tasks/` and `/tasks` are different paths.
     #[default]
     Means,
-    /// It is the same.
+    /// `/tasks/` is treated as `/tasks`.
     Ignored,
 }
 
-/// The parts of a path that a route names, in the path as it was sent.
+/// The path parameters that a route has captured.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Parameters<'i> {
     found: [(&'static str, &'i str); PARAMETERS_MAX],
@@ -111,7 +112,7 @@ pub struct Parameters<'i> {
 }
 
 impl<'i> Parameters<'i> {
-    /// The part of that name, decoded; empty where the route names none so.
+    /// Returns the percent-decoded parameter, or an empty string if the route has none with that name.
     #[must_use]
     pub fn get(&self, name: &str) -> Cow<'i, str> {
         let found = self.found[..self.count].iter().find(|(known, _)| *known == name);
@@ -124,14 +125,14 @@ impl<'i> Parameters<'i> {
     }
 }
 
-/// What the table says of a request.
+/// The result of a route lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Found<'t, 'i, R> {
-    /// This.
+    /// A route matches.
     Route(&'t Route<R>, Parameters<'i>),
-    /// There is such a path, for other methods.
+    /// Routes match the path, but not the method.
     OtherMethods,
-    /// There is none.
+    /// No route matches the path.
     Nothing,
 }
 
@@ -145,7 +146,7 @@ impl<R: Copy> Routes<R> {
     pub(crate) fn new(all: Vec<Route<R>>, slash: Slash) -> Self {
         for route in &all {
             let named = route.path.split('/').filter(|part| name_of(part).is_some()).count();
-            assert!(named <= PARAMETERS_MAX, "{} names more than {PARAMETERS_MAX} parts", route.path);
+            assert!(named <= PARAMETERS_MAX, "{} has more than {PARAMETERS_MAX} parameters", route.path);
         }
         Self { all, slash }
     }
@@ -153,8 +154,8 @@ impl<R: Copy> Routes<R> {
     pub(crate) fn find<'i>(&self, method: &Method<'_>, path: &'i str) -> Found<'_, 'i, R> {
         let mut is_known = false;
         for route in &self.all {
-            if let Some(parameters) = matched(route.path, path, self.slash) {
-                if route.takes(method) {
+            if let Some(parameters) = match_path(route.path, path, self.slash) {
+                if route.accepts(method) {
                     return Found::Route(route, parameters);
                 }
                 is_known = true;
@@ -163,10 +164,10 @@ impl<R: Copy> Routes<R> {
         if is_known { Found::OtherMethods } else { Found::Nothing }
     }
 
-    /// The methods of a path, as Allow lists them (RFC 9110, section 10.2.1).
+    /// Returns the value of the `Allow` header for a path (RFC 9110, section 10.2.1).
     pub(crate) fn allowed(&self, path: &str) -> String {
         let mut methods: Vec<&str> = Vec::new();
-        for route in self.all.iter().filter(|route| matched(route.path, path, self.slash).is_some()) {
+        for route in self.all.iter().filter(|route| match_path(route.path, path, self.slash).is_some()) {
             let with_head = if route.method == Method::Get { &["GET", "HEAD"][..] } else { &[] };
             for name in with_head.iter().copied().chain([route.method.as_str()]) {
                 if !methods.contains(&name) {
@@ -180,7 +181,7 @@ impl<R: Copy> Routes<R> {
 }
 
 impl<R> Route<R> {
-    fn takes(&self, method: &Method<'_>) -> bool {
+    fn accepts(&self, method: &Method<'_>) -> bool {
         self.method == *method || (self.method == Method::Get && *method == Method::Head)
     }
 }
@@ -190,8 +191,8 @@ fn name_of(part: &'static str) -> Option<&'static str> {
     part.strip_prefix('{').and_then(|part| part.strip_suffix('}'))
 }
 
-/// Whether a path is as the pattern says, with the parts it names.
-fn matched<'i>(pattern: &'static str, path: &'i str, slash: Slash) -> Option<Parameters<'i>> {
+/// Matches a path against a pattern and returns the captured parameters.
+fn match_path<'i>(pattern: &'static str, path: &'i str, slash: Slash) -> Option<Parameters<'i>> {
     let path = match path.strip_suffix('/') {
         Some(bare) if slash == Slash::Ignored && !bare.is_empty() => bare,
         _ => path,
@@ -246,7 +247,7 @@ mod tests {
         )
     }
 
-    /// `to name=value`, `other methods`, or `nothing`.
+    /// Formats a lookup result as the route and its parameter, `other methods` or `nothing`.
     fn found(slash: Slash, method: &str, path: &str) -> String {
         match routes(slash).find(&Method::of(method), path) {
             Found::Route(route, parameters) => {
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_goes_where_the_table_says() {
+    fn finds_the_matching_route() {
         #[track_caller]
         fn check(request: &str, expected: &str) {
             let (method, path) = request.split_once(' ').expect("a method and a path");

@@ -1,4 +1,4 @@
-//! The server: its connections, their deadlines and their end.
+//! The server's connection lifecycle: accepting, timeouts and closing.
 
 pub(crate) mod body;
 pub(crate) mod forward;
@@ -22,26 +22,26 @@ use machine::{ConnId, Context, DisconnectReason, Instant, Metrics, Ticket, Timer
 use std::collections::VecDeque;
 use wire::websocket::Reason;
 
-/// The server's timer: [`HttpServer::on_timer`] takes no other.
+/// The server's timer id. [`HttpServer::on_timer`] ignores all others.
 pub const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"web face"));
 
-/// The server's ticket for metrics: [`HttpServer::on_metrics`] takes no other.
+/// The server's ticket for collecting metrics. [`HttpServer::on_metrics`] ignores all others.
 pub const TICKET: Ticket = Ticket(u64::from_be_bytes(*b"web face"));
 
-/// Connections whose deadlines are looked at in one call; those left come with the next.
+/// The maximum number of expired deadlines that one timer event handles. The rest are handled by the next event.
 const DUE_MAX: usize = 256;
 
-/// When the next live values are due, among the deadlines of connections: no key has all bits set.
+/// The deadline id of the next `/live` update. The other ids are connection keys, which never have all bits set.
 pub(crate) const LIVE: TimerId = TimerId(u64::MAX);
 
-/// One core's share of an HTTP server.
+/// The HTTP server of one core.
 ///
-/// A service passes each event on to the method of the same name. One that has other connections, too, asks
-/// [`owns`](Self::owns) whose a connection is.
+/// A service forwards each event to the method of the same name. If the service has other connections too, it can use
+/// [`owns`](Self::owns) to distinguish them.
 ///
-/// Methods that write to a client work on every core of the process. A call on another core than the one that accepted the
-/// connection is forwarded there, in order with the service's messages. Flow control ([`has_room`](Self::has_room),
-/// [`pause`](Self::pause)) and [`ended`](Self::ended) work only on the accepting core.
+/// Methods that write to a client work on every core of the process. A call on a core that did not accept the
+/// connection is forwarded to the accepting core, in order with the service's messages. Flow control
+/// ([`has_room`](Self::has_room), [`pause`](Self::pause)) and [`ended`](Self::ended) work only on the accepting core.
 #[derive(Debug)]
 pub struct HttpServer<R: 'static> {
     pub(crate) config: HttpConfig,
@@ -53,22 +53,22 @@ pub struct HttpServer<R: 'static> {
     pub(crate) counts: Counts,
     pub(crate) is_draining: bool,
     pub(crate) ended: VecDeque<Ended>,
-    /// Where responses are put together; its memory is used again.
-    pub(crate) draft: Vec<u8>,
+    /// A reusable buffer in which responses are assembled.
+    pub(crate) buffer: Vec<u8>,
     pub(crate) date: writer::Date,
     deadlines: Timers,
-    /// When the timer is due.
+    /// The time for which [`TIMER`] is set.
     timer_at: Option<Instant>,
-    /// Whether this core has nothing left to do once the last connection has ended.
+    /// Whether to report the shutdown as complete when the last connection ends.
     is_shutting_down: bool,
 }
 
-/// Something that lasted longer than one request and has ended.
+/// The end of a WebSocket or a streamed request body. The service should release its state for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// A WebSocket.
+    /// A WebSocket has closed.
     Socket(ConnId),
-    /// A body in parts that will never be whole. Its request may still be answered; nobody reads that.
+    /// A streamed body was cut short. Responding to its request is allowed, but has no effect.
     Parts(RequestId),
 }
 
@@ -76,8 +76,8 @@ pub enum Ended {
 pub(crate) struct Counts {
     pub(crate) accepted: u64,
     pub(crate) refused: u64,
-    /// By the hundreds of their status, from 1xx.
-    pub(crate) answers: [u64; 5],
+    /// The number of responses in each status class, from 1xx to 5xx.
+    pub(crate) responses: [u64; 5],
     pub(crate) faults: u64,
     pub(crate) slow: u64,
     pub(crate) stalled: u64,
@@ -87,10 +87,10 @@ pub(crate) struct Counts {
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// With these routes, and the limits and pages that the configuration gives.
+    /// Creates a server with the given configuration and routes.
     ///
     /// # Panics
-    /// When the configuration has more than 255 origins: a request's id has no room for more.
+    /// Panics if the configuration has more than 255 origins, because a request id stores the origin's index in 8 bits.
     #[must_use]
     pub fn new(config: HttpConfig, routes: impl Into<Vec<crate::Route<R>>>) -> Self {
         assert!(config.origins.len() < 256, "at most 255 other origins");
@@ -103,7 +103,7 @@ impl<R: Copy> HttpServer<R> {
             counts: Counts::default(),
             is_draining: false,
             ended: VecDeque::new(),
-            draft: Vec::new(),
+            buffer: Vec::new(),
             date: writer::Date::default(),
             deadlines: Timers::new(),
             timer_at: None,
@@ -112,44 +112,44 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// The same with a route for requests that no other route, page or file answers.
+    /// Sets the route value for requests that match no route, static file or built-in path.
     #[must_use]
     pub fn with_fallback(mut self, to: R) -> Self {
         self.fallback = Some(to);
         self
     }
 
-    /// From now on a request needs one of these tokens, but for those routes that are open. Who shows none is refused before
-    /// the body. Pages, `/metrics`, `/healthz` and `/live` stay open to everybody.
+    /// Requires one of `tokens` for every route for which `is_open` returns false. A request without a valid token is
+    /// refused before its body is read. Static files, `/metrics`, `/healthz` and `/live` need no token.
     pub fn guard(&mut self, tokens: Tokens, is_open: fn(R) -> bool) {
         (self.guard.tokens, self.guard.is_open) = (tokens, is_open);
     }
 
-    /// From now on, as long as there are no tokens, other users of this machine are refused all routes but these: for a server
-    /// that runs programs as its own user for whoever asks.
+    /// Refuses requests from other users of this machine while no tokens are configured, except on routes for which
+    /// `but_for` returns true. Use this in a server that runs clients' programs as its own user.
     pub fn refuse_other_users(&mut self, but_for: fn(R) -> bool) {
         self.guard.is_for_others = but_for;
     }
 
-    /// Whether that connection is one of the server's.
+    /// Returns whether the connection belongs to this server.
     #[must_use]
     pub fn owns(&self, conn: ConnId) -> bool {
         self.sessions.get(conn).is_some()
     }
 
-    /// How many connections there are.
+    /// Returns the number of connections.
     #[must_use]
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the server has no connections.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// A connection was accepted. One too many is refused with 503.
+    /// Handles an accepted connection. If the server is full or draining, the connection gets status 503.
     pub fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) {
         let node = cx.forwarding_shard().map(|shard| shard.node).unwrap_or_default();
         let mut session = Box::new(Session::new(conn, node, cx.now(), &self.config.limits));
@@ -161,10 +161,10 @@ impl<R: Copy> HttpServer<R> {
             let id = session.reserve(ResponseForm::LAST);
             self.write_refusal(&mut session, id, 503, "there are too many connections", cx);
         }
-        self.settle(session, cx);
+        self.finish_event(session, cx);
     }
 
-    /// The client will send nothing more. [`ended`](Self::ended) tells what ended with it.
+    /// Handles the end of a client's input. Call [`ended`](Self::ended) afterwards.
     pub fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(mut session) = self.sessions.take(conn) else { return };
         match &session.reading {
@@ -172,32 +172,32 @@ impl<R: Copy> HttpServer<R> {
             Reading::Stream(_) => end_stream(&session, cx),
             Reading::Whole(..) | Reading::Parts(..) => {
                 self.cut_short(&mut session, 400, "the connection ended within the body", cx);
-                return self.settle(session, cx);
+                return self.finish_event(session, cx);
             }
-            Reading::Head | Reading::Skip(_) | Reading::Asked(_) | Reading::Nothing => {
+            Reading::Head | Reading::Skip(_) | Reading::Upgrading(_) | Reading::Nothing => {
                 session.is_closing = true;
                 session.reading = Reading::Nothing;
-                return self.settle(session, cx);
+                return self.finish_event(session, cx);
             }
         }
         self.forget(session, cx);
     }
 
-    /// The client is gone. [`ended`](Self::ended) tells what ended with it.
+    /// Handles the end of a connection. Call [`ended`](Self::ended) afterwards.
     pub fn on_close(&mut self, conn: ConnId, _: DisconnectReason, cx: &mut impl Context) {
         if let Some(session) = self.sessions.take(conn) {
             self.forget(session, cx);
         }
     }
 
-    /// There is room again on a connection. Whether it is one of the server's.
+    /// Handles a connection that can accept more output. Returns whether the connection belongs to this server.
     pub fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
         let Some(session) = self.sessions.take(conn) else { return false };
-        self.settle(session, cx);
+        self.finish_event(session, cx);
         true
     }
 
-    /// A timer is due. Whether it was the server's. [`ended`](Self::ended) tells what ended.
+    /// Handles a timer, and returns whether it was the server's. Call [`ended`](Self::ended) afterwards.
     ///
     /// Responses from other cores also arrive through this method.
     pub fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) -> bool {
@@ -213,21 +213,21 @@ impl<R: Copy> HttpServer<R> {
             if timer == LIVE {
                 self.live_due(cx);
             } else if let Some(session) = self.sessions.take(ConnId(Key::from_bits(timer.0))) {
-                self.due(session, cx);
+                self.on_deadline(session, cx);
             }
         }
-        self.wake(cx);
+        self.schedule_timer(cx);
         true
     }
 
-    /// A WebSocket or a body in parts that has ended, one at a time: to be called after every event
-    /// until there is none. A server without such routes never has one.
+    /// Returns the next WebSocket or streamed body that has ended. After every event, call this until it returns
+    /// `None`. A server without such routes need not call it.
     pub fn ended(&mut self) -> Option<Ended> {
         self.ended.pop_front()
     }
 
-    /// The program is to end: every request that came is still answered, and then this core is done. A service with more to
-    /// finish calls [`drain`](Self::drain) instead.
+    /// Starts a graceful shutdown. The core reports completion once all received requests have been answered. A service
+    /// that has other work to finish should call [`drain`](Self::drain) instead.
     pub fn on_shutdown(&mut self, cx: &mut impl Context) {
         self.is_shutting_down = true;
         if self.is_empty() {
@@ -236,16 +236,16 @@ impl<R: Copy> HttpServer<R> {
         self.drain(cx);
     }
 
-    /// Accepts no more requests: connections end after the responses they wait for, streams and WebSockets at once. It is done
-    /// when [`is_empty`](Self::is_empty).
+    /// Stops accepting requests. Connections are closed after their pending responses, and event streams and WebSockets
+    /// are closed immediately. Draining is complete when [`is_empty`](Self::is_empty) returns true.
     pub fn drain(&mut self, cx: &mut impl Context) {
         self.is_draining = true;
         for conn in self.sessions.conns() {
             let Some(mut session) = self.sessions.take(conn) else { continue };
             if let Reading::Socket(socket) = &mut session.reading {
-                self.draft.clear();
-                socket.close(Reason::Away, &mut self.draft);
-                cx.write(conn, &self.draft);
+                self.buffer.clear();
+                socket.close(Reason::Away, &mut self.buffer);
+                cx.write(conn, &self.buffer);
                 cx.close(conn);
                 self.forget(session, cx);
             } else if let Reading::Stream(_) = session.reading {
@@ -256,36 +256,44 @@ impl<R: Copy> HttpServer<R> {
                     session.reading = Reading::Nothing;
                     session.is_closing = true;
                 }
-                self.settle(session, cx);
+                self.finish_event(session, cx);
             }
         }
     }
 
-    /// Writes what the server counts.
+    /// Adds the server's metrics to `into`.
     pub fn metrics(&self, into: &mut Metrics) {
         let counts = &self.counts;
         into.counter("web_accepted_total", "connections accepted by the HTTP server", counts.accepted);
         into.counter(
             "web_turned_away_total",
-            "connections refused because there were too many, or at the end",
+            "connections refused at the connection limit or during shutdown",
             counts.refused,
         );
-        for (hundreds, count) in (1..).zip(counts.answers) {
-            into.counter(format!("web_answers_total{{status=\"{hundreds}xx\"}}"), "answers by status", count);
+        for (class, count) in (1..).zip(counts.responses) {
+            into.counter(
+                format!("web_answers_total{{status=\"{class}xx\"}}"),
+                "responses by status class",
+                count,
+            );
         }
-        into.counter("web_faults_total", "connections that broke the rules of HTTP", counts.faults);
-        into.counter("web_slow_total", "heads and bodies that did not come in time", counts.slow);
-        into.counter("web_stalled_total", "connections reset because they took nothing", counts.stalled);
+        into.counter("web_faults_total", "connections that sent malformed HTTP", counts.faults);
+        into.counter("web_slow_total", "request heads and bodies that timed out", counts.slow);
+        into.counter(
+            "web_stalled_total",
+            "connections reset because the client stopped reading",
+            counts.stalled,
+        );
         into.counter("web_missed_total", "events that slow listeners missed", counts.missed);
         into.gauge("web_connections", "connections of the HTTP server", self.sessions.len() as i64);
-        into.gauge("web_listeners", "listeners to streams of events", self.live.listeners() as i64);
+        into.gauge("web_listeners", "clients of event streams", self.live.listeners() as i64);
     }
 
-    /// A deadline was due: the true one may be later, because deadlines are moved only when they are looked at.
-    fn due(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
+    /// Handles a connection's timer. Timers are postponed lazily, so the actual deadline may not have passed yet.
+    fn on_deadline(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         session.armed = None;
         let conn = session.conn;
-        let reads = session.note_progress(cx.now(), cx.progress(conn));
+        let is_reading = session.note_progress(cx.now(), cx.progress(conn));
         match session.deadline(&self.config.limits).filter(|(at, _)| *at <= cx.now()) {
             None => {}
             Some((_, DeadlineKind::Idle)) => {
@@ -301,19 +309,21 @@ impl<R: Copy> HttpServer<R> {
                 self.counts.slow += 1;
                 self.cut_short(&mut session, 408, "the request did not come in time", cx);
             }
-            // The ping waits behind what the client still reads.
-            Some((_, DeadlineKind::Beat)) if reads && session.is_asked => session.beat = cx.now(),
-            Some((_, DeadlineKind::Beat)) if self.beat(&mut session, cx) => {}
-            Some((_, DeadlineKind::Beat)) => {
+            // The client is still reading earlier output, so it may not have seen the ping yet.
+            Some((_, DeadlineKind::Heartbeat)) if is_reading && session.awaits_pong => {
+                session.heartbeat_at = cx.now()
+            }
+            Some((_, DeadlineKind::Heartbeat)) if self.send_heartbeat(&mut session, cx) => {}
+            Some((_, DeadlineKind::Heartbeat)) => {
                 cx.abort(conn);
                 return self.forget(session, cx);
             }
         }
-        self.settle(session, cx);
+        self.finish_event(session, cx);
     }
 
-    /// A head or a body will not be whole.
-    fn cut_short(&mut self, session: &mut Session, status: u16, sentence: &str, cx: &mut impl Context) {
+    /// Fails a request whose head or body will never be complete.
+    fn cut_short(&mut self, session: &mut Session, status: u16, message: &str, cx: &mut impl Context) {
         let id = match &session.reading {
             Reading::Whole(id, _) => *id,
             Reading::Parts(id, _) => {
@@ -321,36 +331,37 @@ impl<R: Copy> HttpServer<R> {
                 *id
             }
             Reading::Skip(_) => {
-                // It was answered.
+                // The request has already been answered.
                 session.reading = Reading::Nothing;
                 session.is_closing = true;
                 return;
             }
             Reading::Head
-            | Reading::Asked(_)
+            | Reading::Upgrading(_)
             | Reading::Socket(_)
             | Reading::Stream(_)
             | Reading::Nothing => session.reserve(ResponseForm::LAST),
         };
-        self.write_refusal(session, id.last(), status, sentence, cx);
+        self.write_refusal(session, id.last(), status, message, cx);
     }
 
-    /// A stream or a WebSocket was silent. Whether it goes on.
-    fn beat(&mut self, session: &mut Session, cx: &mut impl Context) -> bool {
-        session.beat = cx.now();
+    /// Sends a heartbeat on an idle event stream or WebSocket. Returns whether the connection should stay open.
+    fn send_heartbeat(&mut self, session: &mut Session, cx: &mut impl Context) -> bool {
+        session.heartbeat_at = cx.now();
         let Reading::Socket(socket) = &mut session.reading else {
             return self.write_event(session, wire::sse::SILENCE, cx);
         };
-        if !session.is_asked {
-            self.draft.clear();
-            socket.ping(&mut self.draft);
-            cx.write(session.conn, &self.draft);
+        if !session.awaits_pong {
+            self.buffer.clear();
+            socket.ping(&mut self.buffer);
+            cx.write(session.conn, &self.buffer);
         }
-        !core::mem::replace(&mut session.is_asked, true)
+        !core::mem::replace(&mut session.awaits_pong, true)
     }
 
-    /// After anything happened to a connection: it ends, is read on, or waits until a deadline.
-    pub(crate) fn settle(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
+    /// Finishes handling an event. Closes the connection if it is done. Otherwise, resumes reading if possible, updates
+    /// the deadline and returns the session to the table.
+    pub(crate) fn finish_event(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         let conn = session.conn;
         if session.is_over() {
             cx.close(conn);
@@ -364,18 +375,18 @@ impl<R: Copy> HttpServer<R> {
             session.is_paused = false;
             cx.resume(conn);
         }
-        let wanted = session.deadline(&self.config.limits).map(|(at, _)| at);
-        if let Some(at) = wanted
+        let deadline = session.deadline(&self.config.limits).map(|(at, _)| at);
+        if let Some(at) = deadline
             && session.armed.is_none_or(|armed| at < armed)
         {
             session.armed = Some(at);
             self.deadlines.set(TimerId(conn.0.to_bits()), Some(at));
-            self.wake(cx);
+            self.schedule_timer(cx);
         }
         self.sessions.put_back(session);
     }
 
-    /// A connection has ended.
+    /// Releases the state of a connection that has ended.
     pub(crate) fn forget(&mut self, session: Box<Session>, cx: &mut impl Context) {
         if session.armed.is_some() {
             self.deadlines.set(TimerId(session.conn.0.to_bits()), None);
@@ -384,7 +395,11 @@ impl<R: Copy> HttpServer<R> {
             Reading::Socket(_) => self.ended.push_back(Ended::Socket(session.conn)),
             Reading::Parts(id, _) => self.ended.push_back(Ended::Parts(*id)),
             Reading::Stream(topic) => self.live.leave(*topic, session.conn),
-            Reading::Head | Reading::Whole(..) | Reading::Skip(_) | Reading::Asked(_) | Reading::Nothing => {}
+            Reading::Head
+            | Reading::Whole(..)
+            | Reading::Skip(_)
+            | Reading::Upgrading(_)
+            | Reading::Nothing => {}
         }
         self.sessions.forget(session);
         if self.is_shutting_down && self.is_empty() {
@@ -392,14 +407,14 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// A deadline of the server's own.
+    /// Sets a deadline that does not belong to a connection.
     pub(crate) fn arm(&mut self, timer: TimerId, at: Instant, cx: &mut impl Context) {
         self.deadlines.set(timer, Some(at));
-        self.wake(cx);
+        self.schedule_timer(cx);
     }
 
     /// Sets the timer for the earliest deadline.
-    fn wake(&mut self, cx: &mut impl Context) {
+    fn schedule_timer(&mut self, cx: &mut impl Context) {
         let Some(earliest) = self.deadlines.earliest() else { return };
         if self.timer_at.is_none_or(|at| earliest < at) {
             self.timer_at = Some(earliest);

@@ -1,26 +1,27 @@
-//! Authentication by tokens, and for servers without tokens that run programs as their own user, by that user.
+//! Authentication by token. A server that runs programs and has no tokens can instead check the client's local user.
 //!
-//! It is checked as soon as a head is read, so no body of a stranger is ever buffered. Programs show a token as
-//! `Bearer TOKEN`; a browser asks whoever sits before it for a password (RFC 7617), which is the token, too.
+//! Credentials are checked as soon as the head is parsed, so the body of an unauthenticated request is never buffered.
+//! Programs send `Bearer TOKEN`. A browser prompts its user for a password (RFC 7617), which is the token.
 
 use core::fmt;
 use machine::User;
 use wire::auth::{is_same, password};
 use wire::http::RequestHead;
 
-/// The answer to a request without a good token.
-pub(crate) const SHOW_ONE: &str = "show a token of --auth-file: Authorization: Bearer TOKEN";
+/// The error message for a request without a valid token.
+pub(crate) const TOKEN_REQUIRED: &str =
+    "a token from --auth-file is required: send Authorization: Bearer TOKEN";
 
-/// The answer to other users of this machine where only one may send requests.
-pub(crate) const OTHER_USER: &str = "without --auth-file only the user who runs this program may ask, because what is asked for here runs as him; add \
-     --insecure-open if everybody may";
+/// The error message for another local user, when only the server's own user is allowed.
+pub(crate) const OTHER_USER: &str = "without --auth-file only the user who runs this program may send requests, \
+     because they run programs as that user; add --insecure-open to allow all users";
 
-/// What makes a browser ask for a token.
+/// The header that makes a browser prompt for a token.
 pub const BASIC: (&str, &str) =
     ("WWW-Authenticate", "Basic realm=\"a token as password\", charset=\"UTF-8\"");
 
-/// How one may be shown. A browser asks whoever sits before it only where `Basic` is offered; programs that look at the
-/// field know `Bearer`.
+/// Returns the `WWW-Authenticate` headers for a request. Browsers prompt for credentials only if `Basic` is offered,
+/// whereas programs expect `Bearer`.
 pub(crate) fn challenges(head: &RequestHead<'_>) -> &'static [(&'static str, &'static str)] {
     const BEARER: (&str, &str) = ("WWW-Authenticate", "Bearer");
     let is_browser = head.fields.get("user-agent").is_some_and(|agent| agent.starts_with(b"Mozilla/"));
@@ -28,31 +29,33 @@ pub(crate) fn challenges(head: &RequestHead<'_>) -> &'static [(&'static str, &'s
     if is_browser || wants_page { &[BASIC, BEARER] } else { &[BEARER] }
 }
 
-/// The tokens that are good; everybody may when there are none.
+/// The set of valid tokens. An empty set allows every request.
 #[derive(Clone, Default)]
 pub struct Tokens(Vec<Box<str>>);
 
 impl Tokens {
-    /// These.
+    /// Creates a set from the given tokens.
     #[must_use]
     pub fn new(tokens: Vec<Box<str>>) -> Self {
         Self(tokens)
     }
 
-    /// Whether there are none.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether that is one of them. How long it takes says nothing of how near a guess is.
+    /// Returns whether `shown` is a valid token, or the set is empty. The running time does not reveal how close a
+    /// guess is.
     #[must_use]
     pub fn know(&self, shown: &[u8]) -> bool {
         self.0.is_empty()
             | self.0.iter().fold(false, |is_good, token| is_good | is_same(token.as_bytes(), shown))
     }
 
-    /// Whether the field `Authorization` opens the door: `Bearer TOKEN`, or `Basic` with a token as the password.
+    /// Returns whether an `Authorization` header grants access. It must be `Bearer TOKEN`, or `Basic` with a token as
+    /// the password.
     #[must_use]
     pub fn allow(&self, field: Option<&[u8]>) -> bool {
         let field = field.unwrap_or_default();
@@ -61,7 +64,7 @@ impl Tokens {
         if scheme.eq_ignore_ascii_case(b"bearer") {
             return self.know(shown);
         }
-        let password = Some(shown).filter(|_| scheme.eq_ignore_ascii_case(b"basic")).and_then(password);
+        let password = scheme.eq_ignore_ascii_case(b"basic").then_some(shown).and_then(password);
         password.map_or(self.0.is_empty(), |password| self.know(&password))
     }
 }
@@ -72,12 +75,12 @@ impl fmt::Debug for Tokens {
     }
 }
 
-/// Which requests need a token, or a certain user.
+/// The access rules of a server's routes.
 #[derive(Clone, Debug)]
 pub(crate) struct Guard<R> {
     pub(crate) tokens: Tokens,
     pub(crate) is_open: fn(R) -> bool,
-    /// Whether other users of this machine may ask for this where there are no tokens.
+    /// Returns whether other local users may request a route when no tokens are configured.
     pub(crate) is_for_others: fn(R) -> bool,
 }
 
@@ -88,12 +91,12 @@ impl<R> Default for Guard<R> {
 }
 
 impl<R> Guard<R> {
-    /// Whether who sent that head may ask for this.
+    /// Returns whether the route is open or the request has a valid token.
     pub(crate) fn allows(&self, to: R, head: &RequestHead<'_>) -> bool {
         (self.is_open)(to) || self.tokens.allow(head.fields.get("authorization"))
     }
 
-    /// Whether this user may ask for this. Who shows a token may be anybody.
+    /// Returns whether the client's user may request the route. If tokens are configured, the user is irrelevant.
     pub(crate) fn allows_user(&self, to: R, user: impl FnOnce() -> User) -> bool {
         !self.tokens.is_empty() || (self.is_for_others)(to) || user() != User::Other
     }
@@ -104,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_token_opens_the_door() {
+    fn accepts_only_an_exact_token() {
         let tokens = Tokens::new(vec!["secret".into(), "other".into()]);
         let check = |field: &str, expected: bool| {
             assert_eq!(tokens.allow(Some(field.as_bytes())), expected, "{field}")

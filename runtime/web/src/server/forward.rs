@@ -63,7 +63,7 @@ impl OwnedResponse {
         self.media.len() + fields + self.body.len()
     }
 
-    fn lend(self, send: impl FnOnce(Response<'_>)) {
+    fn with_response(self, send: impl FnOnce(Response<'_>)) {
         let fields: Vec<_> =
             self.fields.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         send(Response::blob(self.status, &self.media, self.body).with(&fields));
@@ -94,7 +94,7 @@ impl<R: Copy> HttpServer<R> {
         }
         if cx.forwarding_shard().is_some_and(|shard| shard.node != id.node) {
             self.log_unsendable(format_args!(
-                "its request came to node {}, and must be answered there",
+                "its request was received by node {}, and must be answered there",
                 id.node.0
             ));
         } else {
@@ -116,10 +116,10 @@ impl<R: Copy> HttpServer<R> {
         let Some(forwarded) = cx.take_forwarded_call(&|conn| self.owns(conn)) else { return false };
         let conn = forwarded.conn;
         match *forwarded.call.downcast().expect("only HTTP servers forward calls to this timer") {
-            Call::Respond(id, response) => response.lend(|response| self.respond(id, response, cx)),
-            Call::Refuse(id, status, sentence) => self.refuse(id, status, &sentence, cx),
+            Call::Respond(id, response) => response.with_response(|response| self.respond(id, response, cx)),
+            Call::Refuse(id, status, message) => self.refuse(id, status, &message, cx),
             Call::BeginResponse(id, response) => {
-                response.lend(|response| self.begin_response(id, response, cx))
+                response.with_response(|response| self.begin_response(id, response, cx))
             }
             Call::WritePart(id, bytes) => self.write_part(id, &bytes, cx),
             Call::EndResponse(id) => self.end_response(id, cx),

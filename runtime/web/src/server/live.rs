@@ -1,7 +1,7 @@
-//! Server-sent events by topic, and the metrics of all cores, which are collected only when somebody asks.
+//! Server-sent events by topic, and the `/metrics` and `/live` routes, which collect metrics only on demand.
 //!
-//! A slow listener costs nothing: an event is written to those with room and missed by the others, and whoever misses too many
-//! in a row is disconnected.
+//! Events are not queued for slow listeners. A listener whose output buffer is full misses the event, and is
+//! disconnected if it misses too many in a row.
 
 use crate::request::RequestId;
 use crate::response::Response;
@@ -12,29 +12,29 @@ use machine::{ConnId, Context, Instant, Metrics, Ticket};
 use std::collections::BTreeMap;
 use wire::http::chunk;
 
-/// The topic of the metrics at `/live`; a system's own are below it.
+/// The topic of the metrics at `/live`. A service's own topics must be lower.
 pub const GAUGES: u16 = u16::MAX;
 
-/// How long a browser waits before it comes back, in milliseconds.
+/// How long a browser waits before it reconnects, in milliseconds.
 const RETRY_MS: u64 = 2000;
 
 /// The media type of Prometheus text.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Who listens to what, and who waits for metrics.
+/// The listeners of each topic, and the requests that are waiting for metrics.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     topics: BTreeMap<u16, Vec<ConnId>>,
-    /// Requests for metrics that came while the cores were counting: they wait for the next count, which is younger than they.
+    /// Requests that arrived during a collection. They wait for the next one, so that they never get stale values.
     next: Vec<RequestId>,
-    /// Requests that the count under way answers.
-    asked: Vec<RequestId>,
-    is_gathering: bool,
-    /// Live values are due with the next count.
+    /// Requests that the collection in progress will answer.
+    current: Vec<RequestId>,
+    is_collecting: bool,
+    /// Whether the next collection must be published to `/live`.
     is_due: bool,
-    /// When they were last published.
-    told: Option<Instant>,
-    /// Where bodies are put together; its memory is used again.
+    /// The time of the last `/live` update.
+    published_at: Option<Instant>,
+    /// A reusable buffer in which bodies are assembled.
     pub(crate) text: Vec<u8>,
 }
 
@@ -51,8 +51,8 @@ impl Live {
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// Answers a request with the events of that topic, for as long as the client listens. The client receives what is
-    /// [published](Self::publish) on the core that accepted its connection.
+    /// Responds with an event stream for `topic`, which lasts until the client disconnects. The client receives the
+    /// events that are [published](Self::publish) on the core that accepted its connection.
     pub fn begin_events(&mut self, id: RequestId, topic: u16, cx: &mut impl Context) {
         let call = || Call::BeginEvents(id, topic);
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
@@ -61,7 +61,7 @@ impl<R: Copy> HttpServer<R> {
         } else {
             self.begin_stream(&mut session, id, topic, cx);
         }
-        self.settle(session, cx);
+        self.finish_event(session, cx);
     }
 
     pub(crate) fn begin_stream(
@@ -72,27 +72,27 @@ impl<R: Copy> HttpServer<R> {
         cx: &mut impl Context,
     ) {
         let fields = [("Cache-Control", "no-store"), ("X-Accel-Buffering", "no")];
-        let answer = Response::new(200, wire::sse::MEDIA_TYPE, b"").with(&fields);
-        self.begin_endless(session, id, &answer, cx);
+        let response = Response::new(200, wire::sse::MEDIA_TYPE, b"").with(&fields);
+        self.begin_endless(session, id, &response, cx);
         let mut retry = Vec::new();
         wire::sse::retry(RETRY_MS, &mut retry);
-        self.begun_part(session, id, &retry, cx);
-        session.is_old = id.form.is_old;
+        self.write_body_part(session, id, &retry, cx);
+        session.is_http10 = id.form.is_http10;
         session.reading = Reading::Stream(topic);
-        session.beat = cx.now();
+        session.heartbeat_at = cx.now();
         self.live.topics.entry(topic).or_default().push(id.conn);
     }
 
-    /// Whether anybody listens to that topic here.
+    /// Returns whether the topic has listeners on this core.
     #[must_use]
     pub fn has_listeners(&self, topic: u16) -> bool {
         self.live.topics.get(&topic).is_some_and(|listeners| !listeners.is_empty())
     }
 
-    /// Sends an event to all listeners of that topic on this core. Those without room miss it.
+    /// Sends an event to all listeners of the topic on this core. Listeners whose output buffer is full miss it.
     pub fn publish(&mut self, topic: u16, kind: &str, data: &str, cx: &mut impl Context) {
         let Some(listeners) = self.live.topics.get(&topic).cloned() else { return };
-        let mut bytes = core::mem::take(&mut self.draft);
+        let mut bytes = core::mem::take(&mut self.buffer);
         bytes.clear();
         wire::sse::event(kind, data, &mut bytes);
         for conn in listeners {
@@ -104,27 +104,28 @@ impl<R: Copy> HttpServer<R> {
                 self.forget(session, cx);
             }
         }
-        self.draft = bytes;
+        self.buffer = bytes;
     }
 
-    /// Sends an event to one listener: what it needs to know before what is new.
+    /// Sends an event to one listener, for example to give it the current state before any updates.
     pub fn send_event(&mut self, id: RequestId, kind: &str, data: &str, cx: &mut impl Context) {
         let call = || Call::SendEvent { id, kind: kind.to_owned(), data: data.to_owned() };
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
-        let mut bytes = core::mem::take(&mut self.draft);
+        let mut bytes = core::mem::take(&mut self.buffer);
         bytes.clear();
         wire::sse::event(kind, data, &mut bytes);
         if matches!(session.reading, Reading::Stream(_)) {
             self.write_event(&mut session, &bytes, cx);
         }
-        self.draft = bytes;
+        self.buffer = bytes;
         self.sessions.put_back(session);
     }
 
-    /// Writes to a listener with room. False for one that has missed too much.
+    /// Writes an event unless the listener's output buffer is full. Returns false if the listener has missed too many
+    /// events.
     pub(crate) fn write_event(&mut self, session: &mut Session, bytes: &[u8], cx: &mut impl Context) -> bool {
-        // What stands before it in the pipeline holds it back, too.
-        if cx.writable_bytes(session.conn) > 0 && session.pipeline.len() == 1 {
+        // The event is also missed while an earlier response on this connection is pending.
+        if cx.writable_bytes(session.conn) > 0 && session.replies.len() == 1 {
             session.missed = 0;
             write_event_bytes(session, bytes, cx);
         } else {
@@ -134,64 +135,65 @@ impl<R: Copy> HttpServer<R> {
         session.missed <= self.config.limits.missed_max
     }
 
-    /// Answers with the metrics of all cores, once they are here.
+    /// Responds with the metrics of all cores once they have been collected.
     pub(crate) fn respond_metrics(&mut self, id: RequestId, cx: &mut impl Context) {
         self.live.next.push(id);
-        self.gather(cx);
+        self.collect(cx);
     }
 
-    /// Has live values published, the first as soon as may be.
+    /// Schedules the next `/live` update for the earliest time that the rate limit allows.
     pub(crate) fn schedule_live(&mut self, cx: &mut impl Context) {
-        let due = self.live.told.map_or(cx.now(), |told| told + self.config.limits.live);
+        let due =
+            self.live.published_at.map_or(cx.now(), |published_at| published_at + self.config.limits.live);
         self.arm(LIVE, due.max(cx.now()), cx);
     }
 
-    /// Live values are due, if anybody looks.
+    /// Starts a `/live` update and schedules the next one, if there are listeners.
     pub(crate) fn live_due(&mut self, cx: &mut impl Context) {
         if self.has_listeners(GAUGES) {
             self.live.is_due = true;
-            self.gather(cx);
+            self.collect(cx);
             self.arm(LIVE, cx.now() + self.config.limits.live, cx);
         }
     }
 
-    /// Asks all cores, unless that is under way.
-    fn gather(&mut self, cx: &mut impl Context) {
+    /// Starts collecting metrics if they are needed and no collection is in progress.
+    fn collect(&mut self, cx: &mut impl Context) {
         let live = &mut self.live;
-        if !live.is_gathering && (live.is_due || !live.next.is_empty()) {
-            live.is_gathering = true;
-            live.asked = core::mem::take(&mut live.next);
+        if !live.is_collecting && (live.is_due || !live.next.is_empty()) {
+            live.is_collecting = true;
+            live.current = core::mem::take(&mut live.next);
             cx.collect_metrics(TICKET);
         }
     }
 
-    /// All cores have counted. Whether it was the server that had asked them.
+    /// Handles collected metrics. Returns whether the ticket was the server's.
     pub fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context) -> bool {
         if ticket != TICKET {
             return false;
         }
-        let asked = core::mem::take(&mut self.live.asked);
-        if !asked.is_empty() {
+        let current = core::mem::take(&mut self.live.current);
+        if !current.is_empty() {
             let text = Metrics::prometheus(cores);
-            for id in asked {
+            for id in current {
                 self.respond(id, Response::new(200, PROMETHEUS, text.as_bytes()), cx);
             }
         }
         if core::mem::take(&mut self.live.is_due) && self.has_listeners(GAUGES) {
-            self.live.told = Some(cx.now());
+            self.live.published_at = Some(cx.now());
             let mut text = String::new();
             (self.config.view)(cx.clocks(), cores, &mut text);
             self.publish(GAUGES, "", &text, cx);
         }
-        self.live.is_gathering = false;
-        self.gather(cx);
+        self.live.is_collecting = false;
+        self.collect(cx);
         true
     }
 }
 
-/// Writes an event as one chunk, so that programs that read by the chunk get each at once.
+/// Writes an event as one chunk, so that clients that read chunk by chunk receive it immediately.
 fn write_event_bytes(session: &Session, bytes: &[u8], cx: &mut impl Context) {
-    if session.is_old {
+    if session.is_http10 {
         return cx.write(session.conn, bytes);
     }
     cx.write(session.conn, chunk::head(bytes.len()).as_bytes());
@@ -201,7 +203,7 @@ fn write_event_bytes(session: &Session, bytes: &[u8], cx: &mut impl Context) {
 
 /// Ends a stream of events and its connection.
 pub(crate) fn end_stream(session: &Session, cx: &mut impl Context) {
-    if !session.is_old && session.pipeline.len() == 1 {
+    if !session.is_http10 && session.replies.len() == 1 {
         cx.write(session.conn, chunk::LAST);
     }
     cx.close(session.conn);

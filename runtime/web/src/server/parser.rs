@@ -6,52 +6,52 @@ use crate::response::Response;
 use crate::route::RouteKind;
 use crate::server::HttpServer;
 use crate::server::live::GAUGES;
-use crate::server::routing::Own;
+use crate::server::routing::BuiltIn;
 use crate::server::session::{Reading, Session};
 use crate::server::writer::refusal_fields;
-use crate::tokens::{OTHER_USER, SHOW_ONE, challenges};
+use crate::tokens::{OTHER_USER, TOKEN_REQUIRED, challenges};
 use machine::{ConnId, Context, Input, Instant};
 use std::borrow::Cow;
 use wire::Outcome;
 use wire::http::{Framing, Method, RequestHead};
 use wire::websocket::{Data, Text};
 
-/// What came.
+/// An event that the server has parsed from a connection's input.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "it lives on the stack for one match")]
 pub enum HttpEvent<'i, R> {
     /// A request.
     Request(Request<'i, R>),
-    /// A part of the body of a request that was delivered before.
+    /// A part of the streamed body of a request that was delivered earlier.
     BodyPart(RequestId, &'i [u8]),
-    /// That body is whole.
+    /// The end of a streamed body.
     BodyEnd(RequestId),
-    /// A message by a WebSocket.
+    /// A WebSocket message.
     Message(ConnId, Message),
 }
 
-/// What came by a WebSocket.
+/// A WebSocket message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// A text.
+    /// A text message.
     Text(Text),
-    /// Bytes.
+    /// A binary message.
     Binary(Data),
 }
 
-/// What one step of reading came to.
+/// The result of one parsing step.
 #[allow(clippy::large_enum_variant, reason = "it lives on the stack for one match")]
 pub(crate) enum Step<'i, R> {
     Event(HttpEvent<'i, R>),
-    /// It went on; look again.
+    /// The parser made progress and should be called again.
     Again,
     /// Nothing more can be read now.
     Wait,
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// The next request, part of a body, or message of a connection; to be called until there is none. Requests may be answered
-    /// in between or later.
+    /// Returns the connection's next request, body part or WebSocket message. Call it until it returns `None`. Requests
+    /// may be answered between calls or later.
     pub fn on_bytes<'i>(
         &mut self,
         conn: ConnId,
@@ -66,7 +66,7 @@ impl<R: Copy> HttpServer<R> {
                 Step::Wait => break None,
             }
         };
-        self.settle(session, cx);
+        self.finish_event(session, cx);
         event
     }
 
@@ -81,7 +81,7 @@ impl<R: Copy> HttpServer<R> {
             Reading::Whole(..) => self.read_whole(session, input, cx),
             Reading::Parts(..) => self.read_part(session, input, cx),
             Reading::Skip(_) => skip(session, input, cx.now()),
-            Reading::Asked(_) => pause(session, cx),
+            Reading::Upgrading(_) => pause(session, cx),
             Reading::Socket(_) => self.read_socket(session, input, cx),
             Reading::Stream(_) | Reading::Nothing => {
                 input.consume(input.bytes().len());
@@ -122,7 +122,7 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// A head is there: what it is for decides what becomes of its body.
+    /// Routes and authorizes a request whose head is complete, and decides how to read its body.
     fn begin_request<'i>(
         &mut self,
         session: &mut Session,
@@ -131,28 +131,30 @@ impl<R: Copy> HttpServer<R> {
         cx: &mut impl Context,
     ) -> Step<'i, R> {
         session.began = cx.now();
-        session.came = 0;
+        session.received = 0;
         let id = session.reserve(self.response_form(&head));
         let (to, parameters, kind) = match self.find_route(&head) {
             Ok(route) => route,
-            Err(own) => {
-                let id = self.let_body_pass(session, id, &head, used, input);
-                self.respond_own(session, id, (own, &head), cx);
+            Err(built_in) => {
+                let id = self.skip_body(session, id, &head, used, input);
+                self.respond_built_in(session, id, (built_in, &head), cx);
                 return Step::Again;
             }
         };
-        let is_asked = head.upgrade.is_some_and(|upgrade| wire::http::has_token(upgrade, "websocket"));
+        let wants_upgrade = head.upgrade.is_some_and(|upgrade| wire::http::has_token(upgrade, "websocket"));
         let refusal = match kind {
-            _ if !self.guard.allows(to, &head) => Some((401, SHOW_ONE)),
+            _ if !self.guard.allows(to, &head) => Some((401, TOKEN_REQUIRED)),
             _ if !self.guard.allows_user(to, || session.user(cx)) => Some((403, OTHER_USER)),
-            RouteKind::Socket if !is_asked => Some((426, "this is for WebSockets")),
-            RouteKind::Socket if head.framing != Framing::None => Some((400, "a handshake has no body")),
+            RouteKind::Socket if !wants_upgrade => Some((426, "this path requires a WebSocket upgrade")),
+            RouteKind::Socket if head.framing != Framing::None => {
+                Some((400, "a WebSocket handshake must not have a body"))
+            }
             RouteKind::Socket | RouteKind::Plain(_) => None,
         };
-        if let Some((status, sentence)) = refusal {
-            let id = self.let_body_pass(session, id, &head, used, input);
+        if let Some((status, message)) = refusal {
+            let id = self.skip_body(session, id, &head, used, input);
             let fields = if status == 401 { challenges(&head) } else { refusal_fields(status) };
-            self.write_refusal_with(session, id, (status, sentence, fields), cx);
+            self.write_refusal_with(session, id, (status, message, fields), cx);
             return Step::Again;
         }
         let request = Request { id, to, head, parameters, body: Cow::Borrowed(b"") };
@@ -160,36 +162,38 @@ impl<R: Copy> HttpServer<R> {
             RouteKind::Plain(rule) => self.begin_body(session, (request, used), rule, input, cx),
             RouteKind::Socket => {
                 input.consume(used);
-                session.reading = Reading::Asked(id);
+                session.reading = Reading::Upgrading(id);
                 Step::Event(HttpEvent::Request(request))
             }
         }
     }
 
-    fn respond_own(
+    fn respond_built_in(
         &mut self,
         session: &mut Session,
         id: RequestId,
-        (own, head): (Own, &RequestHead<'_>),
+        (built_in, head): (BuiltIn, &RequestHead<'_>),
         cx: &mut impl Context,
     ) {
-        match own {
-            Own::Misdirected => self.write_refusal(session, id, MISDIRECTED, &misdirected(head.host), cx),
-            Own::Foreign => self.write_refusal(session, id, 403, "other origins may not ask this", cx),
-            Own::Nothing => self.write_refusal(session, id, 404, "there is nothing here", cx),
-            Own::OtherMethods(allowed) => {
-                self.other_methods(session, (id, &allowed, head.method == Method::Options), cx);
+        match built_in {
+            BuiltIn::Misdirected => self.write_refusal(session, id, MISDIRECTED, &misdirected(head.host), cx),
+            BuiltIn::Foreign => {
+                self.write_refusal(session, id, 403, "cross-origin requests are not allowed here", cx)
             }
-            Own::File(asset) => {
+            BuiltIn::Nothing => self.write_refusal(session, id, 404, "there is nothing here", cx),
+            BuiltIn::OtherMethods(allowed) => {
+                self.write_allowed_methods(session, (id, &allowed, head.method == Method::Options), cx);
+            }
+            BuiltIn::File(asset) => {
                 let tags = head.fields.get("if-none-match").and_then(|tags| core::str::from_utf8(tags).ok());
-                self.file(session, (id, asset, tags.is_some_and(|tags| asset.is_among(tags))), cx);
+                self.write_asset(session, (id, asset, tags.is_some_and(|tags| asset.is_among(tags))), cx);
             }
-            Own::Health => {
+            BuiltIn::Health => {
                 let (status, text) = if self.is_draining { (503, "draining\n") } else { (200, "ok\n") };
                 self.write_response(session, id, Response::text(status, text), cx);
             }
-            Own::Metrics => self.respond_metrics(id, cx),
-            Own::Live => self.begin_live(session, id, cx),
+            BuiltIn::Metrics => self.respond_metrics(id, cx),
+            BuiltIn::Live => self.begin_live(session, id, cx),
         }
     }
 
@@ -211,7 +215,7 @@ pub(crate) fn pause<'i, R>(session: &mut Session, cx: &mut impl Context) -> Step
     Step::Wait
 }
 
-/// Within a body that nobody wants.
+/// Discards the input of an unwanted body.
 fn skip<'i, R>(session: &mut Session, input: &mut Input<'_>, now: Instant) -> Step<'i, R> {
     let Reading::Skip(body) = &mut session.reading else { return Step::Again };
     if body.is_done() {
@@ -224,10 +228,10 @@ fn skip<'i, R>(session: &mut Session, input: &mut Input<'_>, now: Instant) -> St
     match body.next(input.bytes()) {
         Ok(piece) => {
             input.consume(piece.used);
-            session.came += piece.used as u64;
-            session.came_at = now;
+            session.received += piece.used as u64;
+            session.received_at = now;
         }
-        // The request was answered; there is nothing to say, and nothing more to read.
+        // The request has already been answered, so close the connection without another response.
         Err(_) => {
             session.reading = Reading::Nothing;
             session.is_closing = true;

@@ -1,4 +1,4 @@
-//! Finds what a request is for: a route of the service, or what every server has; and keeps out pages of other sites.
+//! Routes a request to the service or to a built-in response, and refuses cross-site requests.
 
 use crate::asset::{Asset, ICON, SCRIPT, STYLE};
 use crate::config::Watched;
@@ -9,11 +9,11 @@ use crate::route::{BODY_MAX, BodyRule, Found, Parameters, RouteKind};
 use crate::server::HttpServer;
 use wire::http::{Method, RequestHead, Version};
 
-/// What the server answers by itself.
-pub(crate) enum Own {
-    /// A page of another site asks for what may change something.
+/// A response that the server produces without the service.
+pub(crate) enum BuiltIn {
+    /// Refuses a cross-site request for a route that may change state.
     Foreign,
-    /// It is for another host.
+    /// Refuses a request for an unknown host.
     Misdirected,
     File(&'static Asset),
     Metrics,
@@ -24,59 +24,59 @@ pub(crate) enum Own {
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// What the request's route stands for, what that names of the path, and its kind; or what is no route of the service.
-    /// Every request comes by here, so this is where pages of other sites are kept out.
+    /// Returns the value, path parameters and kind of the matching route, or the built-in response if the service does
+    /// not handle the request. Every request passes through here, so the host and origin checks are also done here.
     pub(crate) fn find_route<'i>(
         &self,
         head: &RequestHead<'i>,
-    ) -> Result<(R, Parameters<'i>, RouteKind), Own> {
+    ) -> Result<(R, Parameters<'i>, RouteKind), BuiltIn> {
         if !is_own_host(head, &self.config.host_names) {
-            return Err(Own::Misdirected);
+            return Err(BuiltIn::Misdirected);
         }
         let is_foreign = || is_of_another_site(head, &self.config.origins);
         let path = head.path();
         let mut is_known = false;
         match self.routes.find(&head.method, path) {
-            Found::Route(route, _) if !route.is_read_only && is_foreign() => return Err(Own::Foreign),
+            Found::Route(route, _) if !route.is_read_only && is_foreign() => return Err(BuiltIn::Foreign),
             Found::Route(route, parameters) => return Ok((route.to, parameters, route.kind)),
             Found::OtherMethods => is_known = true,
             Found::Nothing => {}
         }
-        let own = self.own(path);
+        let built_in = self.built_in(path);
         let reads = matches!(head.method, Method::Get | Method::Head);
-        match (own, self.fallback) {
-            (Some(own), _) if reads => Err(own),
-            (Some(_), _) => Err(Own::OtherMethods("GET, HEAD, OPTIONS".to_owned())),
-            (None, _) if is_known => Err(Own::OtherMethods(self.routes.allowed(path))),
-            (None, Some(_)) if is_foreign() => Err(Own::Foreign),
+        match (built_in, self.fallback) {
+            (Some(built_in), _) if reads => Err(built_in),
+            (Some(_), _) => Err(BuiltIn::OtherMethods("GET, HEAD, OPTIONS".to_owned())),
+            (None, _) if is_known => Err(BuiltIn::OtherMethods(self.routes.allowed(path))),
+            (None, Some(_)) if is_foreign() => Err(BuiltIn::Foreign),
             (None, Some(to)) => Ok((to, Parameters::default(), RouteKind::Plain(BodyRule::Whole(BODY_MAX)))),
-            (None, None) => Err(Own::Nothing),
+            (None, None) => Err(BuiltIn::Nothing),
         }
     }
 
-    /// What every server has at that path.
-    fn own(&self, path: &str) -> Option<Own> {
+    /// Returns the static file or monitoring route at `path`.
+    fn built_in(&self, path: &str) -> Option<BuiltIn> {
         let assets = self.config.assets.iter().chain([&STYLE, &SCRIPT, &ICON]);
         if let Some(asset) = assets.into_iter().find(|asset| asset.path == path) {
-            return Some(Own::File(asset));
+            return Some(BuiltIn::File(asset));
         }
         match (path, self.config.watched) {
-            ("/metrics", Watched::Here) => Some(Own::Metrics),
-            ("/healthz", Watched::Here) => Some(Own::Health),
-            ("/live", Watched::Here) => Some(Own::Live),
+            ("/metrics", Watched::Here) => Some(BuiltIn::Metrics),
+            ("/healthz", Watched::Here) => Some(BuiltIn::Health),
+            ("/live", Watched::Here) => Some(BuiltIn::Live),
             (_, Watched::Here | Watched::Elsewhere) => None,
         }
     }
 
-    /// How that request is answered.
+    /// Returns the properties of the request that its response depends on.
     pub(crate) fn response_form(&self, head: &RequestHead<'_>) -> ResponseForm {
         let origin = head.fields.get("origin").filter(|_| !self.config.origins.is_empty());
         let known =
             origin.and_then(|origin| self.config.origins.iter().position(|known| known.as_bytes() == origin));
         ResponseForm {
-            keeps: head.persistent && !self.is_draining,
+            keep_alive: head.persistent && !self.is_draining,
             head_only: head.method == Method::Head,
-            is_old: head.version == Version::Http10,
+            is_http10: head.version == Version::Http10,
             origin: known.map_or(0, |index| index as u8 + 1),
         }
     }

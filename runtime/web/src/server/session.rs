@@ -1,7 +1,7 @@
 //! The state of one connection: what is being read, the order of its responses, and its deadlines.
 //!
-//! Moving a timer for each request would cost more than the request. So a timer once set stays, and when it is due the true
-//! deadline is looked up again.
+//! Resetting a timer for each request would cost more than the request itself. A timer is therefore left in place, and
+//! the actual deadline is recomputed when it expires.
 
 use crate::limits::Limits;
 use crate::request::{REQUESTS_MAX, RequestId, ResponseForm};
@@ -14,42 +14,42 @@ use wire::websocket::Socket;
 pub(crate) enum Reading {
     /// Between requests, or within a head.
     Head,
-    /// Within a body that is brought whole: nothing of the request is used before it is there.
-    Whole(RequestId, Gather),
-    /// Within a body that is brought in parts.
+    /// Buffering a body that is delivered whole. No byte of the request is consumed until it is complete.
+    Whole(RequestId, BufferedBody),
+    /// Streaming a body in parts.
     Parts(RequestId, Body),
-    /// Within a body that nobody wants.
+    /// Discarding an unwanted body.
     Skip(Body),
-    /// A WebSocket was asked for and not yet granted; nothing more is read.
-    Asked(RequestId),
+    /// Waiting for the service to accept or refuse a WebSocket upgrade. Reading is paused.
+    Upgrading(RequestId),
     /// A WebSocket.
     Socket(Box<Socket>),
-    /// It listens to the events of that topic; what it still sends is ignored.
+    /// Sending the event stream of this topic. Further input is ignored.
     Stream(u16),
-    /// Nothing more is read: the last answer is on its way.
+    /// Waiting to send the last response. Further input is ignored.
     Nothing,
 }
 
-/// How a body that is brought whole is gathered.
+/// The state of a body that is being buffered.
 #[derive(Debug)]
-pub(crate) enum Gather {
-    /// It lies behind its head in the input, until so many bytes are there, the head counted.
+pub(crate) enum BufferedBody {
+    /// The body follows its head in the input. The value is their combined length in bytes.
     Length(usize),
-    /// It comes in chunks: how far they were read, and what they hold.
-    Chunks { body: Box<Body>, at: usize, plain: Vec<u8> },
+    /// The body is chunked. `at` is the input offset that has been decoded so far.
+    Chunks { body: Box<Body>, at: usize, decoded: Vec<u8> },
 }
 
-/// Why a deadline is set, and what happens when it is due.
+/// The kind of a connection's timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeadlineKind {
-    /// The next request has not begun: closed without a word.
+    /// The next request has not started. The connection is closed without a response.
     Idle,
-    /// A head or a body does not come: 408.
+    /// A head or a body is arriving too slowly. The client gets status 408.
     Slow,
-    /// The client reads nothing: reset.
+    /// The client has stopped reading. The connection is reset.
     Stall,
-    /// A stream or a WebSocket was silent: a sign of life is sent.
-    Beat,
+    /// An event stream or a WebSocket is idle. A heartbeat is sent.
+    Heartbeat,
 }
 
 /// One connection.
@@ -57,36 +57,37 @@ pub(crate) enum DeadlineKind {
 pub(crate) struct Session {
     pub(crate) conn: ConnId,
     pub(crate) node: NodeId,
-    /// Who runs the other side, once it was asked.
+    /// The peer's user, cached after the first lookup.
     user: Option<User>,
     pub(crate) reader: RequestReader,
-    pub(crate) pipeline: ReplyQueue,
+    pub(crate) replies: ReplyQueue,
     pub(crate) reading: Reading,
-    /// When the head or body at hand began.
+    /// The time at which the current head or body started.
     pub(crate) began: Instant,
-    /// Bytes of a body that came, and when the last did. Of one that is brought whole: as far as was looked.
-    pub(crate) came: u64,
-    pub(crate) came_at: Instant,
-    /// When it last was waiting for nothing but a request, or a socket last was heard.
-    pub(crate) quiet_since: Instant,
-    /// Since when the client reads nothing, though there is no room for more.
+    /// The number of body bytes received. For a buffered body, this and `received_at` are updated only when the timer
+    /// expires.
+    pub(crate) received: u64,
+    pub(crate) received_at: Instant,
+    /// The start of the idle timeout: the time of the last completed response, or of the accept.
+    pub(crate) idle_since: Instant,
+    /// The start of the stall timeout, while the output buffer is full.
     pub(crate) stalled: Option<Instant>,
-    /// How fast the client reads.
-    pub(crate) takes: Reader,
-    /// When its timer is due: never after the true deadline.
+    /// Estimates how long the client needs to read its output.
+    pub(crate) read_estimate: Reader,
+    /// The time for which the timer is set, which is never later than the actual deadline.
     pub(crate) armed: Option<Instant>,
-    /// The last sign of life on a stream or a WebSocket.
-    pub(crate) beat: Instant,
-    /// A ping of ours is not answered.
-    pub(crate) is_asked: bool,
-    /// The client speaks HTTP/1.0, which has no chunks.
-    pub(crate) is_old: bool,
+    /// The start of the current heartbeat interval of an event stream or a WebSocket.
+    pub(crate) heartbeat_at: Instant,
+    /// Whether a ping is unanswered.
+    pub(crate) awaits_pong: bool,
+    /// Whether the client uses HTTP/1.0, which has no chunked encoding.
+    pub(crate) is_http10: bool,
     /// Events missed in a row.
     pub(crate) missed: u32,
     pub(crate) is_paused: bool,
     /// The service has paused the body.
-    pub(crate) is_held: bool,
-    /// It ends with its last answer.
+    pub(crate) is_body_paused: bool,
+    /// Whether the connection closes after its last pending response.
     pub(crate) is_closing: bool,
 }
 
@@ -97,85 +98,87 @@ impl Session {
             node,
             user: None,
             reader: RequestReader::new(limits.http),
-            pipeline: ReplyQueue::new(),
+            replies: ReplyQueue::new(),
             reading: Reading::Head,
             began: now,
-            came: 0,
-            came_at: now,
-            quiet_since: now,
+            received: 0,
+            received_at: now,
+            idle_since: now,
             stalled: None,
-            takes: Reader::default(),
+            read_estimate: Reader::default(),
             armed: None,
-            beat: now,
-            is_asked: false,
-            is_old: false,
+            heartbeat_at: now,
+            awaits_pong: false,
+            is_http10: false,
             missed: 0,
             is_paused: false,
-            is_held: false,
+            is_body_paused: false,
             is_closing: false,
         }
     }
 
-    /// Who runs the other side.
+    /// Returns the user who runs the peer process.
     pub(crate) fn user(&mut self, cx: &impl Context) -> User {
         *self.user.get_or_insert_with(|| cx.user(self.conn))
     }
 
-    /// Reserves the place of a request's response.
-    pub(crate) fn reserve(&mut self, manner: ResponseForm) -> RequestId {
-        let ticket = self.pipeline.reserve();
-        let form = ResponseForm { keeps: manner.keeps && ticket.0 < REQUESTS_MAX, ..manner };
+    /// Reserves a slot for a request's response.
+    pub(crate) fn reserve(&mut self, form: ResponseForm) -> RequestId {
+        let ticket = self.replies.reserve();
+        let form = ResponseForm { keep_alive: form.keep_alive && ticket.0 < REQUESTS_MAX, ..form };
         RequestId { conn: self.conn, ticket, node: self.node, form }
     }
 
     /// Whether another request may be read now.
     pub(crate) fn may_read(&self, limits: &Limits, cx: &impl Context) -> bool {
-        let has_places =
-            self.pipeline.len() < limits.places_max && self.pipeline.buffered_bytes() < limits.held_max;
-        !self.is_held
-            && has_places
-            && !matches!(self.reading, Reading::Asked(_))
+        let has_capacity =
+            self.replies.len() < limits.places_max && self.replies.buffered_bytes() < limits.held_max;
+        !self.is_body_paused
+            && has_capacity
+            && !matches!(self.reading, Reading::Upgrading(_))
             && cx.writable_bytes(self.conn) > 0
     }
 
-    /// Whether it is over: the last answer was given.
+    /// Returns whether the connection is closing and its last response has been written.
     pub(crate) fn is_over(&self) -> bool {
         let is_plain = !matches!(self.reading, Reading::Socket(_) | Reading::Stream(_));
-        self.is_closing && is_plain && self.pipeline.is_idle()
+        self.is_closing && is_plain && self.replies.is_idle()
     }
 
-    /// A deadline is due: who has taken or sent something since the last look is slow, and goes on. Whether what was said
-    /// before that look may still wait to be read.
+    /// Extends the timeouts if the client has read or sent anything since the last check. Returns whether the client
+    /// may still be reading output that was written before that check.
     pub(crate) fn note_progress(&mut self, now: Instant, progress: Progress) -> bool {
-        let was_reading = self.takes.reads_until > now;
-        let reads_until = self.takes.look(now, progress.taken);
+        let was_reading = self.read_estimate.reads_until > now;
+        let reads_until = self.read_estimate.look(now, progress.taken);
         self.stalled = self.stalled.map(|since| since.max(reads_until));
-        let came = progress.unread as u64;
-        if matches!(self.reading, Reading::Whole(..)) && came > self.came {
-            (self.came, self.came_at) = (came, now);
+        let received = progress.unread as u64;
+        if matches!(self.reading, Reading::Whole(..)) && received > self.received {
+            (self.received, self.received_at) = (received, now);
         }
         was_reading || (!progress.is_delivered && reads_until >= now)
     }
 
-    /// The deadline of what the client is waited for; none while it waits for a response.
+    /// Returns the deadline for the client's next action, or `None` if the client is waiting for the service.
     pub(crate) fn deadline(&self, limits: &Limits) -> Option<(Instant, DeadlineKind)> {
         if let Some(since) = self.stalled {
             return Some((since + limits.stall, DeadlineKind::Stall));
         }
         match &self.reading {
             Reading::Head if self.reader.has_begun() => Some((self.began + limits.head, DeadlineKind::Slow)),
-            Reading::Head if self.pipeline.is_idle() => {
-                Some((self.quiet_since + limits.idle, DeadlineKind::Idle))
+            Reading::Head if self.replies.is_idle() => {
+                Some((self.idle_since + limits.idle, DeadlineKind::Idle))
             }
-            // The service that paused it is slow, not the client.
-            Reading::Parts(..) if self.is_held => None,
+            // The service has paused the body, so the client is not at fault.
+            Reading::Parts(..) if self.is_body_paused => None,
             Reading::Whole(..) | Reading::Parts(..) | Reading::Skip(_) => {
-                let earned = Duration::from_secs(self.came / limits.body_rate.max(1));
-                let silent = self.came_at.max(self.began) + limits.body;
-                Some(((self.began + limits.body + earned).min(silent), DeadlineKind::Slow))
+                let extension = Duration::from_secs(self.received / limits.body_rate.max(1));
+                let pause_deadline = self.received_at.max(self.began) + limits.body;
+                Some(((self.began + limits.body + extension).min(pause_deadline), DeadlineKind::Slow))
             }
-            Reading::Socket(_) | Reading::Stream(_) => Some((self.beat + limits.beat, DeadlineKind::Beat)),
-            Reading::Head | Reading::Asked(_) | Reading::Nothing => None,
+            Reading::Socket(_) | Reading::Stream(_) => {
+                Some((self.heartbeat_at + limits.beat, DeadlineKind::Heartbeat))
+            }
+            Reading::Head | Reading::Upgrading(_) | Reading::Nothing => None,
         }
     }
 }

@@ -20,17 +20,17 @@ impl<R: Copy> HttpServer<R> {
         let Reading::Socket(socket) = &mut session.reading else { return Step::Again };
         let before = input.bytes();
         let mut rest = before;
-        self.draft.clear();
-        let heard = socket.take(&mut rest, &mut self.draft);
+        self.buffer.clear();
+        let incoming = socket.take(&mut rest, &mut self.buffer);
         input.consume(before.len() - rest.len());
         if before.len() > rest.len() {
-            (session.beat, session.is_asked) = (cx.now(), false);
+            (session.heartbeat_at, session.awaits_pong) = (cx.now(), false);
         }
         let conn = session.conn;
-        if !self.draft.is_empty() {
-            cx.write(conn, &self.draft);
+        if !self.buffer.is_empty() {
+            cx.write(conn, &self.buffer);
         }
-        match heard {
+        match incoming {
             None => Step::Wait,
             Some(Incoming::Pong) => Step::Again,
             Some(Incoming::Text(text)) => Step::Event(HttpEvent::Message(conn, Message::Text(text))),
@@ -44,50 +44,58 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Makes a WebSocket of a request for one; messages follow, and its id is that of the connection. False when the handshake is
-    /// wrong, which is answered with 400.
-    pub fn accept_socket(&mut self, ask: &Request<'_, R>, cx: &mut impl Context) -> bool {
-        let Some(mut session) = self.sessions.take(ask.id.conn) else { return false };
-        let is_asked = matches!(session.reading, Reading::Asked(id) if id == ask.id);
-        let granted = is_asked.then(|| handshake(&ask.head)).flatten();
+    /// Accepts a WebSocket upgrade. The socket is identified by the request's connection id. If the handshake is
+    /// invalid, responds with status 400 and returns false.
+    pub fn accept_socket(&mut self, request: &Request<'_, R>, cx: &mut impl Context) -> bool {
+        let Some(mut session) = self.sessions.take(request.id.conn) else { return false };
+        let is_pending = matches!(session.reading, Reading::Upgrading(id) if id == request.id);
+        let granted = is_pending.then(|| handshake(&request.head)).flatten();
         match granted {
             Some(accept) => {
                 let fields =
                     [("Upgrade", "websocket"), ("Connection", "Upgrade"), ("Sec-WebSocket-Accept", &accept)];
                 session.reading = Reading::Socket(Box::new(Socket::server(self.config.limits.message_max)));
-                (session.beat, session.is_asked) = (cx.now(), false);
-                let id = RequestId { form: ResponseForm { keeps: true, ..ask.id.form }, ..ask.id };
+                (session.heartbeat_at, session.awaits_pong) = (cx.now(), false);
+                let id =
+                    RequestId { form: ResponseForm { keep_alive: true, ..request.id.form }, ..request.id };
                 self.write_response(&mut session, id, Response::empty(101).with(&fields), cx);
             }
             None => {
-                let id = ask.id.last();
-                self.write_refusal(&mut session, id, 400, "this is no WebSocket handshake of version 13", cx);
+                let id = request.id.last();
+                self.write_refusal(
+                    &mut session,
+                    id,
+                    400,
+                    "this is not a valid WebSocket version 13 handshake",
+                    cx,
+                );
             }
         }
         let is_granted = matches!(session.reading, Reading::Socket(_));
-        self.settle(session, cx);
+        self.finish_event(session, cx);
         is_granted
     }
 
-    /// Sends a text by a WebSocket. False when there is none, or it takes nothing, which ends it.
+    /// Sends a text message on a WebSocket. Returns false if there is no such socket, or if its output buffer is full,
+    /// in which case the connection is reset.
     ///
-    /// On another core than the one that accepted the connection, the text is forwarded and the result is always true.
+    /// On a core that did not accept the connection, the message is forwarded and the result is always true.
     pub fn send_text(&mut self, conn: ConnId, text: &str, cx: &mut impl Context) -> bool {
         forward(conn, cx, || Call::SendText(text.to_owned()))
-            || self.send(conn, cx, |socket, draft| socket.text(text, draft))
+            || self.send(conn, cx, |socket, buffer| socket.text(text, buffer))
     }
 
-    /// The same with bytes.
+    /// Sends a binary message, like [`send_text`](Self::send_text).
     pub fn send_binary(&mut self, conn: ConnId, bytes: &[u8], cx: &mut impl Context) -> bool {
         forward(conn, cx, || Call::SendBinary(bytes.to_vec()))
-            || self.send(conn, cx, |socket, draft| socket.binary(bytes, draft))
+            || self.send(conn, cx, |socket, buffer| socket.binary(bytes, buffer))
     }
 
     fn send(
         &mut self,
         conn: ConnId,
         cx: &mut impl Context,
-        say: impl FnOnce(&mut Socket, &mut Vec<u8>) -> bool,
+        encode: impl FnOnce(&mut Socket, &mut Vec<u8>) -> bool,
     ) -> bool {
         let Some(mut session) = self.sessions.take(conn) else { return false };
         let Reading::Socket(socket) = &mut session.reading else {
@@ -95,21 +103,21 @@ impl<R: Copy> HttpServer<R> {
             return false;
         };
         if cx.writable_bytes(conn) == 0 {
-            // A message in between would be lost; a client that reconnects gets everything again.
+            // Dropping one message would leave an undetected gap. A reset makes the client reconnect and resynchronize.
             self.counts.missed += 1;
             cx.abort(conn);
             self.forget(session, cx);
             return false;
         }
-        self.draft.clear();
-        let said = say(socket, &mut self.draft);
-        cx.write(conn, &self.draft);
-        self.settle(session, cx);
-        said
+        self.buffer.clear();
+        let is_sent = encode(socket, &mut self.buffer);
+        cx.write(conn, &self.buffer);
+        self.finish_event(session, cx);
+        is_sent
     }
 }
 
-/// The value of `Sec-WebSocket-Accept` (RFC 6455, section 4.2.1).
+/// Validates a handshake and returns the value of `Sec-WebSocket-Accept` (RFC 6455, section 4.2.1).
 fn handshake(head: &RequestHead<'_>) -> Option<String> {
     let version = head.fields.get("sec-websocket-version")?;
     let key = core::str::from_utf8(head.fields.get("sec-websocket-key")?).ok()?;

@@ -1,7 +1,7 @@
-//! Writes responses: whole ones, refusals, and those that come in parts.
+//! Writes complete responses, error responses and streamed responses.
 //!
-//! A response is put together in one buffer, whose memory is used again: one copy, no allocation, and one send with whatever else
-//! the connection has in this turn.
+//! A response is assembled in a reusable buffer, so it needs one copy and no allocation. It is sent together with the
+//! connection's other output of the same turn.
 
 use crate::asset::Asset;
 use crate::request::{RequestId, ResponseForm};
@@ -14,13 +14,13 @@ use machine::{ConnId, Context, Now, WallTime};
 use serde::Serialize;
 use wire::http::{DATE_BYTES, Framing, HeadWriter, Version, chunk};
 
-/// From this many bytes on a body is not copied behind its head but written by itself.
-const TOGETHER_MAX: usize = 32 * 1024;
+/// The largest body, in bytes, that is copied into the head's buffer. A larger body is written separately.
+const INLINE_BODY_MAX: usize = 32 * 1024;
 
-/// Seconds after which who was refused for want of room may try again.
+/// The `Retry-After` value of overload responses, in seconds.
 const RETRY_AFTER: &str = "1";
 
-/// The date of the second at hand: nearly every answer of a second carries the same.
+/// Caches the formatted `Date` header for the current second.
 #[derive(Debug, Default)]
 pub(crate) struct Date(Option<(u64, [u8; DATE_BYTES])>);
 
@@ -35,21 +35,22 @@ impl Date {
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// Answers a request, now or later, on any core. One that was answered, or whose connection is gone, is not answered again.
+    /// Responds to a request, now or later, on any core. Does nothing if the request was already answered or its
+    /// connection has ended.
     ///
     /// If the response fails [`Response::check`], for example because of a newline in a header, the client gets status 500 instead
     /// and the error is logged.
-    pub fn respond(&mut self, id: RequestId, answer: Response<'_>, cx: &mut impl Context) {
-        let call = || Call::Respond(id, OwnedResponse::new(&answer));
+    pub fn respond(&mut self, id: RequestId, response: Response<'_>, cx: &mut impl Context) {
+        let call = || Call::Respond(id, OwnedResponse::new(&response));
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
-        self.write_response(&mut session, id, answer, cx);
-        self.settle(session, cx);
+        self.write_response(&mut session, id, response, cx);
+        self.finish_event(session, cx);
     }
 
-    /// Answers a request with a value as JSON.
+    /// Responds with a value that is serialized as JSON.
     ///
     /// # Panics
-    /// When the value cannot be JSON (a map whose keys are no texts): a mistake of ours.
+    /// Panics if the value cannot be serialized, for example a map whose keys are not strings.
     pub fn respond_json(
         &mut self,
         id: RequestId,
@@ -59,107 +60,109 @@ impl<R: Copy> HttpServer<R> {
     ) {
         let mut text = core::mem::take(&mut self.live.text);
         text.clear();
-        serde_json::to_writer(&mut text, value).expect("the value can be JSON");
+        serde_json::to_writer(&mut text, value).expect("the value serializes to JSON");
         self.respond(id, Response::new(status, JSON, &text), cx);
         self.live.text = text;
     }
 
-    /// Refuses a request, in the form that the configuration gives to refusals. 429 and 503 have a `Retry-After`.
-    pub fn refuse(&mut self, id: RequestId, status: u16, sentence: &str, cx: &mut impl Context) {
-        let call = || Call::Refuse(id, status, sentence.to_owned());
+    /// Responds with an error, formatted by the configured `refusal` function. Statuses 429 and 503 get a `Retry-After`
+    /// header.
+    pub fn refuse(&mut self, id: RequestId, status: u16, message: &str, cx: &mut impl Context) {
+        let call = || Call::Refuse(id, status, message.to_owned());
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
-        self.write_refusal(&mut session, id, status, sentence, cx);
-        self.settle(session, cx);
+        self.write_refusal(&mut session, id, status, message, cx);
+        self.finish_event(session, cx);
     }
 
-    /// Begins a response of unknown length: [`write_part`](Self::write_part) follows, then [`end_response`](Self::end_response).
+    /// Starts a response of unknown length. Continue with [`write_part`](Self::write_part) and finish with
+    /// [`end_response`](Self::end_response).
     ///
     /// If the response fails [`Response::check`], the client gets status 500 instead and the parts are dropped.
-    pub fn begin_response(&mut self, id: RequestId, answer: Response<'_>, cx: &mut impl Context) {
-        let call = || Call::BeginResponse(id, OwnedResponse::new(&answer));
+    pub fn begin_response(&mut self, id: RequestId, response: Response<'_>, cx: &mut impl Context) {
+        let call = || Call::BeginResponse(id, OwnedResponse::new(&response));
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
-        if let Err(error) = answer.check() {
+        if let Err(error) = response.check() {
             self.replace_invalid(&mut session, id, &error, cx);
-        } else if id.form.is_old {
-            self.begin_endless(&mut session, id, &answer, cx);
+        } else if id.form.is_http10 {
+            self.begin_endless(&mut session, id, &response, cx);
         } else {
-            self.head(cx.clocks(), id, &answer, Framing::Chunked);
-            self.piece(&mut session, id, cx);
+            self.encode_head(cx.clocks(), id, &response, Framing::Chunked);
+            self.send_buffer(&mut session, id, cx);
         }
-        self.settle(session, cx);
+        self.finish_event(session, cx);
     }
 
-    /// Writes a part of a response that was begun. A service with much to write stops while `writable_bytes` is 0.
+    /// Writes a part of a streamed response. A service with a lot of output should stop while `writable_bytes` is 0.
     pub fn write_part(&mut self, id: RequestId, bytes: &[u8], cx: &mut impl Context) {
         let call = || Call::WritePart(id, bytes.to_vec());
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
-        self.begun_part(&mut session, id, bytes, cx);
-        self.settle(session, cx);
+        self.write_body_part(&mut session, id, bytes, cx);
+        self.finish_event(session, cx);
     }
 
-    /// A part of a response, as a chunk where the client understands that.
-    pub(crate) fn begun_part(
+    /// Writes a part of a response, as a chunk if the client supports chunked encoding.
+    pub(crate) fn write_body_part(
         &mut self,
         session: &mut Session,
         id: RequestId,
         bytes: &[u8],
         cx: &mut impl Context,
     ) {
-        self.draft.clear();
+        self.buffer.clear();
         match id.form {
             ResponseForm { head_only: true, .. } => {}
-            ResponseForm { is_old: true, .. } => self.draft.extend_from_slice(bytes),
-            ResponseForm { .. } => chunk::write(&mut self.draft, bytes),
+            ResponseForm { is_http10: true, .. } => self.buffer.extend_from_slice(bytes),
+            ResponseForm { .. } => chunk::write(&mut self.buffer, bytes),
         }
-        self.piece(session, id, cx);
+        self.send_buffer(session, id, cx);
     }
 
-    /// Ends a response that came in parts.
+    /// Ends a streamed response.
     pub fn end_response(&mut self, id: RequestId, cx: &mut impl Context) {
         let call = || Call::EndResponse(id);
         let Some(mut session) = self.take_or_forward(id, cx, call) else { return };
-        self.draft.clear();
-        if !id.form.head_only && !id.form.is_old {
-            self.draft.extend_from_slice(chunk::LAST);
+        self.buffer.clear();
+        if !id.form.head_only && !id.form.is_http10 {
+            self.buffer.extend_from_slice(chunk::LAST);
         }
-        self.piece(&mut session, id, cx);
-        self.done(&mut session, id, cx);
-        self.settle(session, cx);
+        self.send_buffer(&mut session, id, cx);
+        self.complete_response(&mut session, id, cx);
+        self.finish_event(session, cx);
     }
 
-    /// A whole answer.
+    /// Writes a complete response.
     pub(crate) fn write_response(
         &mut self,
         session: &mut Session,
         id: RequestId,
-        answer: Response<'_>,
+        response: Response<'_>,
         cx: &mut impl Context,
     ) {
-        if let Err(error) = answer.check() {
+        if let Err(error) = response.check() {
             return self.replace_invalid(session, id, &error, cx);
         }
-        let has_body = !matches!(answer.status, 100..200 | 204 | 304);
-        let framing = if has_body { Framing::Length(answer.body.len() as u64) } else { Framing::None };
-        self.head(cx.clocks(), id, &answer, framing);
+        let has_body = !matches!(response.status, 100..200 | 204 | 304);
+        let framing = if has_body { Framing::Length(response.body.len() as u64) } else { Framing::None };
+        self.encode_head(cx.clocks(), id, &response, framing);
         if has_body && !id.form.head_only {
-            match answer.body {
-                ResponseBody::Bytes(bytes) if bytes.len() <= TOGETHER_MAX => {
-                    self.draft.extend_from_slice(bytes)
+            match response.body {
+                ResponseBody::Bytes(bytes) if bytes.len() <= INLINE_BODY_MAX => {
+                    self.buffer.extend_from_slice(bytes)
                 }
                 ResponseBody::Bytes(bytes) => {
-                    self.piece(session, id, cx);
-                    self.draft.clear();
-                    pass(session, id, Piece::Bytes(bytes), cx);
+                    self.send_buffer(session, id, cx);
+                    self.buffer.clear();
+                    send_piece(session, id, Piece::Bytes(bytes), cx);
                 }
                 ResponseBody::Blob(blob) => {
-                    self.piece(session, id, cx);
-                    self.draft.clear();
-                    pass(session, id, Piece::Blob(blob), cx);
+                    self.send_buffer(session, id, cx);
+                    self.buffer.clear();
+                    send_piece(session, id, Piece::Blob(blob), cx);
                 }
             }
         }
-        self.piece(session, id, cx);
-        self.done(session, id, cx);
+        self.send_buffer(session, id, cx);
+        self.complete_response(session, id, cx);
     }
 
     /// Writes status 500 in place of an invalid response. The body is plain text, because the configured form of refusals may be
@@ -177,42 +180,42 @@ impl<R: Copy> HttpServer<R> {
         self.write_response(session, id, Response::text(500, &text), cx);
     }
 
-    /// Writes a refusal. The connection ends with it where the request was not understood to its end.
+    /// Writes an error response. If `id` does not allow keep-alive, the connection stops reading and closes afterwards.
     pub(crate) fn write_refusal(
         &mut self,
         session: &mut Session,
         id: RequestId,
         status: u16,
-        sentence: &str,
+        message: &str,
         cx: &mut impl Context,
     ) {
-        self.write_refusal_with(session, id, (status, sentence, refusal_fields(status)), cx);
+        self.write_refusal_with(session, id, (status, message, refusal_fields(status)), cx);
     }
 
-    /// A refusal with these fields.
+    /// Writes an error response with additional headers.
     pub(crate) fn write_refusal_with(
         &mut self,
         session: &mut Session,
         id: RequestId,
-        (status, sentence, fields): (u16, &str, &[(&str, &str)]),
+        (status, message, fields): (u16, &str, &[(&str, &str)]),
         cx: &mut impl Context,
     ) {
         let mut text = core::mem::take(&mut self.live.text);
         text.clear();
-        let media = (self.config.refusal)(status, sentence, &mut text);
+        let media = (self.config.refusal)(status, message, &mut text);
         self.write_response(session, id, Response::new(status, media, &text).with(fields), cx);
         self.live.text = text;
-        if !id.form.keeps {
+        if !id.form.keep_alive {
             session.reading = Reading::Nothing;
             session.is_closing = true;
         }
     }
 
-    /// That there are only other methods here (RFC 9110, section 15.5.6), or which there are, for OPTIONS.
-    pub(crate) fn other_methods(
+    /// Responds with the allowed methods: status 204 for OPTIONS, and otherwise 405 (RFC 9110, section 15.5.6).
+    pub(crate) fn write_allowed_methods(
         &mut self,
         session: &mut Session,
-        (id, allowed, is_asked): (RequestId, &str, bool),
+        (id, allowed, is_options): (RequestId, &str, bool),
         cx: &mut impl Context,
     ) {
         let fields = [
@@ -221,52 +224,52 @@ impl<R: Copy> HttpServer<R> {
             ("Access-Control-Allow-Headers", "Content-Type, Idempotency-Key"),
         ];
         let fields = if id.form.origin > 0 { &fields[..] } else { &fields[..1] };
-        if is_asked {
+        if is_options {
             return self.write_response(session, id, Response::empty(204).with(fields), cx);
         }
-        self.write_refusal_with(session, id, (405, "this can be asked by other methods only", fields), cx);
+        self.write_refusal_with(session, id, (405, "this method is not allowed for this path", fields), cx);
     }
 
-    /// A file of ours; its fingerprint alone where they have it.
-    pub(crate) fn file(
+    /// Writes a static file, or status 304 if the client has it cached.
+    pub(crate) fn write_asset(
         &mut self,
         session: &mut Session,
-        (id, asset, has): (RequestId, &Asset, bool),
+        (id, asset, is_cached): (RequestId, &Asset, bool),
         cx: &mut impl Context,
     ) {
         let fields = [("ETag", asset.tag()), ("Cache-Control", "no-cache")];
-        let answer = match has {
-            // With its media type and so with its protecting headers: browsers apply them to the copy they have.
+        let response = match is_cached {
+            // The media type adds the security headers, which browsers apply to their cached copy.
             true => Response::new(304, asset.media, b""),
             false => Response::new(200, asset.media, asset.bytes),
         };
-        self.write_response(session, id, answer.with(&fields), cx);
+        self.write_response(session, id, response.with(&fields), cx);
     }
 
-    /// The head of a response that lasts as long as the connection.
+    /// Writes the head of a response that lasts until the connection closes.
     pub(crate) fn begin_endless(
         &mut self,
         session: &mut Session,
         id: RequestId,
-        answer: &Response<'_>,
+        response: &Response<'_>,
         cx: &mut impl Context,
     ) {
-        let manner = ResponseForm { keeps: false, ..id.form };
-        let framing = if manner.is_old { Framing::UntilClose } else { Framing::Chunked };
-        self.head(cx.clocks(), RequestId { form: manner, ..id }, answer, framing);
-        self.piece(session, id, cx);
+        let form = ResponseForm { keep_alive: false, ..id.form };
+        let framing = if form.is_http10 { Framing::UntilClose } else { Framing::Chunked };
+        self.encode_head(cx.clocks(), RequestId { form, ..id }, response, framing);
+        self.send_buffer(session, id, cx);
         session.is_closing = true;
     }
 
-    /// Writes a head to the draft.
-    fn head(&mut self, now: Now, id: RequestId, answer: &Response<'_>, framing: Framing) {
-        let counted = usize::from(answer.status / 100).clamp(1, 5) - 1;
-        self.counts.answers[counted] += 1;
-        self.draft.clear();
+    /// Replaces the contents of `self.buffer` with a response head.
+    fn encode_head(&mut self, now: Now, id: RequestId, response: &Response<'_>, framing: Framing) {
+        let class = usize::from(response.status / 100).clamp(1, 5) - 1;
+        self.counts.responses[class] += 1;
+        self.buffer.clear();
         let date = self.date.at(now.wall);
-        let mut head = HeadWriter::response(&mut self.draft, Version::Http11, answer.status, "");
+        let mut head = HeadWriter::response(&mut self.buffer, Version::Http11, response.status, "");
         head.known("Date", date);
-        for (name, value) in answer.headers() {
+        for (name, value) in response.headers() {
             // The response was checked, so only a framing header can be refused. The server writes its own below.
             let _ = head.field(name, value);
         }
@@ -276,37 +279,37 @@ impl<R: Copy> HttpServer<R> {
             head.known("Vary", "Origin");
         }
         head.framing(framing);
-        let version = if id.form.is_old { Version::Http10 } else { Version::Http11 };
-        let keeps = id.form.keeps && !self.is_draining && framing != Framing::UntilClose;
-        if answer.status != 101 {
-            head.persistence(version, keeps);
+        let version = if id.form.is_http10 { Version::Http10 } else { Version::Http11 };
+        let keep_alive = id.form.keep_alive && !self.is_draining && framing != Framing::UntilClose;
+        if response.status != 101 {
+            head.persistence(version, keep_alive);
         }
         head.end();
     }
 
-    /// Sends the draft as a part of that response.
-    pub(crate) fn piece(&self, session: &mut Session, id: RequestId, cx: &mut impl Context) {
-        if !self.draft.is_empty() {
-            pass(session, id, Piece::Bytes(&self.draft), cx);
+    /// Sends the contents of `self.buffer` as a part of the response.
+    pub(crate) fn send_buffer(&self, session: &mut Session, id: RequestId, cx: &mut impl Context) {
+        if !self.buffer.is_empty() {
+            send_piece(session, id, Piece::Bytes(&self.buffer), cx);
         }
     }
 
-    /// A response is complete.
-    pub(crate) fn done(&mut self, session: &mut Session, id: RequestId, cx: &mut impl Context) {
+    /// Marks a response as complete and updates the connection's state.
+    pub(crate) fn complete_response(&mut self, session: &mut Session, id: RequestId, cx: &mut impl Context) {
         let conn = session.conn;
-        session.pipeline.complete(id.ticket, &mut |piece| cx.write_piece(conn, piece));
-        session.quiet_since = cx.now();
+        session.replies.complete(id.ticket, &mut |piece| cx.write_piece(conn, piece));
+        session.idle_since = cx.now();
         session.reading = match core::mem::replace(&mut session.reading, Reading::Nothing) {
             // The WebSocket was refused.
-            Reading::Asked(asked) if asked.ticket == id.ticket => Reading::Head,
-            // The rest of a body whose request was answered already.
+            Reading::Upgrading(asked) if asked.ticket == id.ticket => Reading::Head,
+            // The request has been answered, so skip the rest of its body.
             Reading::Parts(asked, body) if asked.ticket == id.ticket => {
-                session.is_held = false;
+                session.is_body_paused = false;
                 Reading::Skip(body)
             }
             other => other,
         };
-        if !id.form.keeps || self.is_draining {
+        if !id.form.keep_alive || self.is_draining {
             session.is_closing = true;
             if matches!(session.reading, Reading::Head) {
                 session.reading = Reading::Nothing;
@@ -314,14 +317,15 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Whether there is room for more on that connection. Always false on another core than the one that accepted it.
+    /// Returns whether the connection can accept more output. Always false on a core that did not accept the
+    /// connection.
     #[must_use]
     pub fn has_room(&self, conn: ConnId, cx: &impl Context) -> bool {
         cx.writable_bytes(conn) > 0
     }
 }
 
-/// What a refusal with that status says besides its sentence.
+/// Returns the additional headers of an error response with this status.
 pub(crate) fn refusal_fields(status: u16) -> &'static [(&'static str, &'static str)] {
     match status {
         429 | 503 => &[("Retry-After", RETRY_AFTER)],
@@ -330,7 +334,7 @@ pub(crate) fn refusal_fields(status: u16) -> &'static [(&'static str, &'static s
     }
 }
 
-fn pass(session: &mut Session, id: RequestId, piece: Piece<'_>, cx: &mut impl Context) {
+fn send_piece(session: &mut Session, id: RequestId, piece: Piece<'_>, cx: &mut impl Context) {
     let conn = session.conn;
-    session.pipeline.part(id.ticket, piece, &mut |piece| cx.write_piece(conn, piece));
+    session.replies.part(id.ticket, piece, &mut |piece| cx.write_piece(conn, piece));
 }

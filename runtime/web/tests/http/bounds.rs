@@ -1,5 +1,5 @@
-//! What holds at every cut of the input and whatever listeners do: requests come whole and in order, nothing piles up, and
-//! nothing is left of connections that have ended.
+//! Checks invariants that must hold however the input is split and however clients behave: requests are delivered
+//! complete and in order, buffers stay bounded, and ended connections leave no state.
 
 use crate::test_context::{Ended, TestContext};
 use machine::id::Key;
@@ -7,7 +7,7 @@ use machine::{ConnId, DisconnectReason, Input, Instant, Metrics, Seed};
 use web::{BodyRule, HttpConfig, HttpEvent, HttpServer, Method, RequestId, Response, Route};
 
 const CONN: ConnId = ConnId(Key { index: 0, generation: 1 });
-/// What the runtime lets wait before it says that there is no room.
+/// The output buffer size at which the test context applies back-pressure.
 const ROOM: usize = 256 * 1024;
 
 #[derive(Clone, Copy)]
@@ -19,12 +19,12 @@ enum To {
 }
 
 pub(crate) const TRIALS: &[(&str, fn())] = &[
-    ("bounds::every_cut_is_answered_alike", every_cut_is_answered_alike),
-    ("bounds::answers_keep_order", responses_keep_the_order_of_requests),
-    ("bounds::a_slow_listener_is_cut", a_slow_listener_misses_and_is_cut),
-    ("bounds::who_takes_nothing_is_reset", who_takes_nothing_is_read_no_further_and_reset),
-    ("bounds::metrics_are_fresh", metrics_are_younger_than_their_asking),
-    ("bounds::one_too_many", one_connection_too_many_is_refused),
+    ("bounds::responses_do_not_depend_on_input_splits", responses_do_not_depend_on_input_splits),
+    ("bounds::responses_keep_request_order", responses_keep_the_order_of_requests),
+    ("bounds::slow_listener_is_disconnected", slow_listener_is_disconnected),
+    ("bounds::stalled_client_is_reset", stalled_client_is_paused_and_reset),
+    ("bounds::metrics_are_fresh", metrics_are_collected_after_their_request),
+    ("bounds::excess_connection_is_refused", one_connection_too_many_is_refused),
     ("bounds::a_drained_server_is_empty", a_drained_server_is_empty),
 ];
 
@@ -38,42 +38,42 @@ fn server() -> HttpServer<To> {
     HttpServer::new(HttpConfig { host_names: vec!["x".into()], ..HttpConfig::default() }, routes)
 }
 
-/// One connection of a server.
-struct Talk {
+/// A server with one connection.
+struct Fixture {
     server: HttpServer<To>,
     cx: TestContext,
-    left: Vec<u8>,
+    unread: Vec<u8>,
     later: Vec<RequestId>,
     parts: Vec<u8>,
 }
 
-impl Talk {
+impl Fixture {
     fn new() -> Self {
-        let mut talk = Self {
+        let mut fixture = Self {
             server: server(),
             cx: TestContext { room: ROOM, ..TestContext::default() },
-            left: Vec::new(),
+            unread: Vec::new(),
             later: Vec::new(),
             parts: Vec::new(),
         };
-        talk.server.on_open(CONN, &mut talk.cx);
-        talk
+        fixture.server.on_open(CONN, &mut fixture.cx);
+        fixture
     }
 
     fn receive(&mut self, bytes: &[u8]) {
-        self.left.extend_from_slice(bytes);
-        let left = std::mem::take(&mut self.left);
-        let mut input = Input::lent(&left, Instant::ZERO, None);
+        self.unread.extend_from_slice(bytes);
+        let unread = std::mem::take(&mut self.unread);
+        let mut input = Input::lent(&unread, Instant::ZERO, None);
         while let Some(event) = self.server.on_bytes(CONN, &mut input, &mut self.cx) {
             match event {
-                HttpEvent::Request(ask) => match ask.to {
+                HttpEvent::Request(request) => match request.to {
                     To::Echo => {
-                        let answer = Response::new(200, web::TEXT, &ask.body);
-                        self.server.respond(ask.id, answer, &mut self.cx);
+                        let answer = Response::new(200, web::TEXT, &request.body);
+                        self.server.respond(request.id, answer, &mut self.cx);
                     }
                     To::Parts => self.parts.clear(),
-                    To::Later => self.later.push(ask.id),
-                    To::Events => self.server.begin_events(ask.id, 1, &mut self.cx),
+                    To::Later => self.later.push(request.id),
+                    To::Events => self.server.begin_events(request.id, 1, &mut self.cx),
                 },
                 HttpEvent::BodyPart(_, bytes) => self.parts.extend_from_slice(bytes),
                 HttpEvent::BodyEnd(id) => {
@@ -84,7 +84,7 @@ impl Talk {
             }
         }
         let (used, _) = input.outcome();
-        self.left = left[used..].to_vec();
+        self.unread = unread[used..].to_vec();
     }
 
     fn written(&self) -> String {
@@ -92,7 +92,7 @@ impl Talk {
     }
 }
 
-/// Requests of every kind, each with a body where it may have one; the last one broken.
+/// Requests of every kind, with bodies where allowed. The last request is malformed.
 const ALL: &[u8] = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello\
     POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3;a=b\r\nabc\r\n2\r\nde\r\n0\r\nT: x\r\n\r\n\
     \r\nGET /nothing HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nhi\
@@ -102,33 +102,33 @@ const ALL: &[u8] = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n
     DELETE /kit.css HTTP/1.1\r\nHost: x\r\n\r\n\
     POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nContent-Length: 1\r\n\r\nx";
 
-fn every_cut_is_answered_alike() {
-    let mut whole = Talk::new();
+fn responses_do_not_depend_on_input_splits() {
+    let mut whole = Fixture::new();
     whole.receive(ALL);
     let expected = whole.written();
     assert_eq!(expected.matches("HTTP/1.1 ").count(), 8, "{expected}");
     assert!(expected.ends_with("Content-Length is there more than once\n"), "{expected}");
     for cut in 0..ALL.len() {
-        let mut talk = Talk::new();
-        talk.receive(&ALL[..cut]);
-        talk.receive(&ALL[cut..]);
-        assert_eq!(talk.written(), expected, "cut at {cut}");
+        let mut fixture = Fixture::new();
+        fixture.receive(&ALL[..cut]);
+        fixture.receive(&ALL[cut..]);
+        assert_eq!(fixture.written(), expected, "cut at {cut}");
     }
-    let mut talk = Talk::new();
-    ALL.iter().for_each(|byte| talk.receive(&[*byte]));
-    assert_eq!(talk.written(), expected, "byte by byte");
-    assert!(talk.cx.ended.is_some() && talk.server.is_empty());
+    let mut fixture = Fixture::new();
+    ALL.iter().for_each(|byte| fixture.receive(&[*byte]));
+    assert_eq!(fixture.written(), expected, "byte by byte");
+    assert!(fixture.cx.ended.is_some() && fixture.server.is_empty());
 }
 
 fn responses_keep_the_order_of_requests() {
     for seed in 0..300 {
         let mut stream = Seed::new(seed).stream("order");
-        let mut talk = Talk::new();
+        let mut fixture = Fixture::new();
         let mut expected = Vec::new();
         let mut answered = 0;
         for number in 0..40 {
             if stream.below(2) == 0 {
-                talk.receive(b"GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
+                fixture.receive(b"GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
                 expected.push(format!(
                     "later {}",
                     expected.iter().filter(|text: &&String| text.starts_with('l')).count()
@@ -137,84 +137,94 @@ fn responses_keep_the_order_of_requests() {
                 let text = format!("echo {number}");
                 let head =
                     format!("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", text.len());
-                talk.receive(format!("{head}{text}").as_bytes());
+                fixture.receive(format!("{head}{text}").as_bytes());
                 expected.push(text);
             }
-            while stream.below(3) == 0 && answered < talk.later.len() {
-                let chosen = answered + stream.below((talk.later.len() - answered) as u64) as usize;
-                talk.later.swap(answered, chosen);
-                answer_later(&mut talk, answered);
+            while stream.below(3) == 0 && answered < fixture.later.len() {
+                let chosen = answered + stream.below((fixture.later.len() - answered) as u64) as usize;
+                fixture.later.swap(answered, chosen);
+                answer_later(&mut fixture, answered);
                 answered += 1;
             }
         }
-        // Every place may be taken: what waits unread comes once there is one again.
-        while answered < talk.later.len() {
-            answer_later(&mut talk, answered);
+        // The pipeline may be full, so deliver the unread input again after each response.
+        while answered < fixture.later.len() {
+            answer_later(&mut fixture, answered);
             answered += 1;
-            talk.receive(b"");
+            fixture.receive(b"");
         }
-        let written = talk.written();
+        let written = fixture.written();
         let bodies: Vec<&str> =
             written.split("\r\n\r\n").skip(1).map(|rest| rest.split("HTTP").next().unwrap_or("")).collect();
         assert_eq!(bodies, expected, "seed {seed}");
     }
 }
 
-/// Answers that one with its place among those that are answered later.
-fn answer_later(talk: &mut Talk, index: usize) {
-    let id = talk.later[index];
-    let earlier = talk.later.iter().filter(|other| other.to_bits().1 < id.to_bits().1).count();
+/// Answers a deferred request with its rank among all deferred requests.
+fn answer_later(fixture: &mut Fixture, index: usize) {
+    let id = fixture.later[index];
+    let earlier = fixture.later.iter().filter(|other| other.to_bits().1 < id.to_bits().1).count();
     let text = format!("later {earlier}");
-    talk.server.respond(id, Response::text(200, &text), &mut talk.cx);
+    fixture.server.respond(id, Response::text(200, &text), &mut fixture.cx);
 }
 
-fn a_slow_listener_misses_and_is_cut() {
-    let mut talk = Talk::new();
-    talk.receive(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n");
-    assert!(talk.server.has_listeners(1));
+fn slow_listener_is_disconnected() {
+    let mut fixture = Fixture::new();
+    fixture.receive(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n");
+    assert!(fixture.server.has_listeners(1));
     let large = "x".repeat(100_000);
     for _ in 0..1000 {
-        talk.server.publish(1, "", &large, &mut talk.cx);
+        fixture.server.publish(1, "", &large, &mut fixture.cx);
     }
-    assert!(talk.cx.written.len() < ROOM + 2 * large.len(), "nothing piles up: {}", talk.cx.written.len());
-    assert!(talk.cx.ended.is_some() && !talk.server.has_listeners(1) && talk.server.is_empty());
+    assert!(
+        fixture.cx.written.len() < ROOM + 2 * large.len(),
+        "the output must be bounded: {}",
+        fixture.cx.written.len()
+    );
+    assert!(fixture.cx.ended.is_some() && !fixture.server.has_listeners(1) && fixture.server.is_empty());
 }
 
-fn who_takes_nothing_is_read_no_further_and_reset() {
-    let mut talk = Talk::new();
+fn stalled_client_is_paused_and_reset() {
+    let mut fixture = Fixture::new();
     let body = vec![b'x'; 60_000];
     let head = format!("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", body.len());
     for _ in 0..50 {
-        talk.receive(&[head.as_bytes(), &body].concat());
+        fixture.receive(&[head.as_bytes(), &body].concat());
     }
-    assert!(talk.cx.is_paused && talk.cx.written.len() < ROOM + 2 * body.len());
-    // Looked at when it was to be, until it is over.
+    assert!(fixture.cx.is_paused && fixture.cx.written.len() < ROOM + 2 * body.len());
+    // Fire the server's timer until the connection ends.
     for _ in 0..100 {
-        let Some(timer) = talk.cx.timer.take() else { break };
-        talk.cx.now = timer;
-        assert!(talk.server.on_timer(web::TIMER, &mut talk.cx));
+        let Some(timer) = fixture.cx.timer.take() else { break };
+        fixture.cx.now = timer;
+        assert!(fixture.server.on_timer(web::TIMER, &mut fixture.cx));
     }
-    assert!(talk.cx.ended == Some(Ended::Aborted) && talk.server.is_empty());
+    assert!(fixture.cx.ended == Some(Ended::Aborted) && fixture.server.is_empty());
 }
 
-fn metrics_are_younger_than_their_asking() {
-    let mut talk = Talk::new();
-    let ask = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n";
-    talk.receive(ask);
-    assert_eq!(talk.cx.collections, 1);
-    // Asked while one is under way: the next one answers.
-    talk.receive(ask);
-    talk.receive(ask);
-    assert_eq!(talk.cx.collections, 1);
+fn metrics_are_collected_after_their_request() {
+    let mut fixture = Fixture::new();
+    let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n";
+    fixture.receive(request);
+    assert_eq!(fixture.cx.collections, 1);
+    // Requests that arrive during a collection are answered by the next collection.
+    fixture.receive(request);
+    fixture.receive(request);
+    assert_eq!(fixture.cx.collections, 1);
     let count = |value| {
-        let mut gauges = Metrics::new();
-        gauges.counter("things_total", "things", value);
-        vec![gauges]
+        let mut metrics = Metrics::new();
+        metrics.counter("things_total", "things", value);
+        vec![metrics]
     };
-    talk.server.on_metrics(web::TICKET, &count(7), &mut talk.cx);
-    assert_eq!((talk.cx.collections, talk.written().matches("things_total{core=\"0\"} 7").count()), (2, 1));
-    talk.server.on_metrics(web::TICKET, &count(8), &mut talk.cx);
-    assert_eq!((talk.cx.collections, talk.written().matches("things_total{core=\"0\"} 8").count()), (2, 2));
+    fixture.server.on_metrics(web::TICKET, &count(7), &mut fixture.cx);
+    assert_eq!(
+        (fixture.cx.collections, fixture.written().matches("things_total{core=\"0\"} 7").count()),
+        (2, 1)
+    );
+    fixture.server.on_metrics(web::TICKET, &count(8), &mut fixture.cx);
+    assert_eq!(
+        (fixture.cx.collections, fixture.written().matches("things_total{core=\"0\"} 8").count()),
+        (2, 2)
+    );
 }
 
 fn one_connection_too_many_is_refused() {
@@ -233,16 +243,19 @@ fn one_connection_too_many_is_refused() {
 }
 
 fn a_drained_server_is_empty() {
-    let mut talk = Talk::new();
-    talk.receive(b"GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
-    talk.server.drain(&mut talk.cx);
-    assert!(!talk.server.is_empty() && talk.cx.ended.is_none(), "who waits for an answer is waited for");
-    answer_later(&mut talk, 0);
-    assert!(talk.written().contains("\r\nConnection: close\r\n") && talk.server.is_empty());
-    let mut idle = Talk::new();
+    let mut fixture = Fixture::new();
+    fixture.receive(b"GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
+    fixture.server.drain(&mut fixture.cx);
+    assert!(
+        !fixture.server.is_empty() && fixture.cx.ended.is_none(),
+        "a pending request keeps its connection open"
+    );
+    answer_later(&mut fixture, 0);
+    assert!(fixture.written().contains("\r\nConnection: close\r\n") && fixture.server.is_empty());
+    let mut idle = Fixture::new();
     idle.server.drain(&mut idle.cx);
     assert!(idle.server.is_empty() && idle.cx.ended.is_some());
-    let mut gone = Talk::new();
+    let mut gone = Fixture::new();
     gone.receive(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n");
     gone.server.on_close(CONN, DisconnectReason::Reset, &mut gone.cx);
     assert!(gone.server.is_empty() && !gone.server.has_listeners(1));

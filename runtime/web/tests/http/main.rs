@@ -1,8 +1,8 @@
-//! An HTTP server as its clients see it, in transcripts that anyone can read: against the simulated world over many seeds,
-//! calm and rough, and against a real process, which is this binary run again as `serve`.
+//! Tests the HTTP server with readable transcripts of client sessions. Each transcript runs in simulation over many
+//! seeds, with and without faults, and against a real process, which is this binary with the argument `serve`.
 #![allow(
     clippy::disallowed_methods,
-    reason = "the real arm starts a process and waits in real time; no service here asks for either"
+    reason = "the tests start a process and wait in real time; the services do not"
 )]
 
 mod bounds;
@@ -23,7 +23,7 @@ use sim::{Faults, Setup, Simulation, for_seeds};
 use stand::{Config, Stand};
 use std::net::SocketAddr;
 
-/// Seeds of each transcript.
+/// The number of seeds per transcript.
 const SEEDS: u64 = 20;
 
 macro_rules! transcripts {
@@ -36,9 +36,9 @@ const TRANSCRIPTS: &[(&str, &str)] =
     transcripts!["requests", "pipelines", "bodies", "slow", "streams", "sockets", "other_sites"];
 
 fn main() {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if words.first().is_some_and(|word| word == "serve") {
-        real::serve(stand::limits_of(words.get(1).map(String::as_str)));
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if args.first().is_some_and(|arg| arg == "serve") {
+        real::serve(stand::limits_of(args.get(1).map(String::as_str)));
     }
     let mut trials = Vec::new();
     for &(name, text) in TRANSCRIPTS {
@@ -54,7 +54,7 @@ fn main() {
 }
 
 fn parsed(name: &str, text: &str) -> Transcript {
-    Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"))
+    Transcript::parse(name, text).unwrap_or_else(|error| panic!("{error}"))
 }
 
 fn simulated(name: &str, text: &str) {
@@ -69,24 +69,24 @@ fn simulated(name: &str, text: &str) {
 
 fn real(name: &str, text: &str) {
     let server = real::Server::start();
-    run_real(&parsed(name, text), &[server.door], real::DEADLINE)
+    run_real(&parsed(name, text), &[server.address], real::DEADLINE)
         .unwrap_or_else(|mismatch| panic!("{mismatch}"));
-    assert!(server.stop(), "it ends as it should");
+    assert!(server.stop(), "the server exits successfully");
 }
 
-/// A stand, its weather as the seed says.
+/// Creates a simulation of the test service. Odd seeds inject network faults.
 fn world(seed: u64, cores: u16, limits: web::Limits) -> Simulation<Stand> {
     let faults = if seed.is_multiple_of(2) { Faults::none() } else { Faults::rough() };
     let config = Config { listen: listen(), limits };
     Simulation::new(seed, Setup::new(config).cores(cores).faults(faults))
 }
 
-/// Where a simulated stand listens.
+/// The listen address of the simulated service.
 fn listen() -> SocketAddr {
     ([127, 0, 0, 1], 80).into()
 }
 
-/// A trial that fails when it panics, and says why.
+/// Wraps a test function that fails by panicking.
 fn trial(name: String, test: impl FnOnce() + Send + 'static) -> Trial {
     Trial::test(name, move || {
         test();

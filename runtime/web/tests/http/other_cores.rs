@@ -13,14 +13,14 @@ pub(crate) const TRIALS: &[(&str, fn())] = &[
     ("other_cores::every_client_gets_its_own_responses_in_simulation", simulated),
     ("other_cores::every_client_gets_its_own_responses_on_real_cores", real),
     ("other_cores::a_response_on_another_node_reaches_no_client", other_node),
-    ("other_cores::invalid_responses_become_500_and_the_connection_goes_on", invalid),
+    ("other_cores::invalid_responses_become_500_and_the_connection_stays_open", invalid),
 ];
 
 fn get(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n")
 }
 
-/// What one client sends at once, and the texts that it must receive, in order. Only tags contain `<`.
+/// The bytes that one client sends, and the texts that it must receive in order. Only tags contain `<`.
 struct Exchange {
     request: Vec<u8>,
     expected: Vec<String>,
@@ -55,7 +55,7 @@ impl Exchange {
         Self { request, expected }
     }
 
-    /// Whether everything has arrived. Panics if there is a tag too many, which is another client's.
+    /// Returns whether all expected texts have arrived. Panics on an extra tag, which would belong to another client.
     fn is_complete(&self, received: &[u8]) -> bool {
         let text = String::from_utf8_lossy(received);
         assert!(text.matches('<').count() <= self.expected.concat().matches('<').count(), "{text}");
@@ -67,7 +67,8 @@ impl Exchange {
 fn simulated() {
     for cores in [2, 3] {
         sim::seeds(10).cores(cores).faults(Faults::rough()).run::<Relay>(crate::listen(), |sim| {
-            // Later rounds use the places of earlier connections again, and some responses find their client gone.
+            // Later rounds reuse the slots of earlier connections, and some responses are for clients that have
+            // disconnected.
             for round in 0..3 {
                 let clients: Vec<_> =
                     (0..10).map(|number| (sim.client(), Exchange::new(10 * round + number))).collect();
@@ -94,8 +95,11 @@ fn real() {
     });
     is_ready.recv().expect("the server starts");
     let send = |request: &[u8]| {
-        let mut stream = TcpStream::connect(at).expect("it listens");
-        stream.set_read_timeout(Some(DEADLINE)).and_then(|()| stream.write_all(request)).expect("it reads");
+        let mut stream = TcpStream::connect(at).expect("the server is listening");
+        stream
+            .set_read_timeout(Some(DEADLINE))
+            .and_then(|()| stream.write_all(request))
+            .expect("the request is sent");
         stream
     };
     for round in 0..4 {

@@ -1,4 +1,4 @@
-//! The real arm: this test's own binary as a server on the reactor.
+//! Runs the test binary as a real server on the reactor.
 
 use crate::stand::{self, Stand};
 use reactor::{ListenAddresses, RuntimeConfig, fatal};
@@ -7,16 +7,16 @@ use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// How long anything real is waited for before it is a failure.
+/// The timeout of every wait for the real server.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Cores of the real stand.
+/// The number of cores of the real server.
 const CORES: usize = 2;
 
-/// A stand that runs, and ends with this value.
+/// A server process, which is killed when this value is dropped.
 pub(crate) struct Server {
     process: Child,
-    pub(crate) door: SocketAddr,
+    pub(crate) address: SocketAddr,
 }
 
 impl Server {
@@ -24,47 +24,47 @@ impl Server {
         Self::start_with(&[])
     }
 
-    /// One whose bounds a busy machine does not reach.
+    /// Starts a server with the default timeouts, which do not expire even on a busy machine.
     pub(crate) fn patient() -> Self {
         Self::start_with(&[stand::PATIENT])
     }
 
-    fn start_with(words: &[&str]) -> Self {
-        let me = std::env::current_exe().expect("this test has a file");
-        let mut command = Command::new(me);
+    fn start_with(args: &[&str]) -> Self {
+        let program = std::env::current_exe().expect("the path of the test binary");
+        let mut command = Command::new(program);
         let mut process =
-            command.arg("serve").args(words).stdout(Stdio::piped()).spawn().expect("it can be run again");
+            command.arg("serve").args(args).stdout(Stdio::piped()).spawn().expect("the server starts");
         let mut line = String::new();
-        let output = process.stdout.take().expect("it is piped");
-        BufReader::new(output).read_line(&mut line).expect("it says where it listens");
-        let door = line.trim().parse().expect("an address");
-        Self { process, door }
+        let output = process.stdout.take().expect("stdout is piped");
+        BufReader::new(output).read_line(&mut line).expect("the server prints its address");
+        let address = line.trim().parse().expect("an address");
+        Self { process, address }
     }
 
-    /// Asks it to end, and says whether it did so as it should.
+    /// Sends SIGTERM and returns whether the server exited successfully.
     pub(crate) fn stop(mut self) -> bool {
-        let asked = Command::new("kill").arg(self.process.id().to_string()).status();
-        assert!(asked.is_ok_and(|status| status.success()), "it is there to be asked");
+        let killed = Command::new("kill").arg(self.process.id().to_string()).status();
+        assert!(killed.is_ok_and(|status| status.success()), "the server is still running");
         self.process.wait().is_ok_and(|status| status.success())
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Nothing to do for one that has ended.
+        // Errors mean that the process has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// The server's side.
+/// Runs the server in this process, and prints its address when it is ready.
 pub(crate) fn serve(limits: web::Limits) -> ! {
-    let doors = ListenAddresses::default();
-    let door = doors.reserve(([127, 0, 0, 1], 0).into()).unwrap_or_else(|fatal| fatal::exit(fatal));
-    let mut config = RuntimeConfig::new("stand", stand::Config { listen: door, limits });
+    let addresses = ListenAddresses::default();
+    let address = addresses.reserve(([127, 0, 0, 1], 0).into()).unwrap_or_else(|fatal| fatal::exit(fatal));
+    let mut config = RuntimeConfig::new("stand", stand::Config { listen: address, limits });
     config.cores = reactor::allowed_cores().into_iter().take(CORES).collect();
-    config.listen = doors;
-    config.on_ready = Box::new(move || println!("{door}"));
+    config.listen = addresses;
+    config.on_ready = Box::new(move || println!("{address}"));
     match reactor::run::<Stand>(config) {
         Ok(_) => std::process::exit(0),
         Err(fatal) => fatal::exit(fatal),

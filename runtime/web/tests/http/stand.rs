@@ -1,4 +1,5 @@
-//! A small service that uses all of an HTTP server: every way to bring a body, every way to answer, streams, sockets.
+//! A test service that uses every feature of the HTTP server: all kinds of bodies and responses, event streams and
+//! WebSockets.
 
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Peer, Service,
@@ -18,7 +19,7 @@ pub(crate) struct Config {
     pub(crate) limits: web::Limits,
 }
 
-/// Bounds that a transcript reaches without waiting long.
+/// Returns small limits and short timeouts, which a transcript can reach quickly.
 pub(crate) fn limits() -> web::Limits {
     web::Limits {
         head: Duration::from_millis(800),
@@ -33,12 +34,12 @@ pub(crate) fn limits() -> web::Limits {
     }
 }
 
-/// What is typed for bounds that a busy machine does not reach either.
+/// The argument that selects the default limits, whose timeouts do not expire even on a busy machine.
 pub(crate) const PATIENT: &str = "patient";
 
-/// The bounds of a stand that was told so: a server's own when it is patient.
-pub(crate) fn limits_of(word: Option<&str>) -> web::Limits {
-    if word == Some(PATIENT) { web::Limits::default() } else { limits() }
+/// Returns the limits that a command line argument selects.
+pub(crate) fn limits_of(arg: Option<&str>) -> web::Limits {
+    if arg == Some(PATIENT) { web::Limits::default() } else { limits() }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ enum To {
     Events,
     Publish,
     Socket,
-    Shy,
+    RefusedSocket,
 }
 
 /// The topic of `/events`.
@@ -78,14 +79,14 @@ pub(crate) struct Stand {
     server: HttpServer<To>,
     /// Long polls by their timer.
     polls: BTreeMap<u64, RequestId>,
-    polled: u64,
-    /// Bodies that nobody takes for now, by the timer that ends it.
+    next_timer: u64,
+    /// Connections whose body is paused, by the timer that resumes them.
     stalls: BTreeMap<u64, ConnId>,
-    /// How long the next part of each such body is to wait, in milliseconds.
+    /// How long to pause each request after its next body part, in milliseconds.
     to_stall: BTreeMap<RequestId, u64>,
-    /// Bytes of bodies in parts.
+    /// The number of bytes received of each streamed body.
     parts: BTreeMap<RequestId, usize>,
-    /// Parts left of large answers.
+    /// The number of parts that remain to be written of each large response.
     big: BTreeMap<RequestId, usize>,
     sockets: u64,
     is_draining: bool,
@@ -117,16 +118,16 @@ fn server(config: &Config) -> HttpServer<To> {
         Route::get("/events", To::Events).read_only(),
         Route::post("/publish", To::Publish),
         Route::socket("/socket", To::Socket),
-        Route::socket("/shy", To::Shy),
+        Route::socket("/shy", To::RefusedSocket),
     ];
     HttpServer::new(http, routes)
 }
 
-/// Bytes of an answer that is given at once.
+/// The size in bytes of the `/huge` response, which is written in one call.
 pub(crate) const HUGE: usize = 3_000_000;
-/// Bytes of a part of a large answer.
+/// The size in bytes of each part of a large response.
 const PART: usize = 10_000;
-/// Bytes of the longest body in parts: more than may stay in memory anywhere.
+/// The size limit of a streamed body. It is too large to buffer in memory.
 const UPLOAD_MAX: u64 = 2 << 30;
 
 impl Stand {
@@ -141,7 +142,7 @@ impl Stand {
             To::Echo => self.server.respond(id, Response::new(200, "", &request.body), cx),
             To::Json => match request.json::<BTreeMap<String, u32>>() {
                 Ok(numbers) => self.server.respond_json(id, 200, &numbers.values().sum::<u32>(), cx),
-                Err(wrong) => self.server.refuse(id, 422, &wrong, cx),
+                Err(error) => self.server.refuse(id, 422, &error, cx),
             },
             To::Kilobyte => self.server.respond(id, Response::new(200, web::TEXT, &[b'k'; 1024]), cx),
             To::Parts => {
@@ -159,7 +160,7 @@ impl Stand {
             }
             To::Later => {
                 let wait_ms = request.query().parse("ms").unwrap_or_default().unwrap_or(0);
-                let timer = self.wake_in(wait_ms, cx);
+                let timer = self.start_timer(wait_ms, cx);
                 self.polls.insert(timer, id);
             }
             To::Chunks => {
@@ -183,29 +184,29 @@ impl Stand {
                 self.server.respond(id, Response::empty(204), cx);
             }
             To::Socket => self.sockets += u64::from(self.server.accept_socket(&request, cx)),
-            To::Shy => self.server.refuse(id, 403, "no", cx),
+            To::RefusedSocket => self.server.refuse(id, 403, "no", cx),
         }
     }
 
-    /// A timer of its own, so many milliseconds from now.
-    fn wake_in(&mut self, wait_ms: u64, cx: &mut impl Context<Message = Message>) -> u64 {
-        let timer = self.polled;
+    /// Sets a new timer that expires in `wait_ms` milliseconds, and returns its id.
+    fn start_timer(&mut self, wait_ms: u64, cx: &mut impl Context<Message = Message>) -> u64 {
+        let timer = self.next_timer;
         cx.set_timer_at(TimerId(timer), cx.now() + Duration::from_millis(wait_ms));
-        self.polled += 1;
+        self.next_timer += 1;
         timer
     }
 
-    /// A part of a body; the first of some is followed by a time in which nothing more is taken.
+    /// Counts a body part. For `/stalled`, pauses reading after the first part.
     fn part(&mut self, id: RequestId, bytes: &[u8], cx: &mut impl Context<Message = Message>) {
         *self.parts.get_mut(&id).expect("a part follows its request") += bytes.len();
         if let Some(wait_ms) = self.to_stall.remove(&id) {
             self.server.pause(id.conn());
-            let timer = self.wake_in(wait_ms, cx);
+            let timer = self.start_timer(wait_ms, cx);
             self.stalls.insert(timer, id.conn());
         }
     }
 
-    /// Large answers, while there is room.
+    /// Continues the large responses until their output buffers are full.
     fn write_more(&mut self, cx: &mut impl Context<Message = Message>) {
         for (id, left) in &mut self.big {
             while *left > 0 && cx.writable_bytes(id.conn()) > 0 {
@@ -219,7 +220,7 @@ impl Stand {
         self.big.retain(|_, left| *left > 0);
     }
 
-    fn after(&mut self, cx: &mut impl Context<Message = Message>) {
+    fn after_event(&mut self, cx: &mut impl Context<Message = Message>) {
         while let Some(ended) = self.server.ended() {
             match ended {
                 Ended::Socket(_) => self.sockets -= 1,
@@ -247,7 +248,7 @@ impl Service for Stand {
             shard: cx.shard(),
             server: server(config),
             polls: BTreeMap::new(),
-            polled: 0,
+            next_timer: 0,
             stalls: BTreeMap::new(),
             to_stall: BTreeMap::new(),
             parts: BTreeMap::new(),
@@ -267,7 +268,7 @@ impl Service for Stand {
                 HttpEvent::Request(request) => self.on_request(request, cx),
                 HttpEvent::BodyPart(id, bytes) => self.part(id, bytes, cx),
                 HttpEvent::BodyEnd(id) => {
-                    let count = self.parts.remove(&id).expect("a body is whole once");
+                    let count = self.parts.remove(&id).expect("a body ends only once");
                     self.to_stall.remove(&id);
                     self.server.respond(id, Response::text(200, &format!("{count} bytes")), cx);
                 }
@@ -279,7 +280,7 @@ impl Service for Stand {
                 }
             }
         }
-        self.after(cx);
+        self.after_event(cx);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
@@ -289,12 +290,12 @@ impl Service for Stand {
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
         self.server.on_read_closed(conn, cx);
-        self.after(cx);
+        self.after_event(cx);
     }
 
     fn on_close(&mut self, conn: ConnId, why: DisconnectReason, cx: &mut impl Context<Message = Message>) {
         self.server.on_close(conn, why, cx);
-        self.after(cx);
+        self.after_event(cx);
     }
 
     fn on_message(
@@ -311,7 +312,7 @@ impl Service for Stand {
             ArchivedMessage::Answer(conn, ticket) => {
                 let id = RequestId::from_bits((conn.to_native(), ticket.to_native()));
                 self.server.respond(id, Response::text(200, "another core said so"), cx);
-                self.after(cx);
+                self.after_event(cx);
             }
             ArchivedMessage::Event(text) => self.server.publish(TOPIC, "said", text, cx),
         }
@@ -324,18 +325,18 @@ impl Service for Stand {
         } else if let Some(conn) = self.stalls.remove(&timer.0) {
             self.server.resume(conn, cx);
         }
-        self.after(cx);
+        self.after_event(cx);
     }
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
         self.server.on_metrics(ticket, cores, cx);
-        self.after(cx);
+        self.after_event(cx);
     }
 
     fn on_shutdown(&mut self, _: Instant, cx: &mut impl Context<Message = Message>) {
         self.is_draining = true;
         self.server.drain(cx);
-        self.after(cx);
+        self.after_event(cx);
     }
 
     fn metrics(&self, into: &mut Metrics) {

@@ -1,4 +1,4 @@
-//! A context with one connection that only writes down what is requested: for what must hold at every cut of the input.
+//! A context with one connection that only records the server's requests.
 
 use machine::{
     Address, Blob, ChildId, Command, ConnId, CoreId, Dial, Instant, ListenerId, LogPosition, Now, Peer, Seed,
@@ -12,18 +12,18 @@ pub(crate) enum Ended {
     Aborted,
 }
 
-/// What an HTTP server never requests.
+/// Implements the context methods that an HTTP server never calls.
 macro_rules! unused {
     ($($name:ident($($parameters:tt)*) $(-> $result:ty)?;)*) => {
         $(fn $name($($parameters)*) $(-> $result)? {
-            unreachable!("an HTTP server requests none of this")
+            unreachable!("an HTTP server does not call this method")
         })*
     };
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct TestContext {
-    /// The time of the event at hand.
+    /// The time of the current event.
     pub(crate) now: Instant,
     pub(crate) written: Vec<u8>,
     pub(crate) ended: Option<Ended>,
@@ -32,13 +32,13 @@ pub(crate) struct TestContext {
     pub(crate) timer: Option<Instant>,
     /// How often metrics were collected.
     pub(crate) collections: usize,
-    /// Bytes that may be written before there is no more room.
+    /// The number of bytes that can be written before back-pressure applies.
     pub(crate) room: usize,
 }
 
 impl TestContext {
     fn end(&mut self, how: Ended) {
-        assert!(self.ended.is_none(), "it is closed once");
+        assert!(self.ended.is_none(), "the connection was closed twice");
         self.ended = Some(how);
     }
 }
