@@ -1,32 +1,35 @@
-//! How a group keeps time and how much it holds: set once, the same on every node of the group.
+//! The timeouts and size limits of a group.
 
 use core::time::Duration;
 
-/// Settings of a [`Group`](crate::Group). The defaults are for nodes on one machine or in one building.
+/// Settings of a [`Group`](crate::Group). The defaults suit nodes on one machine or a local network. All nodes should
+/// use the same settings, apart from `is_reluctant`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// How often a leader speaks to its followers when there is nothing to say. Well over the way there and back.
+    /// The interval between a leader's heartbeats. Must be well above the round-trip time.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for between one and two of these stands for election; a leader that does not
-    /// hear from a majority for one steps down. At least five heartbeats, or a late one causes an election.
+    /// The election timeout. A follower starts an election if it receives nothing from a leader for one to two
+    /// timeouts, and a leader steps down if it has no contact with a majority for one timeout. Use at least five
+    /// heartbeat intervals, or a late heartbeat can cause an election.
     pub election: Duration,
-    /// This node leads only when it must: its patience is thrice that of the others, and when it is elected all the
-    /// same (because nobody else has all that was committed) it hands leadership on as soon as another has it too.
+    /// Whether this node avoids leadership. Its election timeout is three times as long. If it is elected anyway, for
+    /// example because no other node has all committed entries, it transfers leadership as soon as another node has
+    /// caught up.
     pub is_reluctant: bool,
-    /// The most bytes of entries in one message, more than which only a single entry may have.
+    /// The maximum total size of the entries in one message, in bytes. A single entry may exceed it.
     pub message_max: usize,
-    /// The longest entry. It travels in one message, so it must fit a link's
-    /// (`wire::link::Limits::archive_max`, 4 MiB) with room to spare.
+    /// The maximum size of an entry, in bytes. An entry is sent in one message, so this must be well below a link's
+    /// message limit (`wire::link::Limits::archive_max`, 4 MiB).
     pub entry_max: usize,
-    /// How many messages with entries may be on their way to one follower.
+    /// The maximum number of unacknowledged append messages per follower.
     pub pipeline_max: usize,
-    /// Bytes of entries that a leader takes before a majority has them; beyond, proposals are refused as
-    /// [`Busy`](crate::Refused::Busy). It bounds the memory of a leader that is cut off.
+    /// The maximum size of a leader's uncommitted entries, in bytes. Further proposals are refused as
+    /// [`Busy`](crate::Refused::Busy). This bounds the memory of a leader that has lost its majority.
     pub uncommitted_max: usize,
-    /// How many committed entries are kept in memory for followers that are behind. One that is further behind gets a
-    /// snapshot. A snapshot costs all of the state, so: as many as a node misses while it restarts.
+    /// The number of applied entries that are kept in memory for lagging followers. A follower that is further behind
+    /// gets a snapshot of the whole state, so this should cover the entries that a node misses during a restart.
     pub tail: u64,
-    /// Bytes of a snapshot in one message; there are never more than two on their way to one node.
+    /// The maximum number of snapshot bytes in one message. At most two such messages are in flight to each node.
     pub part_max: usize,
 }
 
@@ -46,18 +49,18 @@ impl Default for Config {
     }
 }
 
-/// Ticks of the Raft library in one heartbeat. More make elections less often a draw and cost nothing, because nobody
-/// is woken for a tick that changes nothing.
-pub(crate) const TICKS_OF_HEARTBEAT: u32 = 10;
+/// The number of Raft library ticks per heartbeat. Finer ticks make split votes less likely. They cause no extra
+/// wakeups, because the timer is only set for ticks that have an effect.
+pub(crate) const TICKS_PER_HEARTBEAT: u32 = 10;
 
 impl Config {
     pub(crate) fn tick(&self) -> Duration {
-        self.heartbeat / TICKS_OF_HEARTBEAT
+        self.heartbeat / TICKS_PER_HEARTBEAT
     }
 
-    /// Ticks of the shortest election timeout.
+    /// Returns the minimum election timeout in ticks.
     pub(crate) fn election_ticks(&self) -> u32 {
         let ticks = self.election.as_nanos() / self.tick().as_nanos().max(1);
-        u32::try_from(ticks).unwrap_or(u32::MAX / 8).max(5 * TICKS_OF_HEARTBEAT / 2)
+        u32::try_from(ticks).unwrap_or(u32::MAX / 8).max(5 * TICKS_PER_HEARTBEAT / 2)
     }
 }

@@ -1,12 +1,13 @@
-//! One node's share of a group: what it may be told and asked, and what it says. The order of things is the whole
-//! difficulty and stands in [`step`]: nothing is promised to another node before it is on disk.
+//! The public interface of a Raft group on one node: its inputs, queries and effects.
+//!
+//! [`step`] enforces the central ordering rule: a vote or an acknowledgement is sent only after it is durable.
 
 mod membership;
 pub(crate) mod reads;
 mod snapshots;
 pub(crate) mod step;
 
-use crate::config::{Config, TICKS_OF_HEARTBEAT};
+use crate::config::{Config, TICKS_PER_HEARTBEAT};
 use crate::group::membership::Membership;
 use crate::group::reads::Reads;
 use crate::members::{Change, MemberChange, MemberId, Members, node_id, raft_id};
@@ -19,109 +20,111 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-/// A proposal of this node since it started.
+/// Identifies a proposal of this node. Ids are unique until the node restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// A read of this node since it started.
+/// Identifies a read of this node. Ids are unique until the node restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// What a node is in its group.
+/// The Raft role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// It orders the proposals of all.
+    /// The node accepts proposals and orders them.
     Leader,
-    /// It follows one, or waits for one.
+    /// The node follows a leader or is waiting for one.
     Follower,
-    /// It stands for election, or asks whether it should.
+    /// The node is running an election or a pre-vote.
     Candidate,
 }
 
-/// Why a proposal or a change was not taken. Nothing has changed.
+/// The reason why a proposal or a membership change was refused. Nothing was added to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// Only the leader takes them.
+    /// This node is not the leader.
     NotLeader {
-        /// Who leads, as far as this node knows.
+        /// The current leader, if known.
         leader: Option<NodeId>,
     },
-    /// The leader is handing leadership on, or has all it may hold that is not committed, or has a change of members
-    /// that is not yet applied. Try again soon.
+    /// The leader is transferring leadership, has reached its limit of uncommitted entries, or has a pending membership
+    /// change. Retry soon.
     Busy,
     /// The entry is longer than [`Config::entry_max`].
     TooLong,
 }
 
-/// What is to be done. In this order, each before the next.
+/// An action that the caller must perform. Effects must be handled in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send this to the core that owns the group on that node. It may be lost.
+    /// Send a message to the core that owns the group on another node. Delivery need not be reliable.
     Send {
-        /// To whom.
+        /// The destination node.
         to: NodeId,
-        /// What.
+        /// The message to send.
         message: Message,
     },
-    /// This is now in the ledger for ever, on every node in this order: apply it.
+    /// Apply a committed entry. Every node commits the same entries in the same order.
     Committed {
-        /// Its place: grows, with gaps where the group itself wrote something.
+        /// The entry's log index. Indexes increase, with gaps for the group's internal entries.
         index: u64,
-        /// The term of the leader that took it.
+        /// The term of the leader that appended the entry.
         term: u64,
-        /// What was proposed.
+        /// The proposed bytes.
         bytes: Box<[u8]>,
-        /// Which proposal of this node it is; it can be acknowledged now.
+        /// The proposal's id, if this node proposed the entry. The proposal can now be acknowledged.
         ours: Option<ProposalId>,
     },
-    /// A proposal of this node is not in the ledger and never will be; if a snapshot came in between
-    /// ([`Effect::Restore`] just before), it may be in that. Ask the state.
+    /// A proposal of this node will never be reported as committed. If this directly follows an [`Effect::Restore`],
+    /// the snapshot may include the proposal, so check the restored state. Otherwise, the proposal was discarded.
     ProposalLost {
-        /// Which.
+        /// The proposal's id.
         id: ProposalId,
     },
-    /// The state here may be read for this read: it holds everything that was acknowledged before the read began.
+    /// A read may now be served from the local state, which includes every write that was acknowledged before the read
+    /// began.
     ReadReady {
-        /// Which.
+        /// The read's id.
         id: ReadId,
     },
-    /// Forget the state and take this one, which another node offered ([`Group::offer_snapshot`]).
+    /// Replace the local state with a snapshot that another node offered ([`Group::offer_snapshot`]).
     Restore {
-        /// The place in the ledger that it stands for.
+        /// The index of the last entry that the snapshot includes.
         index: u64,
-        /// The state.
+        /// The serialized state.
         bytes: Box<[u8]>,
     },
-    /// The role, the leader or the term is another now.
+    /// The role, the leader or the term has changed.
     Role {
-        /// What this node is.
+        /// This node's role.
         role: Role,
-        /// Who leads.
+        /// The current leader, if known.
         leader: Option<NodeId>,
-        /// Since which term.
+        /// The current term.
         term: u64,
     },
-    /// This node leads and has applied everything that was committed before it was elected. Only now its state is the
-    /// truth to decide from; decisions made earlier could miss what an earlier leader had acknowledged.
+    /// This node is the leader and has applied every entry that was committed before its election. Make decisions from
+    /// the local state only after this effect, because before it the state may lack writes that an earlier leader
+    /// acknowledged.
     Leads {
-        /// Its term.
+        /// The term of this leadership.
         term: u64,
     },
-    /// Who belongs to the group from now on.
+    /// The membership has changed.
     Members(Members),
-    /// A follower is too far behind: make the state, as it is now, into bytes and give it to
-    /// [`Group::offer_snapshot`]. Asked again when one is needed again.
+    /// A follower needs a snapshot. Serialize the current state and pass it to [`Group::offer_snapshot`]. This effect
+    /// is repeated whenever another snapshot is needed.
     SnapshotWanted,
 }
 
-/// One node's share of a group. See the crate's documentation for how it is driven.
+/// One node's instance of a Raft group. The crate documentation shows how to drive it.
 pub struct Group {
     pub(crate) me: NodeId,
     pub(crate) id: MemberId,
     /// `None` in a group without an identity.
     pub(crate) membership: Option<Membership>,
     pub(crate) config: Config,
-    pub(crate) chance: Seed,
+    pub(crate) seed: Seed,
     pub(crate) stage: Stage,
     pub(crate) effects: VecDeque<Effect>,
     pub(crate) time: Time,
@@ -129,66 +132,71 @@ pub struct Group {
     pub(crate) parts: Parts,
     pub(crate) proposals: VecDeque<(u64, u64, ProposalId)>,
     pub(crate) next_proposal: u64,
-    /// Steps whose records are not yet on disk, with what may be said once they are.
-    pub(crate) unsafe_steps: VecDeque<crate::group::step::Unsynced>,
-    pub(crate) told: crate::group::step::Reported,
+    /// Steps whose records are not yet durable, with the messages that must wait for them.
+    pub(crate) unsynced_steps: VecDeque<crate::group::step::Unsynced>,
+    pub(crate) reported: crate::group::step::Reported,
 }
 
-/// Before and after the start.
+/// Whether the group is still replaying its records or has started.
 pub(crate) enum Stage {
     Replay(Box<Store>),
-    Runs(Box<RawNode<Store>>),
+    Running(Box<RawNode<Store>>),
 }
 
-/// How far the ticks have been made, and how patient this node is.
+/// The state of the group's logical clock.
 pub(crate) struct Time {
     pub(crate) ticked: Instant,
     pub(crate) now: Instant,
-    /// How often this node's patience has ended: with the term it decides how long it is the next time.
-    pub(crate) tries: u64,
-    /// How many times longer than configured everything takes.
+    /// The number of election timeouts so far. Together with the term, it seeds the next random timeout.
+    pub(crate) timeouts: u64,
+    /// The factor by which heartbeat intervals and election timeouts are stretched.
     pub(crate) slowdown: u32,
 }
 
 impl Group {
-    /// A share of a group that begins with these members; if it is replayed anything, with those that are kept.
+    /// Creates a group with the given initial members. Replayed records override them.
     ///
     /// # Panics
-    /// When nobody votes, somebody is named twice, or a node's number is 65,535.
+    /// Panics if there are no voters, a node is listed twice, or a node's number is 65,535.
     #[must_use]
-    pub fn new(me: NodeId, voters: &[NodeId], learners: &[NodeId], config: Config, chance: Seed) -> Self {
+    pub fn new(me: NodeId, voters: &[NodeId], learners: &[NodeId], config: Config, seed: Seed) -> Self {
         let numbers = |nodes: &[NodeId]| nodes.iter().copied().map(raft_id).collect();
         let all: std::collections::BTreeSet<NodeId> = voters.iter().chain(learners).copied().collect();
-        assert_eq!(all.len(), voters.len() + learners.len(), "each member is named once");
-        assert!(!voters.is_empty() && !all.contains(&NodeId(u16::MAX)), "somebody votes, under 65,535");
-        let first_context = chance.stream("reads").next_u64() >> 16 | u64::from(me.0) << 48;
+        assert_eq!(all.len(), voters.len() + learners.len(), "a member is listed twice");
+        assert!(
+            !voters.is_empty() && !all.contains(&NodeId(u16::MAX)),
+            "a group needs a voter, and node numbers must be below 65,535"
+        );
+        let first_context = seed.stream("reads").next_u64() >> 16 | u64::from(me.0) << 48;
         Self {
             me,
             id: raft_id(me),
             membership: None,
             config,
-            chance,
+            seed,
             stage: Stage::Replay(Box::new(Store::new(numbers(voters), numbers(learners)))),
             effects: VecDeque::new(),
-            time: Time { ticked: Instant::ZERO, now: Instant::ZERO, tries: 0, slowdown: 1 },
+            time: Time { ticked: Instant::ZERO, now: Instant::ZERO, timeouts: 0, slowdown: 1 },
             reads: Reads::new(first_context),
             parts: Parts::default(),
             proposals: VecDeque::new(),
             next_proposal: 1,
-            unsafe_steps: VecDeque::new(),
-            told: crate::group::step::Reported::default(),
+            unsynced_steps: VecDeque::new(),
+            reported: crate::group::step::Reported::default(),
         }
     }
 
-    /// A record that was kept: what [`keep`](Self::keep) gave first, then those that were logged after it.
+    /// Replays a stored record. Pass the last result of [`keep`](Self::keep) first, then the records logged after it.
     ///
     /// # Errors
-    /// When this program cannot read it. Do not start then.
+    /// Returns an error if the record is malformed or has a newer format. Do not start the group in that case.
     ///
     /// # Panics
-    /// After the start.
+    /// Panics if the group has started.
     pub fn on_replay(&mut self, record: &[u8]) -> Result<(), Unreadable> {
-        let Stage::Replay(store) = &mut self.stage else { panic!("what is replayed comes before the start") };
+        let Stage::Replay(store) = &mut self.stage else {
+            panic!("records must be replayed before the group starts")
+        };
         store.replay(Record::read(record)?)?;
         // Without its identity the node would vote as another member.
         if store.identity.is_some() && self.membership.is_none() {
@@ -198,12 +206,13 @@ impl Group {
         }
     }
 
-    /// The world is there. What is known to be committed is told as effects: first a `Restore`, if one was kept.
+    /// Starts the group after replay. The entries that are known to be committed are reported as effects, preceded by a
+    /// `Restore` if a snapshot was replayed.
     ///
     /// # Panics
-    /// When it has started.
+    /// Panics if the group has already started.
     pub fn on_start(&mut self, now: Instant) {
-        let Stage::Replay(store) = &mut self.stage else { panic!("a group starts once") };
+        let Stage::Replay(store) = &mut self.stage else { panic!("the group has already started") };
         let mut store = core::mem::take(&mut **store);
         (self.time.now, self.time.ticked) = (now, now);
         self.recover_identity(&mut store);
@@ -215,12 +224,12 @@ impl Group {
         if let Some(bytes) = store.replayed.take() {
             self.effects.push_back(Effect::Restore { index: applied, bytes: bytes.into() });
         }
-        self.told.applied = applied;
+        self.reported.applied = applied;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&self.raft_config(applied), store, &logger)
             .expect("the settings are checked when they are made");
-        self.stage = Stage::Runs(Box::new(node));
-        self.settle();
+        self.stage = Stage::Running(Box::new(node));
+        self.reseed_election_timeout();
     }
 
     fn raft_config(&self, applied: u64) -> raft::Config {
@@ -228,9 +237,9 @@ impl Group {
         raft::Config {
             id: self.id,
             election_tick: election,
-            heartbeat_tick: TICKS_OF_HEARTBEAT as usize,
+            heartbeat_tick: TICKS_PER_HEARTBEAT as usize,
             min_election_tick: election,
-            // The library checks our own draw of patience against this: three times over two of these, and a bit.
+            // The library checks our random timeout against this bound. A reluctant node uses a little over 6 timeouts.
             max_election_tick: 8 * election,
             applied,
             max_size_per_msg: self.config.message_max as u64,
@@ -246,28 +255,28 @@ impl Group {
 
     pub(crate) fn raft(&mut self) -> &mut RawNode<Store> {
         match &mut self.stage {
-            Stage::Runs(node) => node,
+            Stage::Running(node) => node,
             Stage::Replay(_) => panic!("the group has not started"),
         }
     }
 
-    fn seen(&self) -> Option<&RawNode<Store>> {
+    fn running_node(&self) -> Option<&RawNode<Store>> {
         match &self.stage {
-            Stage::Runs(node) => Some(node),
+            Stage::Running(node) => Some(node),
             Stage::Replay(_) => None,
         }
     }
 
-    /// Proposes an entry, which must not be empty. What becomes of it is told by `Committed` or `ProposalLost`, which
-    /// may take as long as there is no majority; it is never told twice.
+    /// Proposes an entry. Its outcome is reported once, by `Committed` or `ProposalLost`. The outcome stays unknown for
+    /// as long as there is no majority.
     ///
     /// # Errors
-    /// When this node does not lead, cannot take more, or never takes one so long.
+    /// Fails if this node is not the leader, the leader is busy, or the entry is too long.
     ///
     /// # Panics
-    /// When `bytes` is empty.
+    /// Panics if `bytes` is empty.
     pub fn propose(&mut self, now: Instant, bytes: Vec<u8>) -> Result<ProposalId, Refused> {
-        assert!(!bytes.is_empty(), "an empty entry says nothing");
+        assert!(!bytes.is_empty(), "an entry must not be empty");
         self.catch_up(now);
         if self.role() != Role::Leader {
             return Err(Refused::NotLeader { leader: self.leader() });
@@ -284,11 +293,13 @@ impl Group {
         Ok(id)
     }
 
-    /// Changes one member. `Members` tells when it is so. A leader that is to leave hands leadership on instead: it is
-    /// `Busy`, and the next leader, asked again, lets it go.
+    /// Proposes a change of one member. `Effect::Members` reports when it is applied.
+    ///
+    /// A leader that is asked to remove itself transfers leadership and returns `Busy`. Repeat the request on the new
+    /// leader.
     ///
     /// # Errors
-    /// When this node does not lead, is to leave itself, or an earlier change is not yet applied.
+    /// Fails if this node is not the leader, is the node to remove, or has not yet applied an earlier change.
     ///
     /// # Panics
     /// In a group made by [`with_identity`](Self::with_identity), which manages its members itself.
@@ -314,18 +325,18 @@ impl Group {
         node.propose_conf_change(Vec::new(), change.as_raft()).map_err(|_| Refused::Busy)
     }
 
-    /// Another node of the group says something: `from` is whom the link has proved it to be.
+    /// Handles a message from another node. `from` is the sender's node as authenticated by the link.
     ///
     /// # Errors
-    /// When it makes no sense here; nothing has changed then.
+    /// Fails if the message is malformed or contradicts this node's log. The message is then not applied.
     pub fn on_message(
         &mut self,
         now: Instant,
         from: NodeId,
-        heard: &ArchivedMessage,
+        archived: &ArchivedMessage,
     ) -> Result<(), ParseError> {
         self.catch_up(now);
-        let message = heard.read()?;
+        let message = archived.read()?;
         let member = message.route.from;
         if from == self.me || node_id(member) != Some(from) {
             return Err(ParseError::Malformed);
@@ -336,21 +347,22 @@ impl Group {
         }
         match message.body {
             Body::Hello(hello) => self.on_hello(from, member, hello),
-            Body::Part { of, offset, total, bytes } => {
-                self.take_part(member, message.term, of, offset, total, &bytes)
+            Body::Part { meta, offset, total, bytes } => {
+                self.take_part(member, message.term, meta, offset, total, &bytes)
             }
             Body::PartArrived { index, next } => self.part_arrived(member, index, next),
             _ => {
-                let message = message.into_raft().expect("parts are not for the library");
-                let is_call = message.get_msg_type() == raft::eraftpb::MessageType::MsgTimeoutNow;
-                if is_call && self.is_restoring() {
+                let message = message.into_raft().expect("snapshot parts and hellos are handled above");
+                let is_timeout_now = message.get_msg_type() == raft::eraftpb::MessageType::MsgTimeoutNow;
+                if is_timeout_now && self.is_restoring() {
                     return Ok(());
                 }
-                // It refuses what is none of its business; there is nothing to do about that.
+                // The library rejects messages that do not concern it, such as responses from non-members. That needs
+                // no handling.
                 let _ = self.raft().step(message);
             }
         }
-        self.settle();
+        self.reseed_election_timeout();
         Ok(())
     }
 
@@ -360,7 +372,7 @@ impl Group {
 
     /// Returns the voter or learner of that node. A node never has two.
     fn member_of(&self, node: NodeId) -> Option<MemberId> {
-        self.seen()?
+        self.running_node()?
             .raft
             .prs()
             .iter()
@@ -369,12 +381,13 @@ impl Group {
     }
 
     fn is_voter(&self, member: MemberId) -> bool {
-        self.seen().is_some_and(|node| node.raft.prs().conf().voters().contains(member))
+        self.running_node().is_some_and(|node| node.raft.prs().conf().voters().contains(member))
     }
 
-    /// Makes heartbeats and patience that many times longer than configured, while nothing happens: fewer heartbeats wake fewer
-    /// nodes. Nodes need not change it at the same moment as long as it is under four: then a slow leader's heartbeats still come
-    /// within the patience of a fast follower.
+    /// Stretches heartbeat intervals and election timeouts by a factor, so that an idle group causes fewer wakeups.
+    ///
+    /// With a factor below four, nodes need not change it simultaneously, because a slow leader's heartbeats still
+    /// arrive within a fast follower's election timeout.
     pub fn set_slowdown(&mut self, now: Instant, times: u32) {
         if times != self.time.slowdown {
             self.catch_up(now);
@@ -386,8 +399,10 @@ impl Group {
         self.config.tick() * self.time.slowdown
     }
 
-    /// The link to that node is down: what was sent is lost. If it led it is most likely dead, for the kernel ends the
-    /// connections of a process at once: this node is about to stand for election, and lets others.
+    /// Reports that the link to `node` is down and that messages in flight are lost.
+    ///
+    /// If that node was the leader, it has probably crashed, because the kernel closes a dead process's connections
+    /// immediately. This node therefore shortens its wait for an election, and starts granting votes to others.
     pub fn on_unreachable(&mut self, now: Instant, node: NodeId) {
         self.catch_up(now);
         if let Some(membership) = &mut self.membership {
@@ -404,15 +419,15 @@ impl Group {
         self.raft().report_unreachable(id);
     }
 
-    /// The wake that was asked for, or a later moment.
+    /// Advances the group's clock. Call it at or after [`next_wake`](Self::next_wake).
     pub fn on_timer(&mut self, now: Instant) {
         self.catch_up(now);
     }
 
-    /// When to call [`on_timer`](Self::on_timer) if nothing else happens. Ask after the effects were taken.
+    /// Returns when to call [`on_timer`](Self::on_timer) if nothing else happens. Call it after taking the effects.
     #[must_use]
     pub fn next_wake(&self) -> Instant {
-        let running = self.seen().filter(|_| self.identity_error().is_none());
+        let running = self.running_node().filter(|_| self.identity_error().is_none());
         let Some(node) = running else { return Instant::from_nanos(u64::MAX) };
         let raft = &node.raft;
         let left = if raft.state == StateRole::Leader {
@@ -421,7 +436,7 @@ impl Group {
         } else if raft.promotable() {
             raft.randomized_election_timeout().saturating_sub(raft.election_elapsed)
         } else {
-            // Nobody who may stand for election: only what others send matters.
+            // This node cannot start an election, so it needs no ticks.
             usize::MAX
         };
         let ticks = u32::try_from(left.max(1)).ok();
@@ -430,110 +445,115 @@ impl Group {
         others.into_iter().flatten().min().unwrap_or(Instant::from_nanos(u64::MAX))
     }
 
-    /// Every record before this mark is on disk.
+    /// Reports that every record before `upto` is durable.
     pub fn on_logged(&mut self, now: Instant, upto: LogPosition) {
         self.catch_up(now);
         self.on_identity_logged(upto);
-        self.steps_are_safe(upto);
+        self.complete_durable_steps(upto);
     }
 
-    /// Begins a read; `ReadReady` follows when there is a leader with a majority. On any node.
+    /// Starts a linearizable read on any node. `ReadReady` follows once a leader with a majority has confirmed the
+    /// commit index.
     pub fn read_index(&mut self, now: Instant) -> ReadId {
         self.catch_up(now);
         self.reads.begin()
     }
 
-    /// Stands for election at once, as the first of a new group does. A no to it harms nobody.
+    /// Starts an election immediately, for example on the first node of a new group. A failed attempt does not disrupt
+    /// the group.
     pub fn campaign(&mut self, now: Instant) {
         self.catch_up(now);
         if let Some(membership) = &mut self.membership {
             membership.wants_first_election = true;
         }
-        // The library checks neither, and would panic.
+        // The library checks neither condition, and would panic.
         if self.is_voter(self.id) && !self.is_restoring() {
             let _ = self.raft().campaign();
         }
-        self.settle();
+        self.reseed_election_timeout();
     }
 
-    /// Hands leadership to that node, or to the voter that has most; proposals are `Busy` until it is done, or an
-    /// election timeout has passed. Nothing happens on a node that does not lead, or has nobody to hand it to.
+    /// Transfers leadership to `to`, or by default to the most up-to-date active voter. Proposals are refused as `Busy`
+    /// until the transfer completes or an election timeout passes. Does nothing if this node is not the leader or has
+    /// no successor.
     pub fn transfer_leadership(&mut self, now: Instant, to: Option<NodeId>) {
         self.catch_up(now);
-        if let Some(to) = to.map_or_else(|| self.heir(), |node| self.member_of(node)) {
+        if let Some(to) = to.map_or_else(|| self.best_successor(), |node| self.member_of(node)) {
             self.raft().transfer_leader(to);
         }
-        self.settle();
+        self.reseed_election_timeout();
     }
 
-    /// The voter, active of late, that has most.
-    pub(crate) fn heir(&self) -> Option<u64> {
-        let prs = self.seen()?.raft.prs();
+    /// Returns the recently active voter with the most replicated entries.
+    pub(crate) fn best_successor(&self) -> Option<u64> {
+        let prs = self.running_node()?.raft.prs();
         let others = prs.iter().map(|(id, progress)| (*id, progress)).filter(|(id, _)| *id != self.id);
         let active = others.filter(|(id, progress)| self.is_voter(*id) && progress.recent_active);
         active.max_by_key(|(id, progress)| (progress.matched, Reverse(*id))).map(|(id, _)| id)
     }
 
-    /// What to do now, which must be done in order and at once. While the disk is full (`StorageEvent::DiskFull`) nothing may be
-    /// logged, so do not ask, and take in nothing but [`on_logged`](Self::on_logged): the group stands still, and the
-    /// others go on without it. When it failed, the same until the end.
+    /// Returns the pending effects, which must be handled immediately and in order. This is cheap if there are none.
     ///
-    /// `log` is given records to append to the core's log and says the mark after each; they are not
-    /// among the effects. Cheap when there is nothing.
+    /// Records are not returned as effects. They are passed to `log`, which must append each to the core's log and
+    /// return the position after it.
+    ///
+    /// While the disk is full (`StorageEvent::DiskFull`), nothing can be logged. Do not call this method then, and pass
+    /// no input except [`on_logged`](Self::on_logged). The other nodes continue without this one. After a disk failure,
+    /// the same applies until the process exits.
     #[must_use]
     pub fn effects(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) -> Vec<Effect> {
         if self.identity_error().is_some() {
             return Vec::new();
         }
         self.maintain_membership(log);
-        self.work(log);
+        self.process_ready(log);
         self.effects.drain(..).collect()
     }
 
-    /// The place in the ledger up to which everything was told by effects that were taken.
+    /// Returns the index of the last entry that the returned effects cover.
     #[must_use]
     pub fn applied(&self) -> u64 {
-        self.told.applied
+        self.reported.applied
     }
 
-    /// How many entries are in memory: a reason to [`keep`](Self::keep), when it is much over [`Config::tail`].
+    /// Returns the number of entries in memory. Call [`keep`](Self::keep) when it is well above [`Config::tail`].
     #[must_use]
     pub fn held(&self) -> u64 {
-        self.seen().map_or(0, |node| node.store().last() + 1 - node.store().first())
+        self.running_node().map_or(0, |node| node.store().last() + 1 - node.store().first())
     }
 
-    /// What this node is.
+    /// Returns this node's role.
     #[must_use]
     pub fn role(&self) -> Role {
-        match self.seen().map(|node| node.raft.state) {
+        match self.running_node().map(|node| node.raft.state) {
             Some(StateRole::Leader) => Role::Leader,
             Some(StateRole::Candidate | StateRole::PreCandidate) => Role::Candidate,
             Some(StateRole::Follower) | None => Role::Follower,
         }
     }
 
-    /// Who leads, as far as this node knows. A node without one can promise nothing.
+    /// Returns the current leader, if known. Without a leader, proposals and reads cannot complete.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.seen().and_then(|node| node_id(node.raft.leader_id))
+        self.running_node().and_then(|node| node_id(node.raft.leader_id))
     }
 
-    /// The latest term that this node knows; 0 before the first election.
+    /// Returns the latest term that this node knows, or 0 before the first election.
     #[must_use]
     pub fn term(&self) -> u64 {
-        self.seen().map_or(0, |node| node.raft.term)
+        self.running_node().map_or(0, |node| node.raft.term)
     }
 
-    /// How far the ledger is known here to be committed.
+    /// Returns the commit index that this node knows.
     #[must_use]
     pub fn committed(&self) -> u64 {
-        self.seen().map_or(0, |node| node.raft.raft_log.committed)
+        self.running_node().map_or(0, |node| node.raft.raft_log.committed)
     }
 
-    /// How far each other member has the ledger on disk, as far as a leader knows; empty on others.
+    /// On the leader, returns the last index that each other member is known to have on disk. Empty on other nodes.
     #[must_use]
     pub fn progress(&self) -> Vec<(NodeId, u64)> {
-        let Some(node) = self.seen().filter(|node| node.raft.state == StateRole::Leader) else {
+        let Some(node) = self.running_node().filter(|node| node.raft.state == StateRole::Leader) else {
             return Vec::new();
         };
         let others =
@@ -543,11 +563,11 @@ impl Group {
         others
     }
 
-    /// Who belongs to the group.
+    /// Returns the current members.
     #[must_use]
     pub fn members(&self) -> Members {
         match &self.stage {
-            Stage::Runs(node) => Members::from_raft(&node.raft.prs().conf().to_conf_state()),
+            Stage::Running(node) => Members::from_raft(&node.raft.prs().conf().to_conf_state()),
             Stage::Replay(store) => Members::from_raft(store.base.to_raft().get_conf_state()),
         }
     }

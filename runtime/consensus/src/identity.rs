@@ -53,7 +53,7 @@ impl ClusterId {
     }
 }
 
-/// How far a node belongs to the cluster. See [`Group::standing`](crate::Group::standing).
+/// A node's membership status. See [`Group::standing`](crate::Group::standing).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {

@@ -1,9 +1,9 @@
-//! One ledger on many nodes: what a majority has on disk stays, in one order, whoever dies.
+//! A replicated log. Entries that a majority of nodes has stored survive failures, in the same order on every node.
 //!
-//! A [`Group`] is one node's share of that, owned by one core and driven like a shard: it is told what happened and
-//! says what to do. Inside is TiKV's `raft` (why: `runtime/decisions/consensus.md`); around it is what that library
-//! leaves to its user and what all users would otherwise get wrong alone: what must be on disk before what is said,
-//! reads that are not stale, snapshots in parts, members, and time.
+//! A [`Group`] is one node's instance of the log. It is owned by one core and does no I/O: the caller passes in events
+//! and carries out the returned effects. It wraps TiKV's `raft` crate (see `runtime/decisions/consensus.md`) and adds
+//! the parts that the library leaves to its users: persisting state before sending messages, linearizable reads,
+//! snapshot transfer in parts, membership changes and timers.
 //!
 //! # How to drive it
 //!
@@ -14,13 +14,13 @@
 //! // A group of one, so that this needs no network.
 //! let me = NodeId(0);
 //! let mut group = Group::new(me, &[me], &[], Config::default(), Seed::new(7));
-//! // on_replay(record) for each of its records that was kept, then:
+//! // After a restart, call `on_replay` for each stored record first.
 //! let now = Instant::ZERO;
 //! group.on_start(now);
 //! group.campaign(now);
 //! let mut disk = Vec::new();
 //! let mut log = |record: &[u8]| {
-//!     disk.push(record.to_vec()); // `cx.append_record(record)` in a service, with a byte that says whose record it is
+//!     disk.push(record.to_vec()); // a service calls `cx.append_record`, with a tag byte for the group's records
 //!     LogPosition(disk.len() as u64)
 //! };
 //! let effects = group.effects(&mut log);
@@ -29,22 +29,22 @@
 //! let effects = group.effects(&mut log);
 //! assert!(effects.contains(&Effect::Leads { term: 1 }));
 //!
-//! let id = group.propose(now, b"apples 3".to_vec()).expect("it leads");
-//! assert!(group.effects(&mut log).is_empty(), "it is logged, and not yet on disk");
+//! let id = group.propose(now, b"apples 3".to_vec()).expect("this node is the leader");
+//! assert!(group.effects(&mut log).is_empty(), "the entry is not durable yet");
 //! group.on_logged(now, LogPosition(2));
 //! let bytes = Box::from(&b"apples 3"[..]);
 //! let committed = Effect::Committed { index: 2, term: 1, bytes, ours: Some(id) };
 //! assert_eq!(group.effects(&mut log), vec![committed]);
 //! ```
 //!
-//! After every call that changes it, and after all of one event at the latest: [`Group::effects`], each effect acted
-//! upon in order, and a wake at [`Group::next_wake`]. Proposals of one turn travel together if `effects` is called
-//! once for them (ask for a wake at `now.at`).
+//! After each event that calls into the group, call [`Group::effects`], handle the effects in order, and set a timer
+//! for [`Group::next_wake`]. To batch the proposals of one turn, call `effects` once for all of them, for example from
+//! a timer that is set to the current time.
 //!
 //! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. Services whose members come
 //! from an operator use [`Group::with_identity`], which refuses changed lists and foreign data, and replaces lost disks.
 //!
-//! It knows nothing of sockets, clocks and files, and neither what the ledger's entries mean.
+//! This crate does not use sockets, clocks or files, and does not interpret the entries.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Who belongs to a group, and one change of that at a time (Ongaro's thesis, section 4.1: two majorities that
-//! differ by one member always meet, so no joint configuration is needed).
+//! Group membership, which changes by one member at a time. The majorities of two configurations that differ by one
+//! member always overlap, so no joint configuration is needed (Ongaro's thesis, section 4.1).
 
 use machine::{NodeId, Rng};
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
@@ -28,24 +28,24 @@ pub(crate) enum ChangeKind {
 /// A change of one member.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It votes from now on. Let it learn first, or the group waits for it while it catches up.
+    /// Makes the node a voter. Add it as a learner first, or commits may stall while it catches up.
     Voter(#[rkyv(with = Number)] NodeId),
-    /// It is sent everything and does not vote.
+    /// Makes the node a learner, which receives all entries but does not vote.
     Learner(#[rkyv(with = Number)] NodeId),
-    /// It belongs no longer.
+    /// Removes the node.
     Leaves(#[rkyv(with = Number)] NodeId),
 }
 
-/// Who belongs to a group.
+/// The members of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Members {
-    /// Those who vote, in order.
+    /// The voting members, in ascending order.
     pub voters: Vec<NodeId>,
-    /// Those who are sent everything and do not vote, in order.
+    /// The members that receive all entries but do not vote, in ascending order.
     pub learners: Vec<NodeId>,
 }
 
-/// A node's number, archived as such.
+/// An rkyv adapter that archives a `NodeId` as a `u16`.
 pub(crate) struct Number;
 
 impl rkyv::with::ArchiveWith<NodeId> for Number {
@@ -82,7 +82,7 @@ impl Members {
 }
 
 impl Change {
-    /// Whom it is about.
+    /// Returns the node that the change affects.
     #[must_use]
     pub fn node(self) -> NodeId {
         match self {
@@ -114,8 +114,8 @@ impl MemberChange {
         change
     }
 
-    /// The bytes that the library wants to see in an entry: a protobuf message of two small numbers (field 2: the
-    /// kind, left out when 0; field 3: the node), written and read by hand so that no parser is in the way.
+    /// Encodes the change as the protobuf message that the library expects in an entry. Field 2 is the kind, which is
+    /// omitted if 0, and field 3 is the member ID. The encoding is written by hand to avoid a protobuf parser.
     pub(crate) fn to_raft(self) -> Vec<u8> {
         let kind = self.as_raft().get_change_type() as u8;
         let mut bytes = if kind == 0 { Vec::new() } else { vec![2 << 3, kind] };
@@ -129,20 +129,22 @@ impl MemberChange {
         bytes
     }
 
+    /// Decodes a result of [`to_raft`](Self::to_raft).
+    ///
     /// # Panics
-    /// When the bytes are not of [`to_raft`](Self::to_raft): they are made in this process only.
+    /// Panics on any other input. These bytes are always produced within this process.
     pub(crate) fn from_raft(bytes: &[u8]) -> Self {
         let (kind, rest) = match bytes {
             [0x10, kind, rest @ ..] => (*kind, rest),
             rest => (0, rest),
         };
-        let [0x18, number @ ..] = rest else { panic!("a change of members that was not written here") };
+        let [0x18, number @ ..] = rest else { panic!("malformed membership change") };
         let member = number.iter().rev().fold(0u64, |id, byte| id << 7 | u64::from(byte & 0x7f));
         let kind = match kind {
             0 => ChangeKind::AddVoter,
             1 => ChangeKind::Remove,
             2 => ChangeKind::AddLearner,
-            other => panic!("a change of members of kind {other}"),
+            other => panic!("unknown membership change kind {other}"),
         };
         Self { kind, member }
     }
@@ -158,7 +160,7 @@ pub(crate) fn member_id(node: NodeId, rng: &mut Rng) -> MemberId {
     rng.between(1, u64::MAX >> NODE_BITS) << NODE_BITS | raft_id(node)
 }
 
-/// Returns the node of a member, or `None` for the library's ID 0, which means nobody.
+/// Returns the node of a member, or `None` for the library's invalid ID 0.
 pub(crate) fn node_id(member: MemberId) -> Option<NodeId> {
     (member as u16).checked_sub(1).map(NodeId)
 }
@@ -168,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_survives_the_library_and_is_what_it_would_have_written() {
+    fn change_round_trips_and_matches_the_library_encoding() {
         let mut rng = machine::Seed::new(1).stream("members");
         for node in [0, 1, 126, 127, 128, 16_383, 65_534].map(NodeId) {
             for member in [raft_id(node), member_id(node, &mut rng)] {
@@ -182,7 +184,7 @@ mod tests {
         }
     }
 
-    /// As the library writes it: through a proposal of a group of one.
+    /// Returns the library's own encoding of a change, by proposing it in a group of one.
     fn raft_bytes(change: ConfChange) -> Vec<u8> {
         use raft::storage::MemStorage;
         let config = raft::Config { id: 1, election_tick: 10, heartbeat_tick: 1, ..Default::default() };

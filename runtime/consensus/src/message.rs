@@ -1,9 +1,11 @@
-//! What the nodes of a group say to each other, in types of our own. The Raft library has protobuf messages; none is
-//! ever read from a network or a disk. What arrives is a checked archive, its numbers are bounded here, and only
-//! then it becomes a message of the library, with the sender that the link has proved and not one that it names.
+//! The messages between the nodes of a group.
 //!
-//! The hard thing is that the library trusts its peers: what makes no sense ends the process. So everything that can
-//! be known to make no sense from a message alone is refused here, and the rest in [`Group`](crate::Group).
+//! The Raft library's protobuf messages are never read from the network or from disk. A message arrives as a validated
+//! rkyv archive. It is converted to the library's type only after its numbers are range-checked and its sender matches
+//! the node that the link authenticated.
+//!
+//! The library trusts its peers and panics on inconsistent input. This module therefore rejects every message that is
+//! invalid by itself, and [`Group`](crate::Group) rejects those that conflict with the node's state.
 
 use crate::identity::{Cluster, ClusterId};
 use crate::members::{MemberChange, MemberId, node_id};
@@ -12,15 +14,16 @@ use rkyv::rancor::Error;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Terms and indexes stay under this: what is over it is a lie, and adding to what is under it never overflows.
+/// The exclusive upper bound of terms and indexes. Larger values are rejected, so that arithmetic on them cannot
+/// overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 56;
 
-/// A message of one node of a group to another: carried, and read by [`Group::on_message`] alone.
+/// A message between the nodes of a group. The service only transports it and passes it to [`Group::on_message`].
 ///
 /// [`Group::on_message`]: crate::Group::on_message
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The term in which it was said; 0 in a question that has none.
+    /// The sender's term, or 0 for a request that has no term.
     pub term: u64,
     pub(crate) route: Route,
     pub(crate) body: Body,
@@ -44,17 +47,17 @@ pub(crate) struct Hello {
     pub(crate) wants_reply: bool,
 }
 
-/// What is said.
+/// The content of a message.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// Entries that follow the one at `index`, which is of `log_term`.
+    /// Entries to append after the entry at `index`, whose term is `log_term`.
     Append {
         log_term: u64,
         index: u64,
         commit: u64,
         entries: Vec<Entry>,
     },
-    /// All up to `index` is on this node's disk; or it is not what the leader believed, with a hint.
+    /// Acknowledges that all entries up to `index` are durable, or rejects an append with a hint.
     Appended {
         index: u64,
         commit: u64,
@@ -64,12 +67,13 @@ pub(crate) enum Body {
         commit: u64,
         context: Vec<u8>,
     },
-    HeartbeatAnswer {
+    HeartbeatResponse {
         commit: u64,
         context: Vec<u8>,
     },
-    /// `is_pre`: would you? A candidate asks that first, so that one who cannot win disturbs nobody.
-    AskVote {
+    /// Requests a vote. A candidate first requests a pre-vote (`is_pre`), so that a node that cannot win does not
+    /// disrupt the group.
+    RequestVote {
         is_pre: bool,
         log_term: u64,
         index: u64,
@@ -83,23 +87,23 @@ pub(crate) enum Body {
         commit: u64,
         commit_term: u64,
     },
-    /// Stand for election at once: leadership is handed over.
+    /// Transfers leadership by making the receiver start an election immediately.
     TimeoutNow,
-    AskIndex {
+    ReadIndex {
         context: u64,
     },
-    Index {
+    ReadIndexResponse {
         context: u64,
         index: u64,
     },
-    /// Bytes of a snapshot, from `offset`; it is whole at `total`.
+    /// A part of a snapshot of `total` bytes, starting at `offset`.
     Part {
-        of: Meta,
+        meta: Meta,
         offset: u64,
         total: u64,
         bytes: Vec<u8>,
     },
-    /// Everything before `next` of that snapshot has arrived.
+    /// Acknowledges the first `next` bytes of the snapshot at `index`.
     PartArrived {
         index: u64,
         next: u64,
@@ -107,33 +111,33 @@ pub(crate) enum Body {
     Hello(Hello),
 }
 
-/// Where a follower that refused entries may agree with the leader.
+/// The last position at which the log of a follower that rejected an append may match the leader's log.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hint {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
 
-/// One entry of the ledger.
+/// An entry of the replicated log.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) term: u64,
     pub(crate) index: u64,
-    pub(crate) what: EntryKind,
+    pub(crate) kind: EntryKind,
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EntryKind {
-    /// A new leader's first entry: nothing.
+    /// The empty entry that a new leader appends first.
     Nothing,
-    /// What a system proposed.
+    /// The bytes that a service proposed.
     Bytes(Vec<u8>),
-    /// Another member.
+    /// A membership change.
     Change(MemberChange),
 }
 
-/// Which state a snapshot stands for.
+/// The last index, its term and the members that a snapshot includes.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Meta {
     pub(crate) index: u64,
@@ -142,23 +146,24 @@ pub(crate) struct Meta {
     pub(crate) learners: Vec<MemberId>,
 }
 
-/// Why a message was not taken.
+/// The reason why a message was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParseError {
-    /// It makes no sense: the other node is broken, or no node of ours. State is unchanged; cut the link.
+    /// The message is invalid, so the sender is faulty or does not belong to this group. The message had no effect.
+    /// Close the link.
     Malformed,
-    /// It contradicts what is committed here. One of the two disks lost what it had called safe. This node must
-    /// stop: going on could make two truths.
+    /// The message contradicts this node's log, so one of the two disks has lost data that it reported as durable. This
+    /// node must stop, because continuing could make the replicas diverge.
     Contradiction,
 }
 
 impl core::fmt::Display for ParseError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str(match self {
-            Self::Malformed => "another node sent a message that makes no sense",
+            Self::Malformed => "another node sent a malformed message",
             Self::Contradiction => {
-                "another node knows entries to be committed that this one does not have: a disk lost what it had \
-                 called safe; remove this node's data, and take it into the group again"
+                "another node has committed entries that this node lacks, so a disk has lost durable data; \
+                 remove this node's data and let it rejoin the group"
             }
         })
     }
@@ -166,19 +171,19 @@ impl core::fmt::Display for ParseError {
 
 impl Entry {
     pub(crate) fn from_raft(entry: &eraftpb::Entry) -> Self {
-        let what = match entry.get_entry_type() {
+        let kind = match entry.get_entry_type() {
             EntryType::EntryNormal if entry.data.is_empty() => EntryKind::Nothing,
             EntryType::EntryNormal => EntryKind::Bytes(entry.data.to_vec()),
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                 EntryKind::Change(MemberChange::from_raft(&entry.data))
             }
         };
-        Self { term: entry.term, index: entry.index, what }
+        Self { term: entry.term, index: entry.index, kind }
     }
 
     pub(crate) fn into_raft(self) -> eraftpb::Entry {
         let mut entry = eraftpb::Entry { term: self.term, index: self.index, ..Default::default() };
-        match self.what {
+        match self.kind {
             EntryKind::Nothing => {}
             EntryKind::Bytes(bytes) => entry.data = bytes.into(),
             EntryKind::Change(change) => {
@@ -207,7 +212,7 @@ impl Meta {
         meta
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let all: BTreeSet<_> =
             self.voters.iter().chain(&self.learners).copied().filter_map(node_id).collect();
         let count = self.voters.len() + self.learners.len();
@@ -217,38 +222,38 @@ impl Meta {
 }
 
 impl ArchivedMessage {
-    /// The message, its numbers bounded.
+    /// Deserializes and validates the message.
     pub(crate) fn read(&self) -> Result<Message, ParseError> {
         let message = rkyv::deserialize::<Message, Error>(self).ok();
-        message.filter(Message::is_sound).ok_or(ParseError::Malformed)
+        message.filter(Message::is_valid).ok_or(ParseError::Malformed)
     }
 }
 
 impl Message {
-    fn is_sound(&self) -> bool {
-        let small = |numbers: &[u64]| numbers.iter().all(|number| *number < NUMBER_MAX);
+    fn is_valid(&self) -> bool {
+        let in_range = |numbers: &[u64]| numbers.iter().all(|number| *number < NUMBER_MAX);
         let body = match &self.body {
             Body::Append { log_term, index, commit, entries } => {
-                small(&[*log_term, *index, *commit]) && follows(*log_term, *index, entries, self.term)
+                in_range(&[*log_term, *index, *commit]) && follows(*log_term, *index, entries, self.term)
             }
             Body::Appended { index, commit, rejected } => {
                 let hint = rejected.unwrap_or(Hint { index: 0, term: 0 });
-                small(&[*index, *commit, hint.index, hint.term])
+                in_range(&[*index, *commit, hint.index, hint.term])
             }
-            Body::Heartbeat { commit, context } | Body::HeartbeatAnswer { commit, context } => {
-                small(&[*commit]) && matches!(context.len(), 0 | CONTEXT)
+            Body::Heartbeat { commit, context } | Body::HeartbeatResponse { commit, context } => {
+                in_range(&[*commit]) && matches!(context.len(), 0 | CONTEXT)
             }
-            Body::AskVote { log_term, index, commit, commit_term, .. } => {
-                small(&[*log_term, *index, *commit, *commit_term])
+            Body::RequestVote { log_term, index, commit, commit_term, .. } => {
+                in_range(&[*log_term, *index, *commit, *commit_term])
             }
-            Body::Vote { commit, commit_term, .. } => small(&[*commit, *commit_term]),
-            Body::TimeoutNow | Body::AskIndex { .. } => true,
-            Body::Index { index, .. } => small(&[*index]),
-            Body::Part { of, offset, total, bytes } => {
+            Body::Vote { commit, commit_term, .. } => in_range(&[*commit, *commit_term]),
+            Body::TimeoutNow | Body::ReadIndex { .. } => true,
+            Body::ReadIndexResponse { index, .. } => in_range(&[*index]),
+            Body::Part { meta, offset, total, bytes } => {
                 let end = offset.checked_add(bytes.len() as u64);
-                of.is_sound() && small(&[*total]) && end.is_some_and(|end| end <= *total)
+                meta.is_valid() && in_range(&[*total]) && end.is_some_and(|end| end <= *total)
             }
-            Body::PartArrived { index, next } => small(&[*index, *next]),
+            Body::PartArrived { index, next } => in_range(&[*index, *next]),
             Body::Hello(Hello { nodes, cluster, .. }) => {
                 let has_these_nodes = |cluster: &Cluster| {
                     let founders =
@@ -258,21 +263,22 @@ impl Message {
                 cluster.as_ref().is_none_or(has_these_nodes)
             }
         };
-        let has_term = self.term > 0 || matches!(self.body, Body::AskIndex { .. } | Body::Hello(_));
+        let has_term = self.term > 0 || matches!(self.body, Body::ReadIndex { .. } | Body::Hello(_));
         body && has_term && self.term < NUMBER_MAX
     }
 }
 
-/// Bytes of a context: a number that a read is known by.
+/// The size in bytes of a context, which identifies a read index request.
 pub(crate) const CONTEXT: usize = 8;
 
-/// Whether entries follow each other, and the one before them, as a leader of `term` would have them.
+/// Returns whether `entries` are well-formed and continue from `index` and `log_term`, with consecutive indexes and
+/// non-decreasing terms up to `term`.
 fn follows(log_term: u64, index: u64, entries: &[Entry], term: u64) -> bool {
     let mut before = (log_term, index);
     entries.iter().all(|entry| {
         let next = entry.index == before.1 + 1 && entry.term >= before.0 && entry.term > 0;
         before = (entry.term, entry.index);
-        let has_content = match &entry.what {
+        let has_content = match &entry.kind {
             EntryKind::Nothing => true,
             EntryKind::Bytes(bytes) => !bytes.is_empty(),
             EntryKind::Change(change) => node_id(change.member).is_some(),
@@ -284,13 +290,13 @@ fn follows(log_term: u64, index: u64, entries: &[Entry], term: u64) -> bool {
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
 impl Message {
-    /// What the library wants said, in our words. None for what it says to itself and for snapshots, which are sent
-    /// in parts.
+    /// Converts a message of the library. Returns `None` for its local messages and for snapshots, which are sent in
+    /// parts.
     pub(crate) fn from_raft(message: &eraftpb::Message, route: Route) -> Option<Self> {
         let (log_term, index, commit) = (message.log_term, message.index, message.commit);
         let commit_term = message.commit_term;
         let number = |context: &[u8]| context.try_into().map_or(0, u64::from_le_bytes);
-        let asked = || message.entries.first().map_or(0, |entry| number(&entry.data));
+        let read_context = || message.entries.first().map_or(0, |entry| number(&entry.data));
         let kind = message.get_msg_type();
         let body = match kind {
             MessageType::MsgAppend => {
@@ -303,9 +309,9 @@ impl Message {
             }
             MessageType::MsgHeartbeat => Body::Heartbeat { commit, context: message.context.to_vec() },
             MessageType::MsgHeartbeatResponse => {
-                Body::HeartbeatAnswer { commit, context: message.context.to_vec() }
+                Body::HeartbeatResponse { commit, context: message.context.to_vec() }
             }
-            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => Body::AskVote {
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => Body::RequestVote {
                 is_pre: kind == MessageType::MsgRequestPreVote,
                 log_term,
                 index,
@@ -320,8 +326,8 @@ impl Message {
                 commit_term,
             },
             MessageType::MsgTimeoutNow => Body::TimeoutNow,
-            MessageType::MsgReadIndex => Body::AskIndex { context: asked() },
-            MessageType::MsgReadIndexResp => Body::Index { context: asked(), index },
+            MessageType::MsgReadIndex => Body::ReadIndex { context: read_context() },
+            MessageType::MsgReadIndexResp => Body::ReadIndexResponse { context: read_context(), index },
             MessageType::MsgSnapshot
             | MessageType::MsgHup
             | MessageType::MsgBeat
@@ -334,11 +340,12 @@ impl Message {
         Some(Self { term: message.term, route, body })
     }
 
-    /// The library's message. None for parts of snapshots and for `Hello`, which it never sees.
+    /// Converts to a message of the library. Returns `None` for snapshot parts and `Hello`, which the library does not
+    /// handle.
     pub(crate) fn into_raft(self) -> Option<eraftpb::Message> {
         let Route { from, to, .. } = self.route;
         let mut message = eraftpb::Message { from, to, term: self.term, ..Default::default() };
-        let asking = |context: u64| {
+        let context_entries = |context: u64| {
             vec![eraftpb::Entry { data: context.to_le_bytes().to_vec().into(), ..Default::default() }]
         };
         let kind = match self.body {
@@ -358,11 +365,11 @@ impl Message {
                 (message.commit, message.context) = (commit, context.into());
                 MessageType::MsgHeartbeat
             }
-            Body::HeartbeatAnswer { commit, context } => {
+            Body::HeartbeatResponse { commit, context } => {
                 (message.commit, message.context) = (commit, context.into());
                 MessageType::MsgHeartbeatResponse
             }
-            Body::AskVote { is_pre, log_term, index, commit, commit_term, is_transfer } => {
+            Body::RequestVote { is_pre, log_term, index, commit, commit_term, is_transfer } => {
                 (message.log_term, message.index) = (log_term, index);
                 (message.commit, message.commit_term) = (commit, commit_term);
                 if is_transfer {
@@ -379,13 +386,13 @@ impl Message {
                 }
             }
             Body::TimeoutNow => MessageType::MsgTimeoutNow,
-            Body::AskIndex { context } => {
-                message.set_entries(asking(context).into());
+            Body::ReadIndex { context } => {
+                message.set_entries(context_entries(context).into());
                 MessageType::MsgReadIndex
             }
-            Body::Index { context, index } => {
+            Body::ReadIndexResponse { context, index } => {
                 message.index = index;
-                message.set_entries(asking(context).into());
+                message.set_entries(context_entries(context).into());
                 MessageType::MsgReadIndexResp
             }
             Body::Part { .. } | Body::PartArrived { .. } | Body::Hello(_) => return None,

@@ -1,6 +1,7 @@
-//! Snapshots on their way from a leader to those who are far behind, in parts, because a whole state in one message
-//! would pass the bound of a link. Two parts at most are on their way to a node, each acknowledged, so a slow link
-//! costs patience and no memory.
+//! Transfers snapshots from a leader to lagging followers.
+//!
+//! A snapshot is sent in parts, because the whole state could exceed a link's message limit. Each part is acknowledged
+//! and at most two are in flight to a node, so a slow link takes longer but needs no extra memory.
 
 use crate::members::MemberId;
 use crate::message::{Body, Meta};
@@ -8,10 +9,10 @@ use crate::store::Offer;
 use machine::Instant;
 use std::collections::BTreeMap;
 
-/// Parts that may be on their way to one node.
+/// The maximum number of unacknowledged parts per follower.
 const WINDOW: usize = 2;
 
-/// A snapshot may have so many bytes: what a follower takes in before it is whole.
+/// The maximum size of a snapshot, in bytes. A follower buffers a snapshot in memory until it is complete.
 pub(crate) const SNAPSHOT_MAX: u64 = 4 << 30;
 
 /// Snapshots that are being sent, and the one that is being received.
@@ -19,16 +20,16 @@ pub(crate) const SNAPSHOT_MAX: u64 = 4 << 30;
 pub(crate) struct Parts {
     pub(crate) sending: BTreeMap<MemberId, Sending>,
     receiving: Option<Receiving>,
-    /// Whole, until the library has said whether it wants them.
-    pub(crate) wholes: Vec<(Meta, Vec<u8>)>,
+    /// Complete snapshots, which are kept until the library has accepted or ignored them.
+    pub(crate) complete: Vec<(Meta, Vec<u8>)>,
 }
 
-/// A snapshot of which the beginning is here. Another leader's bytes of the same state may lie otherwise, so they do not
-/// go on where the first one's ended.
+/// A partly received snapshot. Another leader may serialize the same state differently, so parts from different senders
+/// or terms are never combined.
 #[derive(Debug)]
 struct Receiving {
     from: (MemberId, u64),
-    of: Meta,
+    meta: Meta,
     bytes: Vec<u8>,
 }
 
@@ -37,94 +38,100 @@ pub(crate) struct Sending {
     offer: Offer,
     sent: usize,
     arrived: usize,
-    is_said: bool,
-    /// Given up when nothing is heard until then.
-    by: Instant,
+    has_started: bool,
+    /// The transfer is abandoned if no acknowledgement arrives by this time.
+    deadline: Instant,
 }
 
 impl Parts {
-    /// Begins to send; one that is already being sent to that node goes on.
-    pub(crate) fn begin(&mut self, to: MemberId, offer: Offer, by: Instant) {
-        let is_same = self.sending.get(&to).is_some_and(|sending| sending.offer.of == offer.of);
+    /// Starts a transfer, unless the same snapshot is already being sent to that member.
+    pub(crate) fn begin(&mut self, to: MemberId, offer: Offer, deadline: Instant) {
+        let is_same = self.sending.get(&to).is_some_and(|sending| sending.offer.meta == offer.meta);
         if !is_same {
-            self.sending.insert(to, Sending { offer, sent: 0, arrived: 0, is_said: false, by });
+            self.sending.insert(to, Sending { offer, sent: 0, arrived: 0, has_started: false, deadline });
         }
     }
 
-    /// The parts that can be sent to that node now.
+    /// Returns the parts that may be sent to the member now.
     pub(crate) fn next(&mut self, to: MemberId, part_max: usize) -> Vec<Body> {
         let Some(sending) = self.sending.get_mut(&to) else { return Vec::new() };
         let total = sending.offer.bytes.len();
         let mut parts = Vec::new();
-        while (sending.sent < total || !sending.is_said) && sending.sent < sending.arrived + WINDOW * part_max
+        while (sending.sent < total || !sending.has_started)
+            && sending.sent < sending.arrived + WINDOW * part_max
         {
             let end = total.min(sending.sent + part_max);
             parts.push(Body::Part {
-                of: sending.offer.of.clone(),
+                meta: sending.offer.meta.clone(),
                 offset: sending.sent as u64,
                 total: total as u64,
                 bytes: sending.offer.bytes[sending.sent..end].to_vec(),
             });
-            (sending.sent, sending.is_said) = (end, true);
+            (sending.sent, sending.has_started) = (end, true);
         }
         parts
     }
 
-    /// A node has everything before `next` of the snapshot of `index`. Whether that is now all of it.
-    pub(crate) fn arrived(&mut self, at: MemberId, index: u64, next: u64, by: Instant) -> bool {
+    /// Records that a member has received the first `next` bytes of the snapshot at `index`. Returns whether the
+    /// transfer is complete.
+    pub(crate) fn arrived(&mut self, at: MemberId, index: u64, next: u64, deadline: Instant) -> bool {
         let Some(sending) = self.sending.get_mut(&at) else { return false };
         let next = usize::try_from(next).unwrap_or(usize::MAX);
-        if sending.offer.of.index != index || next > sending.sent {
+        if sending.offer.meta.index != index || next > sending.sent {
             return false;
         }
         sending.arrived = sending.arrived.max(next);
-        sending.by = by;
+        sending.deadline = deadline;
         sending.arrived >= sending.offer.bytes.len() && self.give_up(at)
     }
 
-    /// Whether one was being sent there; it no longer is.
+    /// Ends the transfer to a member. Returns whether there was one.
     pub(crate) fn give_up(&mut self, to: MemberId) -> bool {
         self.sending.remove(&to).is_some()
     }
 
-    /// Those of which nothing was heard for too long; nothing is sent to them any more.
+    /// Ends the transfers whose deadline has passed, and returns their receivers.
     pub(crate) fn overdue(&mut self, now: Instant) -> Vec<MemberId> {
-        self.sending.extract_if(.., |_, sending| sending.by <= now).map(|(node, _)| node).collect()
+        self.sending.extract_if(.., |_, sending| sending.deadline <= now).map(|(node, _)| node).collect()
     }
 
     pub(crate) fn next_wake(&self) -> Option<Instant> {
-        self.sending.values().map(|sending| sending.by).min()
+        self.sending.values().map(|sending| sending.deadline).min()
     }
 
-    /// Takes a part in from a node in its term. Gives how much of the snapshot is here, if that is worth saying, and
-    /// whether that is all.
+    /// Adds a part from `from`, which is a member and its term. Returns the number of bytes received so far and whether
+    /// the snapshot is complete, or `None` if the part is ignored.
     pub(crate) fn take(
         &mut self,
         from: (MemberId, u64),
-        of: &Meta,
+        meta: &Meta,
         offset: u64,
         total: u64,
         bytes: &[u8],
     ) -> Option<(u64, bool)> {
         if offset == 0 {
-            self.receiving = Some(Receiving { from, of: of.clone(), bytes: Vec::new() });
+            self.receiving = Some(Receiving { from, meta: meta.clone(), bytes: Vec::new() });
         }
-        let held = self.receiving.as_mut()?;
-        if held.from != from || held.of != *of || held.bytes.len() as u64 != offset || total > SNAPSHOT_MAX {
+        let partial = self.receiving.as_mut()?;
+        if partial.from != from
+            || partial.meta != *meta
+            || partial.bytes.len() as u64 != offset
+            || total > SNAPSHOT_MAX
+        {
             return None;
         }
-        held.bytes.extend_from_slice(bytes);
-        let here = held.bytes.len() as u64;
-        if here == total {
-            self.wholes.extend(self.receiving.take().map(|held| (held.of, held.bytes)));
+        partial.bytes.extend_from_slice(bytes);
+        let received = partial.bytes.len() as u64;
+        if received == total {
+            self.complete.extend(self.receiving.take().map(|partial| (partial.meta, partial.bytes)));
         }
-        Some((here, here == total))
+        Some((received, received == total))
     }
 
-    /// The bytes of a whole snapshot, once.
-    pub(crate) fn whole(&mut self, of: &Meta) -> Option<Vec<u8>> {
-        let place = self.wholes.iter().position(|(whole, _)| whole == of)?;
-        Some(self.wholes.swap_remove(place).1)
+    /// Removes and returns the bytes of a complete snapshot.
+    pub(crate) fn take_complete(&mut self, meta: &Meta) -> Option<Vec<u8>> {
+        let position = self.complete.iter().position(|(candidate, _)| candidate == meta)?;
+        Some(self.complete.swap_remove(position).1)
     }
 }
 
@@ -139,42 +146,43 @@ mod tests {
     fn parts_of(bodies: Vec<Body>) -> Vec<(u64, u64, Vec<u8>)> {
         let part = |body| match body {
             Body::Part { offset, total, bytes, .. } => (offset, total, bytes),
-            other => panic!("{other:?} is no part"),
+            other => panic!("{other:?} is not a part"),
         };
         bodies.into_iter().map(part).collect()
     }
 
     #[test]
-    fn a_snapshot_of_any_length_arrives_and_no_more_than_two_parts_fly() {
+    fn transfers_any_length_with_at_most_two_parts_in_flight() {
         for length in [0, 1, 9, 10, 11, 20, 95] {
             let state: Vec<u8> = (0..length).collect();
             let (mut sender, mut receiver) = (Parts::default(), Parts::default());
-            let (to, by) = (2, Instant::from_nanos(9));
-            sender.begin(to, Offer { of: meta(7), bytes: state.clone().into() }, by);
-            let mut flying = parts_of(sender.next(to, 10));
-            let mut is_whole = false;
-            while !flying.is_empty() {
-                assert!(flying.len() <= WINDOW);
-                let (offset, total, bytes) = flying.remove(0);
-                let (here, whole) = receiver.take((1, 1), &meta(7), offset, total, &bytes).expect("in order");
-                is_whole = sender.arrived(to, 7, here, by);
-                assert_eq!(is_whole, whole, "of {length}");
-                flying.extend(parts_of(sender.next(to, 10)));
+            let (to, deadline) = (2, Instant::from_nanos(9));
+            sender.begin(to, Offer { meta: meta(7), bytes: state.clone().into() }, deadline);
+            let mut in_flight = parts_of(sender.next(to, 10));
+            let mut is_complete = false;
+            while !in_flight.is_empty() {
+                assert!(in_flight.len() <= WINDOW);
+                let (offset, total, bytes) = in_flight.remove(0);
+                let (received, is_received) =
+                    receiver.take((1, 1), &meta(7), offset, total, &bytes).expect("in order");
+                is_complete = sender.arrived(to, 7, received, deadline);
+                assert_eq!(is_complete, is_received, "of {length}");
+                in_flight.extend(parts_of(sender.next(to, 10)));
             }
-            assert!(is_whole && sender.sending.is_empty());
-            assert_eq!(receiver.whole(&meta(7)), Some(state));
+            assert!(is_complete && sender.sending.is_empty());
+            assert_eq!(receiver.take_complete(&meta(7)), Some(state));
         }
     }
 
     #[test]
-    fn parts_of_two_senders_are_never_one_snapshot() {
+    fn does_not_combine_parts_from_different_senders() {
         let mut parts = Parts::default();
         assert_eq!(parts.take((1, 1), &meta(7), 0, 4, b"ab"), Some((2, false)));
         assert_eq!(parts.take((3, 2), &meta(7), 2, 4, b"cd"), None);
         assert_eq!(parts.take((1, 1), &meta(8), 2, 4, b"cd"), None);
         assert_eq!(parts.take((1, 1), &meta(7), 3, 4, b"d"), None);
         assert_eq!(parts.take((1, 1), &meta(7), 2, 4, b"cd"), Some((4, true)));
-        assert_eq!(parts.whole(&meta(7)), Some(b"abcd".to_vec()));
-        assert_eq!(parts.whole(&meta(7)), None);
+        assert_eq!(parts.take_complete(&meta(7)), Some(b"abcd".to_vec()));
+        assert_eq!(parts.take_complete(&meta(7)), None);
     }
 }

@@ -1,5 +1,7 @@
-//! What a group writes down, and reads again after a restart: bytes in the log of its core, behind a byte that says
-//! how they are meant. What was kept by an earlier version of this file stays readable; a newer one is refused.
+//! The records that a group writes to its core's log and replays after a restart.
+//!
+//! A record is a format version byte followed by an rkyv archive. Older formats stay readable, and newer ones are
+//! refused.
 
 mod version_1;
 
@@ -9,23 +11,24 @@ use rkyv::rancor::Error;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The version of the archive below.
+/// The current format version.
 const VERSION: u8 = 2;
 
-/// One thing written down.
+/// A log record of a group.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// What one step added: the promises made, and entries that replace all from the first one's index on.
+    /// The hard state and new entries of one step. The entries replace all entries from their first index onwards.
     Step { hard: Option<Hard>, entries: Vec<Entry> },
-    /// Bytes of a snapshot that came from the leader, from `offset`. With the last of `total` it replaces all before it.
-    Piece { of: Meta, offset: u64, total: u64, bytes: Vec<u8> },
-    /// All of a group, standing for every record before it; the state up to `of` is kept by the system.
-    Base { identity: Option<Identity>, hard: Hard, of: Meta, entries: Vec<Entry> },
+    /// A piece of a snapshot from the leader, starting at `offset`. Once all `total` bytes are present, the snapshot
+    /// replaces all earlier entries.
+    Piece { meta: Meta, offset: u64, total: u64, bytes: Vec<u8> },
+    /// The group's complete state, which replaces all earlier records. The service stores its own state up to `meta`.
+    Base { identity: Option<Identity>, hard: Hard, meta: Meta, entries: Vec<Entry> },
     /// The node's identity, which replaces an earlier one.
     Identity(Identity),
 }
 
-/// What must never be forgotten: the latest term, and for whom this node voted in it.
+/// Raft's hard state: the latest term, this node's vote in that term, and the commit index.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Hard {
     pub(crate) term: u64,
@@ -33,12 +36,12 @@ pub(crate) struct Hard {
     pub(crate) commit: u64,
 }
 
-/// Kept bytes that this version cannot read.
+/// The reason why a stored record cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// A newer program wrote them.
+    /// The record has this format version, which is newer than the program's.
     Newer(u8),
-    /// They are not what a group writes.
+    /// The record is malformed, or is inconsistent with the records before it.
     Malformed,
 }
 
@@ -47,16 +50,16 @@ impl core::fmt::Display for Unreadable {
         match self {
             Self::Newer(version) => write!(
                 f,
-                "what was kept of the group is of version {version}, and this program knows {VERSION}: start the newer one"
+                "the Raft log has format version {version}, but this program supports only up to {VERSION}: start the newer one"
             ),
-            Self::Malformed => f.write_str("what was kept of the group is not what a group writes"),
+            Self::Malformed => f.write_str("the Raft log contains a malformed record"),
         }
     }
 }
 
 impl Record {
     pub(crate) fn write(&self) -> Vec<u8> {
-        let archive = rkyv::to_bytes::<Error>(self).expect("memory is the only bound");
+        let archive = rkyv::to_bytes::<Error>(self).expect("serializing to memory does not fail");
         [&[VERSION][..], &archive].concat()
     }
 
@@ -81,14 +84,14 @@ mod tests {
 
     fn step() -> Record {
         let entries = vec![
-            Entry { term: 3, index: 7, what: EntryKind::Bytes(b"seven".to_vec()) },
-            Entry { term: 4, index: 8, what: EntryKind::Nothing },
+            Entry { term: 3, index: 7, kind: EntryKind::Bytes(b"seven".to_vec()) },
+            Entry { term: 4, index: 8, kind: EntryKind::Nothing },
         ];
         Record::Step { hard: Some(Hard { term: 4, vote: 1, commit: 6 }), entries }
     }
 
     #[test]
-    fn a_record_is_read_as_it_was_written_wherever_it_lies() {
+    fn record_round_trips_at_any_alignment() {
         let bytes = step().write();
         for shift in 0..16 {
             let mut shifted = vec![0; shift];
@@ -98,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_record_is_refused_and_a_newer_one_says_so() {
+    fn refuses_truncated_and_newer_records() {
         let mut bytes = step().write();
         for cut in 0..bytes.len() {
             assert_eq!(Record::read(&bytes[..cut]), Err(Unreadable::Malformed), "cut at {cut}");

@@ -1,5 +1,5 @@
-//! The entries that the Raft library reads again: those that followers may still lack, in memory, after a point up to
-//! which the state stands for them. What is on disk is in the log of the core, written by [`Group`](crate::Group).
+//! The in-memory storage that the Raft library reads. It holds the recent entries, which followers may still need.
+//! Older entries are covered by the service's state. [`Group`](crate::Group) writes the durable copy to the core's log.
 
 use crate::identity::Identity;
 use crate::members::MemberId;
@@ -12,72 +12,72 @@ use raft::{GetEntriesContext, RaftState, StorageError};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// What a group holds of its ledger.
+/// The in-memory part of a group's log.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     /// The last identity that was replayed. The group takes it at its start.
     pub(crate) identity: Option<Identity>,
     pub(crate) hard: Hard,
-    /// Where the state begins that the members are known of: at a start, all up to here is applied.
+    /// The last restored snapshot, or the initial members. At startup, all entries up to its index count as applied.
     pub(crate) base: Meta,
-    /// Index and term of the last entry that is no longer here.
+    /// The index and term of the last entry that was dropped from memory.
     trimmed: (u64, u64),
     entries: VecDeque<eraftpb::Entry>,
-    /// A snapshot for those who are far behind, while one is being sent.
+    /// The snapshot for lagging followers, while it is being sent.
     pub(crate) offer: Option<Offer>,
-    /// The library would like one.
+    /// Whether the library has requested a snapshot that is not available.
     pub(crate) wants_offer: Cell<bool>,
-    /// A snapshot of which pieces were replayed.
+    /// The pieces of an incomplete snapshot during replay.
     pieces: Vec<u8>,
-    /// A whole one that was replayed, for the system.
+    /// A complete snapshot that was replayed, which the service must restore.
     pub(crate) replayed: Option<Vec<u8>>,
 }
 
-/// A whole state, and what it stands for.
+/// The service's serialized state and its position in the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
-    pub(crate) of: Meta,
+    pub(crate) meta: Meta,
     pub(crate) bytes: Arc<[u8]>,
 }
 
 impl Store {
-    /// Nothing yet, among these members.
+    /// Creates an empty store with the given members.
     pub(crate) fn new(voters: Vec<MemberId>, learners: Vec<MemberId>) -> Self {
         Self { base: Meta { voters, learners, ..Meta::default() }, ..Self::default() }
     }
 
-    /// Takes in what was kept.
+    /// Applies a stored record.
     ///
     /// # Errors
-    /// When entries are missing between it and what was kept before: a record is lost.
+    /// Fails if the record would leave a gap in the entries, which means that an earlier record was lost.
     pub(crate) fn replay(&mut self, record: Record) -> Result<(), Unreadable> {
         match record {
             Record::Step { hard, entries } => {
-                self.follow(&entries)?;
+                self.check_contiguous(&entries)?;
                 self.hard = hard.unwrap_or(self.hard);
                 self.append(entries.into_iter().map(Entry::into_raft));
             }
-            Record::Piece { of, offset, total, bytes } => {
-                // Pieces before this one may be of a snapshot that never became whole.
+            Record::Piece { meta, offset, total, bytes } => {
+                // Earlier pieces may belong to a snapshot that was never completed.
                 self.pieces.truncate(offset as usize);
                 self.pieces.extend_from_slice(&bytes);
                 if self.pieces.len() as u64 >= total {
                     self.replayed = Some(core::mem::take(&mut self.pieces));
-                    self.restore(of);
+                    self.restore(meta);
                 }
             }
             Record::Identity(identity) => self.identity = Some(identity),
-            Record::Base { identity, hard, of, entries } => {
+            Record::Base { identity, hard, meta, entries } => {
                 self.identity = identity;
-                self.restore(of);
+                self.restore(meta);
                 self.replay(Record::Step { hard: Some(hard), entries })?;
             }
         }
         Ok(())
     }
 
-    /// Whether entries can be put behind those that are here, none missing.
-    fn follow(&self, entries: &[Entry]) -> Result<(), Unreadable> {
+    /// Checks that appending `entries` would leave no gap.
+    fn check_contiguous(&self, entries: &[Entry]) -> Result<(), Unreadable> {
         let mut last = self.last();
         for entry in entries.iter().filter(|entry| entry.index > self.trimmed.0) {
             if entry.index > last + 1 {
@@ -88,7 +88,7 @@ impl Store {
         Ok(())
     }
 
-    /// Entries that replace all from the first one's index on.
+    /// Appends entries, replacing all entries from their first index onwards.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = eraftpb::Entry>) {
         for entry in entries {
             if entry.index <= self.trimmed.0 {
@@ -101,15 +101,15 @@ impl Store {
         }
     }
 
-    /// A snapshot stands for everything.
-    pub(crate) fn restore(&mut self, of: Meta) {
+    /// Replaces all entries with a snapshot.
+    pub(crate) fn restore(&mut self, meta: Meta) {
         self.entries.clear();
-        self.trimmed = (of.index, of.term);
-        self.hard.commit = self.hard.commit.max(of.index);
-        self.base = of;
+        self.trimmed = (meta.index, meta.term);
+        self.hard.commit = self.hard.commit.max(meta.index);
+        self.base = meta;
     }
 
-    /// Forgets entries up to `index`, which the state stands for.
+    /// Drops the entries up to `index`, which must have been applied.
     pub(crate) fn trim(&mut self, index: u64) {
         while let Some(first) = self.entries.front()
             && first.index <= index
@@ -127,19 +127,19 @@ impl Store {
         self.trimmed.0 + self.entries.len() as u64
     }
 
-    /// Entries after `index`, to be written down.
+    /// Returns copies of the entries after `index`.
     pub(crate) fn after(&self, index: u64) -> Vec<Entry> {
         let skip = (index + 1).saturating_sub(self.first()) as usize;
         self.entries.iter().skip(skip).map(Entry::from_raft).collect()
     }
 
-    /// The term of an entry that is here, or the last that no longer is.
+    /// Returns the term of an entry in memory, or of the last dropped entry.
     pub(crate) fn term_of(&self, index: u64) -> Option<u64> {
         if index == self.trimmed.0 {
             return Some(self.trimmed.1);
         }
-        let place = index.checked_sub(self.first())? as usize;
-        self.entries.get(place).map(|entry| entry.term)
+        let position = index.checked_sub(self.first())? as usize;
+        self.entries.get(position).map(|entry| entry.term)
     }
 }
 
@@ -164,17 +164,21 @@ impl raft::Storage for Store {
         if low < self.first() {
             return Err(StorageError::Compacted.into());
         }
-        assert!(high <= self.last() + 1, "entries to {high} of {}", self.last());
+        assert!(
+            high <= self.last() + 1,
+            "entries before {high} were requested, but the last is {}",
+            self.last()
+        );
         let max_size = max_size.into();
-        // No more are copied than can be sent: a follower that is far behind is sent a piece of what it lacks.
+        // Copy only as many entries as fit in one message, because a follower may be far behind.
         let mut size = 0;
-        let most = max_size.unwrap_or(u64::MAX);
+        let limit = max_size.unwrap_or(u64::MAX);
         let range = (low - self.first()) as usize..(high - self.first()) as usize;
         let mut entries: Vec<_> = self
             .entries
             .range(range)
             .take_while(|entry| {
-                let fits = size <= most;
+                let fits = size <= limit;
                 size += entry.data.len() as u64;
                 fits
             })
@@ -200,15 +204,15 @@ impl raft::Storage for Store {
 
     fn snapshot(&self, request_index: u64, to: MemberId) -> raft::Result<eraftpb::Snapshot> {
         // A member rejects a snapshot from before it was added.
-        let has_member = |of: &Meta| of.voters.contains(&to) || of.learners.contains(&to);
+        let has_member = |meta: &Meta| meta.voters.contains(&to) || meta.learners.contains(&to);
         match &self.offer {
             Some(offer)
-                if offer.of.index >= request_index
-                    && offer.of.index + 1 >= self.first()
-                    && has_member(&offer.of) =>
+                if offer.meta.index >= request_index
+                    && offer.meta.index + 1 >= self.first()
+                    && has_member(&offer.meta) =>
             {
                 let mut snapshot = eraftpb::Snapshot::default();
-                snapshot.set_metadata(offer.of.to_raft());
+                snapshot.set_metadata(offer.meta.to_raft());
                 Ok(snapshot)
             }
             _ => {

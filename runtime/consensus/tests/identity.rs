@@ -1,4 +1,5 @@
-//! Founding, foreign data and lost disks, on groups that exchange their messages directly. The scheduler's simulation adds faults.
+//! Tests cluster founding, foreign data and lost disks, on groups that exchange messages directly. The scheduler's
+//! simulation tests cover the same with faults.
 
 use consensus::{ArchivedMessage, Config, Effect, Group, IdentityError, Role, Standing};
 use core::time::Duration;
@@ -42,7 +43,7 @@ impl Network {
 
     fn add(&mut self, node: u16, mut group: Group) {
         for record in self.disks.entry(node).or_default() {
-            group.on_replay(record).expect("a group wrote it");
+            group.on_replay(record).expect("a valid record");
         }
         group.on_start(self.now);
         self.groups.insert(node, group);
@@ -77,9 +78,9 @@ impl Network {
             for (from, effect) in sent {
                 let Effect::Send { to, message } = effect else { continue };
                 let Some(group) = self.groups.get_mut(&to.0) else { continue };
-                let bytes = rkyv::to_bytes::<Error>(&message).expect("it fits");
-                let message = rkyv::access::<ArchivedMessage, Error>(&bytes).expect("it was just written");
-                group.on_message(self.now, from, message).expect("a group sent it");
+                let bytes = rkyv::to_bytes::<Error>(&message).expect("the message serializes");
+                let message = rkyv::access::<ArchivedMessage, Error>(&bytes).expect("a valid archive");
+                group.on_message(self.now, from, message).expect("a valid message");
             }
         }
     }
@@ -96,9 +97,9 @@ impl Network {
         self.groups.iter().find(|(_, group)| group.role() == Role::Leader).map(|(node, _)| *node)
     }
 
-    /// Replaces a node's disk with the record that stands for all of it.
+    /// Replaces a node's records with one compacted record.
     fn compact(&mut self, node: u16) {
-        self.disks.insert(node, vec![self.groups.get_mut(&node).expect("it runs").keep()]);
+        self.disks.insert(node, vec![self.groups.get_mut(&node).expect("the node is running").keep()]);
     }
 }
 
@@ -165,7 +166,7 @@ fn disk_of_another_cluster_with_the_same_list_is_refused() {
 #[test]
 fn wiped_node_waits_for_a_majority_and_then_votes_again() {
     let mut network = Network::founded(1);
-    // Each node in turn, so that no founder is left in the end.
+    // Wipe each node in turn, so that no founder is left at the end.
     for (wiped, down) in [(1, 2), (2, 3), (3, 1)] {
         network.groups.remove(&down);
         network.disks.remove(&wiped);
@@ -179,7 +180,7 @@ fn wiped_node_waits_for_a_majority_and_then_votes_again() {
 #[test]
 fn replaced_disk_that_returns_catches_up() {
     let mut network = Network::founded(1);
-    let old = network.disks.remove(&3).expect("it has run");
+    let old = network.disks.remove(&3).expect("the node has a disk");
     network.start(&[3], &[1, 2, 3]);
     network.disks.insert(3, old);
     network.start(&[3], &[1, 2, 3]);

@@ -1,30 +1,30 @@
-//! A replicated roll under everything that can happen to it, judged by its clients; and the lies that the judge must
-//! catch. `RINGWISE_SEEDS=10000` runs more of them.
+//! Runs a replicated list under all simulated faults and checks its clients' results. Also checks that deliberate bugs
+//! are detected. `RINGWISE_SEEDS=10000` runs more seeds.
 
-#[path = "roll/crowd.rs"]
-mod crowd;
-#[path = "roll/mod.rs"]
-mod roll;
+#[path = "list/mod.rs"]
+mod list;
+#[path = "list/workload.rs"]
+mod workload;
 
 use consensus::{Change, Config};
 use core::time::Duration;
-use crowd::Crowd;
+use list::{Bug, ReplicatedList, Settings};
 use machine::{CoreId, NodeId};
-use roll::{Lie, Roll, Settings};
 use sim::{BrokenGuarantees, Counts, Faults, Setup, Simulation, for_seeds};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use workload::Workload;
 
 const CORE: CoreId = CoreId(0);
 
-fn settings(nodes: u16, lie: Lie) -> Settings {
+fn settings(nodes: u16, bug: Bug) -> Settings {
     Settings {
         voters: (0..nodes).map(NodeId).collect(),
         learners: Vec::new(),
         reluctant: Some(NodeId(nodes - 1)),
-        // Small, so that snapshots travel, in several parts.
+        // Small limits, so that snapshots are sent often and in several parts.
         group: Config { tail: 15, part_max: 256, ..Config::default() },
         keep_over: 40,
-        lie,
+        bug,
     }
 }
 
@@ -39,13 +39,13 @@ fn faults() -> Faults {
     }
 }
 
-/// Three nodes or five, by the seed.
-fn world_of(seed: u64, faults: Faults, lies: BrokenGuarantees, lie: Lie) -> Simulation<Roll> {
+/// Creates a simulation with three or five nodes, depending on the seed.
+fn world_of(seed: u64, faults: Faults, broken: BrokenGuarantees, bug: Bug) -> Simulation<ReplicatedList> {
     let nodes = if seed.is_multiple_of(2) { 3 } else { 5 };
-    Simulation::new(seed, Setup::new(settings(nodes, lie)).nodes(nodes).faults(faults).lies(lies))
+    Simulation::new(seed, Setup::new(settings(nodes, bug)).nodes(nodes).faults(faults).lies(broken))
 }
 
-/// What the nodes went through besides what the world counts.
+/// Counts of the nodes' activity, in addition to the simulator's own counts.
 #[derive(Default)]
 struct Seen {
     restored: u64,
@@ -54,14 +54,14 @@ struct Seen {
     answered: u64,
 }
 
-fn run(seed: u64, faults: Faults, lies: BrokenGuarantees, lie: Lie, seen: &mut Seen) -> (u64, Counts) {
-    let mut world = world_of(seed, faults, lies, lie);
-    let mut crowd = Crowd::new(&mut world, 5);
-    crowd.live(&mut world, Duration::from_secs(12));
+fn run(seed: u64, faults: Faults, broken: BrokenGuarantees, bug: Bug, seen: &mut Seen) -> (u64, Counts) {
+    let mut world = world_of(seed, faults, broken, bug);
+    let mut workload = Workload::new(&mut world, 5);
+    workload.run_for(&mut world, Duration::from_secs(12));
     world.stop_faults();
-    crowd.live(&mut world, Duration::from_secs(8));
-    seen.answered += crowd.answered;
-    crowd.judge(&mut world);
+    workload.run_for(&mut world, Duration::from_secs(8));
+    seen.answered += workload.answered;
+    workload.verify(&mut world);
     for node in (0..world.nodes()).map(NodeId) {
         let shard = world.shard(node, CORE);
         seen.restored += shard.restored;
@@ -72,58 +72,67 @@ fn run(seed: u64, faults: Faults, lies: BrokenGuarantees, lie: Lie, seen: &mut S
 }
 
 #[test]
-fn what_was_acknowledged_stays_and_reads_are_never_stale() {
+fn acknowledged_writes_survive_and_reads_are_never_stale() {
     let mut counts = Counts::new();
     let mut seen = Seen::default();
     let mut seeds = 0;
     for_seeds(60, |seed| {
-        let (hash, found) = run(seed, faults(), BrokenGuarantees::none(), Lie::None, &mut seen);
+        let (hash, found) = run(seed, faults(), BrokenGuarantees::none(), Bug::None, &mut seen);
         counts.add(&found);
         seeds += 1;
         if seed.is_multiple_of(20) {
-            let again = run(seed, faults(), BrokenGuarantees::none(), Lie::None, &mut Seen::default());
-            assert_eq!(again.0, hash, "one seed, two runs");
+            let again = run(seed, faults(), BrokenGuarantees::none(), Bug::None, &mut Seen::default());
+            assert_eq!(again.0, hash, "the same seed must give the same run");
         }
     });
     eprintln!(
-        "{seeds} seeds: {} answers, {} leaders, {} snapshots made, {} taken over",
+        "{seeds} seeds: {} answers, {} leaders, {} snapshots written, {} restored",
         seen.answered, seen.led, seen.saved, seen.restored
     );
     if seeds >= 30 {
         counts.assert_all(&["link cut", "link cut one way", "power cut", "kill", "restart", "pause"]);
         counts.assert_all(&["log lost its tail", "on_stored full", "on_stored saved", "fault: slow disk"]);
-        assert!(seen.restored > 0 && seen.saved > 0 && seen.led > seeds, "all of it was exercised");
+        assert!(
+            seen.restored > 0 && seen.saved > 0 && seen.led > seeds,
+            "the runs must exercise snapshots and leader changes"
+        );
     }
 }
 
-/// How many seeds it takes until a lie is caught.
-fn caught(name: &str, within: u64, lies: BrokenGuarantees, lie: Lie) {
+/// Asserts that a deliberate bug is detected by one of the first `within` seeds.
+fn assert_detected(name: &str, within: u64, broken: BrokenGuarantees, bug: Bug) {
     let first = (0..within).find(|seed| {
-        catch_unwind(AssertUnwindSafe(|| run(*seed, faults(), lies, lie, &mut Seen::default()))).is_err()
+        catch_unwind(AssertUnwindSafe(|| run(*seed, faults(), broken, bug, &mut Seen::default()))).is_err()
     });
     let first = first.unwrap_or_else(|| panic!("{name}: not caught in {within} seeds"));
     eprintln!("{name}: caught by seed {first}");
 }
 
 #[test]
-fn lies_are_caught() {
+fn detects_injected_bugs() {
     let none = BrokenGuarantees::none();
-    caught("an answer before the commit", 20, none, Lie::AnswersEarly);
-    caught("a read at once", 20, none, Lie::ReadsAtOnce);
-    caught("a disk that lies", 40, BrokenGuarantees { unsynced: 300, ..none }, Lie::None);
-    caught("entries acknowledged before they are on disk", 60, none, Lie::AcknowledgesUnlogged);
-    caught("an old term's message taken", 60, none, Lie::TakesOldTerms);
+    assert_detected("an answer before the commit", 20, none, Bug::AnswersEarly);
+    assert_detected("a read without a read index", 20, none, Bug::ReadsAtOnce);
+    assert_detected(
+        "a disk that loses synced data",
+        40,
+        BrokenGuarantees { unsynced: 300, ..none },
+        Bug::None,
+    );
+    assert_detected("entries acknowledged before they are on disk", 60, none, Bug::AcknowledgesUnlogged);
+    assert_detected("a message from an old term accepted", 60, none, Bug::TakesOldTerms);
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_hands_over_within_a_heartbeat_or_two() {
+fn stopping_leader_transfers_leadership_within_two_heartbeats() {
     for_seeds(30, |seed| {
-        let mut world = Simulation::<Roll>::new(seed, Setup::new(settings(3, Lie::None)).nodes(3));
-        let leader =
-            |world: &Simulation<Roll>| (0..3).map(NodeId).find(|node| world.shard(*node, CORE).leads);
+        let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings(3, Bug::None)).nodes(3));
+        let leader = |world: &Simulation<ReplicatedList>| {
+            (0..3).map(NodeId).find(|node| world.shard(*node, CORE).leads)
+        };
         world.run_until(|world| leader(world).is_some());
         world.run_for(Duration::from_secs(1));
-        let first = leader(&world).expect("it still leads");
+        let first = leader(&world).expect("there is a leader");
         world.drain(first);
         let handed = world
             .run_within(Duration::from_millis(100), |world| leader(world).is_some_and(|now| now != first));
@@ -134,10 +143,11 @@ fn a_leader_that_is_told_to_stop_hands_over_within_a_heartbeat_or_two() {
 #[test]
 fn the_reluctant_node_leads_only_until_another_can() {
     for_seeds(30, |seed| {
-        let mut world = Simulation::<Roll>::new(seed, Setup::new(settings(3, Lie::None)).nodes(3));
+        let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings(3, Bug::None)).nodes(3));
         world.run_for(Duration::from_secs(5));
         assert!(!world.shard(NodeId(2), CORE).leads);
-        // Only the reluctant node and one that has nothing are left: it must lead, and hands on.
+        // The reluctant node and one restarted node form the majority. If the reluctant node wins, it must transfer
+        // leadership.
         for node in [0, 1] {
             world.kill(NodeId(node));
         }
@@ -148,24 +158,24 @@ fn the_reluctant_node_leads_only_until_another_can() {
 
 #[test]
 fn an_idle_group_wakes_for_heartbeats_alone() {
-    let mut world = Simulation::<Roll>::new(5, Setup::new(settings(3, Lie::None)).nodes(3));
+    let mut world = Simulation::<ReplicatedList>::new(5, Setup::new(settings(3, Bug::None)).nodes(3));
     world.run_for(Duration::from_secs(3));
     let before = world.counts().of("on_timer");
     world.run_for(Duration::from_secs(10));
     let woken = world.counts().of("on_timer") - before;
-    // A leader's heartbeats, 20 a second, and its own check of the majority.
+    // The leader wakes for 20 heartbeats per second and for its quorum checks.
     assert!((190..=260).contains(&woken), "woken {woken} times in ten seconds");
 }
 
 #[test]
 fn members_come_and_go_one_at_a_time() {
     for_seeds(20, |seed| {
-        let settings = Settings { voters: [0, 1, 2].map(NodeId).to_vec(), ..settings(4, Lie::None) };
-        let mut world = Simulation::<Roll>::new(seed, Setup::new(settings).nodes(4));
-        let mut crowd = Crowd::new(&mut world, 3);
-        crowd.live(&mut world, Duration::from_secs(2));
+        let settings = Settings { voters: [0, 1, 2].map(NodeId).to_vec(), ..settings(4, Bug::None) };
+        let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings).nodes(4));
+        let mut workload = Workload::new(&mut world, 3);
+        workload.run_for(&mut world, Duration::from_secs(2));
         for change in [Change::Learner(NodeId(3)), Change::Voter(NodeId(3)), Change::Leaves(NodeId(0))] {
-            let is_so = move |world: &Simulation<Roll>| {
+            let is_applied = move |world: &Simulation<ReplicatedList>| {
                 let members = &world.shard(NodeId(1), CORE).members;
                 match change {
                     Change::Voter(node) => members.voters.contains(&node),
@@ -176,7 +186,7 @@ fn members_come_and_go_one_at_a_time() {
                 }
             };
             let mut tries = 0;
-            while !is_so(&world) {
+            while !is_applied(&world) {
                 for node in (0..4).map(NodeId) {
                     let client = world.connect(node, 0);
                     let verb = match change {
@@ -186,13 +196,13 @@ fn members_come_and_go_one_at_a_time() {
                     };
                     world.send(client, format!("{verb} {}\n", change.node().0).as_bytes());
                 }
-                crowd.live(&mut world, Duration::from_millis(500));
+                workload.run_for(&mut world, Duration::from_millis(500));
                 tries += 1;
-                assert!(tries < 20, "{change:?} does not happen");
+                assert!(tries < 20, "{change:?} was not applied");
             }
         }
         let members = world.shard(NodeId(1), CORE).members.clone();
         assert_eq!(members.voters, [1, 2, 3].map(NodeId));
-        crowd.judge(&mut world);
+        workload.verify(&mut world);
     });
 }

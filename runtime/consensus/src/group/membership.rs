@@ -35,7 +35,7 @@ pub(crate) struct Membership {
     durability: Durability,
     /// The last `Hello` of each configured node that is reachable.
     peers: BTreeMap<NodeId, Peer>,
-    /// The nodes that are due a `Hello`, and whether it requests a reply.
+    /// The nodes to which a `Hello` must be sent, and whether it requests a reply.
     outbox: BTreeMap<NodeId, bool>,
     next_hello_at: Instant,
     /// Whether [`Group::campaign`] was called. The first election has to wait until the founders know the cluster.
@@ -141,7 +141,7 @@ impl Membership {
 }
 
 impl Group {
-    /// Creates a node's share of a group that stores its identity with its records and replaces lost disks by itself.
+    /// Creates a group that stores its identity with its records and replaces lost disks automatically.
     ///
     /// `nodes` lists all nodes in any order, and must name the same nodes for the life of the cluster. A new cluster forms when
     /// all of them run with empty disks. A node that starts with an empty disk later gets a new internal member ID, joins as a
@@ -172,7 +172,8 @@ impl Group {
         group
     }
 
-    /// Returns why this node must not run. From then on the group logs and sends nothing, and the process should exit.
+    /// Returns the reason why this node must not run, if any. The group then logs and sends nothing, and the process
+    /// should exit.
     #[must_use]
     pub fn identity_error(&self) -> Option<&IdentityError> {
         self.membership.as_ref()?.error.as_ref()
@@ -241,7 +242,7 @@ impl Group {
         }
         let Some(theirs) = hello.cluster else { return };
         match &membership.identity.cluster {
-            // A node that is no founder waits for a leader, because a lone peer could be the one with foreign data.
+            // A node that is not a founder waits for a leader, because a lone peer could be the one with foreign data.
             None if hello.is_leader || theirs.founders.contains(&self.id) => self.enter_cluster(theirs),
             None => return,
             Some(ours) if ours.token == 0 && theirs.token != 0 => membership.set_cluster(theirs),

@@ -1,6 +1,8 @@
-//! Reads that must see everything acknowledged before they began (Ongaro's thesis, section 6.4): the leader says how
-//! far the ledger is committed, once a majority has confirmed that it still leads; when that much is applied here, the
-//! state here may be read. One question is on its way at a time; the reads that come meanwhile share the next.
+//! Linearizable reads with Raft's read index (Ongaro's thesis, section 6.4).
+//!
+//! The leader confirms its leadership with a majority and then returns its commit index. Once this node has applied
+//! that index, its state may be read. Only one read index request is in flight at a time. Reads that arrive in the
+//! meantime share the next request.
 
 use crate::group::ReadId;
 use machine::Instant;
@@ -11,33 +13,34 @@ pub(crate) struct Reads {
     next_read: u64,
     next_context: u64,
     waiting: Vec<ReadId>,
-    asked: Option<Asked>,
-    /// Readable once so much is applied.
-    sure: VecDeque<(u64, Vec<ReadId>)>,
+    in_flight: Option<Request>,
+    /// Confirmed reads, each batch with the index that must be applied before it is served.
+    confirmed: VecDeque<(u64, Vec<ReadId>)>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct Request {
     context: u64,
-    by: Vec<ReadId>,
-    /// Whom, in which term, and whether that leader could answer then.
-    whom: Whom,
-    /// When it is asked again.
-    again_at: Instant,
+    reads: Vec<ReadId>,
+    /// The leader that the request was sent to. If this changes, the request is repeated.
+    leader: LeaderView,
+    /// The time at which the request is repeated.
+    retry_at: Instant,
 }
 
-/// Who is asked: the library's number of the leader, its term, whether it is known to answer.
-pub(crate) type Whom = (u64, u64, bool);
+/// The leader's member ID, its term, and whether it can answer. A new leader cannot answer until it has committed an
+/// entry.
+pub(crate) type LeaderView = (u64, u64, bool);
 
 impl Reads {
-    /// Contexts must differ over nodes and restarts, so they begin anywhere.
+    /// Contexts identify requests and must differ across nodes and restarts, so `first_context` should be random.
     pub(crate) fn new(first_context: u64) -> Self {
         Self {
             next_read: 1,
             next_context: first_context,
             waiting: Vec::new(),
-            asked: None,
-            sure: VecDeque::new(),
+            in_flight: None,
+            confirmed: VecDeque::new(),
         }
     }
 
@@ -48,42 +51,48 @@ impl Reads {
         id
     }
 
-    /// The context to ask with now, if it is time to ask.
-    pub(crate) fn question(&mut self, now: Instant, again_at: Instant, whom: Whom) -> Option<u64> {
-        match &mut self.asked {
-            Some(asked) if asked.whom == whom && asked.again_at > now => return None,
-            Some(asked) => {
-                // The same reads, but a new context: an answer to the old question is as good and is lost, no more.
-                asked.by.append(&mut self.waiting);
-                (asked.context, asked.whom, asked.again_at) = (self.next_context, whom, again_at);
+    /// Returns the context of a read index request if one must be sent now.
+    pub(crate) fn next_request(
+        &mut self,
+        now: Instant,
+        retry_at: Instant,
+        leader: LeaderView,
+    ) -> Option<u64> {
+        match &mut self.in_flight {
+            Some(in_flight) if in_flight.leader == leader && in_flight.retry_at > now => return None,
+            Some(in_flight) => {
+                // Retry with a new context. A late response to the old request is ignored, which only costs time.
+                in_flight.reads.append(&mut self.waiting);
+                (in_flight.context, in_flight.leader, in_flight.retry_at) =
+                    (self.next_context, leader, retry_at);
             }
             None if self.waiting.is_empty() => return None,
             None => {
-                let by = core::mem::take(&mut self.waiting);
-                self.asked = Some(Asked { context: self.next_context, by, whom, again_at });
+                let reads = core::mem::take(&mut self.waiting);
+                self.in_flight = Some(Request { context: self.next_context, reads, leader, retry_at });
             }
         }
         self.next_context = self.next_context.wrapping_add(1);
         Some(self.next_context.wrapping_sub(1))
     }
 
-    /// The leader answered.
-    pub(crate) fn answered(&mut self, context: u64, index: u64) {
-        if let Some(asked) = self.asked.take_if(|asked| asked.context == context) {
-            self.sure.push_back((index, asked.by));
+    /// Records the leader's response to a request.
+    pub(crate) fn on_response(&mut self, context: u64, index: u64) {
+        if let Some(in_flight) = self.in_flight.take_if(|in_flight| in_flight.context == context) {
+            self.confirmed.push_back((index, in_flight.reads));
         }
     }
 
-    /// The reads that may be answered now that so much is applied.
+    /// Removes and returns the reads that may be served once `applied` has been applied.
     pub(crate) fn ready(&mut self, applied: u64) -> Vec<ReadId> {
         let mut ready = Vec::new();
-        while let Some((_, reads)) = self.sure.pop_front_if(|(index, _)| *index <= applied) {
+        while let Some((_, reads)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
             ready.extend(reads);
         }
         ready
     }
 
     pub(crate) fn next_wake(&self) -> Option<Instant> {
-        self.asked.as_ref().map(|asked| asked.again_at)
+        self.in_flight.as_ref().map(|in_flight| in_flight.retry_at)
     }
 }

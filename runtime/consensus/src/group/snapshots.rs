@@ -9,26 +9,28 @@ use machine::Instant;
 use raft::{SnapshotStatus, eraftpb};
 
 impl Group {
-    /// Everything of the group in one record, which stands for all that it logged until now; the state up to
-    /// [`applied`](Self::applied) is for the system to keep. For `Context::write_snapshot`, as a part of a snapshot that is
-    /// `saved` up to the last mark, once the effects were taken and acted upon. Entries far behind leave memory.
+    /// Returns one record that replaces all records that the group has logged so far, and drops old entries from
+    /// memory.
+    ///
+    /// Call it after handling all effects. The service must store its own state up to [`applied`](Self::applied). Write
+    /// both with `Context::write_snapshot`, and commit the snapshot at the position of the last logged record.
     #[must_use]
     pub fn keep(&mut self) -> Vec<u8> {
-        let of = self.applied_meta().expect("what is applied last is here");
-        let (applied, tail) = (of.index, self.config.tail);
+        let meta = self.applied_meta().expect("the term of the last applied entry is retained");
+        let (applied, tail) = (meta.index, self.config.tail);
         let identity = self.membership.as_ref().map(|membership| membership.identity().clone());
         let store = self.raft().mut_store();
-        let record = Record::Base { identity, hard: store.hard, of, entries: store.after(applied) };
+        let record = Record::Base { identity, hard: store.hard, meta, entries: store.after(applied) };
         store.trim(applied.saturating_sub(tail));
         record.write()
     }
 
-    /// The state as it is now, for followers that are far behind: the answer to `SnapshotWanted`. It is held until it
-    /// has been sent.
+    /// Provides the current serialized state in response to `SnapshotWanted`. The group keeps it in memory until it has
+    /// been sent to the lagging followers.
     pub fn offer_snapshot(&mut self, now: Instant, bytes: Vec<u8>) {
         self.catch_up(now);
-        if let Some(of) = self.applied_meta().filter(|of| of.index > 0) {
-            self.raft().mut_store().offer = Some(Offer { of, bytes: bytes.into() });
+        if let Some(meta) = self.applied_meta().filter(|meta| meta.index > 0) {
+            self.raft().mut_store().offer = Some(Offer { meta, bytes: bytes.into() });
         }
     }
 
@@ -47,17 +49,19 @@ impl Group {
         &mut self,
         from: MemberId,
         term: u64,
-        of: Meta,
+        meta: Meta,
         offset: u64,
         total: u64,
         bytes: &[u8],
     ) {
-        let index = of.index;
-        let Some((next, is_whole)) = self.parts.take((from, term), &of, offset, total, bytes) else { return };
+        let index = meta.index;
+        let Some((next, is_complete)) = self.parts.take((from, term), &meta, offset, total, bytes) else {
+            return;
+        };
         self.send(from, Body::PartArrived { index, next });
-        if is_whole {
+        if is_complete {
             let mut snapshot = eraftpb::Snapshot::default();
-            snapshot.set_metadata(of.to_raft());
+            snapshot.set_metadata(meta.to_raft());
             let mut message = eraftpb::Message { from, to: self.id, term, ..Default::default() };
             message.set_msg_type(eraftpb::MessageType::MsgSnapshot);
             message.set_snapshot(snapshot);
@@ -66,8 +70,8 @@ impl Group {
     }
 
     pub(crate) fn part_arrived(&mut self, from: MemberId, index: u64, next: u64) {
-        let by = self.time.now + 2 * self.config.election;
-        if self.parts.arrived(from, index, next, by) {
+        let deadline = self.time.now + 2 * self.config.election;
+        if self.parts.arrived(from, index, next, deadline) {
             self.raft().report_snapshot(from, SnapshotStatus::Finish);
         }
         self.send_parts(from);

@@ -1,8 +1,9 @@
-//! The steps of a group: ticks made up for, and what the Raft library has ready taken out, in the one order that is
-//! safe. Its promises (a vote, an entry acknowledged) wait until the records behind them are on disk; a leader's
-//! entries go out at once, and its own disk counts as one of the majority only when it has them.
+//! Drives the Raft library: runs its ticks and turns each `Ready` into records and effects in a safe order.
+//!
+//! Votes and acknowledgements are held back until their records are durable. A leader sends its entries immediately,
+//! but counts itself towards the majority only once they are durable on its own disk.
 
-use crate::config::TICKS_OF_HEARTBEAT;
+use crate::config::TICKS_PER_HEARTBEAT;
 use crate::group::{Effect, Group, Role};
 use crate::members::{MemberChange, Members, node_id};
 use crate::message::{Entry, EntryKind, Message, Meta};
@@ -11,16 +12,16 @@ use machine::{Instant, LogPosition, NodeId};
 use raft::eraftpb::{self, EntryType, HardState, MessageType};
 use raft::{Ready, SnapshotStatus, StateRole};
 
-/// A step whose records are not yet on disk.
+/// A step whose records are not yet durable.
 pub(crate) struct Unsynced {
-    mark: LogPosition,
+    position: LogPosition,
     number: u64,
-    then: Vec<eraftpb::Message>,
-    /// The last entry that a snapshot among them stands for; none without one.
+    deferred: Vec<eraftpb::Message>,
+    /// The index of the snapshot that this step restored, if any.
     restored: Option<u64>,
 }
 
-/// What effects have said already.
+/// The state that effects have already reported.
 #[derive(Default)]
 pub(crate) struct Reported {
     pub(crate) applied: u64,
@@ -31,8 +32,8 @@ pub(crate) struct Reported {
 }
 
 impl Group {
-    /// Makes the ticks that are due. After a long sleep no more than make an election: what waits in the sockets is
-    /// to be heard before the second.
+    /// Runs the ticks that are due. After a long pause, it runs at most one election timeout of ticks, so that messages
+    /// waiting in the sockets are received before a second timeout expires.
     pub(crate) fn catch_up(&mut self, now: Instant) {
         self.time.now = self.time.now.max(now);
         let tick = self.tick().as_nanos().max(1) as u64;
@@ -47,38 +48,43 @@ impl Group {
         for _ in 0..due.min(u64::from(self.config.election_ticks())) {
             let raft = &self.raft().raft;
             let is_last = raft.election_elapsed + 1 >= raft.randomized_election_timeout();
-            self.time.tries += u64::from(is_last && raft.state != StateRole::Leader);
+            self.time.timeouts += u64::from(is_last && raft.state != StateRole::Leader);
             self.raft().tick();
-            self.settle();
+            self.reseed_election_timeout();
         }
     }
 
-    /// Replaces the library's own draw of how patient this node is, which comes from the operating system, by one
-    /// that the seed decides. It is a function of what happened, so it does not matter when the library drew.
-    pub(crate) fn settle(&mut self) {
-        let most = u64::from(self.config.election_ticks());
+    /// Replaces the library's random election timeout, which comes from the operating system, with one derived from the
+    /// seed. The value depends only on the term and the number of timeouts, so this can be called at any time.
+    pub(crate) fn reseed_election_timeout(&mut self) {
+        let min_ticks = u64::from(self.config.election_ticks());
         let term = self.raft().raft.term;
-        let draw =
-            self.chance.derive("term", term).within("try", self.time.tries).stream("patience").below(most);
-        // Not the very least: the others must have given the leader up too, or they ignore who asks for votes.
-        let ticks = most + u64::from(TICKS_OF_HEARTBEAT) / 2 + draw;
+        let draw = self
+            .seed
+            .derive("term", term)
+            .derive("try", self.time.timeouts)
+            .stream("patience")
+            .below(min_ticks);
+        // Stay above the minimum, because other nodes ignore vote requests until their own minimum timeout has passed.
+        let ticks = min_ticks + u64::from(TICKS_PER_HEARTBEAT) / 2 + draw;
         let ticks = if self.config.is_reluctant { 3 * ticks } else { ticks };
         self.raft().raft.set_randomized_election_timeout(ticks as usize);
     }
 
-    /// Every record before this mark is on disk: say what waited for it.
-    pub(crate) fn steps_are_safe(&mut self, upto: LogPosition) {
-        while let Some(step) = self.unsafe_steps.pop_front_if(|step| step.mark <= upto) {
+    /// Completes the steps whose records are durable up to `upto`, and sends the messages that waited for them.
+    pub(crate) fn complete_durable_steps(&mut self, upto: LogPosition) {
+        while let Some(step) = self.unsynced_steps.pop_front_if(|step| step.position <= upto) {
             self.persisted(step.number, step.restored);
-            self.post(step.then);
+            self.send_messages(step.deferred);
         }
-        self.settle();
+        self.reseed_election_timeout();
     }
 
-    /// Whether a leader's snapshot is taken in and not yet safe. Until then the library counts it neither as pending
-    /// nor as applied, and would look for the entries before it if it stood for election; so it does not.
+    /// Returns whether a snapshot from the leader has been restored but is not yet durable. The node must not start an
+    /// election in that state: the library considers the snapshot neither pending nor applied, and would look for
+    /// entries that it has replaced.
     pub(crate) fn is_restoring(&self) -> bool {
-        self.unsafe_steps.iter().any(|step| step.restored.is_some())
+        self.unsynced_steps.iter().any(|step| step.restored.is_some())
     }
 
     fn persisted(&mut self, number: u64, restored: Option<u64>) {
@@ -88,60 +94,62 @@ impl Group {
         }
     }
 
-    /// Turns all that the library has ready into records and effects.
-    pub(crate) fn work(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
-        self.ask_for_reads();
-        self.give_up_on_the_silent();
+    /// Turns all pending output of the library into records and effects.
+    pub(crate) fn process_ready(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
+        self.request_read_index();
+        self.expire_snapshot_transfers();
         self.transfer_leadership_if_lagging();
         while self.raft().has_ready() {
             let ready = self.raft().ready();
-            self.take(ready, log);
-            self.ask_for_reads();
+            self.handle_ready(ready, log);
+            self.request_read_index();
         }
-        self.parts.wholes.clear();
-        let applied = self.told.applied;
+        self.parts.complete.clear();
+        let applied = self.reported.applied;
         for id in self.reads.ready(applied) {
             self.effects.push_back(Effect::ReadReady { id });
         }
-        self.tell_role();
+        self.report_role();
         if self.raft().store().wants_offer.take() {
             self.effects.push_back(Effect::SnapshotWanted);
         }
     }
 
-    fn take(&mut self, mut ready: Ready, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
-        self.post(ready.take_messages());
+    fn handle_ready(&mut self, mut ready: Ready, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
+        self.send_messages(ready.take_messages());
         for read in ready.take_read_states() {
             let context = read.request_ctx[..].try_into().map_or(0, u64::from_le_bytes);
-            self.reads.answered(context, read.index);
+            self.reads.on_response(context, read.index);
         }
-        self.tell_role();
+        self.report_role();
         let restored = (!ready.snapshot().is_empty()).then(|| ready.snapshot().get_metadata().index);
-        let mark = self.write_down(&mut ready, log);
+        let position = self.write_records(&mut ready, log);
         let committed = ready.take_committed_entries();
-        let (then, number) = (ready.take_persisted_messages(), ready.number());
+        let (deferred, number) = (ready.take_persisted_messages(), ready.number());
         self.raft().advance_append_async(ready);
         self.apply(committed);
-        match mark.or_else(|| self.unsafe_steps.back().map(|step| step.mark)) {
-            Some(mark) => self.unsafe_steps.push_back(Unsynced { mark, number, then, restored }),
+        match position.or_else(|| self.unsynced_steps.back().map(|step| step.position)) {
+            Some(position) => {
+                self.unsynced_steps.push_back(Unsynced { position, number, deferred, restored })
+            }
             None => {
                 self.persisted(number, restored);
-                self.post(then);
+                self.send_messages(deferred);
             }
         }
-        self.settle();
+        self.reseed_election_timeout();
     }
 
     /// Logs the term, the vote and new entries. The commit index alone need not be persisted, because the next leader sends it
     /// again, unless it commits a membership change: the previous voters may be unable to elect that leader.
-    fn write_down(
+    fn write_records(
         &mut self,
         ready: &mut Ready,
         log: &mut dyn FnMut(&[u8]) -> LogPosition,
     ) -> Option<LogPosition> {
-        let mut mark = None;
+        let mut position = None;
         if !ready.snapshot().is_empty() {
-            mark = Some(self.restore(Meta::from_raft(ready.snapshot().get_metadata()), log));
+            position = Some(self.restore(Meta::from_raft(ready.snapshot().get_metadata()), log));
         }
         let store = self.raft().mut_store();
         let before = store.hard;
@@ -149,69 +157,75 @@ impl Group {
             store.hard = Hard::from(hard);
         }
         let hard = store.hard;
-        let is_promise = (hard.term, hard.vote) != (before.term, before.vote);
+        let changes_term_or_vote = (hard.term, hard.vote) != (before.term, before.vote);
         let entries = ready.take_entries();
         let changes_members =
             ready.committed_entries().iter().any(|entry| entry.get_entry_type() != EntryType::EntryNormal);
-        if is_promise || changes_members || !entries.is_empty() || mark.is_some() {
+        if changes_term_or_vote || changes_members || !entries.is_empty() || position.is_some() {
             let written = entries.iter().map(Entry::from_raft).collect();
             store.append(entries);
-            mark = Some(log(&Record::Step { hard: Some(hard), entries: written }.write()));
+            position = Some(log(&Record::Step { hard: Some(hard), entries: written }.write()));
         }
-        mark
+        position
     }
 
-    /// Takes a leader's snapshot in place of all before it.
-    fn restore(&mut self, of: Meta, log: &mut dyn FnMut(&[u8]) -> LogPosition) -> LogPosition {
-        let bytes = self.parts.whole(&of).expect("the library restores what it was just given");
+    /// Logs a snapshot from the leader and replaces the store's entries with it. Returns the position after its last
+    /// record.
+    fn restore(&mut self, meta: Meta, log: &mut dyn FnMut(&[u8]) -> LogPosition) -> LogPosition {
+        let bytes = self
+            .parts
+            .take_complete(&meta)
+            .expect("the library restores only a snapshot that was just received");
         let total = bytes.len() as u64;
-        let mut mark = LogPosition::default();
-        let most = self.config.part_max.max(1);
+        let mut position = LogPosition::default();
+        let part_max = self.config.part_max.max(1);
         for (offset, piece) in
-            (0..).step_by(most).zip(bytes.chunks(most).chain(bytes.is_empty().then_some(&[][..])))
+            (0..).step_by(part_max).zip(bytes.chunks(part_max).chain(bytes.is_empty().then_some(&[][..])))
         {
-            mark = log(&Record::Piece { of: of.clone(), offset, total, bytes: piece.to_vec() }.write());
+            position =
+                log(&Record::Piece { meta: meta.clone(), offset, total, bytes: piece.to_vec() }.write());
         }
-        let index = of.index;
-        self.raft().mut_store().restore(of);
-        self.told.applied = index;
+        let index = meta.index;
+        self.raft().mut_store().restore(meta);
+        self.reported.applied = index;
         self.effects.push_back(Effect::Restore { index, bytes: bytes.into() });
         self.effects.push_back(Effect::Members(self.members()));
         while let Some((_, _, id)) = self.proposals.pop_front_if(|(at, ..)| *at <= index) {
             self.effects.push_back(Effect::ProposalLost { id });
         }
-        mark
+        position
     }
 
     fn apply(&mut self, committed: Vec<eraftpb::Entry>) {
         let Some(last) = committed.last().map(|entry| entry.index) else { return };
         for entry in committed {
-            let ours = self.ours(entry.index, entry.term);
+            let ours = self.resolve_proposals(entry.index, entry.term);
             let (index, term) = (entry.index, entry.term);
-            match Entry::from_raft(&entry).what {
+            match Entry::from_raft(&entry).kind {
                 EntryKind::Nothing => {}
                 EntryKind::Bytes(bytes) => {
                     self.effects.push_back(Effect::Committed { index, term, bytes: bytes.into(), ours });
                 }
-                EntryKind::Change(change) => self.change(change),
+                EntryKind::Change(change) => self.apply_change(change),
             }
-            self.told.applied = index;
+            self.reported.applied = index;
             let raft = &self.raft().raft;
             let leads = (raft.state == StateRole::Leader && term == raft.term).then_some(term);
-            if leads.is_some() && self.told.leads != leads {
-                self.tell_role();
-                self.told.leads = leads;
+            if leads.is_some() && self.reported.leads != leads {
+                self.report_role();
+                self.reported.leads = leads;
                 self.effects.push_back(Effect::Leads { term });
             }
         }
         self.raft().advance_apply_to(last);
     }
 
-    /// Which proposal of ours that entry is. Those before it, or in its place from another term, are lost.
-    fn ours(&mut self, index: u64, term: u64) -> Option<crate::group::ProposalId> {
+    /// Returns the id of this node's proposal for a committed entry, if any. Reports earlier proposals, and any
+    /// proposal for the same index in another term, as lost.
+    fn resolve_proposals(&mut self, index: u64, term: u64) -> Option<crate::group::ProposalId> {
         let mut ours = None;
-        while let Some((at, of, id)) = self.proposals.pop_front_if(|(at, ..)| *at <= index) {
-            if (at, of) == (index, term) {
+        while let Some((at, proposed_term, id)) = self.proposals.pop_front_if(|(at, ..)| *at <= index) {
+            if (at, proposed_term) == (index, term) {
                 ours = Some(id);
             } else {
                 self.effects.push_back(Effect::ProposalLost { id });
@@ -220,11 +234,12 @@ impl Group {
         ours
     }
 
-    fn change(&mut self, change: MemberChange) {
-        // A change that would leave nobody is refused by the library; then it is not one.
+    fn apply_change(&mut self, change: MemberChange) {
+        // The library rejects a change that would remove the last voter. Such an entry has no effect.
         if let Ok(state) = self.raft().apply_conf_change(&change.as_raft()) {
             let members = Members::from_raft(&state);
-            // A leader that an earlier leader let go: the library would go on leading, and end the process.
+            // An earlier leader proposed this leader's removal. Step down, because the library would keep leading and
+            // then panic.
             if self.role() == Role::Leader && !self.is_voter(self.id) {
                 let raft = &mut self.raft().raft;
                 raft.become_follower(raft.term, raft::INVALID_ID);
@@ -237,18 +252,18 @@ impl Group {
         if self.config.is_reluctant
             && self.role() == Role::Leader
             && self.raft().raft.lead_transferee.is_none()
-            && let Some(heir) = self.heir()
+            && let Some(best_successor) = self.best_successor()
         {
-            self.raft().transfer_leader(heir);
+            self.raft().transfer_leader(best_successor);
         }
     }
 
-    fn tell_role(&mut self) {
-        let is = (self.role(), self.leader(), self.term());
-        if self.told.role != Some(is) {
-            let had = self.told.role.replace(is);
-            let (role, leader, term) = is;
-            if had.is_some_and(|(had, ..)| had == Role::Leader) && role != Role::Leader {
+    fn report_role(&mut self) {
+        let current = (self.role(), self.leader(), self.term());
+        if self.reported.role != Some(current) {
+            let previous = self.reported.role.replace(current);
+            let (role, leader, term) = current;
+            if previous.is_some_and(|(previous, ..)| previous == Role::Leader) && role != Role::Leader {
                 self.parts.sending.clear();
                 self.raft().mut_store().offer = None;
             }
@@ -256,15 +271,15 @@ impl Group {
         }
     }
 
-    /// Sends what may be said now.
-    fn post(&mut self, messages: Vec<eraftpb::Message>) {
+    /// Turns the library's messages into effects, and starts the snapshot transfers that it requests.
+    fn send_messages(&mut self, messages: Vec<eraftpb::Message>) {
         for message in messages {
             let Some(to) = node_id(message.to) else { continue };
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 if let Some(offer) = self.raft().store().offer.clone() {
-                    let by = self.time.now + 2 * self.config.election;
-                    self.told.is_offer_used = true;
-                    self.parts.begin(message.to, offer, by);
+                    let deadline = self.time.now + 2 * self.config.election;
+                    self.reported.is_offer_used = true;
+                    self.parts.begin(message.to, offer, deadline);
                     self.send_parts(message.to);
                 }
             } else if let Some(message) = Message::from_raft(&message, self.route_to(message.to)) {
@@ -273,24 +288,25 @@ impl Group {
         }
     }
 
-    fn ask_for_reads(&mut self) {
+    fn request_read_index(&mut self) {
         let now = self.time.now;
         let raft = &self.raft().raft;
         let can_answer = raft.state != StateRole::Leader || raft.commit_to_current_term();
-        let whom = (raft.leader_id, raft.term, can_answer);
-        let again_at = now + self.config.election / 2;
-        if let Some(context) = self.reads.question(now, again_at, whom) {
+        let leader = (raft.leader_id, raft.term, can_answer);
+        let retry_at = now + self.config.election / 2;
+        if let Some(context) = self.reads.next_request(now, retry_at, leader) {
             self.raft().read_index(context.to_le_bytes().to_vec());
         }
     }
 
-    fn give_up_on_the_silent(&mut self) {
+    fn expire_snapshot_transfers(&mut self) {
         for member in self.parts.overdue(self.time.now) {
             self.raft().report_snapshot(member, SnapshotStatus::Failure);
         }
-        // An offer is held until it was sent; one that nobody was sent yet waits for the library to see it.
-        if self.told.is_offer_used && self.parts.sending.is_empty() {
-            self.told.is_offer_used = false;
+        // Release the offered snapshot after its transfers have ended. An offer that the library has not used yet is
+        // kept.
+        if self.reported.is_offer_used && self.parts.sending.is_empty() {
+            self.reported.is_offer_used = false;
             self.raft().mut_store().offer = None;
         }
     }

@@ -9,8 +9,8 @@ use rkyv::{Archive, Deserialize};
 #[derive(Archive, Deserialize)]
 pub(super) enum Record {
     Step { hard: Option<Hard>, entries: Vec<Entry> },
-    Piece { of: Meta, offset: u64, total: u64, bytes: Vec<u8> },
-    Base { hard: Hard, of: Meta, entries: Vec<Entry> },
+    Piece { meta: Meta, offset: u64, total: u64, bytes: Vec<u8> },
+    Base { hard: Hard, meta: Meta, entries: Vec<Entry> },
 }
 
 #[derive(Archive, Deserialize)]
@@ -40,9 +40,11 @@ impl From<Record> for record::Record {
         let convert = |entries: Vec<Entry>| entries.into_iter().map(Into::into).collect();
         match record {
             Record::Step { hard, entries } => Self::Step { hard, entries: convert(entries) },
-            Record::Piece { of, offset, total, bytes } => Self::Piece { of: of.into(), offset, total, bytes },
-            Record::Base { hard, of, entries } => {
-                Self::Base { identity: None, hard, of: of.into(), entries: convert(entries) }
+            Record::Piece { meta, offset, total, bytes } => {
+                Self::Piece { meta: meta.into(), offset, total, bytes }
+            }
+            Record::Base { hard, meta, entries } => {
+                Self::Base { identity: None, hard, meta: meta.into(), entries: convert(entries) }
             }
         }
     }
@@ -50,12 +52,12 @@ impl From<Record> for record::Record {
 
 impl From<Entry> for message::Entry {
     fn from(Entry { term, index, kind }: Entry) -> Self {
-        let what = match kind {
+        let kind = match kind {
             EntryKind::Nothing => message::EntryKind::Nothing,
             EntryKind::Bytes(bytes) => message::EntryKind::Bytes(bytes),
             EntryKind::Change(change) => message::EntryKind::Change(change.into()),
         };
-        Self { term, index, what }
+        Self { term, index, kind }
     }
 }
 

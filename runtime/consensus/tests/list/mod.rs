@@ -1,8 +1,10 @@
-//! The smallest replicated system worth checking: a roll to which names are appended, once each, by clients who may
-//! ask again. `A 7` appends and is answered `K 7 PLACE` once it is committed; `R 3` asks how long the roll is and is
-//! answered `V 3 LENGTH`; a node that does not lead answers `N LEADER`, and whoever asked goes there.
+//! A minimal replicated service for tests: an append-only list of distinct numbers.
 //!
-//! An append-only roll makes the check of linearizability exact and cheap: every answer names a place in one order.
+//! - `A 7` appends 7, and is answered with `K 7 POSITION` once it is committed. Retries are idempotent.
+//! - `R 3` reads the list's length as request 3, and is answered with `V 3 LENGTH`.
+//! - A node that cannot serve a request answers `N LEADER`, and the client retries there.
+//!
+//! Every answer names a position in one total order, which makes the linearizability check exact and cheap.
 
 use consensus::{
     ArchivedMessage, Change, Config, Effect, Group, Members, Message, ProposalId, ReadId, Refused,
@@ -14,17 +16,17 @@ use machine::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-/// What a node gets wrong on purpose.
+/// A deliberate bug, which the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lie {
+pub(crate) enum Bug {
     None,
-    /// It answers when it has proposed, not when it is committed.
+    /// The node acknowledges an append before it is committed.
     AnswersEarly,
-    /// It takes what an earlier leader says for what the present one says.
+    /// The node treats messages from earlier terms as current.
     TakesOldTerms,
-    /// It says how long its own roll is without asking the leader.
+    /// The node serves reads without a read index.
     ReadsAtOnce,
-    /// It tells the others that entries are on its disk when it has only logged them.
+    /// The node acknowledges entries before they are durable.
     AcknowledgesUnlogged,
 }
 
@@ -34,35 +36,35 @@ pub(crate) struct Settings {
     pub(crate) learners: Vec<NodeId>,
     pub(crate) reluctant: Option<NodeId>,
     pub(crate) group: Config,
-    /// Entries held, from which on a snapshot is made.
+    /// The number of entries in memory above which the node writes a snapshot.
     pub(crate) keep_over: u64,
-    pub(crate) lie: Lie,
+    pub(crate) bug: Bug,
 }
 
-pub(crate) struct Roll {
+pub(crate) struct ReplicatedList {
     settings: Settings,
     pub(crate) group: Group,
     pub(crate) names: Vec<u64>,
     known: BTreeSet<u64>,
     parts: usize,
-    asked: BTreeMap<ProposalId, (ConnId, u64)>,
+    proposals: BTreeMap<ProposalId, (ConnId, u64)>,
     reads: BTreeMap<ReadId, (ConnId, u64)>,
-    /// The disk is full or broken: nothing may be logged.
-    stands: bool,
+    /// Whether the disk is full or has failed, so that nothing may be logged.
+    is_disk_blocked: bool,
     failed: bool,
     is_saving: bool,
-    last_mark: LogPosition,
+    last_position: LogPosition,
     pub(crate) restored: u64,
     pub(crate) saved: u64,
     pub(crate) led: u64,
     pub(crate) leads: bool,
     pub(crate) members: Members,
-    drains: bool,
+    is_draining: bool,
 }
 
 const WAKE: TimerId = TimerId(1);
 
-impl Service for Roll {
+impl Service for ReplicatedList {
     type Config = Settings;
     type Message = Message;
 
@@ -77,48 +79,48 @@ impl Service for Roll {
             names: Vec::new(),
             known: BTreeSet::new(),
             parts: 0,
-            asked: BTreeMap::new(),
+            proposals: BTreeMap::new(),
             reads: BTreeMap::new(),
-            stands: false,
+            is_disk_blocked: false,
             failed: false,
             is_saving: false,
-            last_mark: LogPosition::default(),
+            last_position: LogPosition::default(),
             restored: 0,
             saved: 0,
             led: 0,
             leads: false,
-            drains: false,
+            is_draining: false,
         }
     }
 
-    fn on_recover(&mut self, what: Recovered<'_>) {
-        match what {
-            // The group's part comes first, then the roll in one.
+    fn on_recover(&mut self, event: Recovered<'_>) {
+        match event {
+            // The first part is the group's record, and the second is the whole list.
             Recovered::SnapshotPart(part) if self.parts == 0 => {
-                self.group.on_replay(part).expect("it wrote it")
+                self.group.on_replay(part).expect("a valid record")
             }
-            Recovered::SnapshotPart(part) => self.take(part),
-            Recovered::Record(record) => self.group.on_replay(record).expect("it wrote it"),
+            Recovered::SnapshotPart(part) => self.restore(part),
+            Recovered::Record(record) => self.group.on_replay(record).expect("a valid record"),
         }
-        self.parts += usize::from(matches!(what, Recovered::SnapshotPart(_)));
+        self.parts += usize::from(matches!(event, Recovered::SnapshotPart(_)));
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
         cx.listen(Address::Ip(SocketAddr::from(([127, 0, 0, 1], 1))));
         self.group.on_start(cx.now());
-        self.act(cx);
+        self.run_effects(cx);
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
         while let Some(end) = input.bytes().iter().position(|byte| *byte == b'\n') {
-            let line = String::from_utf8(input.bytes()[..end].to_vec()).expect("clients say text");
+            let line = String::from_utf8(input.bytes()[..end].to_vec()).expect("requests are UTF-8");
             input.consume(end + 1);
             let (verb, number) = line.split_once(' ').expect("a verb and a number");
             let number: u64 = number.parse().expect("a number");
             match verb {
-                _ if self.stands || self.drains => cx.write(conn, b"N -\n"),
+                _ if self.is_disk_blocked || self.is_draining => cx.write(conn, b"N -\n"),
                 "A" => self.append(conn, number, cx),
-                "R" if self.settings.lie == Lie::ReadsAtOnce => {
+                "R" if self.settings.bug == Bug::ReadsAtOnce => {
                     cx.write(conn, format!("V {number} {}\n", self.names.len()).as_bytes());
                 }
                 "R" => {
@@ -128,10 +130,10 @@ impl Service for Roll {
                 "LEARN" => self.change(cx.now(), Change::Learner(NodeId(number as u16))),
                 "VOTE" => self.change(cx.now(), Change::Voter(NodeId(number as u16))),
                 "LEAVE" => self.change(cx.now(), Change::Leaves(NodeId(number as u16))),
-                other => panic!("{other} is no verb"),
+                other => panic!("unknown command {other}"),
             }
         }
-        self.act(cx);
+        self.run_effects(cx);
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
@@ -146,44 +148,45 @@ impl Service for Roll {
     fn on_message(
         &mut self,
         from: Peer,
-        heard: &Archived<Message>,
+        archived: &Archived<Message>,
         cx: &mut impl Context<Message = Message>,
     ) {
         let Peer::Node(node, _) = from else { return };
-        if self.stands {
+        if self.is_disk_blocked {
             return;
         }
-        let outcome = if self.settings.lie == Lie::TakesOldTerms && heard.term.to_native() < self.group.term()
-        {
-            let mut message =
-                rkyv::deserialize::<Message, rkyv::rancor::Error>(heard).expect("it is checked");
-            message.term = self.group.term();
-            let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(&message).expect("it fits");
-            let again = rkyv::access::<ArchivedMessage, rkyv::rancor::Error>(&bytes).expect("as written");
-            self.group.on_message(cx.now(), node, again)
-        } else {
-            self.group.on_message(cx.now(), node, heard)
-        };
+        let outcome =
+            if self.settings.bug == Bug::TakesOldTerms && archived.term.to_native() < self.group.term() {
+                let mut message =
+                    rkyv::deserialize::<Message, rkyv::rancor::Error>(archived).expect("a valid archive");
+                message.term = self.group.term();
+                let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(&message).expect("the message serializes");
+                let again =
+                    rkyv::access::<ArchivedMessage, rkyv::rancor::Error>(&bytes).expect("a valid archive");
+                self.group.on_message(cx.now(), node, again)
+            } else {
+                self.group.on_message(cx.now(), node, archived)
+            };
         outcome.unwrap_or_else(|fault| panic!("{:?} from {node:?}: {fault}", cx.shard()));
-        self.act(cx);
+        self.run_effects(cx);
     }
 
     fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context<Message = Message>) {
         if matches!(link, LinkEvent::Down(_)) {
             self.group.on_unreachable(cx.now(), node);
-            self.act(cx);
+            self.run_effects(cx);
         }
     }
 
     fn on_timer(&mut self, _: TimerId, cx: &mut impl Context<Message = Message>) {
         self.group.on_timer(cx.now());
-        self.act(cx);
+        self.run_effects(cx);
     }
 
-    fn on_storage(&mut self, what: StorageEvent, cx: &mut impl Context<Message = Message>) {
-        match what {
+    fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = Message>) {
+        match event {
             StorageEvent::LogDurable(upto) => {
-                self.stands = self.failed;
+                self.is_disk_blocked = self.failed;
                 self.group.on_logged(cx.now(), upto);
             }
             StorageEvent::SnapshotAborted => {
@@ -191,33 +194,33 @@ impl Service for Roll {
                 self.is_saving = false;
             }
             StorageEvent::SnapshotCommitted(_) => (self.is_saving, self.saved) = (false, self.saved + 1),
-            StorageEvent::DiskFull => self.stands = true,
-            StorageEvent::DiskFailed => (self.stands, self.failed) = (true, true),
+            StorageEvent::DiskFull => self.is_disk_blocked = true,
+            StorageEvent::DiskFailed => (self.is_disk_blocked, self.failed) = (true, true),
         }
-        self.act(cx);
+        self.run_effects(cx);
     }
 
     fn on_shutdown(&mut self, _: Instant, cx: &mut impl Context<Message = Message>) {
-        self.drains = true;
+        self.is_draining = true;
         self.group.transfer_leadership(cx.now(), None);
-        self.act(cx);
+        self.run_effects(cx);
     }
 }
 
-impl Roll {
-    /// Requests of a connection that has ended are not answered any more.
+impl ReplicatedList {
+    /// Drops the pending requests of a connection that has ended.
     fn forget(&mut self, conn: ConnId) {
-        self.asked.retain(|_, (of, _)| *of != conn);
-        self.reads.retain(|_, (of, _)| *of != conn);
+        self.proposals.retain(|_, (owner, _)| *owner != conn);
+        self.reads.retain(|_, (owner, _)| *owner != conn);
     }
 
     fn append(&mut self, conn: ConnId, name: u64, cx: &mut impl Context<Message = Message>) {
         match self.group.propose(cx.now(), name.to_le_bytes().to_vec()) {
-            Ok(_) if self.settings.lie == Lie::AnswersEarly => {
+            Ok(_) if self.settings.bug == Bug::AnswersEarly => {
                 cx.write(conn, format!("K {name} {}\n", self.names.len()).as_bytes());
             }
             Ok(id) => {
-                self.asked.insert(id, (conn, name));
+                self.proposals.insert(id, (conn, name));
             }
             Err(Refused::NotLeader { leader: Some(leader) }) => {
                 cx.write(conn, format!("N {}\n", leader.0).as_bytes());
@@ -229,26 +232,26 @@ impl Roll {
     }
 
     fn change(&mut self, now: Instant, change: Change) {
-        // Who asked sees in the members whether it was done, and asks again.
+        // The test checks the members and retries, so a refusal can be ignored.
         let _ = self.group.change_membership(now, change);
     }
 
-    fn act(&mut self, cx: &mut impl Context<Message = Message>) {
-        if self.stands {
+    fn run_effects(&mut self, cx: &mut impl Context<Message = Message>) {
+        if self.is_disk_blocked {
             return;
         }
         loop {
-            let mut last = self.last_mark;
+            let mut last = self.last_position;
             let effects = self.group.effects(&mut |record| {
                 last = cx.append_record(record);
                 last
             });
-            let logged = last > self.last_mark;
-            self.last_mark = last;
+            let logged = last > self.last_position;
+            self.last_position = last;
             for effect in effects {
                 self.effect(effect, cx);
             }
-            if self.settings.lie != Lie::AcknowledgesUnlogged || !logged {
+            if self.settings.bug != Bug::AcknowledgesUnlogged || !logged {
                 break;
             }
             self.group.on_logged(cx.now(), last);
@@ -257,7 +260,7 @@ impl Roll {
             self.is_saving = true;
             cx.write_snapshot(&self.group.keep());
             cx.write_snapshot(&self.bytes());
-            cx.commit_snapshot(self.last_mark);
+            cx.commit_snapshot(self.last_position);
         }
         cx.set_timer_at(WAKE, self.group.next_wake());
     }
@@ -270,13 +273,14 @@ impl Roll {
                 if self.known.insert(name) {
                     self.names.push(name);
                 }
-                if let Some((conn, name)) = ours.and_then(|id| self.asked.remove(&id)) {
-                    let place = self.names.iter().position(|known| *known == name).expect("it is known");
-                    cx.write(conn, format!("K {name} {place}\n").as_bytes());
+                if let Some((conn, name)) = ours.and_then(|id| self.proposals.remove(&id)) {
+                    let position =
+                        self.names.iter().position(|known| *known == name).expect("the name was appended");
+                    cx.write(conn, format!("K {name} {position}\n").as_bytes());
                 }
             }
             Effect::ProposalLost { id } => {
-                if let Some((conn, _)) = self.asked.remove(&id) {
+                if let Some((conn, _)) = self.proposals.remove(&id) {
                     cx.write(conn, b"N -\n");
                 }
             }
@@ -286,7 +290,7 @@ impl Roll {
                 }
             }
             Effect::Restore { bytes, .. } => {
-                self.take(&bytes);
+                self.restore(&bytes);
                 self.restored += 1;
             }
             Effect::Role { role, .. } => self.leads &= role == consensus::Role::Leader,
@@ -300,9 +304,11 @@ impl Roll {
         self.names.iter().flat_map(|name| name.to_le_bytes()).collect()
     }
 
-    fn take(&mut self, bytes: &[u8]) {
-        self.names =
-            bytes.chunks(8).map(|name| u64::from_le_bytes(name.try_into().expect("whole names"))).collect();
+    fn restore(&mut self, bytes: &[u8]) {
+        self.names = bytes
+            .chunks(8)
+            .map(|name| u64::from_le_bytes(name.try_into().expect("8 bytes per name")))
+            .collect();
         self.known = self.names.iter().copied().collect();
     }
 }
