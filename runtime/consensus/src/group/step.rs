@@ -116,6 +116,10 @@ impl Group {
     }
 
     fn handle_ready(&mut self, mut ready: Ready, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
+        assert!(
+            ready.messages().is_empty() || self.role() == Role::Leader,
+            "only a leader may send messages before its records are durable"
+        );
         self.send_messages(ready.take_messages());
         for read in ready.take_read_states() {
             let context = read.request_ctx[..].try_into().map_or(0, u64::from_le_bytes);
@@ -124,6 +128,9 @@ impl Group {
         self.report_role();
         let restored = (!ready.snapshot().is_empty()).then(|| ready.snapshot().get_metadata().index);
         let position = self.write_records(&mut ready, log);
+        assert!(position.is_some() || !ready.must_sync(), "state that must be durable was not logged");
+        let (commit, last) = (self.committed(), self.raft().store().last());
+        assert!(commit <= last, "the commit index {commit} is beyond the last logged entry {last}");
         let committed = ready.take_committed_entries();
         let (deferred, number) = (ready.take_persisted_messages(), ready.number());
         self.raft().advance_append_async(ready);
@@ -157,6 +164,14 @@ impl Group {
             store.hard = Hard::from(hard);
         }
         let hard = store.hard;
+        assert!(hard.term >= before.term, "the term decreased from {} to {}", before.term, hard.term);
+        assert!(
+            hard.term > before.term || before.vote == raft::INVALID_ID || hard.vote == before.vote,
+            "the vote in term {} changed from {} to {}",
+            hard.term,
+            before.vote,
+            hard.vote
+        );
         let changes_term_or_vote = (hard.term, hard.vote) != (before.term, before.vote);
         let entries = ready.take_entries();
         let changes_members =
@@ -186,6 +201,8 @@ impl Group {
                 log(&Record::Piece { meta: meta.clone(), offset, total, bytes: piece.to_vec() }.write());
         }
         let index = meta.index;
+        let applied = self.reported.applied;
+        assert!(index >= applied, "the snapshot at {index} would undo entries applied up to {applied}");
         self.raft().mut_store().restore(meta);
         self.reported.applied = index;
         self.effects.push_back(Effect::Restore { index, bytes: bytes.into() });
@@ -198,7 +215,14 @@ impl Group {
 
     fn apply(&mut self, committed: Vec<eraftpb::Entry>) {
         let Some(last) = committed.last().map(|entry| entry.index) else { return };
+        let commit = self.committed();
+        assert!(last <= commit, "entry {last} would be applied, but the commit index is {commit}");
         for entry in committed {
+            assert_eq!(
+                entry.index,
+                self.reported.applied + 1,
+                "entries must be applied in order, without gaps"
+            );
             let ours = self.resolve_proposals(entry.index, entry.term);
             let (index, term) = (entry.index, entry.term);
             match Entry::from_raft(&entry).kind {
