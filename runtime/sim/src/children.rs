@@ -1,80 +1,80 @@
-//! Children as scripts: processes that fail to start, exit, print without end, echo, hang, or speak a protocol
-//! of their own. Each is a [`Process`] told what happens to it, as a shard is.
+//! Scripted child processes, which can fail to start, exit, print endlessly, echo, hang, or implement their own
+//! protocol. Each child is a [`Process`] that receives events, as a shard does.
 
 use core::time::Duration;
 use machine::id::Key;
 use machine::{Command, CoreId, PipeKind, Rng, Signal};
 
-/// Finds what a command does.
+/// Chooses the script for a command.
 pub(crate) type ScriptFor = Box<dyn FnMut(&Command, &mut Rng) -> ChildScript>;
 
-/// What a child does.
+/// The behaviour of a simulated child process.
 pub enum ChildScript {
-    /// It cannot be started; the sentence says why.
+    /// Fails to start, with this error message.
     Unstarted(Box<str>),
-    /// Prints, and exits with that status after a while.
+    /// Prints some output and exits after a delay.
     Exits {
-        /// What it prints at once.
+        /// The bytes that it prints when it starts.
         says: Vec<u8>,
-        /// When it exits.
+        /// The time from its start to its exit.
         after: Duration,
-        /// With what.
+        /// The exit status.
         status: i32,
     },
-    /// Prints this again and again while there is room.
+    /// Prints these bytes repeatedly whenever its output pipe has room.
     Prints(Vec<u8>),
-    /// Says what it hears, and exits when its input ends.
+    /// Copies its input to its output, and exits when the input ends.
     Echoes,
-    /// Does nothing, and heeds no signal but Kill.
+    /// Does nothing and ignores every signal that can be handled.
     Hangs,
-    /// A signal ends it after a while.
+    /// Is killed by a signal after a delay.
     Killed {
-        /// When.
+        /// The time from its start to the signal.
         after: Duration,
-        /// Which.
+        /// The signal number.
         signal: i32,
     },
-    /// Anything else.
+    /// Runs a custom [`Process`].
     Acts(Box<dyn Process>),
 }
 
-/// How a child goes on.
+/// Whether a child process keeps running, and how it ends otherwise.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fate {
-    /// It lives.
+    /// The process keeps running.
     #[default]
     Lives,
-    /// It exits with this status.
+    /// The process exits with this status.
     Exits(i32),
-    /// This signal ends it.
+    /// The process is killed by this signal.
     Killed(i32),
 }
 
-/// A process as the world runs it. All methods have a body that does nothing, but for a signal, which ends it.
-#[allow(unused_variables, reason = "the names are for who writes these methods")]
+/// A simulated process. By default, `on_signal` terminates the process and the other methods do nothing.
+#[allow(unused_variables, reason = "the parameter names document the methods for implementors")]
 pub trait Process {
-    /// It runs.
+    /// Called when the process starts.
     fn on_start(&mut self, stage: &mut Stage) {}
-    /// Its standard input brings this.
+    /// Called when bytes arrive on standard input.
     fn on_input(&mut self, bytes: &[u8], stage: &mut Stage) {}
-    /// Its standard input has ended.
+    /// Called when standard input ends.
     fn on_input_end(&mut self, stage: &mut Stage) {}
-    /// All that it printed was taken.
+    /// Called when the service has read some output, and when the process continues after a stop.
     fn on_room(&mut self, stage: &mut Stage) {}
-    /// What it asked to be woken for.
+    /// Called when the delay passed to [`Stage::wake`] has elapsed.
     fn on_wake(&mut self, stage: &mut Stage) {}
-    /// A signal that can be handled: never Kill, Stop or Continue.
+    /// Called for a signal that can be handled, so never for `Kill`, `Stop` or `Continue`.
     fn on_signal(&mut self, signal: Signal, stage: &mut Stage) {
         stage.end(Fate::Killed(number(signal)));
     }
 }
 
-/// What a process may do.
+/// The context through which a [`Process`] prints, sets its timer and exits.
 #[derive(Debug)]
 pub struct Stage {
-    /// Since it was started.
+    /// The time since the process started.
     pub age: Duration,
-    /// Bytes it can print before a pipe is full. Printing more is possible: it waits in the process.
+    /// The free space in the standard output pipe, in bytes. Any excess output is buffered in the process.
     pub room: usize,
     pub(crate) out: Vec<u8>,
     pub(crate) error: Vec<u8>,
@@ -98,7 +98,7 @@ impl Stage {
         self.error.extend_from_slice(bytes);
     }
 
-    /// Asks for `on_wake` after a while, in place of an earlier one.
+    /// Schedules `on_wake` after a delay, replacing any earlier request.
     pub fn wake(&mut self, after: Duration) {
         self.wake = Some(after);
     }
@@ -123,7 +123,7 @@ pub(crate) struct Child {
     pub(crate) fate: Fate,
 }
 
-/// The number of a signal on Linux.
+/// Returns the number of a signal on Linux.
 pub(crate) fn number(signal: Signal) -> i32 {
     match signal {
         Signal::HangUp => 1,
@@ -138,7 +138,7 @@ pub(crate) fn number(signal: Signal) -> i32 {
 }
 
 impl ChildScript {
-    /// The process, or why there is none.
+    /// Creates the process, or returns the reason why it cannot start.
     pub(crate) fn process(self) -> Result<Box<dyn Process>, Box<str>> {
         Ok(match self {
             Self::Unstarted(why) => return Err(why),

@@ -1,6 +1,8 @@
-//! What a shard's asking lands on: one core's connections, lanes, timers and log as that core knows them. The
-//! shard is borrowed for one event and writes here; the world reads it after the call and at each step of the
-//! turn. Answers (`room`, `lane_room`, ids, marks) come from here alone, so the shard never reaches the world.
+//! The simulator's [`Context`]: one core's connections, lanes (queues to other cores), timers and log.
+//!
+//! A service records its requests here while it handles an event. The simulation reads them after the call and at each
+//! step of the turn. Return values, such as free space, IDs and log positions, come from this state alone, so the
+//! service never needs access to the rest of the simulation.
 
 use crate::disk::Log;
 use crate::setup::Limits;
@@ -16,7 +18,7 @@ use machine::{
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-/// One message on its way, as bytes, and the blob that travels with it.
+/// A serialized message in transit, with its attached blob.
 #[derive(Debug, Default)]
 pub(crate) struct MessageBytes {
     pub(crate) batch: Batch,
@@ -28,9 +30,9 @@ pub(crate) struct MessageBytes {
 }
 
 impl MessageBytes {
-    fn new(said: &impl Message, blob: Option<Blob>) -> Self {
+    fn new(message: &impl Message, blob: Option<Blob>) -> Self {
         let mut batch = Batch::new();
-        said.write(&mut batch, blob.is_some());
+        message.write(&mut batch, blob.is_some());
         Self { batch, blob, ..Self::default() }
     }
 
@@ -43,17 +45,17 @@ impl MessageBytes {
     }
 }
 
-/// What comes by a link, in order.
+/// An item received over a link. Items are delivered in order.
 #[derive(Debug)]
 pub(crate) enum FromLink {
     Link(LinkEvent),
-    Said(CoreId, MessageBytes),
+    Message(CoreId, MessageBytes),
 }
 
-/// What is to be told in the order in which it happened.
+/// An event waiting to be delivered to the service. These events are delivered in the order in which they occurred.
 #[derive(Debug)]
 pub(crate) enum CoreReport {
-    /// With the pipes of one that was started: it may be dead by the time this is told, and they are there all the same.
+    /// A start event carries the child's pipes, which must be opened even if the child has died before the delivery.
     Child(ChildId, ChildEvent, Vec<(PipeKind, Key)>),
     Stored(StorageEvent),
     BlobStore(BlobEvent),
@@ -64,9 +66,9 @@ pub(crate) enum CoreReport {
     Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
 }
 
-/// What the world does right after the call.
+/// A request that the simulation carries out as soon as the service's callback returns.
 #[derive(Debug)]
-pub(crate) enum Want {
+pub(crate) enum Request {
     Dial(ConnId, Dial),
     Listen(ListenerId, Address),
     Spawn(ChildId, Command),
@@ -74,86 +76,86 @@ pub(crate) enum Want {
     Gather(Ticket),
     BlobStore(BlobRequest),
     Resolve(Ticket, Box<str>),
-    /// A connection is no longer the service's: its wire, and what was not yet handed over.
+    /// The service closed a connection. Holds its end of the wire and the output that is not yet flushed.
     Close(Option<Ends>, Vec<u8>),
     Abort(Option<Ends>),
     Fail(String),
 }
 
-/// A wire and which end of it.
+/// One end of a wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ends {
     pub(crate) wire: Key,
     pub(crate) side: usize,
 }
 
-/// A connection as its shard's core knows it.
+/// A core's state for one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Conn {
-    /// None while it is dialled.
+    /// `None` while the dial is in progress.
     pub(crate) ends: Option<Ends>,
     /// The addresses of the name that is being dialled.
     pub(crate) race: Option<AddressRace>,
-    /// To be told once.
+    /// The argument for `on_open`, until that event is delivered.
     pub(crate) how: Option<Opened>,
-    /// Whether `on_open` was told.
+    /// Whether `on_open` has been called.
     pub(crate) open: bool,
-    /// Written in this turn.
+    /// Output written in this turn.
     pub(crate) pending: Vec<u8>,
-    /// All that was written and the other side's kernel does not have.
+    /// The number of bytes that were written but not yet handed to the peer's kernel.
     pub(crate) waiting: usize,
-    /// Bytes that it has.
+    /// The number of bytes handed to the peer's kernel.
     pub(crate) taken: u64,
     pub(crate) was_high: bool,
     pub(crate) room_due: bool,
     pub(crate) finish: bool,
-    /// Input that was told and not used.
+    /// Input that the service has not consumed.
     pub(crate) kept: Vec<u8>,
     pub(crate) need: usize,
     pub(crate) paused: bool,
     /// Bytes that may still come although it is paused.
     pub(crate) slack: usize,
-    /// What was kept is to be brought again.
+    /// Whether `kept` must be delivered again.
     pub(crate) again: bool,
-    pub(crate) half_told: bool,
-    /// To be told, then it is no more.
+    pub(crate) read_closed_reported: bool,
+    /// The reason for a pending `on_close`, at which the connection is removed.
     pub(crate) gone: Option<DisconnectReason>,
     pub(crate) received_at: Instant,
     pub(crate) sent_at: Option<Instant>,
-    /// It is among the desk's active ones.
+    /// Whether the connection is listed in `SimContext::active`.
     pub(crate) active: bool,
     pub(crate) just_paused: bool,
 }
 
-/// One core's outbox and what it answers from.
+/// One core's pending requests, and the state from which it answers the service's queries.
 #[derive(Debug)]
 pub(crate) struct SimContext<M> {
-    pub(crate) seat: ShardInfo,
+    pub(crate) shard_info: ShardInfo,
     pub(crate) seed: Seed,
-    /// Of the event at hand.
+    /// The time of the current event.
     pub(crate) now: Now,
     pub(crate) limits: Limits,
     pub(crate) conns: Slab<Conn>,
-    /// Connections about which there may be something to tell or to send.
+    /// Connections that may have events to deliver or bytes to send.
     pub(crate) active: Vec<ConnId>,
     pub(crate) dirty: Vec<ConnId>,
-    pub(crate) told: VecDeque<CoreReport>,
-    pub(crate) wants: Vec<Want>,
+    pub(crate) reports: VecDeque<CoreReport>,
+    pub(crate) requests: Vec<Request>,
     pub(crate) deadlines: Timers,
-    /// This turn's messages, by core.
+    /// This turn's outgoing messages, by destination core.
     pub(crate) lanes: Vec<Vec<MessageBytes>>,
-    /// Bytes told to each core that it has not heard.
+    /// The bytes sent to each core that it has not yet processed.
     pub(crate) lane_waiting: Vec<usize>,
     pub(crate) backlog: bool,
-    /// Arrived, by the core that said it.
-    pub(crate) heard: Vec<VecDeque<MessageBytes>>,
+    /// Received messages, by sending core.
+    pub(crate) inbox: Vec<VecDeque<MessageBytes>>,
     /// With causal delivery, the senders of those messages in the order of their publication.
     pub(crate) published: VecDeque<CoreId>,
     pub(crate) sends: Vec<(NodeId, CoreId, MessageBytes)>,
     pub(crate) from_links: BTreeMap<NodeId, VecDeque<FromLink>>,
     pub(crate) log: Log,
-    /// What all cores were asked to count, by ticket, with what they have said.
-    pub(crate) gatherings: Vec<(Ticket, Vec<Option<Metrics>>)>,
+    /// Metrics collections in progress: the ticket, and each core's result so far.
+    pub(crate) collections: Vec<(Ticket, Vec<Option<Metrics>>)>,
     pub(crate) listeners: u32,
     pub(crate) children: u64,
     pub(crate) drained: bool,
@@ -162,43 +164,43 @@ pub(crate) struct SimContext<M> {
     pub(crate) fanout: usize,
     /// The call from another core that the current event delivers.
     pub(crate) forwarded_call: Option<ForwardedCall>,
-    said: core::marker::PhantomData<fn() -> M>,
+    message_type: core::marker::PhantomData<fn() -> M>,
 }
 
 impl<M> SimContext<M> {
-    pub(crate) fn new(seat: ShardInfo, seed: Seed, limits: Limits, children: u64) -> Self {
-        let cores = usize::from(seat.cores);
+    pub(crate) fn new(shard_info: ShardInfo, seed: Seed, limits: Limits, children: u64) -> Self {
+        let cores = usize::from(shard_info.cores);
         Self {
-            seat,
+            shard_info,
             seed,
             now: Now::default(),
             limits,
-            conns: Slab::of_core(seat),
+            conns: Slab::of_core(shard_info),
             active: Vec::new(),
             dirty: Vec::new(),
-            told: VecDeque::new(),
-            wants: Vec::new(),
+            reports: VecDeque::new(),
+            requests: Vec::new(),
             deadlines: Timers::new(),
             lanes: (0..cores).map(|_| Vec::new()).collect(),
             lane_waiting: vec![0; cores],
             backlog: false,
             published: VecDeque::new(),
-            heard: (0..cores).map(|_| VecDeque::new()).collect(),
+            inbox: (0..cores).map(|_| VecDeque::new()).collect(),
             sends: Vec::new(),
             from_links: BTreeMap::new(),
             log: Log::default(),
-            gatherings: Vec::new(),
+            collections: Vec::new(),
             listeners: 0,
             children,
             drained: false,
             draining: false,
             fanout: 0,
             forwarded_call: None,
-            said: core::marker::PhantomData,
+            message_type: core::marker::PhantomData,
         }
     }
 
-    /// Before each event: it has said nothing yet.
+    /// Sets the clock and resets the message count before an event.
     pub(crate) fn begin(&mut self, now: Now) {
         self.now = now;
         self.fanout = 0;
@@ -208,7 +210,7 @@ impl<M> SimContext<M> {
         self.conns.get_mut(conn.0)
     }
 
-    /// There may be something to tell of this connection.
+    /// Marks the connection as possibly having events to deliver.
     pub(crate) fn activate(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn.0)
             && !found.active
@@ -218,14 +220,15 @@ impl<M> SimContext<M> {
         }
     }
 
-    /// Whether a lane has so much waiting that sockets must wait too; falls with the last under the low mark.
+    /// Returns whether socket reads must wait for a lane to drain. The backlog begins when any lane reaches the high
+    /// watermark, and ends when all lanes are below the low watermark.
     pub(crate) fn is_backlogged(&mut self) -> bool {
         let mark = if self.backlog { self.limits.lane_low } else { self.limits.lane_high };
         self.backlog = self.lane_waiting.iter().any(|waiting| *waiting >= mark);
         self.backlog
     }
 
-    /// So many bytes were handed over to the other side's kernel.
+    /// Records that `bytes` bytes were handed to the peer's kernel.
     pub(crate) fn handed_over(&mut self, conn: ConnId, bytes: usize, at: Instant) {
         let low = self.limits.output_low;
         let Some(found) = self.conns.get_mut(conn.0) else { return };
@@ -239,7 +242,7 @@ impl<M> SimContext<M> {
         }
     }
 
-    /// It is over; told in the next completions.
+    /// Ends the connection. The service is notified in the next completions step.
     pub(crate) fn ends(&mut self, conn: ConnId, why: DisconnectReason) {
         if let Some(found) = self.conns.get_mut(conn.0) {
             found.gone.get_or_insert(why);
@@ -249,7 +252,11 @@ impl<M> SimContext<M> {
     }
 
     fn enter_lane(&mut self, core: CoreId, parcel: MessageBytes) {
-        assert!(core.0 < self.seat.cores, "told {core:?} of {} cores", self.seat.cores);
+        assert!(
+            core.0 < self.shard_info.cores,
+            "sent to {core:?}, but there are only {} cores",
+            self.shard_info.cores
+        );
         self.lane_waiting[core.index()] += parcel.len();
         self.lanes[core.index()].push(parcel);
     }
@@ -263,7 +270,7 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn shard(&self) -> ShardInfo {
-        self.seat
+        self.shard_info
     }
 
     fn seed(&self) -> Seed {
@@ -336,12 +343,12 @@ impl<M: Message> Context for SimContext<M> {
 
     fn close(&mut self, conn: ConnId) {
         let Some(found) = self.conns.remove(conn.0) else { return };
-        self.wants.push(Want::Close(found.ends, found.pending));
+        self.requests.push(Request::Close(found.ends, found.pending));
     }
 
     fn abort(&mut self, conn: ConnId) {
         let Some(found) = self.conns.remove(conn.0) else { return };
-        self.wants.push(Want::Abort(found.ends));
+        self.requests.push(Request::Abort(found.ends));
     }
 
     fn connections(&self) -> Vec<ConnId> {
@@ -350,18 +357,18 @@ impl<M: Message> Context for SimContext<M> {
 
     fn dial(&mut self, dial: Dial) -> ConnId {
         let conn = ConnId(self.conns.insert(Conn::default()));
-        self.wants.push(Want::Dial(conn, dial));
+        self.requests.push(Request::Dial(conn, dial));
         conn
     }
 
     fn resolve(&mut self, ticket: Ticket, host: &str) {
-        self.wants.push(Want::Resolve(ticket, host.into()));
+        self.requests.push(Request::Resolve(ticket, host.into()));
     }
 
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
         let listener = ListenerId(self.listeners);
         self.listeners += 1;
-        self.wants.push(Want::Listen(listener, at.into()));
+        self.requests.push(Request::Listen(listener, at.into()));
         listener
     }
 
@@ -371,7 +378,7 @@ impl<M: Message> Context for SimContext<M> {
         match to {
             Peer::Core(core) => self.enter_lane(core, parcel),
             Peer::Node(node, core) => {
-                assert!(node != self.seat.node, "a node has no link to itself");
+                assert!(node != self.shard_info.node, "a node has no link to itself");
                 self.sends.push((node, core, parcel));
             }
         }
@@ -383,11 +390,11 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn forwarding_shard(&self) -> Option<ShardInfo> {
-        Some(self.seat)
+        Some(self.shard_info)
     }
 
     fn forward_call(&mut self, call: ForwardedCall) {
-        let owner = call.conn.core(self.seat.cores);
+        let owner = call.conn.core(self.shard_info.cores);
         self.enter_lane(owner, MessageBytes { call: Some(call), ..MessageBytes::default() });
     }
 
@@ -424,21 +431,22 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn blob_store(&mut self, request: BlobRequest) {
-        self.wants.push(Want::BlobStore(request));
+        self.requests.push(Request::BlobStore(request));
     }
 
     fn spawn(&mut self, command: Command) -> ChildId {
-        let child = ChildId(self.children * u64::from(self.seat.cores) + u64::from(self.seat.core.0));
+        let child =
+            ChildId(self.children * u64::from(self.shard_info.cores) + u64::from(self.shard_info.core.0));
         self.children += 1;
-        self.wants.push(Want::Spawn(child, command));
+        self.requests.push(Request::Spawn(child, command));
         child
     }
 
     fn signal(&mut self, child: ChildId, signal: Signal) {
-        self.wants.push(Want::Signal(child, signal));
+        self.requests.push(Request::Signal(child, signal));
     }
 
-    /// No simulated program takes over from another.
+    /// Does nothing, because the simulator has no handover between programs.
     fn adopt(&mut self, _: ChildId) {}
 
     fn export_state(&mut self, _: &[u8]) {}
@@ -446,7 +454,7 @@ impl<M: Message> Context for SimContext<M> {
     fn reload_config(&mut self) {}
 
     fn collect_metrics(&mut self, ticket: Ticket) {
-        self.wants.push(Want::Gather(ticket));
+        self.requests.push(Request::Gather(ticket));
     }
 
     fn shutdown_complete(&mut self) {
@@ -454,6 +462,6 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn fail(&mut self, why: &str) {
-        self.wants.push(Want::Fail(why.to_owned()));
+        self.requests.push(Request::Fail(why.to_owned()));
     }
 }

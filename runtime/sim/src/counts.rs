@@ -1,23 +1,23 @@
-//! How often each thing happened in a run: events told, faults injected. A test that meant to exercise something
-//! and did not is a test that cannot fail, so it asserts that nothing it names is zero.
+//! Counts the events delivered and the faults injected in a run. A test can pass without reaching the case that it was
+//! written for, so tests assert that the relevant counts are not zero.
 
 use core::fmt;
 use std::collections::BTreeMap;
 
-/// How often, by name.
+/// Event and fault counts, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     by_name: BTreeMap<&'static str, u64>,
 }
 
 impl Counts {
-    /// Nothing happened.
+    /// Creates an empty set of counts.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How often that happened.
+    /// Returns the count for `name`, or 0 if it never occurred.
     #[must_use]
     pub fn of(&self, name: &str) -> u64 {
         self.by_name.get(name).copied().unwrap_or(0)
@@ -30,13 +30,14 @@ impl Counts {
         }
     }
 
-    /// Fails when one of these never happened. One seed run alone, by `RINGWISE_SEED`, need not exercise everything.
+    /// Asserts that each of `names` occurred at least once. The check is skipped when `RINGWISE_SEED` selects a single
+    /// seed, which need not exercise everything.
     ///
     /// # Panics
-    /// With all that never happened and all that did.
+    /// If any of the counts is zero. The message lists the missing names and all counts.
     #[track_caller]
     pub fn assert_all(&self, names: &[&str]) {
-        if crate::seeds::is_one_alone() {
+        if crate::seeds::is_single_seed() {
             return;
         }
         let never: Vec<_> = names.iter().filter(|name| self.of(name) == 0).collect();

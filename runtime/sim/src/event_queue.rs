@@ -1,10 +1,10 @@
-//! What will happen, by virtual time. Of two things at one instant chance decides which comes first: a real world
-//! promises nothing there, and a fixed order would hide what depends on it.
+//! Future events, ordered by virtual time. Events at the same instant run in random order: real systems guarantee no
+//! order there, and a fixed order would hide bugs that depend on it.
 
 use machine::{Instant, Rng};
 use std::collections::BTreeMap;
 
-/// Things by instant, then by chance, then by number.
+/// Events ordered by time, then by a random number, then by insertion order.
 #[derive(Debug)]
 pub(crate) struct EventQueue<E> {
     events: BTreeMap<(Instant, u64, u64), E>,
@@ -16,7 +16,7 @@ impl<E> EventQueue<E> {
         Self { events: BTreeMap::new(), entered: 0 }
     }
 
-    pub(crate) fn enter(&mut self, at: Instant, event: E, schedule: &mut Rng) {
+    pub(crate) fn schedule_event(&mut self, at: Instant, event: E, schedule: &mut Rng) {
         self.entered += 1;
         self.events.insert((at, schedule.next_u64(), self.entered), event);
     }

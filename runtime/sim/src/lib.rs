@@ -1,15 +1,16 @@
 //! Runs a service in a simulation: time, network, disk, child processes and random numbers are all drawn from one seed.
 //!
-//! A [`Simulation`] is nodes × cores of a [`machine::Service`], with the same order of events as on real cores. A test
-//! connects [`Client`]s, sends, lets virtual time pass and looks. [`seeds()`] runs it over many seeds, and says how to repeat the
-//! one that failed; what goes wrong on the way is set by [`Faults`]. [`BrokenGuarantees`] break the simulation's own promises, to prove that
-//! a test would notice. [`transcript`] runs one file of `> sent` and `< expected` against this and against a real process.
+//! A [`Simulation`] runs a [`machine::Service`] on several nodes and cores, with the same order of events as on real
+//! cores. A test connects [`Client`]s, sends requests, advances virtual time and checks the results. [`seeds()`]
+//! repeats the test for many seeds and prints the command that reproduces a failure. [`Faults`] selects the faults to
+//! inject. [`BrokenGuarantees`] makes the simulator violate the runtime's guarantees, to show that a test would notice.
+//! [`transcript`] runs a file of `> sent` and `< expected` lines against either a simulation or a real process.
 //!
-//! The one hard thing is to be neither kinder nor harsher than the runtime promises: a promise that is kept better here hides
-//! bugs, one that is kept worse invents them. Each promise is therefore checked by one probe in both worlds (tests/).
+//! The simulator must give exactly the guarantees of the real runtime. Stronger guarantees would hide bugs, and weaker
+//! ones would report bugs that cannot happen. The tests in `tests/` therefore run the same probe service on both.
 //!
-//! This crate knows nothing about any service, and nothing real: no socket, clock, thread or file, but for the real arm of
-//! [`transcript`] and the two variables read by [`seeds()`].
+//! This crate is independent of any service and uses no real sockets, clocks, threads or files. The exceptions are
+//! [`transcript::run_real`] and the environment variables that [`seeds()`] reads.
 
 #![forbid(unsafe_code)]
 

@@ -1,12 +1,13 @@
-//! Links between nodes, as data: which two nodes hear each other, and what is on its way between them. A link
-//! lives from its Up to its Down; what was on its way then is lost. Cutting one way is worse than cutting both:
-//! one side goes on believing for a while.
+//! The state of the links between nodes: which nodes are connected, and which messages are in flight.
+//!
+//! A link lasts from its `Up` event to its `Down` event, and messages in flight at its end are lost. A link can also be
+//! cut in one direction only. That is the harder case for a service, because one side keeps receiving for a while.
 
 use crate::context::MessageBytes;
 use machine::{CoreId, Instant, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// What travels on a link: who says it, to whom.
+/// A message in flight on a link, with its arrival time and its source and destination cores.
 #[derive(Debug)]
 pub(crate) struct Sent {
     pub(crate) at: Instant,
@@ -18,50 +19,52 @@ pub(crate) struct Sent {
 /// One direction between two nodes.
 #[derive(Debug, Default)]
 pub(crate) struct LinkDirection {
-    /// Nothing passes.
+    /// Whether this direction is blocked.
     pub(crate) cut: bool,
     /// The sending side believes that the link is up.
     pub(crate) up: bool,
-    /// It is over, and the sending side does not know yet.
+    /// The link has failed, but the sending side has not noticed yet.
     pub(crate) dead: bool,
-    pub(crate) flying: VecDeque<Sent>,
+    pub(crate) in_flight: VecDeque<Sent>,
     pub(crate) waiting: usize,
     pub(crate) last_at: Instant,
 }
 
-/// All ways by (from, to).
+/// All link directions, keyed by (from, to).
 #[derive(Debug, Default)]
 pub(crate) struct Links {
-    pub(crate) ways: BTreeMap<(NodeId, NodeId), LinkDirection>,
-    /// Which life of the link between two nodes (lower first) this is.
-    pub(crate) lives: BTreeMap<(NodeId, NodeId), u64>,
+    pub(crate) directions: BTreeMap<(NodeId, NodeId), LinkDirection>,
+    /// The generation of the link between two nodes, keyed with the lower node first.
+    pub(crate) generations: BTreeMap<(NodeId, NodeId), u64>,
 }
 
-/// Two nodes, the lower first.
+/// Orders two nodes with the lower one first.
 pub(crate) fn pair(one: NodeId, other: NodeId) -> (NodeId, NodeId) {
     (one.min(other), one.max(other))
 }
 
 impl Links {
-    pub(crate) fn way(&mut self, from: NodeId, to: NodeId) -> &mut LinkDirection {
-        self.ways.entry((from, to)).or_default()
+    pub(crate) fn direction(&mut self, from: NodeId, to: NodeId) -> &mut LinkDirection {
+        self.directions.entry((from, to)).or_default()
     }
 
-    pub(crate) fn life(&self, one: NodeId, other: NodeId) -> u64 {
-        self.lives.get(&pair(one, other)).copied().unwrap_or(0)
+    pub(crate) fn generation(&self, one: NodeId, other: NodeId) -> u64 {
+        self.generations.get(&pair(one, other)).copied().unwrap_or(0)
     }
 
-    /// Ends this life: whatever is on its way is lost.
-    pub(crate) fn end_life(&mut self, one: NodeId, other: NodeId) {
-        *self.lives.entry(pair(one, other)).or_default() += 1;
+    /// Ends the current generation of the link and drops the messages in flight.
+    pub(crate) fn end_generation(&mut self, one: NodeId, other: NodeId) {
+        *self.generations.entry(pair(one, other)).or_default() += 1;
         for (from, to) in [(one, other), (other, one)] {
-            let way = self.way(from, to);
-            way.flying.clear();
-            way.waiting = 0;
+            let direction = self.direction(from, to);
+            direction.in_flight.clear();
+            direction.waiting = 0;
         }
     }
 
     pub(crate) fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
-        [(one, other), (other, one)].iter().any(|ways| self.ways.get(ways).is_some_and(|way| way.cut))
+        [(one, other), (other, one)]
+            .iter()
+            .any(|directions| self.directions.get(directions).is_some_and(|direction| direction.cut))
     }
 }

@@ -1,6 +1,5 @@
-//! Byte streams between two ends, as data: what waits at the sender, what flies, what has arrived and was not
-//! taken. The window bounds what flies and has arrived together, so a receiver that does not read fills its
-//! sender, as TCP does.
+//! The state of simulated byte streams. Bytes are queued at the sender, then in flight, then unread at the receiver.
+//! The window limits the sum of the last two, so a receiver that does not read blocks its sender, as in TCP.
 
 use machine::{
     Address, ChildId, Closing, ConnId, CoreId, DisconnectReason, Instant, NodeId, PipeKind, Progress,
@@ -8,24 +7,24 @@ use machine::{
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// Who holds an end of a wire.
+/// The owner of one end of a wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holder {
+pub(crate) enum Owner {
     Service(NodeId, CoreId, ConnId),
     Client(usize),
     Child(NodeId, ChildId, PipeKind),
-    /// Nobody listens any more, and what still waits is sent: a connection that a shard of that node closed, flushed.
+    /// A service on this node closed the connection. Input is discarded, and the remaining output is still sent.
     Lingering(NodeId),
-    /// It lingered, and the other side has everything: what still comes from there is answered by a reset.
+    /// The lingering end has delivered all its output. Further input is answered with a reset.
     Closed,
-    /// Nobody at all.
+    /// The end has no owner.
     Nobody,
-    /// A core that is yet to be told of it: what comes waits. A child prints before its start is told.
+    /// A core that has not been notified yet, so input is buffered. A child can print before its start is reported.
     Coming,
 }
 
-impl Holder {
-    /// The node whose end goes with its process.
+impl Owner {
+    /// Returns the node whose process owns this end, if any.
     pub(crate) fn node(self) -> Option<NodeId> {
         match self {
             Self::Service(node, ..) | Self::Child(node, ..) | Self::Lingering(node) => Some(node),
@@ -34,7 +33,7 @@ impl Holder {
     }
 }
 
-/// What flies.
+/// A packet in flight.
 #[derive(Debug)]
 pub(crate) enum Packet {
     Bytes(Vec<u8>),
@@ -46,28 +45,28 @@ pub(crate) enum Packet {
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
     pub(crate) waiting: VecDeque<u8>,
-    /// After what waits, nothing more is said.
+    /// Whether to send a FIN after the queued bytes.
     pub(crate) fin_wanted: bool,
     pub(crate) fin_sent: bool,
-    pub(crate) flying: VecDeque<(Instant, Packet)>,
-    pub(crate) flying_bytes: usize,
+    pub(crate) in_flight: VecDeque<(Instant, Packet)>,
+    pub(crate) in_flight_bytes: usize,
     pub(crate) arrived: VecDeque<u8>,
     pub(crate) fin_arrived: bool,
-    /// Bytes that the other side's kernel has taken.
+    /// The number of bytes that have reached the peer's kernel.
     pub(crate) taken: u64,
     pub(crate) last_at: Instant,
 }
 
 impl Flow {
-    /// Bytes that the receiver's window counts.
+    /// Returns the number of bytes that count against the receiver's window.
     pub(crate) fn in_window(&self) -> usize {
-        self.flying_bytes + self.arrived.len()
+        self.in_flight_bytes + self.arrived.len()
     }
 
-    /// How far what was said here has got, with so many bytes of the other direction unread.
+    /// Returns the delivery progress of this direction. `unread` is the number of unread bytes in the other direction.
     pub(crate) fn progress(&self, unread: usize) -> Progress {
-        let all_said = self.waiting.is_empty() && self.flying_bytes == 0;
-        let is_delivered = all_said && (self.fin_arrived || !self.fin_wanted);
+        let all_sent = self.waiting.is_empty() && self.in_flight_bytes == 0;
+        let is_delivered = all_sent && (self.fin_arrived || !self.fin_wanted);
         Progress { is_delivered, taken: self.taken, unread }
     }
 
@@ -79,9 +78,9 @@ impl Flow {
     }
 }
 
-/// Moves the first `count` bytes, which are there.
+/// Moves the first `count` bytes of `from`, which must hold at least that many.
 pub(crate) fn move_front(from: &mut VecDeque<u8>, count: usize, into: &mut Vec<u8>) {
-    // By slices: byte by byte it would be most of what a run of megabytes costs.
+    // Copying byte by byte would dominate the run time of tests that send megabytes.
     let (front, back) = from.as_slices();
     let of_front = count.min(front.len());
     into.extend_from_slice(&front[..of_front]);
@@ -89,18 +88,18 @@ pub(crate) fn move_front(from: &mut VecDeque<u8>, count: usize, into: &mut Vec<u
     from.drain(..count);
 }
 
-/// Two ends; `flows[i]` leads from end i to the other.
+/// A connection between two ends. `flows[i]` leads from end `i` to the other end.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    pub(crate) ends: [Holder; 2],
+    pub(crate) ends: [Owner; 2],
     pub(crate) flows: [Flow; 2],
     pub(crate) window: usize,
-    /// How the end of each side goes that lingers.
+    /// The state of the graceful close of each lingering side.
     pub(crate) closing: [Closing; 2],
 }
 
 impl Wire {
-    pub(crate) fn new(one: Holder, other: Holder, window: usize) -> Self {
+    pub(crate) fn new(one: Owner, other: Owner, window: usize) -> Self {
         Self {
             ends: [one, other],
             flows: [Flow::default(), Flow::default()],
@@ -110,13 +109,13 @@ impl Wire {
     }
 }
 
-/// The address of a node.
+/// Returns the IP address of a node.
 pub(crate) fn ip_of(node: NodeId) -> IpAddr {
     let [high, low] = (node.0 + 1).to_be_bytes();
     IpAddr::V4(Ipv4Addr::new(10, 0, high, low))
 }
 
-/// Whether what `dialled` names, seen from `from`, is the listener `bound` of `node`.
+/// Returns whether a dial from node `from` to `dialled` reaches the listener that `node` has bound to `bound`.
 pub(crate) fn reaches(from: NodeId, dialled: &Address, node: NodeId, bound: &Address) -> bool {
     match (dialled, bound) {
         (Address::Ip(to), Address::Ip(at)) if to.port() == at.port() => {
@@ -133,12 +132,12 @@ pub(crate) fn reaches(from: NodeId, dialled: &Address, node: NodeId, bound: &Add
     }
 }
 
-/// The host name of a node.
+/// Returns the host name of a node.
 pub(crate) fn name_of(node: NodeId) -> String {
     format!("node{}", node.0)
 }
 
-/// Where a client with this number is who reached the listener `bound`: on the node itself, where nobody else can.
+/// Returns the source address of a client of the listener at `bound`. Clients of a loopback listener are local.
 pub(crate) fn address_of(client: usize, bound: &Address) -> Address {
     let port = 1024 + (client % 60_000) as u16;
     let is_here = matches!(bound, Address::Ip(at) if at.ip().is_loopback());

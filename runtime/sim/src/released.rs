@@ -1,4 +1,4 @@
-//! The names that released versions had, and what leads from them to today's. Nothing new is added here.
+//! Aliases that keep the names of earlier releases working. Do not add new API here.
 
 use crate::Simulation;
 use crate::simulation::client;
@@ -10,39 +10,39 @@ pub use crate::simulation::Listener as Door;
 
 impl<S: Service> Simulation<S> {
     #[doc(hidden)]
-    /// [`send`](Self::send).
+    /// The former name of [`send`](Self::send).
     pub fn say(&mut self, client: crate::Client, bytes: &[u8]) {
         self.send(client, bytes);
     }
 
     #[doc(hidden)]
-    /// [`received`](Self::received).
+    /// The former name of [`received`](Self::received).
     #[must_use]
     pub fn heard(&self, client: crate::Client) -> &[u8] {
         self.received(client)
     }
 
     #[doc(hidden)]
-    /// [`take_received`](Self::take_received).
+    /// The former name of [`take_received`](Self::take_received).
     pub fn take_heard(&mut self, client: crate::Client) -> Vec<u8> {
         self.take_received(client)
     }
 
     #[doc(hidden)]
-    /// [`stop_faults`](Self::stop_faults).
+    /// The former name of [`stop_faults`](Self::stop_faults).
     pub fn calm(&mut self) {
         self.stop_faults();
     }
 
     #[doc(hidden)]
-    /// [`metrics`](Self::metrics).
+    /// The former name of [`metrics`](Self::metrics).
     #[must_use]
     pub fn gauges(&self, node: machine::NodeId) -> machine::Metrics {
         self.metrics(node)
     }
 
     #[doc(hidden)]
-    /// [`is_closed`](Self::is_closed) and [`disconnected`](Self::disconnected).
+    /// Replaced by [`is_closed`](Self::is_closed) and [`disconnected`](Self::disconnected).
     #[must_use]
     pub fn ended(&self, client: crate::Client) -> Option<End> {
         self.clients[client.0].end.map(|end| match end {

@@ -1,18 +1,18 @@
-//! The same test over many seeds: how simulated tests usually begin.
+//! Runs one test for many seeds. This is the usual entry point for simulation tests.
 
 use crate::{Faults, Setup, Simulation, for_seeds};
 use core::time::Duration;
 use machine::Service;
 
-/// A test to be run for the seeds 0 to `count` - 1, in a simulation of one node with one core in which nothing goes wrong.
+/// Prepares a test run for the seeds `0..count`. By default, the simulation has one node, one core and no faults.
 ///
-/// `RINGWISE_SEED` runs one seed alone, `RINGWISE_SEEDS` others or more; see [`for_seeds`].
+/// `RINGWISE_SEED` selects a single seed and `RINGWISE_SEEDS` a different range. See [`for_seeds`].
 #[must_use]
 pub fn seeds(count: u64) -> Runs {
     Runs { count, setup: Setup::new(()).all_logs() }
 }
 
-/// What a test is run in.
+/// A builder for the simulations that a test runs in. Created by [`seeds()`].
 #[derive(Clone, Debug)]
 pub struct Runs {
     count: u64,
@@ -20,25 +20,26 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// With so many cores on each node.
+    /// Sets the number of cores on each node.
     #[must_use]
     pub fn cores(self, cores: u16) -> Self {
         Self { setup: self.setup.cores(cores), ..self }
     }
 
-    /// With so many nodes, every two of them linked.
+    /// Sets the number of nodes. Every pair of nodes is linked.
     #[must_use]
     pub fn nodes(self, nodes: u16) -> Self {
         Self { setup: self.setup.nodes(nodes), ..self }
     }
 
-    /// With this going wrong.
+    /// Sets the faults to inject.
     #[must_use]
     pub fn faults(self, faults: Faults) -> Self {
         Self { setup: self.setup.faults(faults), ..self }
     }
 
-    /// How much virtual time [`run_until`](Simulation::run_until) waits before the test fails (60 s).
+    /// Sets how much virtual time [`run_until`](Simulation::run_until) waits before the test fails. The default is 60
+    /// s.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { setup: Setup { patience: timeout, ..self.setup }, ..self }
@@ -47,7 +48,7 @@ impl Runs {
     /// Runs the test once for each seed.
     ///
     /// # Panics
-    /// As the test does, after it was said how to repeat that seed.
+    /// If the test panics. The command that repeats the failing seed is printed first.
     pub fn run<S: Service>(self, config: S::Config, mut test: impl FnMut(&mut Simulation<S>))
     where
         S::Config: Clone,

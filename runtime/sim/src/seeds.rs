@@ -1,33 +1,40 @@
-//! Runs a test over many seeds, and says how to repeat the one that failed. The only place that looks at the
-//! environment: which seeds to take is the operator's to say.
+//! Runs a test for many seeds and reports how to repeat a failure. This is the only module that reads environment
+//! variables, which let the user choose the seeds.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-/// Runs `test` for the seeds 0 to `count` - 1. `RINGWISE_SEED` (decimal, or hexadecimal after `0x`: a commit's
-/// hash will do, its first 16 digits count) runs that one alone; `RINGWISE_SEEDS` is another count, or `FROM..TO`, of
-/// which the last is left out, so that a long run can be made in pieces. `x` behind a number stands for `count`, which
-/// each test chooses by what a seed costs: `1x..3x` runs twice as many, and others. A failure prints the seed and the
-/// command that repeats it; a `Simulation` that was alive prints its last steps.
+/// Runs `test` for the seeds `0..count`. Two environment variables override the range:
+///
+/// - `RINGWISE_SEED` runs a single seed, given in decimal or in hexadecimal with `0x`. Only the first 16 hexadecimal
+///   digits are used, so a commit hash works.
+/// - `RINGWISE_SEEDS` is a different count, or a half-open range `FROM..TO` for splitting a long run. The suffix `x`
+///   multiplies a number by `count`, which each test chooses according to its cost. For example, `1x..3x` runs twice
+///   the usual number of seeds, starting after the usual ones.
+///
+/// A failure prints the seed and the command that repeats it. Any live `Simulation` also prints its last steps.
 ///
 /// # Panics
-/// As the test does.
+/// If the test panics, or if one of the variables is malformed.
 pub fn for_seeds(count: u64, mut test: impl FnMut(u64)) {
-    let (one, several) = asked(count);
+    let (one, several) = requested_seeds(count);
     let seeds = one.map_or(several, |seed| seed..seed.saturating_add(1));
     for seed in seeds {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| test(seed))) {
-            eprintln!("seed {seed} failed; again with:\n  {}", command(seed));
+            eprintln!("seed {seed} failed; repeat it with:\n  {}", command(seed));
             resume_unwind(panic);
         }
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the operator says which seeds to run; no shard ever sees this")]
-fn asked(count: u64) -> (Option<u64>, Range<u64>) {
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the user selects the seeds; services never see these variables"
+)]
+fn requested_seeds(count: u64) -> (Option<u64>, Range<u64>) {
     let one = std::env::var("RINGWISE_SEED").ok().map(|text| {
         number(&text)
-            .unwrap_or_else(|| panic!("RINGWISE_SEED={text} is neither decimal nor 0x and hexadecimal"))
+            .unwrap_or_else(|| panic!("RINGWISE_SEED={text} must be decimal, or hexadecimal with 0x"))
     });
     let several = std::env::var("RINGWISE_SEEDS").ok().map_or(0..count, |text| {
         range(&text, count)
@@ -36,15 +43,15 @@ fn asked(count: u64) -> (Option<u64>, Range<u64>) {
     (one, several)
 }
 
-/// Whether one seed was asked for.
-pub(crate) fn is_one_alone() -> bool {
-    asked(0).0.is_some()
+/// Returns whether `RINGWISE_SEED` selects a single seed.
+pub(crate) fn is_single_seed() -> bool {
+    requested_seeds(0).0.is_some()
 }
 
-#[allow(clippy::disallowed_methods, reason = "names the test in a sentence for people")]
+#[allow(clippy::disallowed_methods, reason = "only used to print the command that repeats a test")]
 fn command(seed: u64) -> String {
     let package = std::env::var("CARGO_PKG_NAME").unwrap_or_default();
-    // A test that has its own main runs on the main thread, and is not named after it.
+    // A test with its own `main` runs on the main thread, whose name is not the test's name.
     let test = std::thread::current().name().filter(|name| *name != "main").unwrap_or_default().to_owned();
     format!("RINGWISE_SEED={seed} cargo test -p {package} {test}").trim_end().to_owned()
 }
@@ -72,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_decimal_or_the_head_of_a_hash() {
+    fn parses_decimal_seeds_and_hash_prefixes() {
         assert_eq!(number("17"), Some(17));
         assert_eq!(number("0x11"), Some(17));
         assert_eq!(number("0x00000000000000ffdeadbeef"), Some(255));
@@ -80,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_are_a_count_or_a_piece_of_them_or_multiples_of_what_a_test_takes() {
+    fn parses_counts_ranges_and_multiples() {
         assert_eq!(range("3", 20), Some(0..3));
         assert_eq!(range("500..1000", 20), Some(500..1000));
         assert_eq!(range("500..", 20), None);

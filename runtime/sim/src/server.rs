@@ -1,5 +1,5 @@
-//! A server of the test's, for shards that dial: what it says to what it hears. It is one value for all its
-//! connections, called when bytes have arrived, and answers at once or after a while.
+//! Mock servers for services that dial out. One [`Server`] value handles all connections to its address. It is called
+//! when bytes arrive, and can reply immediately or after a delay.
 
 use core::time::Duration;
 
@@ -7,60 +7,60 @@ use core::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Client(pub(crate) usize);
 
-/// What a test's server does.
-#[allow(unused_variables, reason = "the names are for who writes these methods")]
+/// A mock server that a simulated service can dial.
+#[allow(unused_variables, reason = "the parameter names document the methods for implementors")]
 pub trait Server: 'static {
-    /// Somebody has connected.
-    fn on_open(&mut self, client: Client, say: &mut Say) {}
+    /// Called when a service has connected.
+    fn on_open(&mut self, client: Client, reply: &mut Say) {}
 
-    /// `heard` is all that has come from them and was not removed; remove what is done with.
-    fn on_bytes(&mut self, client: Client, heard: &mut Vec<u8>, say: &mut Say);
+    /// Called when bytes arrive. `input` holds all unconsumed bytes, and the server removes those that it has handled.
+    fn on_bytes(&mut self, client: Client, input: &mut Vec<u8>, reply: &mut Say);
 
-    /// They have said all.
-    fn on_end(&mut self, client: Client, say: &mut Say) {
-        say.finish();
+    /// Called when the peer has shut down its write side. By default, the server does the same.
+    fn on_end(&mut self, client: Client, reply: &mut Say) {
+        reply.finish();
     }
 }
 
 impl<F: FnMut(Client, &mut Vec<u8>, &mut Say) + 'static> Server for F {
-    fn on_bytes(&mut self, client: Client, heard: &mut Vec<u8>, say: &mut Say) {
-        self(client, heard, say);
+    fn on_bytes(&mut self, client: Client, input: &mut Vec<u8>, reply: &mut Say) {
+        self(client, input, reply);
     }
 }
 
-/// One thing said.
+/// One action of a server on a connection.
 #[derive(Clone, Debug)]
-pub(crate) enum Speech {
+pub(crate) enum ServerAction {
     Bytes(Vec<u8>),
     Finish,
     Reset,
 }
 
-/// What a server says, in order.
+/// Collects a [`Server`]'s actions on a connection, which are carried out in order.
 #[derive(Debug, Default)]
 pub struct Say {
-    pub(crate) said: Vec<(Duration, Speech)>,
+    pub(crate) actions: Vec<(Duration, ServerAction)>,
     after: Duration,
 }
 
 impl Say {
     /// Sends these bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
-        self.said.push((self.after, Speech::Bytes(bytes.to_vec())));
+        self.actions.push((self.after, ServerAction::Bytes(bytes.to_vec())));
     }
 
-    /// What follows is said so much later.
+    /// Delays all following actions by `span`.
     pub fn wait(&mut self, span: Duration) {
         self.after += span;
     }
 
-    /// Says that all is said.
+    /// Shuts down the write side. The connection can still receive.
     pub fn finish(&mut self) {
-        self.said.push((self.after, Speech::Finish));
+        self.actions.push((self.after, ServerAction::Finish));
     }
 
     /// Resets the connection.
     pub fn reset(&mut self) {
-        self.said.push((self.after, Speech::Reset));
+        self.actions.push((self.after, ServerAction::Reset));
     }
 }

@@ -1,32 +1,33 @@
-//! What a world is made of, before its seed: how many nodes and cores, their bounds, what may go wrong, and what
-//! the world lies about. Chances are per thousand occasions; 0 turns one off and costs no draw of another
-//! stream, so runs stay comparable.
+//! The configuration of a simulation: its nodes and cores, their limits, the injected faults and the broken guarantees.
+//!
+//! Probabilities are in parts per thousand. A probability of 0 disables the fault and does not affect the other random
+//! streams, so runs stay comparable.
 
 use core::time::Duration;
 
-/// A world to be made.
+/// The configuration of a [`Simulation`](crate::Simulation).
 #[derive(Clone, Debug)]
 pub struct Setup<C> {
-    /// How many nodes: at least 1. With more than one, every two are linked.
+    /// The number of nodes, at least 1. Every pair of nodes is linked.
     pub nodes: u16,
-    /// How many cores each node has: at least 1.
+    /// The number of cores on each node, at least 1.
     pub cores: u16,
-    /// What every shard is configured with.
+    /// The configuration passed to every shard.
     pub config: C,
-    /// The bounds of each core, as the reactor has them.
+    /// The limits of each core, which mirror those of the reactor.
     pub limits: Limits,
-    /// What may go wrong.
+    /// The faults to inject.
     pub faults: Faults,
-    /// What the world gets wrong on purpose.
+    /// The guarantees that the simulator violates on purpose.
     pub lies: BrokenGuarantees,
-    /// How much virtual time `run_until` gives a condition before it fails the test.
+    /// How much virtual time `run_until` waits before it fails the test.
     pub patience: Duration,
-    /// At a start every core is told the logs of all cores of its node, its own last.
+    /// Whether each core recovers the logs of all cores of its node at startup. Its own log is replayed last.
     pub all_logs: bool,
 }
 
 impl<C> Setup<C> {
-    /// One node of one core, in a calm world that tells the truth.
+    /// Creates a setup with one node, one core, no faults and no broken guarantees.
     #[must_use]
     pub fn new(config: C) -> Self {
         Self {
@@ -41,66 +42,66 @@ impl<C> Setup<C> {
         }
     }
 
-    /// The same for services that are configured with this.
+    /// Replaces the service configuration, which may change its type.
     pub(crate) fn with_config<D>(self, config: D) -> Setup<D> {
         let Self { nodes, cores, config: _, limits, faults, lies, patience, all_logs } = self;
         Setup { nodes, cores, config, limits, faults, lies, patience, all_logs }
     }
 
-    /// With so many nodes.
+    /// Sets the number of nodes.
     #[must_use]
     pub fn nodes(self, nodes: u16) -> Self {
         Self { nodes, ..self }
     }
 
-    /// With so many cores on each node.
+    /// Sets the number of cores on each node.
     #[must_use]
     pub fn cores(self, cores: u16) -> Self {
         Self { cores, ..self }
     }
 
-    /// With all logs of a node told to each of its cores.
+    /// Makes each core recover the logs of all cores of its node.
     #[must_use]
     pub fn all_logs(self) -> Self {
         Self { all_logs: true, ..self }
     }
 
-    /// With these faults.
+    /// Sets the faults to inject.
     #[must_use]
     pub fn faults(self, faults: Faults) -> Self {
         Self { faults, ..self }
     }
 
-    /// With these lies.
+    /// Sets the guarantees to violate.
     #[must_use]
     pub fn lies(self, lies: BrokenGuarantees) -> Self {
         Self { lies, ..self }
     }
 }
 
-/// The bounds of each core; the defaults are the reactor's.
+/// The limits of each core. The defaults match those of the reactor.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Bytes that may wait to be sent on a connection before it ends with `BufferLimit`.
     pub output_max: usize,
-    /// From so many waiting bytes on, a connection has no room.
+    /// The high watermark for a connection's queued output, in bytes. At this level, no more bytes are writable.
     pub output_high: usize,
-    /// Under so many, it has again.
+    /// The low watermark for queued output, in bytes. Falling below it after the high watermark triggers `on_writable`.
     pub output_low: usize,
-    /// Bytes that may arrive and stay unused on a connection before it ends with `BufferLimit`. A large value that a service
-    /// waits for does not count.
+    /// The most unconsumed input bytes that a connection may hold before it ends with `BufferLimit`. A large value that
+    /// the service is waiting for does not count.
     pub input_max: usize,
-    /// Connections a core takes; more are reset.
+    /// The most connections per core. A client is refused when all listening cores are at the limit.
     pub connections_max: usize,
-    /// From so many bytes waiting for any core on, nothing more is taken from sockets.
+    /// A core stops reading from sockets when its queue to any core reaches this many bytes.
     pub lane_high: usize,
-    /// Under so many, it is again.
+    /// Reading resumes when all of those queues are below this many bytes.
     pub lane_low: usize,
     /// Bytes that may wait for another node before its link is cut.
     pub link_max: usize,
-    /// Bytes of a node's disk.
+    /// The capacity of a node's disk in bytes.
     pub disk_max: u64,
-    /// How long who was closed, flushed, may take nothing of what waits.
+    /// How long a closed connection keeps trying to deliver its remaining output while the peer accepts none.
     pub flush: Duration,
 }
 
@@ -121,71 +122,72 @@ impl Default for Limits {
     }
 }
 
-/// What may go wrong, each with its chance per thousand occasions, and how long it may take.
+/// The faults to inject. Each integer is a probability in parts per thousand, and each `_max` field limits a duration.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    /// The shortest and the longest way of a packet between hosts.
+    /// The minimum and maximum one-way delay of a packet between hosts.
     pub delay: (Duration, Duration),
-    /// A packet holds but a few bytes of what was sent together (per packet).
+    /// The probability, per packet or read, that it is cut down to a few bytes.
     pub cut: u64,
-    /// A packet, and all behind it, comes late (per packet), by at most `stall_max`.
+    /// The probability that a packet, and all packets after it, are delayed by up to `stall_max`.
     pub stall: u64,
-    /// How late.
+    /// The longest delay of a stalled packet.
     pub stall_max: Duration,
-    /// A connection is reset (per packet).
+    /// The probability, per packet, that the connection is reset.
     pub reset: u64,
-    /// A dial is refused, or there is no way there (per dial).
+    /// The probability that a dial fails as refused or unreachable.
     pub refuse: u64,
-    /// A dial is lost and times out (per dial).
+    /// The probability that a dial gets no answer and times out.
     pub lose_dial: u64,
-    /// Bytes that had arrived still come after a pause (per pause).
+    /// The probability that bytes which have already arrived are still delivered after a connection is paused.
     pub slack: u64,
-    /// Input that was waited for comes in a buffer of its own even when it is small (per occasion).
+    /// The probability that input which the service was waiting for is delivered in its own buffer although it is
+    /// small.
     pub hold: u64,
-    /// A core is kept from running after a turn (per turn), by at most `slow_turn_max`.
+    /// The probability that a core is descheduled after a turn, for up to `slow_turn_max`.
     pub slow_turn: u64,
-    /// How long.
+    /// The longest time for which a core is descheduled.
     pub slow_turn_max: Duration,
-    /// An event is said to have taken long (per event), at most `slow_event_max`. Nothing is late by it.
+    /// The probability that an event is reported as having taken up to `slow_event_max`. Nothing is actually delayed.
     pub slow_event: u64,
-    /// How long.
+    /// The longest duration reported for a slow event.
     pub slow_event_max: Duration,
-    /// A lane's batch comes late (per batch), by at most `slow_lane_max`.
+    /// The probability that a batch of messages between cores is delayed by up to `slow_lane_max`.
     pub slow_lane: u64,
-    /// How late.
+    /// The longest delay of a batch between cores.
     pub slow_lane_max: Duration,
-    /// A commit takes long (per commit), at most `slow_disk_max`.
+    /// The probability that a commit is delayed by up to `slow_disk_max`.
     pub slow_disk: u64,
-    /// How long.
+    /// The longest delay of a commit.
     pub slow_disk_max: Duration,
-    /// The disk is full (per commit), for at most `full_max`.
+    /// The probability, per commit, that the disk becomes full for up to `full_max`.
     pub full: u64,
-    /// How long.
+    /// The longest time for which the disk stays full.
     pub full_max: Duration,
-    /// The disk fails for good (per commit).
+    /// The probability, per commit, that the disk fails until the node restarts.
     pub disk_fails: u64,
-    /// A child cannot be started (per spawn).
+    /// The probability that a child process fails to start.
     pub child_fails: u64,
-    /// The longest time between two blows to whole nodes and links; zero: none.
+    /// The longest interval between two node faults, which affect a whole node or link. Zero disables node faults.
     pub blow_every: Duration,
-    /// How long what such a blow broke stays broken, at most.
+    /// The longest time until a node or link recovers from a node fault.
     pub heal_max: Duration,
-    /// Blows cut links, one way or both.
+    /// Whether node faults can cut a link, in one direction or both.
     pub cut_links: bool,
-    /// Blows cut a node's power; it is started again.
+    /// Whether node faults can cut a node's power. The node restarts later.
     pub cut_power: bool,
-    /// Blows kill a node's process; it is started again.
+    /// Whether node faults can kill a node's process. The node restarts later.
     pub kill: bool,
-    /// Blows move a node's wall clock, by at most an hour either way.
+    /// Whether node faults can move a node's wall clock, by up to an hour in either direction.
     pub wall_jumps: bool,
-    /// Blows make a node stand still, as SIGSTOP does, for at most `heal_max`: its disk and network go on.
+    /// Whether node faults can pause a node for up to `heal_max`, like SIGSTOP. Its disk and network keep working.
     pub pauses: bool,
-    /// Blows make a link come and go several times.
+    /// Whether node faults can make a link go down and up several times.
     pub flaps: bool,
 }
 
 impl Faults {
-    /// Nothing goes wrong; packets take 20 to 60 µs and arrive as they were sent.
+    /// Injects no faults. Packets take 20 to 60 µs and arrive as they were sent.
     #[must_use]
     pub fn none() -> Self {
         Self {
@@ -221,8 +223,8 @@ impl Faults {
         }
     }
 
-    /// All that a service must not even notice: bytes cut anywhere, everything late now and then, slack after a
-    /// pause. Nothing is lost, nothing ends.
+    /// Injects faults that must not affect a service's results: fragmented input, occasional delays everywhere, and
+    /// input that arrives after a pause. No data is lost and no connection fails.
     #[must_use]
     pub fn rough() -> Self {
         Self {
@@ -239,14 +241,14 @@ impl Faults {
         }
     }
 
-    /// [`rough`](Self::rough), and what a service must answer: resets, failed dials, disks full, children that
-    /// cannot start. Nodes live on.
+    /// Extends [`rough`](Self::rough) with errors that a service must handle: resets, failed dials, full disks and
+    /// children that cannot start. Nodes keep running.
     #[must_use]
     pub fn harsh() -> Self {
         Self { reset: 2, refuse: 100, lose_dial: 50, full: 20, child_fails: 100, ..Self::rough() }
     }
 
-    /// [`harsh`](Self::harsh), and blows to nodes and links every second or so.
+    /// Extends [`harsh`](Self::harsh) with a link cut, power cut, kill or clock jump about once a second.
     #[must_use]
     pub fn disastrous() -> Self {
         Self {
@@ -260,32 +262,33 @@ impl Faults {
     }
 }
 
-/// Known lies of the world, each to be caught by the test that relies on the opposite. Chances per thousand.
+/// Deliberate violations of the runtime's guarantees, used to check that a test which relies on a guarantee fails
+/// without it. Each field is a probability in parts per thousand.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BrokenGuarantees {
-    /// The disk says that it is safe while it is not (per commit): a power cut loses it.
+    /// The probability that a commit is reported as durable although a power cut would lose it.
     pub unsynced: u64,
-    /// What a power cut tore is taken for whole, with zeros where it is missing (per core and cut).
+    /// The probability, per core and power cut, that recovery accepts torn records, with zeros for the lost bytes.
     pub unchecked: u64,
-    /// Two messages of one lane change places (per batch of two or more).
+    /// The probability that two adjacent messages in a batch between cores are swapped.
     pub swap_lane: u64,
-    /// A message from core to core is lost (per message).
+    /// The probability that a batch between cores loses one message.
     pub lose_tell: u64,
-    /// A byte of a stream is another one on arrival (per packet).
+    /// The probability that one byte of a packet is corrupted.
     pub wrong_byte: u64,
-    /// A timer comes before its time (per timer).
+    /// The probability, per turn, that timers fire up to 50 ms early.
     pub early_timer: u64,
 }
 
 impl BrokenGuarantees {
-    /// Whether there is any.
+    /// Returns whether any guarantee is broken.
     #[must_use]
     pub fn any(&self) -> bool {
         let Self { unsynced, unchecked, swap_lane, lose_tell, wrong_byte, early_timer } = *self;
         unsynced + unchecked + swap_lane + lose_tell + wrong_byte + early_timer > 0
     }
 
-    /// The truth.
+    /// Keeps all guarantees.
     #[must_use]
     pub fn none() -> Self {
         Self::default()

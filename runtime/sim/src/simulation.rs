@@ -1,5 +1,5 @@
-//! The world: its nodes, what is on the way between them, and its clock, which jumps from one thing that happens
-//! to the next. Everything in it is decided by the seed, the setup and what the test does; nothing else.
+//! The simulation: its nodes, the network between them, and a virtual clock that jumps from one event to the next. A
+//! run depends only on the seed, the setup and the actions of the test.
 
 mod accept;
 mod blob_store;
@@ -29,7 +29,7 @@ use crate::net::Wire;
 use crate::server::Server;
 use crate::setup::Setup;
 use crate::trace::{Step, Trace};
-use client::Talk;
+use client::ClientState;
 use core::time::Duration;
 use events::Event;
 use machine::{
@@ -39,19 +39,19 @@ use machine::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// 2026-01-01T00:00:00Z: what the wall shows when a world begins.
+/// The wall-clock time at the start of a simulation, 2026-01-01T00:00:00Z.
 const WALL_AT_START: WallTime = WallTime::from_millis(1_767_225_600_000);
 
-/// A seeded world of `nodes` × `cores` shards.
+/// A deterministic simulation of a service, with one shard on each core of each node.
 pub struct Simulation<S: Service> {
     seed: u64,
     setup: Setup<S::Config>,
     time: Instant,
-    agenda: EventQueue<Event>,
+    queue: EventQueue<Event>,
     nodes: Vec<Node<S>>,
     wires: Slab<Wire>,
     links: Links,
-    pub(crate) clients: Vec<Talk>,
+    pub(crate) clients: Vec<ClientState>,
     servers: Vec<(Address, Option<Box<dyn Server>>)>,
     /// The addresses of hosts.
     names: BTreeMap<Box<str>, Vec<IpAddr>>,
@@ -60,14 +60,14 @@ pub struct Simulation<S: Service> {
     scripts: Option<ScriptFor>,
     trace: Trace,
     counts: Counts,
-    chance: Chances,
-    calm: bool,
+    rngs: RandomStreams,
+    faults_stopped: bool,
     /// Whether the test fails when a service ignores advice that the reactor does not enforce.
     pub(crate) is_strict: bool,
 }
 
-/// The streams that one seed is split into.
-struct Chances {
+/// The independent random streams derived from the seed.
+struct RandomStreams {
     seed: Seed,
     schedule: Rng,
     network: Rng,
@@ -78,7 +78,7 @@ struct Chances {
     spent: Rng,
 }
 
-impl Chances {
+impl RandomStreams {
     fn new(seed: u64) -> Self {
         let seed = Seed::new(seed);
         let [schedule, network, disk, children, faults, workload, spent] =
@@ -88,66 +88,66 @@ impl Chances {
     }
 }
 
-/// One node: a process that may die, on a machine that may lose power.
+/// One node, whose process can be killed and whose machine can lose power.
 struct Node<S: Service> {
     alive: bool,
-    /// How often it was started: what was under way for an earlier life finds nobody.
-    life: u64,
-    /// What its instants count from, as seen by the world: two nodes' clocks have nothing in common.
+    /// The number of times the node has started. Events scheduled in an earlier generation are ignored.
+    generation: u64,
+    /// The offset of the node's monotonic clock from the simulation's clock. The clocks of two nodes are unrelated.
     origin: Duration,
     wall_shift_us: i64,
     cores: Vec<Core<S>>,
     listeners: Vec<Bound>,
     children: BTreeMap<ChildId, Child>,
-    /// What its disk keeps while it is down, by core.
+    /// The logs that remain on disk while the node is down, by core.
     kept: Vec<Log>,
     blobs: BTreeMap<BlobKey, Blob>,
-    /// When the last request of the blob store is carried out.
+    /// The time at which the last queued blob store request completes.
     blobs_busy_until: Instant,
     disk_full: bool,
-    /// Full by chance until then.
+    /// The end of the current injected disk-full fault.
     full_until: Instant,
-    /// When the time for its drain is over.
+    /// The deadline for a graceful shutdown.
     drain_by: Instant,
     pids: u32,
-    /// Batches between its cores, by from × cores + to.
+    /// The lanes between the node's cores, indexed by `from * cores + to`.
     lanes: Vec<Lane>,
     children_spawned: Vec<u64>,
 }
 
-/// What flies from one core to another.
+/// The message batches in flight from one core to another.
 #[derive(Default)]
 struct Lane {
-    flying: std::collections::VecDeque<Vec<crate::context::MessageBytes>>,
+    in_flight: std::collections::VecDeque<Vec<crate::context::MessageBytes>>,
     last_at: Instant,
 }
 
-/// An address that cores of a node listen at.
+/// An address on which some cores of a node listen.
 struct Bound {
     at: Address,
     by: Vec<(CoreId, ListenerId)>,
 }
 
-/// One core: its shard, and the desk at which it asks.
+/// One core, with its shard and the shard's context.
 struct Core<S: Service> {
     shard: S,
-    desk: SimContext<S::Message>,
+    context: SimContext<S::Message>,
     turn_at: Option<Instant>,
     busy_until: Instant,
 }
 
 impl<S: Service> Simulation<S> {
-    /// A world in which every core has started and every listener asked for at the start is bound.
+    /// Creates a simulation in which every core has started and every listener requested during startup is bound.
     ///
     /// Unlike [`seeds`](crate::seeds()) and the reactor, it panics when one event sends more than
     /// [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
-        assert!(setup.nodes > 0 && setup.cores > 0, "a world has a node and a core");
-        let mut world = Self {
+        assert!(setup.nodes > 0 && setup.cores > 0, "a simulation needs at least one node and one core");
+        let mut simulation = Self {
             seed,
             time: Instant::ZERO,
-            agenda: EventQueue::new(),
+            queue: EventQueue::new(),
             nodes: Vec::new(),
             wires: Slab::new(),
             links: Links::default(),
@@ -158,32 +158,32 @@ impl<S: Service> Simulation<S> {
             scripts: None,
             trace: Trace::default(),
             counts: Counts::new(),
-            chance: Chances::new(seed),
-            calm: false,
+            rngs: RandomStreams::new(seed),
+            faults_stopped: false,
             is_strict: true,
             setup,
         };
-        for node in 0..world.setup.nodes {
-            world.add_node(NodeId(node));
+        for node in 0..simulation.setup.nodes {
+            simulation.add_node(NodeId(node));
         }
-        world.link_all();
-        world.plan_blow();
-        world
+        simulation.link_all();
+        simulation.schedule_node_fault();
+        simulation
     }
 
-    /// The seed.
+    /// Returns the seed.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// How much virtual time has passed.
+    /// Returns the current virtual time.
     #[must_use]
     pub fn now(&self) -> Instant {
         self.time
     }
 
-    /// Both clocks as a node shows them now.
+    /// Returns the current monotonic and wall-clock time of a node.
     #[must_use]
     pub fn now_on(&self, node: NodeId) -> Now {
         let of = &self.nodes[usize::from(node.0)];
@@ -192,30 +192,30 @@ impl<S: Service> Simulation<S> {
         Now { at: self.time + of.origin, wall }
     }
 
-    /// The stream from which a test draws what it does.
+    /// Returns the random stream for generating the test's workload.
     pub fn workload(&mut self) -> &mut Rng {
-        &mut self.chance.workload
+        &mut self.rngs.workload
     }
 
-    /// The shard of that core, to be looked at. While its node is down: as it was.
+    /// Returns the shard of a core for inspection. While the node is down, this is the shard's last state.
     #[must_use]
     pub fn shard(&self, node: NodeId, core: CoreId) -> &S {
         &self.nodes[usize::from(node.0)].cores[core.index()].shard
     }
 
-    /// What happened how often: `on_bytes`, `fault: reset`.
+    /// Returns the counts of events and faults, under names such as `on_bytes` and `fault: reset`.
     #[must_use]
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// All steps so far in one number: equal for equal seeds.
+    /// Returns a hash of all steps so far. Runs of a test with the same seed have the same hash.
     #[must_use]
     pub fn trace_hash(&self) -> u64 {
         self.trace.hash
     }
 
-    /// Seed, time and the last twenty steps.
+    /// Returns a report with the seed, the time and the last twenty steps.
     #[must_use]
     pub fn report(&self) -> String {
         let Trace { hash, steps, .. } = self.trace;
@@ -230,32 +230,32 @@ impl<S: Service> Simulation<S> {
         self.run_until(|simulation| simulation.drained(NodeId(0)));
     }
 
-    /// Does the next thing that happens; false when nothing will ever happen.
+    /// Runs the next event. Returns `false` if no event is scheduled.
     pub fn step(&mut self) -> bool {
-        let Some((at, event)) = self.agenda.next() else { return false };
+        let Some((at, event)) = self.queue.next() else { return false };
         debug_assert!(at >= self.time, "time never goes back");
         self.time = self.time.max(at);
-        self.happen(event);
+        self.dispatch(event);
         true
     }
 
-    /// Lets that much virtual time pass.
+    /// Runs the simulation for `span` of virtual time.
     pub fn run_for(&mut self, span: Duration) {
         let until = self.time + span;
-        while self.agenda.earliest().is_some_and(|at| at <= until) {
+        while self.queue.earliest().is_some_and(|at| at <= until) {
             self.step();
         }
         self.time = until;
     }
 
-    /// Runs until the condition holds; false when it does not within `span` of virtual time.
+    /// Runs until the condition holds. Returns `false` if it does not hold within `span` of virtual time.
     pub fn run_within(&mut self, span: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
         let until = self.time + span;
         loop {
             if holds(self) {
                 return true;
             }
-            if self.agenda.earliest().is_none_or(|at| at > until) {
+            if self.queue.earliest().is_none_or(|at| at > until) {
                 self.time = until;
                 return holds(self);
             }
@@ -266,22 +266,22 @@ impl<S: Service> Simulation<S> {
     /// Runs until the condition holds.
     ///
     /// # Panics
-    /// When it does not within the setup's patience (60 s of virtual time).
+    /// If the condition does not hold within [`Setup::patience`], which defaults to 60 s of virtual time.
     #[track_caller]
     pub fn run_until(&mut self, holds: impl FnMut(&Self) -> bool) {
         let patience = self.setup.patience;
-        assert!(self.run_within(patience, holds), "what was waited for did not come in {patience:?}");
+        assert!(self.run_within(patience, holds), "the condition did not hold within {patience:?}");
     }
 
-    /// How much virtual time `run_until` gives.
+    /// Returns the timeout of `run_until`, in virtual time.
     #[must_use]
     pub fn patience(&self) -> Duration {
         self.setup.patience
     }
 
-    fn enter(&mut self, at: Instant, event: Event) {
+    fn schedule_event(&mut self, at: Instant, event: Event) {
         let at = at.max(self.time);
-        self.agenda.enter(at, event, &mut self.chance.schedule);
+        self.queue.schedule_event(at, event, &mut self.rngs.schedule);
     }
 
     fn note(&mut self, place: Option<(NodeId, CoreId)>, what: &'static str, who: u64, detail: u64) {
@@ -289,22 +289,22 @@ impl<S: Service> Simulation<S> {
         self.trace.step(Step { at: self.time, place, what, who, detail });
     }
 
-    /// Whether a fault of that chance strikes now.
-    fn strikes(&mut self, per_mille: u64, name: &'static str) -> bool {
-        !self.calm && self.lies(per_mille, name)
+    /// Decides randomly whether to inject a fault with this probability, and counts the fault if so.
+    fn inject_fault(&mut self, per_mille: u64, name: &'static str) -> bool {
+        !self.faults_stopped && self.inject(per_mille, name)
     }
 
-    /// Whether the world lies now. Lies go on in a calm world.
-    fn lies(&mut self, per_mille: u64, name: &'static str) -> bool {
-        if per_mille == 0 || !self.chance.faults.chance_per_mille(per_mille) {
+    /// Like `inject_fault`, but also active after `stop_faults`, as broken guarantees are.
+    fn inject(&mut self, per_mille: u64, name: &'static str) -> bool {
+        if per_mille == 0 || !self.rngs.faults.chance_per_mille(per_mille) {
             return false;
         }
         self.counts.count(name);
         true
     }
 
-    fn some_of(&mut self, most: Duration) -> Duration {
-        Duration::from_nanos(self.chance.faults.between(1, machine::time::nanos(most).max(1)))
+    fn random_duration(&mut self, most: Duration) -> Duration {
+        Duration::from_nanos(self.rngs.faults.between(1, machine::time::nanos(most).max(1)))
     }
 
     fn node(&self, node: NodeId) -> &Node<S> {
@@ -319,14 +319,14 @@ impl<S: Service> Simulation<S> {
         &mut self.nodes[usize::from(node.0)].cores[core.index()]
     }
 
-    fn seats(&self, node: NodeId) -> impl Iterator<Item = CoreId> + use<S> {
+    fn core_ids(&self, node: NodeId) -> impl Iterator<Item = CoreId> + use<S> {
         (0..self.node(node).cores.len() as u16).map(CoreId)
     }
 }
 
 impl<S: Service> Drop for Simulation<S> {
     fn drop(&mut self) {
-        // A world that lies is meant to fail.
+        // A simulation with broken guarantees is expected to fail.
         if std::thread::panicking() && !self.setup.lies.any() {
             eprintln!("{}", self.report());
         }

@@ -1,11 +1,11 @@
-//! What happened, step by step: hashed, so that two runs can be compared, and its end kept to be read. A step is
-//! a few words and numbers; the text is only made when somebody asks.
+//! The trace of a run. All steps are hashed so that two runs can be compared, and the last steps are kept for failure
+//! reports. Steps are only formatted when a report is requested.
 
 use core::fmt::Write as _;
 use machine::{CoreId, Instant, NodeId};
 use std::collections::VecDeque;
 
-/// How many steps a failure shows.
+/// The number of steps shown in a failure report.
 const KEPT: usize = 20;
 
 /// One step.
@@ -42,7 +42,7 @@ impl Trace {
         self.last.push_back(step);
     }
 
-    /// Makes content part of the hash.
+    /// Adds bytes to the hash.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];

@@ -1,24 +1,24 @@
-//! Transcripts: a protocol as a file that anyone can read, run against the simulated world and against a real
-//! process. What is sent and what is expected stand line by line:
+//! Transcripts are readable protocol tests that run against either a simulation or a real process. Each line gives
+//! bytes to send, bytes to expect, or a directive:
 //!
 //! ```text
 //! # a comment
-//! > SET key value            sent; lines that follow each other are sent together
+//! > SET key value            sent; consecutive lines are sent together
 //! < +OK                      expected, byte for byte
-//! ~ +version *               expected, where * stands for anything up to the line's end
-//! b> GET key                 on another connection, called b; it is opened when it is first named
+//! ~ +version *               expected, where * matches any text within the line
+//! b> GET key                 sent on a connection named b, which opens on first use
 //! b< $5
 //! listener b 1               b connects to the second listener; must come before b is used
 //! wait 10ms                  lets time pass: us, ms, s
-//! quiet b 10ms               nothing is heard on b for so long
-//! finish b                   says that all is said (`finish` alone: the unnamed connection)
-//! leave b                    drops the connection with what has come unread: they see a reset
-//! ended b                    they have said all, and nothing unexpected
-//! ends lf                    from here on lines end with \n; `crlf` (as at the beginning), `nothing`
+//! quiet b 10ms               expects no bytes on b for this duration
+//! finish b                   shuts down the write side (of the unnamed connection if no name is given)
+//! leave b                    closes the connection with unread input, so the server sees a reset
+//! ended b                    expects the end of the stream, with no further bytes
+//! ends lf                    sets the line ending: `lf`, `crlf` (the default) or `nothing`
 //! ```
 //!
-//! Escapes: `\r`, `\n`, `\t`, `\0`, `\\`, `\xHH`, and `\(1000)a` for a thousand times `a`. A lone `\` at the end of a
-//! line: this one has no line end. What was heard and not expected is a mismatch at the end of the file.
+//! The escapes are `\r`, `\n`, `\t`, `\0`, `\\` and `\xHH`, and `\(1000)a` repeats `a` a thousand times. A lone `\` at
+//! the end of a line suppresses the line ending. Any unexpected bytes left at the end of the file are a mismatch.
 
 mod parse;
 mod real;
@@ -32,23 +32,23 @@ use core::time::Duration;
 use machine::{NodeId, Service};
 use std::collections::BTreeMap;
 
-/// How long, at the end, nothing more may be heard.
+/// How long to wait for unexpected bytes after the last step.
 const AFTERWARDS: Duration = Duration::from_millis(50);
 
-/// A transcript as meant.
+/// A parsed transcript.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transcript {
     name: String,
-    /// Each with its line and the connection that it is about.
+    /// The steps, each with its line number and connection name.
     steps: Vec<(usize, String, Step)>,
 }
 
-/// What one line means, or several that belong together.
+/// The action for one line, or for consecutive lines that are sent together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Send(Vec<u8>),
     Expect(Vec<u8>),
-    /// Parts of a line between which anything may stand.
+    /// The literal parts of a pattern, with a wildcard between each two.
     Like(Vec<Vec<u8>>),
     Listener(usize),
     Wait(Duration),
@@ -58,14 +58,14 @@ pub(crate) enum Step {
     Leave,
 }
 
-/// Where a transcript and what was heard differ, or why a line means nothing.
+/// A difference between a transcript and the received bytes, or a syntax error in the transcript.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mismatch {
     /// The transcript's name.
     pub name: String,
-    /// The line, from 1; 0: after the last.
+    /// The line number, starting at 1. It is 0 for a mismatch after the last line.
     pub line: usize,
-    /// What is wrong.
+    /// A description of the problem.
     pub what: String,
 }
 
@@ -78,24 +78,27 @@ impl fmt::Display for Mismatch {
 impl std::error::Error for Mismatch {}
 
 impl Transcript {
-    /// Reads a transcript; `name` is for mismatches.
+    /// Parses a transcript. `name` identifies it in error messages.
     pub fn parse(name: &str, text: &str) -> Result<Self, Mismatch> {
         parse::steps(text)
             .map(|steps| Self { name: name.to_owned(), steps })
             .map_err(|(line, what)| Mismatch { name: name.to_owned(), line, what })
     }
 
-    fn run(&self, arm: &mut impl Arm) -> Result<(), Mismatch> {
-        let mut talks: BTreeMap<String, Talk> = BTreeMap::new();
+    fn run(&self, target: &mut impl Target) -> Result<(), Mismatch> {
+        let mut connections: BTreeMap<String, Connection> = BTreeMap::new();
         for (line, name, step) in &self.steps {
-            let talk = talks.entry(name.clone()).or_default();
-            talk.run(step, arm).map_err(|what| self.mismatch(*line, what))?;
+            let connection = connections.entry(name.clone()).or_default();
+            connection.run(step, target).map_err(|what| self.mismatch(*line, what))?;
         }
-        arm.wait(AFTERWARDS);
-        for (name, talk) in &mut talks {
-            talk.poll(arm);
-            if !talk.heard.is_empty() {
-                return Err(self.mismatch(0, format!("{name}: heard besides: {}", shown(&talk.heard))));
+        target.wait(AFTERWARDS);
+        for (name, connection) in &mut connections {
+            connection.poll(target);
+            if !connection.received.is_empty() {
+                return Err(self.mismatch(
+                    0,
+                    format!("{name}: received unexpected bytes: {}", escaped(&connection.received)),
+                ));
             }
         }
         Ok(())
@@ -106,152 +109,156 @@ impl Transcript {
     }
 }
 
-/// Runs a transcript against a node of the world.
+/// Runs a transcript against a simulated node.
 pub fn run_world<S: Service>(
     transcript: &Transcript,
-    world: &mut Simulation<S>,
+    simulation: &mut Simulation<S>,
     node: NodeId,
 ) -> Result<(), Mismatch> {
-    transcript.run(&mut InWorld { world, node, clients: Vec::new() })
+    transcript.run(&mut SimulatedTarget { simulation, node, clients: Vec::new() })
 }
 
 /// One connection of a transcript.
 #[derive(Debug, Default)]
-struct Talk {
+struct Connection {
     listener: usize,
     conn: Option<usize>,
-    heard: Vec<u8>,
+    received: Vec<u8>,
     ended: bool,
 }
 
-/// What came when more was waited for.
+/// The result of waiting for input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum More {
+pub(crate) enum ReadOutcome {
     Bytes,
     Ended,
     Nothing,
 }
 
-/// Against what a transcript runs.
-pub(crate) trait Arm {
+/// The target of a transcript, either a simulation or a real process.
+pub(crate) trait Target {
     fn open(&mut self, listener: usize) -> Result<usize, String>;
-    fn say(&mut self, conn: usize, bytes: &[u8]) -> Result<(), String>;
+    fn send(&mut self, conn: usize, bytes: &[u8]) -> Result<(), String>;
     fn finish(&mut self, conn: usize);
-    /// Waits until something has come, leaves it unread, and drops the connection.
+    /// Waits for input and then closes the connection without reading it.
     fn leave(&mut self, conn: usize) -> Result<(), String>;
-    /// Waits for more, at most so long; `None`: as long as this arm has patience.
-    fn more(&mut self, conn: usize, heard: &mut Vec<u8>, span: Option<Duration>) -> More;
+    /// Waits up to `span` for more input. `None` selects the target's default timeout.
+    fn read_more(&mut self, conn: usize, received: &mut Vec<u8>, span: Option<Duration>) -> ReadOutcome;
     fn wait(&mut self, span: Duration);
 }
 
-impl Talk {
-    fn conn(&mut self, arm: &mut impl Arm) -> Result<usize, String> {
-        let conn = self.conn.map_or_else(|| arm.open(self.listener), Ok)?;
+impl Connection {
+    fn conn(&mut self, target: &mut impl Target) -> Result<usize, String> {
+        let conn = self.conn.map_or_else(|| target.open(self.listener), Ok)?;
         self.conn = Some(conn);
         Ok(conn)
     }
 
-    fn poll(&mut self, arm: &mut impl Arm) {
+    fn poll(&mut self, target: &mut impl Target) {
         if let Some(conn) = self.conn {
-            while arm.more(conn, &mut self.heard, Some(Duration::from_micros(1))) == More::Bytes {}
+            while target.read_more(conn, &mut self.received, Some(Duration::from_micros(1)))
+                == ReadOutcome::Bytes
+            {}
         }
     }
 
-    /// Waits for more; a sentence when none comes.
-    fn wait_for(&mut self, arm: &mut impl Arm, expected: &str) -> Result<(), String> {
-        let conn = self.conn(arm)?;
-        let why = match arm.more(conn, &mut self.heard, None) {
-            More::Bytes => return Ok(()),
-            More::Ended => "they had said all",
-            More::Nothing => "nothing more came",
+    /// Waits for more input. Returns an error message if none arrives.
+    fn wait_for(&mut self, target: &mut impl Target, expected: &str) -> Result<(), String> {
+        let conn = self.conn(target)?;
+        let why = match target.read_more(conn, &mut self.received, None) {
+            ReadOutcome::Bytes => return Ok(()),
+            ReadOutcome::Ended => "the stream ended",
+            ReadOutcome::Nothing => "the wait timed out",
         };
-        Err(format!("expected {expected}, heard {}, then {why}", shown(&self.heard)))
+        Err(format!("expected {expected}, received {}, then {why}", escaped(&self.received)))
     }
 
-    fn expect(&mut self, arm: &mut impl Arm, bytes: &[u8]) -> Result<(), String> {
+    fn expect(&mut self, target: &mut impl Target, bytes: &[u8]) -> Result<(), String> {
         let mut rest = bytes;
         loop {
-            let both = rest.len().min(self.heard.len());
-            if rest[..both] != self.heard[..both] {
-                return Err(format!("expected {}, heard {}", shown(rest), shown(&self.heard)));
+            let both = rest.len().min(self.received.len());
+            if rest[..both] != self.received[..both] {
+                return Err(format!("expected {}, received {}", escaped(rest), escaped(&self.received)));
             }
-            self.heard.drain(..both);
+            self.received.drain(..both);
             rest = &rest[both..];
             if rest.is_empty() {
                 return Ok(());
             }
-            self.wait_for(arm, &shown(rest))?;
+            self.wait_for(target, &escaped(rest))?;
         }
     }
 
-    fn expect_like(&mut self, arm: &mut impl Arm, parts: &[Vec<u8>]) -> Result<(), String> {
-        let pattern = || parts.iter().map(|part| shown(part)).collect::<Vec<_>>().join("*");
-        // Where lines end in nothing there is none to wait for, only what is expected.
+    fn expect_like(&mut self, target: &mut impl Target, parts: &[Vec<u8>]) -> Result<(), String> {
+        let pattern = || parts.iter().map(|part| escaped(part)).collect::<Vec<_>>().join("*");
+        // Without a line ending to wait for, wait until the input matches the pattern.
         let is_line = parts.last().is_some_and(|last| last.ends_with(b"\n"));
         let end = loop {
-            match self.heard.iter().position(|byte| *byte == b'\n').filter(|_| is_line) {
+            match self.received.iter().position(|byte| *byte == b'\n').filter(|_| is_line) {
                 Some(end) => break end + 1,
-                None if !is_line && is_like(parts, &self.heard) => break self.heard.len(),
-                None => self.wait_for(arm, &pattern())?,
+                None if !is_line && matches_pattern(parts, &self.received) => break self.received.len(),
+                None => self.wait_for(target, &pattern())?,
             }
         };
-        if !is_like(parts, &self.heard[..end]) {
-            return Err(format!("expected {}, heard {}", pattern(), shown(&self.heard[..end])));
+        if !matches_pattern(parts, &self.received[..end]) {
+            return Err(format!("expected {}, received {}", pattern(), escaped(&self.received[..end])));
         }
-        self.heard.drain(..end);
+        self.received.drain(..end);
         Ok(())
     }
 
     fn expect_nothing(&self, expected: &str) -> Result<(), String> {
-        if self.heard.is_empty() {
+        if self.received.is_empty() {
             return Ok(());
         }
-        Err(format!("expected {expected}, heard {}", shown(&self.heard)))
+        Err(format!("expected {expected}, received {}", escaped(&self.received)))
     }
 
-    fn run(&mut self, step: &Step, arm: &mut impl Arm) -> Result<(), String> {
+    fn run(&mut self, step: &Step, target: &mut impl Target) -> Result<(), String> {
         match step {
-            Step::Wait(span) => arm.wait(*span),
+            Step::Wait(span) => target.wait(*span),
             Step::Send(bytes) => {
-                let conn = self.conn(arm)?;
-                arm.say(conn, bytes)?;
+                let conn = self.conn(target)?;
+                target.send(conn, bytes)?;
             }
-            Step::Expect(bytes) => self.expect(arm, bytes)?,
-            Step::Like(parts) => self.expect_like(arm, parts)?,
+            Step::Expect(bytes) => self.expect(target, bytes)?,
+            Step::Like(parts) => self.expect_like(target, parts)?,
             Step::Listener(nth) => self.listener = *nth,
             Step::Quiet(span) => {
-                arm.wait(*span);
-                self.poll(arm);
+                target.wait(*span);
+                self.poll(target);
                 self.expect_nothing("nothing")?;
             }
             Step::Finish => {
-                let conn = self.conn(arm)?;
-                arm.finish(conn);
+                let conn = self.conn(target)?;
+                target.finish(conn);
             }
             Step::Leave => {
-                let conn = self.conn(arm)?;
+                let conn = self.conn(target)?;
                 self.conn = None;
-                self.heard.clear();
-                arm.leave(conn)?;
+                self.received.clear();
+                target.leave(conn)?;
             }
             Step::Ended => {
-                let conn = self.conn(arm)?;
+                let conn = self.conn(target)?;
                 while !self.ended {
-                    match arm.more(conn, &mut self.heard, None) {
-                        More::Ended => self.ended = true,
-                        More::Bytes => {}
-                        More::Nothing => return Err("expected the end, which did not come".to_owned()),
+                    match target.read_more(conn, &mut self.received, None) {
+                        ReadOutcome::Ended => self.ended = true,
+                        ReadOutcome::Bytes => {}
+                        ReadOutcome::Nothing => {
+                            return Err("timed out waiting for the end of the stream".to_owned());
+                        }
                     }
                 }
-                self.expect_nothing("the end")?;
+                self.expect_nothing("the end of the stream")?;
             }
         }
         Ok(())
     }
 }
 
-/// Whether the parts stand in the line in order, the first at its beginning, the last at its end.
-fn is_like(parts: &[Vec<u8>], line: &[u8]) -> bool {
+/// Returns whether the line contains the parts in order, starting with the first part and ending with the last.
+fn matches_pattern(parts: &[Vec<u8>], line: &[u8]) -> bool {
     let [first, middle @ .., last] = parts else {
         return parts.first().is_some_and(|only| only == line);
     };
@@ -266,58 +273,60 @@ fn is_like(parts: &[Vec<u8>], line: &[u8]) -> bool {
     rest.ends_with(last)
 }
 
-/// Bytes as a transcript would write them.
-fn shown(bytes: &[u8]) -> String {
-    const MOST: usize = 400;
-    let head = &bytes[..bytes.len().min(MOST)];
-    let more = if bytes.len() > MOST { format!("... ({} bytes)", bytes.len()) } else { String::new() };
-    format!("\"{}\"{more}", head.escape_ascii())
+/// Formats bytes as an escaped string for error messages, truncating long input.
+fn escaped(bytes: &[u8]) -> String {
+    const SHOWN_MAX: usize = 400;
+    let head = &bytes[..bytes.len().min(SHOWN_MAX)];
+    let suffix = if bytes.len() > SHOWN_MAX { format!("... ({} bytes)", bytes.len()) } else { String::new() };
+    format!("\"{}\"{suffix}", head.escape_ascii())
 }
 
-struct InWorld<'a, S: Service> {
-    world: &'a mut Simulation<S>,
+struct SimulatedTarget<'a, S: Service> {
+    simulation: &'a mut Simulation<S>,
     node: NodeId,
     clients: Vec<Client>,
 }
 
-impl<S: Service> Arm for InWorld<'_, S> {
+impl<S: Service> Target for SimulatedTarget<'_, S> {
     fn open(&mut self, listener: usize) -> Result<usize, String> {
-        self.clients.push(self.world.connect(self.node, listener));
+        self.clients.push(self.simulation.connect(self.node, listener));
         Ok(self.clients.len() - 1)
     }
 
-    fn say(&mut self, conn: usize, bytes: &[u8]) -> Result<(), String> {
-        self.world.send(self.clients[conn], bytes);
+    fn send(&mut self, conn: usize, bytes: &[u8]) -> Result<(), String> {
+        self.simulation.send(self.clients[conn], bytes);
         Ok(())
     }
 
     fn finish(&mut self, conn: usize) {
-        self.world.finish(self.clients[conn]);
+        self.simulation.finish(self.clients[conn]);
     }
 
     fn leave(&mut self, conn: usize) -> Result<(), String> {
-        let (client, patience) = (self.clients[conn], self.world.patience());
-        if !self.world.run_within(patience, |world| !world.received(client).is_empty()) {
-            return Err("nothing came that could be left unread".to_owned());
+        let (client, patience) = (self.clients[conn], self.simulation.patience());
+        if !self.simulation.run_within(patience, |simulation| !simulation.received(client).is_empty()) {
+            return Err("`leave` needs unread input, but none arrived".to_owned());
         }
-        self.world.reset(client);
+        self.simulation.reset(client);
         Ok(())
     }
 
-    fn more(&mut self, conn: usize, heard: &mut Vec<u8>, span: Option<Duration>) -> More {
+    fn read_more(&mut self, conn: usize, received: &mut Vec<u8>, span: Option<Duration>) -> ReadOutcome {
         let client = self.clients[conn];
-        let span = span.unwrap_or_else(|| self.world.patience());
-        self.world.run_within(span, |world| !world.received(client).is_empty() || world.is_closed(client));
-        let bytes = self.world.take_received(client);
-        heard.extend_from_slice(&bytes);
-        match (bytes.is_empty(), self.world.is_closed(client)) {
-            (false, _) => More::Bytes,
-            (true, true) => More::Ended,
-            (true, false) => More::Nothing,
+        let span = span.unwrap_or_else(|| self.simulation.patience());
+        self.simulation.run_within(span, |simulation| {
+            !simulation.received(client).is_empty() || simulation.is_closed(client)
+        });
+        let bytes = self.simulation.take_received(client);
+        received.extend_from_slice(&bytes);
+        match (bytes.is_empty(), self.simulation.is_closed(client)) {
+            (false, _) => ReadOutcome::Bytes,
+            (true, true) => ReadOutcome::Ended,
+            (true, false) => ReadOutcome::Nothing,
         }
     }
 
     fn wait(&mut self, span: Duration) {
-        self.world.run_for(span);
+        self.simulation.run_for(span);
     }
 }

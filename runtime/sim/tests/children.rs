@@ -1,4 +1,4 @@
-//! What a child says comes whole, however soon it ends and however long its node stands still meanwhile.
+//! A child's output arrives completely, even if the child exits early while its node is paused.
 
 use machine::{
     ChildEvent, ChildId, Command, ConnId, Context, CoreId, DisconnectReason, Input, NodeId, PipeKind, Service,
@@ -6,10 +6,10 @@ use machine::{
 use sim::{ChildScript, Faults, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
-/// Starts one child and remembers what it heard.
+/// Starts one child and records its output.
 #[derive(Default)]
 struct Parent {
-    heard: Vec<u8>,
+    received: Vec<u8>,
     exited: Option<i32>,
     ended: Vec<DisconnectReason>,
 }
@@ -25,7 +25,7 @@ impl Service for Parent {
     }
 
     fn on_bytes(&mut self, _: ConnId, input: &mut Input<'_>, _: &mut impl Context<Message = ()>) {
-        self.heard.extend_from_slice(input.bytes());
+        self.received.extend_from_slice(input.bytes());
         input.consume(input.bytes().len());
     }
 
@@ -43,20 +43,20 @@ impl Service for Parent {
 const NODE: NodeId = NodeId(0);
 
 #[test]
-fn a_child_that_is_over_before_its_node_hears_of_its_start_has_said_all_it_said() {
+fn output_survives_a_child_that_exits_before_its_start_is_reported() {
     for_seeds(50, |seed| {
-        let mut world: Simulation<Parent> =
+        let mut simulation: Simulation<Parent> =
             Simulation::new(seed, Setup::new(()).faults(Faults { reset: 500, ..Faults::rough() }));
-        world.children(|_, _| ChildScript::Exits {
+        simulation.children(|_, _| ChildScript::Exits {
             says: vec![7; 300],
             after: Duration::from_millis(1),
             status: 3,
         });
-        world.run_for(Duration::from_micros(50));
-        world.pause(NODE, Duration::from_secs(5));
-        world.run_for(Duration::from_secs(10));
-        let parent = world.shard(NODE, CoreId(0));
-        assert_eq!((parent.heard.len(), parent.exited), (300, Some(3)));
+        simulation.run_for(Duration::from_micros(50));
+        simulation.pause(NODE, Duration::from_secs(5));
+        simulation.run_for(Duration::from_secs(10));
+        let parent = simulation.shard(NODE, CoreId(0));
+        assert_eq!((parent.received.len(), parent.exited), (300, Some(3)));
         let ended = &parent.ended;
         assert!(ended.contains(&DisconnectReason::Closed) && ended.len() == 2, "{ended:?}");
     });

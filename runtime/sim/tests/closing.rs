@@ -1,5 +1,5 @@
-//! How connections end that a shard has closed: who reads slowly gets everything, who reads nothing is given up, and a
-//! program that drains ends when everybody has what was said to them.
+//! Tests of connections that a service has closed. A slow reader receives everything, a stalled reader is reset, and a
+//! graceful shutdown waits until all output is delivered.
 
 use machine::{Address, ConnId, Context, DisconnectReason, Input, NodeId, Opened, Service};
 use sim::{Client, Faults, Setup, Simulation, for_seeds};
@@ -8,13 +8,13 @@ use std::time::Duration;
 const NODE: NodeId = NodeId(0);
 const BYTES: usize = 3 << 20;
 const PACE: usize = 20_000;
-/// Longer than it takes at that pace.
+/// Longer than the transfer takes at `PACE`.
 const LONG: Duration = Duration::from_secs(300);
 
-/// Says three megabytes to whoever connects, and closes.
-struct Speaker;
+/// Sends three megabytes on each new connection and closes it.
+struct Sender;
 
-impl Service for Speaker {
+impl Service for Sender {
     type Config = ();
     type Message = ();
 
@@ -31,57 +31,67 @@ impl Service for Speaker {
     fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = ()>) {}
 }
 
-/// A world in which somebody has begun to read at that pace.
-fn reading(seed: u64, pace: usize) -> (Simulation<Speaker>, Client) {
+/// Creates a simulation with a client that has started reading at `pace` bytes per second.
+fn reading(seed: u64, pace: usize) -> (Simulation<Sender>, Client) {
     let faults = if seed.is_multiple_of(2) { Faults::none() } else { Faults::rough() };
-    let mut world = Simulation::new(seed, Setup::new(()).faults(faults));
-    let client = world.connect(NODE, 0);
-    world.slow_down(client, pace);
-    world.run_until(|world| !world.received(client).is_empty());
-    (world, client)
+    let mut simulation = Simulation::new(seed, Setup::new(()).faults(faults));
+    let client = simulation.connect(NODE, 0);
+    simulation.slow_down(client, pace);
+    simulation.run_until(|simulation| !simulation.received(client).is_empty());
+    (simulation, client)
 }
 
 #[test]
-fn who_reads_slowly_gets_everything() {
+fn a_slow_reader_receives_everything() {
     for_seeds(10, |seed| {
-        let (mut world, client) = reading(seed, PACE);
-        world.run_within(LONG, |world| world.is_closed(client));
-        assert_eq!((world.received(client).len(), world.is_closed(client)), (BYTES, true));
-        assert_eq!(world.disconnected(client), None);
+        let (mut simulation, client) = reading(seed, PACE);
+        simulation.run_within(LONG, |simulation| simulation.is_closed(client));
+        assert_eq!((simulation.received(client).len(), simulation.is_closed(client)), (BYTES, true));
+        assert_eq!(simulation.disconnected(client), None);
     });
 }
 
 #[test]
-fn a_pause_is_no_end_and_silence_is_one() {
+fn a_short_stall_is_tolerated_and_a_long_one_resets() {
     for_seeds(10, |seed| {
-        let (mut world, client) = reading(seed, PACE);
-        world.stall(client);
-        world.run_for(Duration::from_secs(50));
-        world.unstall(client);
-        assert!(world.run_within(LONG, |world| world.received(client).len() == BYTES), "a pause ended it");
+        let (mut simulation, client) = reading(seed, PACE);
+        simulation.stall(client);
+        simulation.run_for(Duration::from_secs(50));
+        simulation.unstall(client);
+        assert!(
+            simulation.run_within(LONG, |simulation| simulation.received(client).len() == BYTES),
+            "a short stall closed the connection"
+        );
 
-        let (mut world, client) = reading(seed, PACE);
-        world.stall(client);
-        let is_gone =
-            |world: &Simulation<Speaker>| world.disconnected(client) == Some(DisconnectReason::Reset);
-        assert!(world.run_within(LONG, is_gone), "who reads nothing is held for ever");
+        let (mut simulation, client) = reading(seed, PACE);
+        simulation.stall(client);
+        let is_gone = |simulation: &Simulation<Sender>| {
+            simulation.disconnected(client) == Some(DisconnectReason::Reset)
+        };
+        assert!(simulation.run_within(LONG, is_gone), "a stalled reader was never disconnected");
     });
 }
 
 #[test]
-fn a_drained_program_ends_when_everybody_has_what_was_said() {
+fn shutdown_waits_for_delivery_until_its_deadline() {
     for_seeds(10, |seed| {
-        let (mut world, client) = reading(seed, PACE);
-        world.drain_within(NODE, LONG);
-        assert!(world.run_within(LONG, |world| world.drained(NODE)), "it never ends");
-        world.kill(NODE);
-        world.run_within(LONG, |world| world.is_closed(client));
-        assert_eq!((world.received(client).len(), world.is_closed(client)), (BYTES, true));
-        assert_eq!(world.disconnected(client), None);
+        let (mut simulation, client) = reading(seed, PACE);
+        simulation.drain_within(NODE, LONG);
+        assert!(
+            simulation.run_within(LONG, |simulation| simulation.drained(NODE)),
+            "the shutdown never completed"
+        );
+        simulation.kill(NODE);
+        simulation.run_within(LONG, |simulation| simulation.is_closed(client));
+        assert_eq!((simulation.received(client).len(), simulation.is_closed(client)), (BYTES, true));
+        assert_eq!(simulation.disconnected(client), None);
 
-        let (mut world, client) = reading(seed, PACE);
-        world.drain(NODE);
-        assert!(world.run_within(Duration::from_secs(11), |world| world.drained(NODE)), "it waits too long");
-        assert!(world.received(client).len() < BYTES);
+        let (mut simulation, client) = reading(seed, PACE);
+        simulation.drain(NODE);
+        assert!(
+            simulation.run_within(Duration::from_secs(11), |simulation| simulation.drained(NODE)),
+            "the shutdown missed its deadline"
+        );
+        assert!(simulation.received(client).len() < BYTES);
     });
 }

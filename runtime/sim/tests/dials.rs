@@ -46,7 +46,8 @@ fn check(hosts: &str, expected: Result<&[u8], DisconnectReason>) {
         for (address, behaviour) in addresses.iter().zip(hosts.split(' ')) {
             sim.set_unresponsive(*address, behaviour == "hangs");
             if behaviour == "serves" {
-                let echo = |_: Client, heard: &mut Vec<u8>, say: &mut Say| say.bytes(&std::mem::take(heard));
+                let echo =
+                    |_: Client, input: &mut Vec<u8>, reply: &mut Say| reply.bytes(&std::mem::take(input));
                 sim.serve_at(SocketAddr::new(*address, 80), echo);
             }
         }

@@ -1,5 +1,5 @@
-//! Links and disks of several nodes: in order while a link is up, lost with it, told on both sides; what was safe
-//! survives a power cut, what a snapshot stands for is replayed before what came after it.
+//! Tests of links and disks with several nodes. Messages arrive in order while a link is up, and both sides see it go
+//! down. Durable records survive a power cut, and a snapshot is replayed before the records that follow it.
 
 use core::time::Duration;
 use machine::{
@@ -9,38 +9,38 @@ use machine::{
 use sim::{Counts, Faults, Limits, Setup, Simulation, for_seeds};
 use std::collections::BTreeMap;
 
-/// How often each core says a number to every core of every other node.
+/// The interval at which each core sends a number to every core of every other node.
 const EVERY: Duration = Duration::from_millis(5);
-/// Records between two snapshots.
+/// The number of records between two snapshots.
 const SNAPSHOT_EVERY: u64 = 20;
 
-/// How much the nodes say, and how many times as much as is allowed in one event.
+/// The number of nodes, and the number of extra messages that each core sends to itself per timer event.
 #[derive(Clone, Copy, Debug, Default)]
 struct Config {
     nodes: u16,
-    tells: usize,
+    local_messages: usize,
 }
 
-/// Says numbers to all others, counts what it hears, and logs a number now and then.
+/// Sends increasing numbers to all other nodes, checks the numbers it receives, and logs a counter.
 #[derive(Default)]
-struct Herald {
+struct Broadcaster {
     config: Config,
     up: BTreeMap<NodeId, bool>,
-    /// The next number for each.
-    said: BTreeMap<(NodeId, CoreId), u64>,
-    /// The last number of each, in this life of its link.
-    heard: BTreeMap<(NodeId, CoreId), u64>,
+    /// The last number sent to each remote core.
+    sent: BTreeMap<(NodeId, CoreId), u64>,
+    /// The last number received from each remote core since its link came up.
+    received: BTreeMap<(NodeId, CoreId), u64>,
     ups: u64,
     downs: u64,
     logged: u64,
-    safe: u64,
-    marks: BTreeMap<LogPosition, u64>,
+    durable: u64,
+    positions: BTreeMap<LogPosition, u64>,
     full: bool,
-    /// What was replayed: the snapshot's number, and the last record's.
+    /// The numbers in the replayed snapshot and in the last replayed record.
     replayed: (u64, u64),
 }
 
-impl Service for Herald {
+impl Service for Broadcaster {
     type Config = Config;
     type Message = u64;
 
@@ -61,7 +61,7 @@ impl Service for Herald {
             }
         }
         self.logged = self.replayed.1;
-        self.safe = self.replayed.1;
+        self.durable = self.replayed.1;
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = u64>) {
@@ -72,16 +72,16 @@ impl Service for Herald {
         let own = cx.shard();
         for node in (0..self.config.nodes).map(NodeId).filter(|node| *node != own.node) {
             for core in own.all_cores() {
-                let number = self.said.entry((node, core)).or_default();
+                let number = self.sent.entry((node, core)).or_default();
                 *number += 1;
                 cx.send_with_blob(Peer::Node(node, core), *number, Blob::from(number.to_le_bytes().to_vec()));
             }
         }
-        for _ in 0..self.config.tells {
+        for _ in 0..self.config.local_messages {
             cx.send_to_core(own.core, 0);
         }
         if !self.full {
-            self.keep(cx);
+            self.log_next(cx);
         }
         cx.set_timer_at(timer, cx.now() + EVERY);
     }
@@ -91,7 +91,8 @@ impl Service for Herald {
             StorageEvent::DiskFull => self.full = true,
             StorageEvent::LogDurable(upto) => {
                 self.full = false;
-                self.safe = self.marks.range(..=upto).next_back().map_or(self.safe, |(_, number)| *number);
+                self.durable =
+                    self.positions.range(..=upto).next_back().map_or(self.durable, |(_, number)| *number);
             }
             StorageEvent::SnapshotCommitted(_) | StorageEvent::SnapshotAborted | StorageEvent::DiskFailed => {
             }
@@ -101,28 +102,28 @@ impl Service for Herald {
     fn on_link(&mut self, node: NodeId, link: LinkEvent, _: &mut impl Context<Message = u64>) {
         let up = matches!(link, LinkEvent::Up { .. });
         let was = self.up.insert(node, up).unwrap_or(false);
-        assert_ne!(was, up, "up and down take turns");
+        assert_ne!(was, up, "up and down events alternate");
         self.ups += u64::from(up);
         self.downs += u64::from(!up);
-        // A node that was started again counts from the beginning.
-        self.heard.retain(|(from, _), _| *from != node);
+        // A restarted node counts from the beginning again.
+        self.received.retain(|(from, _), _| *from != node);
     }
 
-    // What it sends to its own core has no blob.
+    // The messages that a core sends to itself have no blob.
     fn on_message(&mut self, _: Peer, _: &Archived<u64>, _: &mut impl Context<Message = u64>) {}
 
     fn on_message_with_blob(
         &mut self,
         from: Peer,
-        heard: &Archived<u64>,
+        message: &Archived<u64>,
         blob: Blob,
         _: &mut impl Context<Message = u64>,
     ) {
         let Peer::Node(node, core) = from else { return };
         assert!(self.up[&node], "nothing comes before a link is up, or after it is down");
-        let number = heard.to_native();
+        let number = message.to_native();
         assert_eq!(blob[..], number.to_le_bytes());
-        if let Some(last) = self.heard.insert((node, core), number) {
+        if let Some(last) = self.received.insert((node, core), number) {
             assert_eq!(number, last + 1, "in order and without a gap while the link lives");
         }
     }
@@ -130,108 +131,113 @@ impl Service for Herald {
     fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = u64>) {}
 }
 
-impl Herald {
-    /// Logs the next number, and now and then lets a snapshot stand for all of them.
-    fn keep(&mut self, cx: &mut impl Context<Message = u64>) {
+impl Broadcaster {
+    /// Logs the next number, and periodically replaces the log with a snapshot.
+    fn log_next(&mut self, cx: &mut impl Context<Message = u64>) {
         self.logged += 1;
-        let mark = cx.append_record(&self.logged.to_le_bytes());
-        self.marks.insert(mark, self.logged);
+        let position = cx.append_record(&self.logged.to_le_bytes());
+        self.positions.insert(position, self.logged);
         if self.logged.is_multiple_of(SNAPSHOT_EVERY) {
             cx.write_snapshot(&self.logged.to_le_bytes());
-            cx.commit_snapshot(mark);
+            cx.commit_snapshot(position);
         }
     }
 }
 
 fn setup(faults: Faults) -> Setup<Config> {
-    Setup::new(Config { nodes: 3, tells: 0 }).nodes(3).cores(2).faults(faults)
+    Setup::new(Config { nodes: 3, local_messages: 0 }).nodes(3).cores(2).faults(faults)
 }
 
-fn all_linked(world: &Simulation<Herald>) -> bool {
+fn all_linked(simulation: &Simulation<Broadcaster>) -> bool {
     let pairs = [(0, 1), (0, 2), (1, 2)];
-    pairs.iter().all(|(one, other)| world.linked(NodeId(*one), NodeId(*other)))
+    pairs.iter().all(|(one, other)| simulation.linked(NodeId(*one), NodeId(*other)))
 }
 
 #[test]
-fn links_keep_order_and_heal_whatever_strikes() {
+fn links_keep_order_and_recover_from_all_faults() {
     let mut counts = Counts::new();
     for_seeds(40, |seed| {
         let mut hashes = [0; 2];
         for hash in &mut hashes {
-            let mut world = Simulation::<Herald>::new(seed, setup(Faults::disastrous()));
-            world.run_for(Duration::from_secs(8));
-            world.stop_faults();
-            world.run_until(all_linked);
-            world.run_for(Duration::from_secs(1));
-            assert!(all_linked(&world), "links stay up in a calm world");
-            counts.add(world.counts());
-            *hash = world.trace_hash();
+            let mut simulation = Simulation::<Broadcaster>::new(seed, setup(Faults::disastrous()));
+            simulation.run_for(Duration::from_secs(8));
+            simulation.stop_faults();
+            simulation.run_until(all_linked);
+            simulation.run_for(Duration::from_secs(1));
+            assert!(all_linked(&simulation), "links stay up without faults");
+            counts.add(simulation.counts());
+            *hash = simulation.trace_hash();
         }
-        assert_eq!(hashes[0], hashes[1], "one seed, two runs");
+        assert_eq!(hashes[0], hashes[1], "two runs with the same seed differ");
     });
     counts.assert_all(&["link cut", "link cut one way", "power cut", "kill", "restart", "wall clock moved"]);
     counts.assert_all(&["on_link", "sent without a link", "log lost its tail", "on_stored saved"]);
 }
 
 #[test]
-fn a_one_way_cut_is_told_on_both_sides() {
+fn a_one_way_cut_is_reported_on_both_sides() {
     for_seeds(30, |seed| {
-        let mut world = Simulation::<Herald>::new(seed, setup(Faults::none()));
-        world.run_until(all_linked);
-        world.cut_link(NodeId(0), NodeId(1), false);
-        let down = |world: &Simulation<Herald>, node| world.shard(NodeId(node), CoreId(0)).downs == 1;
-        world.run_until(|world| down(world, 0) && down(world, 1));
-        world.run_for(Duration::from_secs(5));
-        assert!(!world.linked(NodeId(0), NodeId(1)), "no link while one way is cut");
-        world.heal_link(NodeId(0), NodeId(1));
-        world.run_until(all_linked);
+        let mut simulation = Simulation::<Broadcaster>::new(seed, setup(Faults::none()));
+        simulation.run_until(all_linked);
+        simulation.cut_link(NodeId(0), NodeId(1), false);
+        let down =
+            |simulation: &Simulation<Broadcaster>, node| simulation.shard(NodeId(node), CoreId(0)).downs == 1;
+        simulation.run_until(|simulation| down(simulation, 0) && down(simulation, 1));
+        simulation.run_for(Duration::from_secs(5));
+        assert!(!simulation.linked(NodeId(0), NodeId(1)), "no link while one way is cut");
+        simulation.heal_link(NodeId(0), NodeId(1));
+        simulation.run_until(all_linked);
     });
 }
 
 #[test]
-fn a_link_with_too_much_waiting_is_cut() {
+fn a_link_over_its_buffer_limit_is_cut() {
     let limits = Limits { link_max: 4_000, ..Limits::default() };
-    let mut world = Simulation::<Herald>::new(3, Setup { limits, ..setup(Faults::none()) });
-    world.run_until(all_linked);
-    world.cut_link(NodeId(0), NodeId(1), false);
-    world.run_until(|world| world.counts().of("link overfull") > 0);
-    world.run_until(|world| world.shard(NodeId(0), CoreId(0)).downs == 1);
+    let mut simulation = Simulation::<Broadcaster>::new(3, Setup { limits, ..setup(Faults::none()) });
+    simulation.run_until(all_linked);
+    simulation.cut_link(NodeId(0), NodeId(1), false);
+    simulation.run_until(|simulation| simulation.counts().of("link overfull") > 0);
+    simulation.run_until(|simulation| simulation.shard(NodeId(0), CoreId(0)).downs == 1);
 }
 
 #[test]
-fn what_was_safe_survives_and_a_snapshot_stands_for_what_was_before() {
+fn durable_records_and_snapshots_survive_power_cuts() {
     let mut counts = Counts::new();
     for_seeds(100, |seed| {
-        let mut world = Simulation::<Herald>::new(seed, setup(Faults::rough()));
+        let mut simulation = Simulation::<Broadcaster>::new(seed, setup(Faults::rough()));
         let mut snapshots = 0;
         for _ in 0..5 {
-            let span = world.workload().between(1, 300);
-            world.run_for(Duration::from_millis(span));
-            let before = world.shard(NodeId(1), CoreId(1)).safe;
-            world.power_cut(NodeId(1));
-            world.run_for(Duration::from_millis(10));
-            world.restart(NodeId(1));
-            let shard = world.shard(NodeId(1), CoreId(1));
-            assert!(shard.replayed.1 >= before, "{before} was safe, and {:?} came back", shard.replayed);
+            let span = simulation.workload().between(1, 300);
+            simulation.run_for(Duration::from_millis(span));
+            let before = simulation.shard(NodeId(1), CoreId(1)).durable;
+            simulation.power_cut(NodeId(1));
+            simulation.run_for(Duration::from_millis(10));
+            simulation.restart(NodeId(1));
+            let shard = simulation.shard(NodeId(1), CoreId(1));
+            assert!(
+                shard.replayed.1 >= before,
+                "{before} was durable, but {:?} was replayed",
+                shard.replayed
+            );
             snapshots = snapshots.max(shard.replayed.0);
         }
         assert!(snapshots % SNAPSHOT_EVERY == 0);
-        counts.add(world.counts());
+        counts.add(simulation.counts());
     });
     counts.assert_all(&["on_stored logged", "on_stored saved", "log lost its tail"]);
 }
 
 #[test]
 #[should_panic(expected = "FANOUT_MAX")]
-fn more_tells_than_an_event_may_cause_are_refused() {
-    let config = Config { nodes: 1, tells: FANOUT_MAX + 1 };
-    let mut world = Simulation::<Herald>::new(0, Setup::new(config));
-    world.run_for(Duration::from_secs(1));
+fn exceeding_the_fanout_limit_panics() {
+    let config = Config { nodes: 1, local_messages: FANOUT_MAX + 1 };
+    let mut simulation = Simulation::<Broadcaster>::new(0, Setup::new(config));
+    simulation.run_for(Duration::from_secs(1));
 }
 
 #[test]
-fn clocks_of_two_nodes_have_nothing_in_common() {
-    let world = Simulation::<Herald>::new(7, setup(Faults::none()));
-    assert_eq!(world.now_on(NodeId(0)).at, Instant::ZERO);
-    assert_ne!(world.now_on(NodeId(1)).at, world.now_on(NodeId(2)).at);
+fn nodes_have_unrelated_monotonic_clocks() {
+    let simulation = Simulation::<Broadcaster>::new(7, setup(Faults::none()));
+    assert_eq!(simulation.now_on(NodeId(0)).at, Instant::ZERO);
+    assert_ne!(simulation.now_on(NodeId(1)).at, simulation.now_on(NodeId(2)).at);
 }

@@ -1,4 +1,4 @@
-//! A name leads to its addresses of the moment, each once and IPv4 first, or nowhere.
+//! A host name resolves to its current addresses, without duplicates and with IPv4 first. An unknown name fails.
 
 use machine::{ConnId, Context, CoreId, Input, NodeId, Service, Ticket, TimerId};
 use sim::{Faults, Setup, Simulation, for_seeds};
@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Asks for three names at once, and for the first again later. Has the answers by ticket.
+/// Resolves three names at startup and the first one again later. Stores the results by ticket.
 #[derive(Default)]
-struct Asker(BTreeMap<u64, Option<Vec<IpAddr>>>);
+struct Resolver(BTreeMap<u64, Option<Vec<IpAddr>>>);
 
-impl Service for Asker {
+impl Service for Resolver {
     type Config = ();
     type Message = ();
 
@@ -43,16 +43,17 @@ fn addresses(text: &str) -> Vec<IpAddr> {
 }
 
 #[test]
-fn a_name_leads_to_its_addresses_of_the_moment() {
+fn a_name_resolves_to_its_current_addresses() {
     for_seeds(10, |seed| {
-        let mut world: Simulation<Asker> = Simulation::new(seed, Setup::new(()).faults(Faults::none()));
-        let answers = |world: &Simulation<Asker>| world.shard(NodeId(0), CoreId(0)).0.clone();
-        world.set_addresses("app", addresses("::1 10.0.0.2 10.0.0.1 10.0.0.2"));
-        world.run_until(|world| answers(world).len() == 3);
-        world.set_addresses("app", addresses("10.0.0.4"));
-        world.run_until(|world| answers(world).len() == 4);
+        let mut simulation: Simulation<Resolver> =
+            Simulation::new(seed, Setup::new(()).faults(Faults::none()));
+        let answers = |simulation: &Simulation<Resolver>| simulation.shard(NodeId(0), CoreId(0)).0.clone();
+        simulation.set_addresses("app", addresses("::1 10.0.0.2 10.0.0.1 10.0.0.2"));
+        simulation.run_until(|simulation| answers(simulation).len() == 3);
+        simulation.set_addresses("app", addresses("10.0.0.4"));
+        simulation.run_until(|simulation| answers(simulation).len() == 4);
         let expected = [Some("10.0.0.2 10.0.0.1 ::1"), None, Some("10.0.0.3"), Some("10.0.0.4")];
-        let found: Vec<_> = answers(&world).into_values().collect();
+        let found: Vec<_> = answers(&simulation).into_values().collect();
         assert_eq!(found, expected.map(|text| text.map(addresses)));
     });
 }

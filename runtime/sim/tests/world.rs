@@ -1,5 +1,5 @@
-//! The world itself: the same seed gives the same run, streams arrive whole whatever happens on the way, and
-//! nothing that was meant to be exercised is not.
+//! Tests of the simulator itself: runs are deterministic, streams arrive intact despite faults, and the intended events
+//! and faults actually occur.
 
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, Input, Metrics, NodeId, Opened, Peer,
@@ -8,7 +8,7 @@ use machine::{
 use sim::transcript::{Transcript, run_world};
 use sim::{Counts, Faults, Limits, Setup, Simulation, for_seeds};
 
-/// Says every byte again, by way of the next core.
+/// Echoes all input, passing it through the next core.
 #[derive(Default)]
 struct Echo {
     open: i64,
@@ -17,9 +17,9 @@ struct Echo {
 #[derive(rkyv::Archive, rkyv::Serialize)]
 struct Message {
     conn: u64,
-    /// None when they have said all.
+    /// Empty when the client has shut down its write side.
     bytes: Vec<u8>,
-    /// On its way back to who began.
+    /// Whether the message is returning to its original sender.
     is_echo: bool,
 }
 
@@ -52,16 +52,16 @@ impl Service for Echo {
     fn on_message(
         &mut self,
         from: Peer,
-        heard: &Archived<Message>,
+        message: &Archived<Message>,
         cx: &mut impl Context<Message = Message>,
     ) {
-        let conn = heard.conn.to_native();
-        if !heard.is_echo {
-            cx.send(from, Message { conn, bytes: heard.bytes.to_vec(), is_echo: true });
-        } else if heard.bytes.is_empty() {
+        let conn = message.conn.to_native();
+        if !message.is_echo {
+            cx.send(from, Message { conn, bytes: message.bytes.to_vec(), is_echo: true });
+        } else if message.bytes.is_empty() {
             cx.close_write(ConnId::from_bits(conn));
         } else {
-            cx.write(ConnId::from_bits(conn), &heard.bytes);
+            cx.write(ConnId::from_bits(conn), &message.bytes);
         }
     }
 
@@ -75,46 +75,47 @@ fn pass_on(conn: ConnId, bytes: &[u8], cx: &mut impl Context<Message = Message>)
     cx.send_to_core(next, Message { conn: conn.to_bits(), bytes: bytes.to_vec(), is_echo: false });
 }
 
-/// Twenty clients say a few hundred bytes each and hear them again; gives the trace and what happened.
+/// Has twenty clients send a few hundred bytes each and checks the echoes. Returns the trace hash and the counts.
 fn run(seed: u64, faults: Faults) -> (u64, Counts) {
-    let calm = faults.reset == 0;
-    let mut world = Simulation::<Echo>::new(seed, Setup::new(()).cores(3).faults(faults));
-    let clients: Vec<_> = (0..20).map(|_| world.connect(NodeId(0), 0)).collect();
-    let mut said = vec![Vec::new(); 20];
+    let is_lossless = faults.reset == 0;
+    let mut simulation = Simulation::<Echo>::new(seed, Setup::new(()).cores(3).faults(faults));
+    let clients: Vec<_> = (0..20).map(|_| simulation.connect(NodeId(0), 0)).collect();
+    let mut sent = vec![Vec::new(); 20];
     for _ in 0..60 {
-        let who = world.workload().below(20) as usize;
-        let mut bytes = vec![0; world.workload().between(1, 90) as usize];
-        world.workload().fill(&mut bytes);
-        world.send(clients[who], &bytes);
-        said[who].extend(bytes);
-        world.run_for(core::time::Duration::from_micros(150));
+        let index = simulation.workload().below(20) as usize;
+        let mut bytes = vec![0; simulation.workload().between(1, 90) as usize];
+        simulation.workload().fill(&mut bytes);
+        simulation.send(clients[index], &bytes);
+        sent[index].extend(bytes);
+        simulation.run_for(core::time::Duration::from_micros(150));
     }
-    clients.iter().for_each(|client| world.finish(*client));
-    world.run_until(|world| clients.iter().all(|client| world.disconnected(*client).is_some()));
-    for (client, said) in clients.iter().zip(&said) {
-        let heard = world.received(*client);
-        assert!(said.starts_with(heard), "what was heard is not what was said");
-        assert!(!calm || heard.len() == said.len(), "bytes were lost");
+    clients.iter().for_each(|client| simulation.finish(*client));
+    simulation
+        .run_until(|simulation| clients.iter().all(|client| simulation.disconnected(*client).is_some()));
+    for (client, sent) in clients.iter().zip(&sent) {
+        let echoed = simulation.received(*client);
+        assert!(sent.starts_with(echoed), "the echo differs from the input");
+        assert!(!is_lossless || echoed.len() == sent.len(), "bytes were lost");
     }
-    world.run_for(core::time::Duration::from_secs(2));
-    world.drain(NodeId(0));
-    world.run_until(|world| world.drained(NodeId(0)));
-    assert_eq!(world.metrics(NodeId(0)).number("connections"), 0);
-    (world.trace_hash(), world.counts().clone())
+    simulation.run_for(core::time::Duration::from_secs(2));
+    simulation.drain(NodeId(0));
+    simulation.run_until(|simulation| simulation.drained(NodeId(0)));
+    assert_eq!(simulation.metrics(NodeId(0)).number("connections"), 0);
+    (simulation.trace_hash(), simulation.counts().clone())
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn the_same_seed_gives_the_same_run() {
     for_seeds(20, |seed| {
         for faults in [Faults::none(), Faults::rough(), Faults::harsh()] {
-            assert_eq!(run(seed, faults.clone()), run(seed, faults), "one seed, two runs");
+            assert_eq!(run(seed, faults.clone()), run(seed, faults), "two runs with the same seed differ");
         }
     });
     assert_ne!(run(1, Faults::rough()).0, run(2, Faults::rough()).0);
 }
 
 #[test]
-fn streams_arrive_whole_under_all_that_loses_nothing() {
+fn streams_arrive_intact_under_lossless_faults() {
     let mut counts = Counts::new();
     for_seeds(100, |seed| counts.add(&run(seed, Faults::rough()).1));
     counts.assert_all(&["on_bytes", "on_peer", "on_end half", "on_end closed", "fault: cut packet"]);
@@ -127,12 +128,13 @@ fn sockets_wait_while_a_lane_is_full_and_nothing_is_lost() {
     for_seeds(50, |seed| {
         let limits = Limits { lane_high: 300, lane_low: 100, ..Limits::default() };
         let faults = Faults { slow_lane: 500, ..Faults::rough() };
-        let mut world =
+        let mut simulation =
             Simulation::<Echo>::new(seed, Setup { limits, ..Setup::new(()).cores(2).faults(faults) });
-        let clients = [0; 4].map(|_| world.connect(NodeId(0), 0));
-        clients.iter().for_each(|client| world.send(*client, [7; 2_000]));
-        world.run_until(|world| clients.iter().all(|client| world.received(*client).len() == 2_000));
-        waited += world.counts().of("sockets waited for lanes");
+        let clients = [0; 4].map(|_| simulation.connect(NodeId(0), 0));
+        clients.iter().for_each(|client| simulation.send(*client, [7; 2_000]));
+        simulation
+            .run_until(|simulation| clients.iter().all(|client| simulation.received(*client).len() == 2_000));
+        waited += simulation.counts().of("sockets waited for lanes");
     });
     assert!(waited > 0, "no socket ever waited");
 }
@@ -140,9 +142,9 @@ fn sockets_wait_while_a_lane_is_full_and_nothing_is_lost() {
 #[test]
 fn a_transcript_names_the_line_that_differs() {
     let check = |text: &str, expected: Result<(), usize>| {
-        let mut world = Simulation::<Echo>::new(1, Setup::new(()).cores(2).faults(Faults::rough()));
+        let mut simulation = Simulation::<Echo>::new(1, Setup::new(()).cores(2).faults(Faults::rough()));
         let transcript = Transcript::parse("echo", text).unwrap();
-        let outcome = run_world(&transcript, &mut world, NodeId(0)).map_err(|mismatch| mismatch.line);
+        let outcome = run_world(&transcript, &mut simulation, NodeId(0)).map_err(|mismatch| mismatch.line);
         assert_eq!(outcome, expected, "{text}");
     };
     check("> one\n> two\n< one\n~ t*o\nb> three\nb< three\nfinish\nended\nquiet b 1ms\n", Ok(()));
@@ -154,7 +156,7 @@ fn a_transcript_names_the_line_that_differs() {
 }
 
 #[test]
-fn resets_are_told_to_both_sides() {
+fn resets_are_reported_to_both_sides() {
     let mut counts = Counts::new();
     for_seeds(100, |seed| counts.add(&run(seed, Faults { reset: 20, ..Faults::rough() }).1));
     counts.assert_all(&["fault: reset", "on_end reset"]);

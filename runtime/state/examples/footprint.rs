@@ -1,10 +1,12 @@
-//! What a table costs: fills one over all slots with keys of one size and tells resident memory a key beside what
-//! the table itself accounts for, and the time it took.
+//! Measures the memory footprint of a table. It fills all slots with keys of one size, and prints the resident and the
+//! accounted memory per key and the time taken.
 //!
-//! `cargo run --profile profiling -p state --example footprint -- KEYS KEY_LEN VALUE_LEN [expiring|bounded]`, by
-//! default 5,000,000 keys of 16 bytes with values of 32. Bounded, half of the memory that so many keys need is all
-//! there is: the least recently used go, and values are of any length up to twice the one given. Memory is the growth of the resident set (Linux, `/proc`) under
-//! the allocator that the programs use. Run it once for each row: a process that has freed memory tells nothing.
+//! `cargo run --profile profiling -p state --example footprint -- KEYS KEY_LEN VALUE_LEN [expiring|bounded]`
+//!
+//! The default is 5,000,000 keys of 16 bytes with values of 32 bytes. With `bounded`, memory is limited to half of what
+//! the keys need, entries are evicted by LRU, and values have random lengths up to twice `VALUE_LEN`. Memory is
+//! measured as the growth of the resident set (from `/proc` on Linux), with the allocator that the programs use. Use a
+//! new process for each measurement, because previously freed memory would distort it.
 
 use machine::{Seed, WallTime};
 use state::table::ENTRY_OVERHEAD;
@@ -19,7 +21,7 @@ const NOW: WallTime = WallTime::from_millis(1_700_000_000_000);
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let number = |at: usize, otherwise: usize| {
-        words.get(at).map_or(otherwise, |word| word.parse().expect("a number is wanted here"))
+        words.get(at).map_or(otherwise, |word| word.parse().expect("the argument must be a number"))
     };
     let (count, key_len, value_len) = (number(0, 5_000_000), number(1, 16), number(2, 32));
     let expires = words.get(3).is_some_and(|word| word == "expiring");
@@ -59,8 +61,8 @@ fn main() {
         println!("{evicted} evicted; resident {resident:.3} of the bound");
     }
     println!(
-        "{count} keys of {key_len} + {value_len} bytes{}: {:.1} bytes resident a key, {:.1} accounted; \
-         filled in {:.2} s, {:.0} ns a key, {:.2} moves a key",
+        "{count} keys of {key_len} + {value_len} bytes{}: {:.1} resident bytes per key, {:.1} accounted; \
+         filled in {:.2} s, {:.0} ns per key, {:.2} moves per key",
         if expires { ", expiring" } else { "" },
         each(resident() - before),
         each(table.bytes()),
@@ -70,9 +72,10 @@ fn main() {
     );
 }
 
-/// The resident set of this process, in bytes.
+/// Returns the resident set size of this process in bytes.
 fn resident() -> usize {
-    let pages = std::fs::read_to_string("/proc/self/statm").expect("Linux tells this");
-    let pages: usize = pages.split(' ').nth(1).and_then(|word| word.parse().ok()).expect("its second number");
+    let pages = std::fs::read_to_string("/proc/self/statm").expect("/proc/self/statm is readable");
+    let pages: usize =
+        pages.split(' ').nth(1).and_then(|word| word.parse().ok()).expect("the second field is a number");
     pages * 4096
 }

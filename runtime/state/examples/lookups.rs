@@ -1,10 +1,11 @@
-//! What a look-up takes in a table much larger than the caches, one after the other and warmed by batches, in random
-//! order; and new and overwriting sets. Rounds alternate, and medians are told, because the machine may be busy:
-//! read the ratios.
+//! Measures random lookups, with and without batched prefetching, and overwrites in a table much larger than the CPU
+//! caches. The machine may be busy, so the cases are interleaved and medians are printed. Compare the ratios.
 //!
-//! `cargo run --profile profiling -p state --example lookups -- KEYS LOOKUPS ROUNDS`, by default 5,000,000 keys of
-//! 16 bytes with values of 32, a million look-ups a round, 9 rounds. Under `valgrind --tool=callgrind
-//! --toggle-collect='*plain*'` with 200,000 keys and one round it counts the instructions of a look-up.
+//! `cargo run --profile profiling -p state --example lookups -- KEYS LOOKUPS ROUNDS`
+//!
+//! The default is 5,000,000 keys of 16 bytes with values of 32 bytes, a million lookups per round, and 9 rounds. To
+//! count the instructions of a lookup, run one round with 200,000 keys under `valgrind --tool=callgrind
+//! --toggle-collect='*plain*'`.
 
 use machine::{Seed, WallTime};
 use state::table::{EntryLocation, PREFETCH_MAX};
@@ -22,7 +23,7 @@ type Key = (Slot, [u8; 16]);
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let number = |at: usize, otherwise: u64| {
-        words.get(at).map_or(otherwise, |word| word.parse().expect("a number is wanted here"))
+        words.get(at).map_or(otherwise, |word| word.parse().expect("the argument must be a number"))
     };
     let (count, lookups, rounds) = (number(0, 5_000_000), number(1, 1_000_000), number(2, 9));
     let mut table = Table::new(&mut Seed::new(1).stream("keys"));
@@ -37,12 +38,14 @@ fn main() {
             |from: u64| -> Vec<Key> { (0..lookups).map(|_| key(from + order.below(count))).collect() };
         let (first, second, third, missing) = (draw(0), draw(0), draw(0), draw(count));
         times[0].push(timed(lookups, || plain(&mut table, &first)));
-        times[1].push(timed(lookups, || warmed(&mut table, &second)));
+        times[1].push(timed(lookups, || prefetched(&mut table, &second)));
         times[2].push(timed(lookups, || plain(&mut table, &missing)));
         times[3].push(timed(lookups, || overwrite(&mut table, &third)));
     }
     for (name, times) in
-        ["get", "get, warmed by 32", "get of a missing key", "set of a present key"].iter().zip(&mut times)
+        ["get", "get, prefetched in batches of 32", "get of a missing key", "set of a present key"]
+            .iter()
+            .zip(&mut times)
     {
         times.sort_by(f64::total_cmp);
         println!("{name}: {:.0} ns", times[times.len() / 2]);
@@ -69,15 +72,15 @@ fn plain(table: &mut Table, keys: &[Key]) -> usize {
 }
 
 #[inline(never)]
-fn warmed(table: &mut Table, keys: &[Key]) -> usize {
+fn prefetched(table: &mut Table, keys: &[Key]) -> usize {
     let mut found = 0;
-    let mut aims = [EntryLocation::default(); PREFETCH_MAX];
-    for some in keys.chunks(PREFETCH_MAX) {
-        for (aim, (slot, key)) in aims.iter_mut().zip(some) {
+    let mut locations = [EntryLocation::default(); PREFETCH_MAX];
+    for batch in keys.chunks(PREFETCH_MAX) {
+        for (aim, (slot, key)) in locations.iter_mut().zip(batch) {
             *aim = table.aim(*slot, key);
         }
-        table.prefetch(&aims[..some.len()]);
-        for (aim, (_, key)) in aims.iter().zip(some) {
+        table.prefetch(&locations[..batch.len()]);
+        for (aim, (_, key)) in locations.iter().zip(batch) {
             found += table.value_at(*aim, key, NOW).map_or(0, |value| usize::from(value.as_bytes()[0]));
         }
     }

@@ -1,7 +1,6 @@
-//! The fixed hash: XXH64, and the CRC that gives a key its slot. Both are written from their specifications and
-//! held by golden vectors, because their answers are remembered by other nodes, by disks and by clients: changing
-//! one bit of an answer would lose data. Neither withstands an opponent who picks the input; look-up tables that
-//! clients fill use a keyed hash instead.
+//! The fixed hashes: XXH64, and the CRC that maps a key to its slot. Both are implemented from their specifications and
+//! pinned by test vectors. Other nodes, data on disk and clients depend on their results, so any change would lose
+//! data. Neither resists an attacker who chooses the input, so hash tables filled by clients use a keyed hash.
 
 const PRIME_1: u64 = 0x9E37_79B1_85EB_CA87;
 const PRIME_2: u64 = 0xC2B2_AE3D_27D4_EB4F;
@@ -9,8 +8,8 @@ const PRIME_3: u64 = 0x1656_67B1_9E37_79F9;
 const PRIME_4: u64 = 0x85EB_CA77_C2B2_AE63;
 const PRIME_5: u64 = 0x27D4_EB2F_1656_67C5;
 
-/// XXH64 of `bytes` under `seed` (xxHash specification, "XXH64 algorithm description"). The same on every
-/// machine, whatever its byte order.
+/// Returns the XXH64 hash of `bytes` with `seed` (xxHash specification, "XXH64 algorithm description"). The result does
+/// not depend on the machine's byte order.
 #[must_use]
 pub fn hash64(bytes: &[u8], seed: u64) -> u64 {
     let (stripes, rest) = bytes.as_chunks::<32>();
@@ -45,7 +44,7 @@ fn round(lane: u64, word: u64) -> u64 {
     lane.wrapping_add(word.wrapping_mul(PRIME_2)).rotate_left(31).wrapping_mul(PRIME_1)
 }
 
-/// Steps 5 and 6: what is left after the stripes, under 32 bytes, then the avalanche.
+/// Steps 5 and 6: consumes the remaining input, which is under 32 bytes, and applies the final mix.
 fn finish(mut sum: u64, rest: &[u8]) -> u64 {
     let (words, rest) = rest.as_chunks::<8>();
     for word in words {
@@ -69,8 +68,8 @@ fn finish(mut sum: u64, rest: &[u8]) -> u64 {
 /// The generator of CRC-16/XMODEM: x^16 + x^12 + x^5 + 1.
 const CRC16_POLYNOMIAL: u16 = 0x1021;
 
-/// `CRC16_TABLES[k][b]` is the CRC of the byte `b` followed by `k` zero bytes: eight look-ups that do not wait
-/// for each other instead of eight that do.
+/// `CRC16_TABLES[k][b]` is the CRC of the byte `b` followed by `k` zero bytes. This allows eight independent lookups
+/// for eight bytes instead of a chain of dependent ones.
 const CRC16_TABLES: [[u16; 256]; 8] = crc16_tables();
 
 const fn crc16_tables() -> [[u16; 256]; 8] {
@@ -99,7 +98,7 @@ const fn crc16_tables() -> [[u16; 256]; 8] {
     tables
 }
 
-/// CRC-16/XMODEM: polynomial 0x1021, start 0, nothing reflected (Redis Cluster specification, appendix A).
+/// Computes CRC-16/XMODEM: polynomial 0x1021, initial value 0, no reflection (Redis Cluster specification, appendix A).
 #[must_use]
 pub fn crc16(bytes: &[u8]) -> u16 {
     let (words, rest) = bytes.as_chunks::<8>();

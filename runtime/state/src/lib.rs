@@ -1,11 +1,11 @@
-//! What every core owns: its share of the ring and a table for each slot that is its own.
+//! The data structures that each core owns: its share of the hash ring, a table for each of its slots, and a work
+//! queue.
 //!
-//! Two hashes live here and are never mixed. The [fixed hash](hash) is written by us from its specification, has
-//! golden vectors and gives the same answer on every machine for ever: it decides whatever crosses nodes, goes to
-//! disk or places a slot. Look-ups inside a [`Table`] use a keyed hash whose keys are drawn at start, because
-//! clients choose what is hashed there.
+//! The crate uses two kinds of hash, which are never mixed. The [fixed hash](hash) gives the same result on every
+//! machine and in every version. It is used for slot placement and for anything sent between nodes or written to disk.
+//! Lookups inside a [`Table`] use a hash that is keyed randomly at startup, because clients choose the keys.
 //!
-//! This crate knows nothing about time, sockets, disks or other cores: it is told the time and answers.
+//! This crate does not use clocks, sockets, disks or other cores. Callers pass in the current time.
 
 #![forbid(unsafe_code)]
 

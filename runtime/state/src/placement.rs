@@ -1,19 +1,21 @@
-//! The placement: which core owns each slot. The ring proposes, this map decides: it is what nodes agree upon,
-//! and it has an epoch. The hard thing is that three wishes pull against each other: nobody above 1.05 of its
-//! share, few slots moved, and none moved between two cores that both stay. So a placement is made from the one
-//! before it, and only two kinds of moves exist in the code: from a core that left, and to a core that joined.
+//! The placement maps each slot to the core that owns it. It is derived from the hash ring, but the map itself,
+//! versioned by an epoch, is what nodes agree on.
 //!
-//! What holds after every [`Placement::with`], for `n` members then:
+//! It has three competing goals: no core owns more than 1.05 times its even share, few slots move, and no slot moves
+//! between two cores that both stay. Each placement is therefore computed from the previous one, and slots move only
+//! away from a core that left or to a core that joined.
+//!
+//! After every [`Placement::with`] that results in `n` members, these rules hold:
 //!
 //! 1. Every slot has exactly one owner, a member.
 //! 2. No slot moves between two cores that both stay.
-//! 3. When cores only leave, exactly their slots move, and nobody is above [`bound`]`(n)`.
+//! 3. When cores only leave, exactly their slots move, and no core exceeds [`bound`]`(n)`.
 //! 4. When `j` cores only join, each ends with at least `16,384 / n` slots rounded down and at most `bound(n)`:
 //!    at most `j · bound(n)` slots move, and no more than the even share unless rule 5 forces it.
-//! 5. Nobody who stays is above `bound(n)`, unless every core that joined is already full. From a placement
+//! 5. No remaining core exceeds `bound(n)`, unless every core that joined is already full. From a placement
 //!    within its bound, one core joining always keeps the bound while `n` is at most [`CERTAIN_MEMBERS_MAX`];
-//!    beyond that a share is so few slots that rounding could, from some placements, ask for more than one
-//!    joiner may take, and rule 2 goes first.
+//!    with more members, shares are so small that rounding can require moving more slots than a single
+//!    new core may own. Rule 2 then takes precedence.
 
 use crate::hash::hash64;
 use crate::ring::{Member, Ring, points_of};
@@ -23,34 +25,35 @@ use core::fmt;
 use machine::{CoreId, NodeId};
 use std::collections::BinaryHeap;
 
-/// The most cores that can share the slots; beyond it a share is under four slots.
+/// The maximum number of cores in a placement. With more, a share would be less than four slots.
 pub const MEMBERS_MAX: usize = 4_096;
 
-/// Up to so many members a single join keeps the bound from every placement within it (a test computes the worst of each).
+/// The largest member count for which a single join always preserves the bound. A test checks the worst case for each
+/// count.
 pub const CERTAIN_MEMBERS_MAX: usize = 43;
 
-/// How full a core may be, in hundredths of its even share.
+/// The maximum load of a core, as a percentage of its even share.
 const LOAD_HUNDREDTHS_MAX: usize = 105;
 
-/// Seeds the place of a slot on the ring. It must never change.
+/// The hash seed for a slot's position on the ring. It must never change.
 const SLOT_SEED: u64 = 0;
 
-/// The most slots that one of `members` cores may own: 1.05 of its even share, rounded up.
+/// Returns the most slots that one of `members` cores may own: 1.05 times its even share, rounded up.
 #[must_use]
 pub const fn bound(members: usize) -> usize {
     (Slot::COUNT * LOAD_HUNDREDTHS_MAX).div_ceil(100 * members)
 }
 
-/// Why there is no such placement. Nothing changed.
+/// The reason why a placement could not be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// Nobody would be left to own the slots.
+    /// No core would be left to own the slots.
     Nobody,
     /// More than [`MEMBERS_MAX`] members.
     TooMany,
-    /// Who joins is a member already, is named twice, or leaves at the same time.
+    /// A joining core is already a member, is listed twice, or is also leaving.
     Twice(Member),
-    /// Who leaves is not a member.
+    /// A leaving core is not a member.
     Stranger(Member),
 }
 
@@ -67,65 +70,66 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Which core owns each slot, as of an epoch.
+/// The owner of each slot in one epoch.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Placement {
     epoch: u64,
     /// Sorted.
     members: Vec<Member>,
-    /// The owner of each slot, packed; one for each slot.
+    /// The packed owner of each slot, indexed by slot.
     owners: Box<[u32]>,
 }
 
 impl Placement {
-    /// The first placement, epoch 1: each slot, in order, goes to the first core from its place on the ring that
-    /// is not full. The same for the same members, in whatever order.
+    /// Computes the first placement, with epoch 1. Each slot in turn goes to the first core after its ring position
+    /// that is not full. The result does not depend on the order of `members`.
     pub fn propose(members: &[Member]) -> Result<Self, Refused> {
-        let nobody = Self { epoch: 0, members: Vec::new(), owners: vec![0; Slot::COUNT].into() };
-        nobody.with(members, &[])
+        let empty = Self { epoch: 0, members: Vec::new(), owners: vec![0; Slot::COUNT].into() };
+        empty.with(members, &[])
     }
 
-    /// The next placement, of the next epoch: without those who left, with those who joined.
+    /// Computes the placement for the next epoch, adding the cores in `joined` and removing those in `left`.
     pub fn with(&self, joined: &[Member], left: &[Member]) -> Result<Self, Refused> {
         let members = self.members_with(joined, left)?;
         let mut plan = Plan::new(self, members);
-        plan.settle_orphans();
+        plan.assign_unowned();
         plan.fill_joiners(joined);
         Ok(plan.into_placement(self.epoch + 1))
     }
 
-    /// Who owns a slot.
+    /// Returns the owner of a slot.
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Member {
         unpack(self.owners[slot.index()])
     }
 
-    /// The same placement under another epoch, for who numbers placements by another rule.
+    /// Returns the same placement with a different epoch, for callers that number placements themselves.
     #[must_use]
     pub fn at_epoch(mut self, epoch: u64) -> Self {
         self.epoch = epoch;
         self
     }
 
-    /// Counts placements; a higher one replaces a lower one.
+    /// Returns the epoch. A placement with a higher epoch supersedes one with a lower epoch.
     #[must_use]
     pub const fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Who shares the slots, in order.
+    /// Returns the members in sorted order.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// The slots of a core, in order. O([`Slot::COUNT`]).
+    /// Returns the slots of a core in order. Takes O([`Slot::COUNT`]) time.
     pub fn slots_of(&self, member: Member) -> impl Iterator<Item = Slot> + '_ {
         let owner = pack(member);
         Slot::all().filter(move |slot| self.owners[slot.index()] == owner)
     }
 
-    /// Slots in a row with one owner, in order: first, last, owner. What cluster clients ask for.
+    /// Returns the runs of consecutive slots with the same owner as `(first, last, owner)`, in the form that cluster
+    /// clients request.
     pub fn ranges(&self) -> impl Iterator<Item = (Slot, Slot, Member)> + '_ {
         let numbers: Vec<Slot> = Slot::all().collect();
         let mut from = 0;
@@ -138,15 +142,15 @@ impl Placement {
         })
     }
 
-    /// The slots whose owner differs in `next`: slot, owner here, owner there.
+    /// Returns `(slot, current owner, next owner)` for each slot whose owner differs in `next`.
     pub fn moves<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = (Slot, Member, Member)> + 'a {
         Slot::all()
             .map(|slot| (slot, self.owner(slot), next.owner(slot)))
             .filter(|(_, before, after)| before != after)
     }
 
-    /// As plain numbers: the epoch's low and high half, how many members, each member (node · 2^16 + core), then
-    /// for each pair of slots the indexes of their owners (first · 2^16 + second).
+    /// Serializes the placement. The output holds the low and high half of the epoch, the member count, each member
+    /// (`node << 16 | core`), and the owner indexes of each pair of slots (`first << 16 | second`).
     #[must_use]
     pub fn to_numbers(&self) -> Vec<u32> {
         let mut numbers = vec![self.epoch as u32, (self.epoch >> 32) as u32, self.members.len() as u32];
@@ -158,8 +162,8 @@ impl Placement {
         numbers
     }
 
-    /// What [`Placement::to_numbers`] gave; none when these numbers are no placement. Rules 2 to 5 are not
-    /// looked at: who agreed upon a map may have had reasons.
+    /// Deserializes the output of [`Placement::to_numbers`], or returns `None` if it is malformed. Rules 2 to 5 are not
+    /// checked, because nodes may have agreed on a map that deviates from them.
     #[must_use]
     pub fn from_numbers(numbers: &[u32]) -> Option<Self> {
         let [low, high, count, rest @ ..] = numbers else { return None };
@@ -210,15 +214,15 @@ const fn unpack(packed: u32) -> Member {
     (NodeId((packed >> 16) as u16), CoreId(packed as u16))
 }
 
-/// Where a slot stands on the ring.
-fn place_of(slot: Slot) -> u64 {
+/// Returns the position of a slot on the ring.
+fn ring_position(slot: Slot) -> u64 {
     hash64(&slot.number().to_le_bytes(), SLOT_SEED)
 }
 
-/// A placement being made. Members are named by index.
+/// A placement under construction. Members are identified by their index.
 struct Plan {
     members: Vec<Member>,
-    /// None for a slot whose owner left.
+    /// `None` for a slot whose owner left.
     owners: Vec<Option<u32>>,
     loads: Vec<usize>,
     bound: usize,
@@ -227,7 +231,7 @@ struct Plan {
 impl Plan {
     fn new(before: &Placement, members: Vec<Member>) -> Self {
         let mut loads = vec![0; members.len()];
-        // Before the first placement nobody owns a slot.
+        // Before the first placement, no slot has an owner.
         let known = if before.members.is_empty() { &members[..0] } else { &members[..] };
         let index = |slot| known.binary_search(&before.owner(slot)).ok().map(|index| index as u32);
         let owners: Vec<Option<u32>> = Slot::all().map(index).collect();
@@ -237,16 +241,16 @@ impl Plan {
         Self { bound: bound(members.len()), members, owners, loads }
     }
 
-    /// Gives each slot without an owner to the first core from its place on that is not full. There is always
-    /// one: all cores together may hold more than all slots.
-    fn settle_orphans(&mut self) {
+    /// Assigns each unowned slot to the first core after its ring position that is not full. Such a core always exists,
+    /// because the bounds add up to more than the number of slots.
+    fn assign_unowned(&mut self) {
         if self.owners.iter().all(Option::is_some) {
             return;
         }
         let ring = Ring::new(&self.members);
         for slot in Slot::all().filter(|slot| self.owners[slot.index()].is_none()).collect::<Vec<_>>() {
             let owner = ring
-                .walk(place_of(slot))
+                .walk(ring_position(slot))
                 .find(|index| self.loads[*index] < self.bound)
                 .expect("the bounds of all cores sum up to more than all slots");
             self.owners[slot.index()] = Some(owner as u32);
@@ -254,9 +258,9 @@ impl Plan {
         }
     }
 
-    /// Takes slots from the fullest of those who stay, each time the one that stands nearest before a point of
-    /// the emptiest joiner, until joiners have an even share and, as far as they may hold it, nobody is above the
-    /// bound.
+    /// Moves slots from the fullest remaining core to the emptiest joining core, choosing the slot that most closely
+    /// precedes one of the joiner's ring points. It stops when every joiner has an even share, and either no core
+    /// exceeds the bound or the joiners are full.
     fn fill_joiners(&mut self, joined: &[Member]) {
         let share = Slot::COUNT / self.members.len();
         let mut donors: BinaryHeap<(usize, Reverse<usize>)> = (0..self.members.len())
@@ -274,7 +278,8 @@ impl Plan {
         if donors.is_empty() {
             return;
         }
-        let mut wishes: Vec<Wishes> = joined.iter().map(|member| Wishes::new(*member, self)).collect();
+        let mut candidates: Vec<Candidates> =
+            joined.iter().map(|member| Candidates::new(*member, self)).collect();
         while let (Some((load, Reverse(donor))), Some(Reverse((held, joiner, rank)))) =
             (donors.pop(), joiners.pop())
         {
@@ -283,7 +288,7 @@ impl Plan {
             if !wanted && !forced {
                 break;
             }
-            let slot = wishes[rank].nearest_of(donor, &self.owners);
+            let slot = candidates[rank].nearest_of(donor, &self.owners);
             self.owners[slot.index()] = Some(joiner as u32);
             self.loads[donor] -= 1;
             self.loads[joiner] += 1;
@@ -296,26 +301,26 @@ impl Plan {
         let owners = self
             .owners
             .iter()
-            .map(|owner| pack(self.members[owner.expect("every slot was settled") as usize]))
+            .map(|owner| pack(self.members[owner.expect("every slot was assigned") as usize]))
             .collect();
         Placement { epoch, members: self.members, owners }
     }
 }
 
-/// For one joiner: the slots of each member, the one it would take first at the end.
-struct Wishes(Vec<Vec<Slot>>);
+/// The slots that one joiner could take, grouped by owner. The preferred slot of each group comes last.
+struct Candidates(Vec<Vec<Slot>>);
 
-impl Wishes {
+impl Candidates {
     fn new(joiner: Member, plan: &Plan) -> Self {
         let mut points: Vec<u64> = points_of(joiner).collect();
         points.sort_unstable();
         let distance = |slot: Slot| {
-            let place = place_of(slot);
+            let place = ring_position(slot);
             let next = points.partition_point(|point| *point < place) % points.len();
             points[next].wrapping_sub(place)
         };
         let mut slots: Vec<(u64, Slot)> = Slot::all().map(|slot| (distance(slot), slot)).collect();
-        slots.sort_unstable_by_key(|wish| Reverse(*wish));
+        slots.sort_unstable_by_key(|candidate| Reverse(*candidate));
         let mut by_donor = vec![Vec::new(); plan.members.len()];
         for (_, slot) in slots {
             if let Some(owner) = plan.owners[slot.index()] {
@@ -325,7 +330,7 @@ impl Wishes {
         Self(by_donor)
     }
 
-    /// The slot to take next from a donor that has one; those that another joiner took are passed over.
+    /// Returns the next slot to take from a donor, which must own one. Skips slots that another joiner has taken.
     fn nearest_of(&mut self, donor: usize, owners: &[Option<u32>]) -> Slot {
         loop {
             let slot = self.0[donor].pop().expect("a donor has a slot to give");

@@ -1,5 +1,5 @@
-//! The promises of a placement, one test each: exhaustively in small worlds, by chance in larger ones, and where a
-//! bound follows from numbers alone, from the worst numbers there are.
+//! Tests of the placement rules: exhaustive for small clusters, randomized for larger ones, and by worst-case
+//! arithmetic where a bound depends only on the counts.
 
 use super::*;
 use machine::Seed;
@@ -13,7 +13,7 @@ fn loads(placement: &Placement) -> Vec<usize> {
     placement.members().iter().map(|member| placement.slots_of(*member).count()).collect()
 }
 
-/// Rules 1 to 4 of the module, and what they make of rule 5.
+/// Applies a change and checks rules 1 to 4, and that no core exceeds the bound.
 #[track_caller]
 fn check_step(before: &Placement, joined: &[Member], left: &[Member]) -> Placement {
     let after = before.with(joined, left).expect("a legal change");
@@ -28,7 +28,7 @@ fn check_step(before: &Placement, joined: &[Member], left: &[Member]) -> Placeme
     let moves = before.moves(&after).count();
     let freed: usize = left.iter().map(|member| before.slots_of(*member).count()).sum();
     if joined.is_empty() {
-        assert_eq!(moves, freed, "a leave moves what the leaver had");
+        assert_eq!(moves, freed, "only the slots of leaving cores move");
     }
     if left.is_empty() {
         let share = Slot::COUNT / count;
@@ -42,7 +42,8 @@ fn check_step(before: &Placement, joined: &[Member], left: &[Member]) -> Placeme
     after
 }
 
-/// Computed by another program from the description alone: XXH64 of the numbers as little-endian bytes.
+/// The expected values come from an independent implementation. Each is the XXH64 of the numbers in little-endian
+/// order.
 #[test]
 fn proposals_never_change() {
     #[track_caller]
@@ -60,7 +61,7 @@ fn proposals_never_change() {
 }
 
 #[test]
-fn a_proposal_keeps_the_bound_and_forgets_order() {
+fn a_proposal_keeps_the_bound_and_ignores_member_order() {
     for count in [1, 2, 3, 5, 8, 13, 64, 200, 1_000, MEMBERS_MAX] {
         let mut members: Vec<Member> = (0..count).map(|index| member(index / 16, index % 16)).collect();
         let placement = Placement::propose(&members).unwrap();
@@ -71,7 +72,7 @@ fn a_proposal_keeps_the_bound_and_forgets_order() {
 }
 
 #[test]
-fn every_change_among_five_cores_keeps_every_promise() {
+fn every_change_among_five_cores_follows_the_rules() {
     let all: Vec<Member> = (0..5).map(|index| member(index / 2, index % 2)).collect();
     let chosen = |set: u32| -> Vec<Member> {
         all.iter().enumerate().filter(|(index, _)| set >> index & 1 == 1).map(|(_, member)| *member).collect()
@@ -88,7 +89,7 @@ fn every_change_among_five_cores_keeps_every_promise() {
 }
 
 #[test]
-fn long_histories_of_joins_and_leaves_keep_every_promise() {
+fn long_histories_of_joins_and_leaves_follow_the_rules() {
     for seed in 0..12 {
         let mut stream = Seed::new(seed).stream("changes");
         let most = [4, 12, 40, 90][seed as usize % 4];
@@ -111,8 +112,8 @@ fn long_histories_of_joins_and_leaves_keep_every_promise() {
     }
 }
 
-/// Rule 5. The worst placement within its bound has as many full cores as can be; a joiner must be able to hold
-/// all that they then have too much.
+/// Checks rule 5. The worst valid placement has as many full cores as possible, and a single joiner must be able to
+/// take all their slots above the new bound.
 #[test]
 fn one_join_can_always_keep_the_bound_up_to_the_stated_number() {
     let suffices = |before: usize| {
@@ -125,7 +126,7 @@ fn one_join_can_always_keep_the_bound_up_to_the_stated_number() {
     assert!(!suffices(CERTAIN_MEMBERS_MAX), "the stated number could be higher");
 }
 
-/// The same in practice: from that worst placement, built by hand, a join gives up the even share for the bound.
+/// Builds that worst placement and checks that a joiner takes more than its even share to preserve the bound.
 #[test]
 fn a_joiner_takes_more_than_its_share_where_the_bound_asks_for_it() {
     let mut forced = 0;
@@ -140,22 +141,22 @@ fn a_joiner_takes_more_than_its_share_where_the_bound_asks_for_it() {
         let next = check_step(&worst, &[member(count, 0)], &[]);
         forced += usize::from(worst.moves(&next).count() > Slot::COUNT / (count + 1));
     }
-    assert!(forced > 0, "the test must meet the rule");
+    assert!(forced > 0, "the test never exercised the rule");
 }
 
 #[test]
-fn one_core_more_takes_its_even_share_and_no_more() {
+fn one_new_core_takes_exactly_its_even_share() {
     let mut placement = Placement::propose(&[member(0, 0)]).unwrap();
     for count in 2..=40 {
         let next = placement.with(&[member(count, 0)], &[]).unwrap();
         let moves = placement.moves(&next).count();
-        assert_eq!(moves, Slot::COUNT / count, "the one that makes {count}");
+        assert_eq!(moves, Slot::COUNT / count, "after growing to {count} cores");
         placement = next;
     }
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_changes_are_refused() {
     let (a, b, c) = (member(0, 0), member(0, 1), member(1, 0));
     let placement = Placement::propose(&[a, b]).unwrap();
     #[track_caller]
@@ -173,7 +174,7 @@ fn what_cannot_be_is_refused() {
 }
 
 #[test]
-fn numbers_tell_a_placement_whole() {
+fn serialization_round_trips_and_rejects_malformed_input() {
     let members: Vec<Member> = (0..7).map(|index| member(index, index % 3)).collect();
     let placement = Placement::propose(&members).unwrap().at_epoch(7 << 40 | 3);
     let numbers = placement.to_numbers();

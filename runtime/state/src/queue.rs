@@ -1,17 +1,15 @@
-//! Work that waits for somebody to do it: ready, delayed, leased or dead, until it is done.
+//! A work queue with leases, retries, priorities and fairness between groups. An item is ready, delayed, leased or dead
+//! until it is completed.
 //!
-//! Who takes an item gets a *lease*: the item, and the number of this attempt. Only who comes back with that number,
-//! while the lease lasts, finishes the item; everybody else is late and changes nothing. A lease that is lost puts
-//! the item back after a pause that grows, until its attempts are used up: then it is dead, and waits to be looked at
-//! and revived, or forgotten.
+//! Taking an item returns a *lease* with an attempt number. Only the holder of the current attempt can complete the
+//! item, and results from earlier attempts are ignored. When a lease is lost, the item is retried with exponential
+//! backoff. After its last attempt it is dead, and stays in the queue until it is revived or removed.
 //!
-//! Ready items stand in lines, one for each group, and groups take turns: who has much work waiting does not make who
-//! has little wait behind all of it. Within a group the order is that of arrival. Items with a higher priority stand in
-//! lines of their own, which all go first.
+//! Ready items wait in one FIFO *line* per priority and group. Higher priorities are served first. Within a priority,
+//! the groups are served round-robin, so a group with a large backlog does not delay a group with a small one.
 //!
-//! The one hard thing is that an item may leave a line or the delayed from the middle, when it is cancelled. Nothing
-//! is searched for: every stay in a line has a stamp, and an entry whose stamp is old is passed over when it comes to
-//! the front. So every call costs the same whatever waits.
+//! Cancelling an item must not require a search through its line or the delay heap. Each entry in them therefore
+//! carries a stamp, and an entry whose stamp no longer matches its item is skipped when it reaches the front.
 
 pub mod keys;
 #[cfg(test)]
@@ -27,19 +25,19 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 pub use keys::Keys;
 
-/// How often an item may be begun, and how long it pauses after an attempt that was lost.
+/// The attempt limit and the backoff for items whose lease is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// Attempts until an item is dead: at least 1.
+    /// The number of attempts after which an item is dead. Must be at least 1.
     pub attempts_max: u32,
-    /// The pause after the first lost attempt; it doubles with each.
+    /// The delay after the first lost attempt. It doubles with each further one.
     pub pause: Duration,
-    /// The longest pause.
+    /// The maximum delay.
     pub pause_max: Duration,
 }
 
 impl RetryPolicy {
-    /// How long an item pauses when that attempt, counted from 1, was lost.
+    /// Returns the delay after the given attempt, counted from 1, was lost.
     #[must_use]
     pub fn pause_after(&self, attempt: u32) -> Duration {
         let doubled = self.pause.saturating_mul(1 << attempt.saturating_sub(1).min(20));
@@ -47,51 +45,51 @@ impl RetryPolicy {
     }
 }
 
-/// Where an item is.
+/// The state of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State<H> {
-    /// It can be taken.
+    /// The item can be taken.
     Ready,
-    /// It can be taken from then on.
+    /// The item becomes ready at this time.
     Delayed(Instant),
-    /// Somebody has it.
+    /// The item is leased to this holder.
     Leased(H),
-    /// Its attempts are used up.
+    /// The item has used all its attempts.
     Dead,
 }
 
-/// An item that was taken.
+/// A lease on an item, returned by [`Queue::take`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The item, as `add` named it.
+    /// The key that [`Queue::add`] returned for the item.
     pub item: Key,
-    /// Which attempt this is, from 1.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
-    /// The caller's own name for it.
+    /// The token that the caller passed to [`Queue::add`].
     pub token: u64,
 }
 
-/// What became of an item whose attempt was lost.
+/// The result of reporting a lost attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// It is taken again, from then on.
+    /// The item will be ready again at this time.
     Again(Instant),
-    /// That was the last attempt: it is dead.
+    /// This was the last attempt, so the item is dead.
     Dead,
-    /// That lease had ended before: nothing happened.
+    /// The lease had already ended, so nothing changed.
     Late,
 }
 
-/// How many items are where.
+/// The number of items in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Items that can be taken.
     pub ready: usize,
-    /// Items that pause.
+    /// Items that are waiting for a delay to end.
     pub delayed: usize,
-    /// Items that somebody has.
+    /// Items that are leased.
     pub leased: usize,
-    /// Items that nobody tries any more.
+    /// Items that have used all their attempts.
     pub dead: usize,
 }
 
@@ -99,40 +97,40 @@ pub struct Counts {
 struct Item<H> {
     token: u64,
     line: LineKey,
-    /// Attempts begun.
+    /// The number of attempts started.
     attempt: u32,
-    /// Attempts begun when it was last revived: they do not count against it.
+    /// The number of attempts that do not count against the limit, such as those before the item was revived.
     forgiven: u32,
-    /// Which stay in a line or among the delayed is the true one.
+    /// Identifies the item's current entry in a line or in the delay heap. Entries with another stamp are stale.
     stamp: u32,
     state: State<H>,
 }
 
-/// A line is that of a priority, the highest first, and a group.
+/// Identifies a line by priority and group. Higher priorities sort first.
 type LineKey = (Reverse<i8>, u32);
 
-/// What of one group is ready. Without a ready item there is no line.
+/// The ready items of one priority and group. A line exists only while it has a ready item.
 #[derive(Debug)]
 struct Line {
-    /// In the order of arrival, with stamps; some have left.
+    /// The items and their stamps in arrival order, including stale entries.
     waiting: VecDeque<(Key, u32)>,
-    /// Those that have not.
+    /// The number of entries that are not stale.
     ready: usize,
     stamp: u64,
 }
 
-/// One core's work. `H` names who may hold a lease.
+/// One core's work queue. `H` identifies the holder of a lease.
 #[derive(Debug)]
 pub struct Queue<H> {
     items: Slab<Item<H>>,
     lines: BTreeMap<LineKey, Line>,
-    /// Of each priority the groups in the order of their turns, each with the stamp of its line; one whose line is gone is
-    /// passed over. Priorities are few, so one without a group stays.
+    /// The round-robin order of the groups for each priority, with the stamp of each group's line. Entries whose line
+    /// is gone are skipped. There are few priorities, so empty ones are not removed.
     turns: BTreeMap<Reverse<i8>, VecDeque<(u32, u64)>>,
-    /// Lines whose items nobody can take for now, with their stamps.
+    /// The lines that `pass` has set aside, with their stamps.
     passed: Vec<(LineKey, u64)>,
-    /// Lines begun so far.
-    stamped: u64,
+    /// The number of lines created so far, which provides their stamps.
+    lines_created: u64,
     delayed: BinaryHeap<Reverse<(Instant, Key, u32)>>,
     counts: Counts,
 }
@@ -144,7 +142,7 @@ impl<H: Copy + Eq> Default for Queue<H> {
 }
 
 impl<H: Copy + Eq> Queue<H> {
-    /// Without work.
+    /// Creates an empty queue.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -152,40 +150,40 @@ impl<H: Copy + Eq> Queue<H> {
             lines: BTreeMap::new(),
             turns: BTreeMap::new(),
             passed: Vec::new(),
-            stamped: 0,
+            lines_created: 0,
             delayed: BinaryHeap::new(),
             counts: Counts::default(),
         }
     }
 
-    /// How many items are where.
+    /// Returns the number of items in each state.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Where an item is; none when it is done or was never added.
+    /// Returns the state of an item, or `None` if it is not in the queue.
     #[must_use]
     pub fn state(&self, item: Key) -> Option<State<H>> {
         self.items.get(item).map(|item| item.state)
     }
 
-    /// Attempts begun that count against it.
+    /// Returns the number of started attempts that count against the item's limit.
     #[must_use]
     pub fn tried(&self, item: Key) -> u32 {
         self.items.get(item).map_or(0, |item| item.attempt - item.forgiven)
     }
 
-    /// One item more, ready; the caller's `token` comes back with its leases.
+    /// Adds a ready item. `token` is returned with each of its leases.
     pub fn add(&mut self, group: u32, token: u64) -> Key {
         let (state, line) = (State::Ready, (Reverse(0), group));
         let key = self.items.insert(Item { token, line, attempt: 0, forgiven: 0, stamp: 0, state });
         self.counts.ready += 1;
-        self.line_up(key, line, 0);
+        self.enqueue(key, line, 0);
         key
     }
 
-    /// From now on an item has that priority; without one it has 0. Ready items with a higher one are taken first.
+    /// Sets the priority of an item, which is 0 by default. Ready items with a higher priority are taken first.
     pub fn prioritize(&mut self, item: Key, priority: i8) {
         let Some(found) = self.items.get_mut(item) else { return };
         let before = found.line;
@@ -195,11 +193,11 @@ impl<H: Copy + Eq> Queue<H> {
             let (line, stamp) = (found.line, found.stamp);
             self.leave(before);
             self.counts.ready += 1;
-            self.line_up(item, line, stamp);
+            self.enqueue(item, line, stamp);
         }
     }
 
-    /// A ready item can be taken from then on only.
+    /// Delays a ready item until `until`. Does nothing if the item is not ready.
     pub fn delay(&mut self, item: Key, until: Instant) {
         let Some(found) = self.items.get_mut(item).filter(|found| found.state == State::Ready) else {
             return;
@@ -212,15 +210,15 @@ impl<H: Copy + Eq> Queue<H> {
         self.delayed.push(Reverse((until, item, stamp)));
     }
 
-    /// An item is found as it was kept: attempts up to that number were begun for it before, of which `tried`, at most
-    /// all, count against it. The next attempt has the next number, so none is ever given twice.
+    /// Restores an item's attempt counters from storage. `attempt` attempts were started, and `tried` of them count
+    /// against the limit. The next attempt gets the following number, so no number is used twice.
     pub fn resume(&mut self, item: Key, attempt: u32, tried: u32) {
         if let Some(found) = self.items.get_mut(item) {
             (found.attempt, found.forgiven) = (attempt, attempt.saturating_sub(tried));
         }
     }
 
-    /// The next item, for that holder; none when none is ready. Groups take turns.
+    /// Leases the next ready item to `holder`, or returns `None` if no item is ready. Groups are served round-robin.
     pub fn take(&mut self, holder: H) -> Option<Lease> {
         let (item, _) = self.front()?;
         let found = self.items.get_mut(item)?;
@@ -235,13 +233,13 @@ impl<H: Copy + Eq> Queue<H> {
         Some(lease)
     }
 
-    /// The token of the item that would be taken next.
+    /// Returns the token of the item that would be taken next.
     pub fn peek(&mut self) -> Option<u64> {
         self.front().map(|(_, token)| token)
     }
 
-    /// Nobody can take the next item for now, nor others of its line: [`peek`](Self::peek) and [`take`](Self::take) pass them
-    /// over until [`end_passes`](Self::end_passes).
+    /// Sets aside the line of the next item, for when no holder can take it now. [`peek`](Self::peek) and
+    /// [`take`](Self::take) skip that line until [`end_passes`](Self::end_passes) is called.
     pub fn pass(&mut self) {
         if self.front().is_none() {
             return;
@@ -254,7 +252,7 @@ impl<H: Copy + Eq> Queue<H> {
         }
     }
 
-    /// Lines that were passed over have their turns again, in their old order.
+    /// Restores the lines that were set aside, in their previous order.
     pub fn end_passes(&mut self) {
         while let Some(((priority, group), stamp)) = self.passed.pop() {
             if let Some(turns) = self.turns.get_mut(&priority) {
@@ -263,7 +261,7 @@ impl<H: Copy + Eq> Queue<H> {
         }
     }
 
-    /// An item is done, by who holds that attempt. False when that lease had ended: nothing happened.
+    /// Completes and removes an item. Returns `false`, and changes nothing, if the lease has already ended.
     pub fn done(&mut self, item: Key, attempt: u32, holder: H) -> bool {
         let is_held = self.held(item, attempt, holder).is_some();
         if is_held {
@@ -273,12 +271,12 @@ impl<H: Copy + Eq> Queue<H> {
         is_held
     }
 
-    /// A lease ended without a result.
-    pub fn lost(&mut self, item: Key, attempt: u32, holder: H, patience: &RetryPolicy, now: Instant) -> Lost {
+    /// Reports that a lease ended without a result. The item is retried or becomes dead, according to `policy`.
+    pub fn lost(&mut self, item: Key, attempt: u32, holder: H, policy: &RetryPolicy, now: Instant) -> Lost {
         let Some(found) = self.held(item, attempt, holder) else { return Lost::Late };
         let (tried, stamp) = (found.attempt - found.forgiven, found.stamp);
-        let is_dead = tried >= patience.attempts_max;
-        let at = now + patience.pause_after(tried);
+        let is_dead = tried >= policy.attempts_max;
+        let at = now + policy.pause_after(tried);
         found.state = if is_dead { State::Dead } else { State::Delayed(at) };
         self.counts.leased -= 1;
         if is_dead {
@@ -290,8 +288,8 @@ impl<H: Copy + Eq> Queue<H> {
         Lost::Again(at)
     }
 
-    /// A lease ended with a result that is not to be the last: the item can be taken again from then on. The attempt does not
-    /// count against it. False when that lease had ended: nothing happened.
+    /// Ends a lease and delays the item until `until`. The attempt does not count against the limit. Returns `false`,
+    /// and changes nothing, if the lease has already ended.
     pub fn postpone(&mut self, item: Key, attempt: u32, holder: H, until: Instant) -> bool {
         let Some(found) = self.held(item, attempt, holder) else { return false };
         found.forgiven += 1;
@@ -303,7 +301,8 @@ impl<H: Copy + Eq> Queue<H> {
         true
     }
 
-    /// A lease is given back unused, by who never began it: the attempt does not count, and the item is ready.
+    /// Ends a lease whose work was never started. The item becomes ready, and the attempt does not count against the
+    /// limit. Returns `false` if the lease has already ended.
     pub fn give_back(&mut self, item: Key, attempt: u32, holder: H) -> bool {
         let Some(found) = self.held(item, attempt, holder) else { return false };
         found.forgiven += 1;
@@ -312,7 +311,7 @@ impl<H: Copy + Eq> Queue<H> {
         true
     }
 
-    /// An item is found dead, as it was kept.
+    /// Marks an item as dead, for restoring its state from storage.
     pub fn insert_dead(&mut self, item: Key) {
         let Some(found) = self.items.get_mut(item) else { return };
         found.stamp += 1;
@@ -326,7 +325,7 @@ impl<H: Copy + Eq> Queue<H> {
         self.counts.dead += 1;
     }
 
-    /// A dead item is ready again, with all its attempts before it. Whether it was dead.
+    /// Makes a dead item ready, with a full set of attempts. Returns `false` if the item was not dead.
     pub fn revive(&mut self, item: Key) -> bool {
         let Some(found) = self.items.get_mut(item).filter(|found| found.state == State::Dead) else {
             return false;
@@ -337,7 +336,7 @@ impl<H: Copy + Eq> Queue<H> {
         true
     }
 
-    /// An item is wanted no more, wherever it is; says where it was. Who holds it will be late.
+    /// Removes an item in any state and returns that state. A lease on the item ends, so its result will be ignored.
     pub fn remove(&mut self, item: Key) -> Option<State<H>> {
         let found = self.items.remove(item)?;
         match found.state {
@@ -349,7 +348,7 @@ impl<H: Copy + Eq> Queue<H> {
         Some(found.state)
     }
 
-    /// Makes ready what has paused long enough.
+    /// Makes all items ready whose delay has ended.
     pub fn wake(&mut self, now: Instant) {
         while self.next_due().is_some_and(|at| at <= now) {
             if let Some(Reverse((_, item, _))) = self.delayed.pop() {
@@ -359,7 +358,7 @@ impl<H: Copy + Eq> Queue<H> {
         }
     }
 
-    /// When the next pause is over.
+    /// Returns the time at which the next delay ends.
     pub fn next_due(&mut self) -> Option<Instant> {
         while let Some(&Reverse((at, item, stamp))) = self.delayed.peek() {
             let found = self.items.get(item).filter(|found| found.stamp == stamp);
@@ -371,7 +370,7 @@ impl<H: Copy + Eq> Queue<H> {
         None
     }
 
-    /// The item of a lease that has not ended.
+    /// Returns the item if this lease is still valid.
     fn held(&mut self, item: Key, attempt: u32, holder: H) -> Option<&mut Item<H>> {
         let found = self.items.get_mut(item)?;
         (found.attempt == attempt && found.state == State::Leased(holder)).then_some(found)
@@ -383,22 +382,22 @@ impl<H: Copy + Eq> Queue<H> {
         found.state = State::Ready;
         let (line, stamp) = (found.line, found.stamp);
         self.counts.ready += 1;
-        self.line_up(item, line, stamp);
+        self.enqueue(item, line, stamp);
     }
 
-    fn line_up(&mut self, item: Key, line: LineKey, stamp: u32) {
-        let Self { lines, turns, stamped, .. } = self;
+    fn enqueue(&mut self, item: Key, line: LineKey, stamp: u32) {
+        let Self { lines, turns, lines_created, .. } = self;
         let line = lines.entry(line).or_insert_with(|| {
-            *stamped += 1;
+            *lines_created += 1;
             let (priority, group) = line;
-            turns.entry(priority).or_default().push_back((group, *stamped));
-            Line { waiting: VecDeque::new(), ready: 0, stamp: *stamped }
+            turns.entry(priority).or_default().push_back((group, *lines_created));
+            Line { waiting: VecDeque::new(), ready: 0, stamp: *lines_created }
         });
         line.ready += 1;
         line.waiting.push_back((item, stamp));
     }
 
-    /// An item of that line is not ready any more; the last takes the line with it.
+    /// Records that an item in this line is no longer ready, and removes the line if it was the last.
     fn leave(&mut self, line: LineKey) {
         self.counts.ready -= 1;
         let Some(found) = self.lines.get_mut(&line) else { return };
@@ -408,7 +407,7 @@ impl<H: Copy + Eq> Queue<H> {
         }
     }
 
-    /// The true front of the line whose turn it is, after passing over what has left.
+    /// Returns the first ready item of the next line to serve, discarding stale entries.
     fn front(&mut self) -> Option<(Key, u64)> {
         let Self { items, lines, turns, .. } = self;
         for (priority, turns) in turns {
@@ -424,7 +423,7 @@ impl<H: Copy + Eq> Queue<H> {
         None
     }
 
-    /// Takes the front of a line away; the next turn is another group's.
+    /// Removes the first entry of a line and moves on to the next group.
     fn pop(&mut self, line: LineKey) {
         let (priority, group) = line;
         let Some(turns) = self.turns.get_mut(&priority) else { return };
@@ -437,7 +436,7 @@ impl<H: Copy + Eq> Queue<H> {
     }
 }
 
-/// The first that waits and has not left, with its token. Those before it are removed.
+/// Returns the first ready item with its token, after removing the stale entries before it.
 fn first_ready<H: PartialEq>(
     waiting: &mut VecDeque<(Key, u32)>,
     items: &Slab<Item<H>>,

@@ -1,21 +1,21 @@
-//! The names that released versions had, and what leads from them to today's. Nothing new is added here.
+//! Aliases that keep the names of earlier releases working. Do not add new API here.
 
 use crate::queue::Queue;
 use crate::table::{EntryLocation, Table};
 use machine::id::Key;
 
-/// `table`.
+/// Former names in the `table` module.
 pub(crate) mod table {
     pub use crate::table::{EntryLocation as Aim, PREFETCH_MAX as WARM_MAX};
 }
-/// `queue`.
+/// Former names in the `queue` module.
 pub(crate) mod queue {
     pub use crate::queue::RetryPolicy as Patience;
 }
 
 impl<H: Copy + Eq> Queue<H> {
     #[doc(hidden)]
-    /// [`insert_dead`](Self::insert_dead).
+    /// The former name of [`insert_dead`](Self::insert_dead).
     pub fn bury(&mut self, item: Key) {
         self.insert_dead(item);
     }
@@ -23,7 +23,7 @@ impl<H: Copy + Eq> Queue<H> {
 
 impl Table {
     #[doc(hidden)]
-    /// [`prefetch`](Self::prefetch).
+    /// The former name of [`prefetch`](Self::prefetch).
     pub fn warm(&self, aims: &[EntryLocation]) {
         self.prefetch(aims);
     }

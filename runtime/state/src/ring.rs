@@ -1,6 +1,6 @@
-//! The consistent-hash ring: every core stands at many points of a circle of 2^64 places, and what is hashed
-//! belongs to the first point at or after it. A member that comes or goes changes only what lies just before its
-//! own points. Points come from a stable name and the fixed hash, so every node draws the same ring.
+//! The consistent-hash ring. Each core has many points on a circle of 2^64 positions, and a hash belongs to the first
+//! point at or after it. Adding or removing a member only affects the ranges just before that member's points. The
+//! points are derived from a stable name with the fixed hash, so every node computes the same ring.
 
 use crate::hash::hash64;
 use machine::{CoreId, NodeId};
@@ -8,19 +8,19 @@ use machine::{CoreId, NodeId};
 /// A core of a node.
 pub type Member = (NodeId, CoreId);
 
-/// How many points each core has. With 256 the share of a core before bounding deviates by about 1/16.
+/// The number of points per core. With 256, a core's share deviates by about 1/16 before the load bound is applied.
 pub const POINTS_PER_CORE: usize = 256;
 
-/// Cores on a circle.
+/// A consistent-hash ring of cores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ring {
     members: Vec<Member>,
-    /// Place and member index, sorted; a tie of places goes to the lesser member.
+    /// The position and member index of each point, sorted. The smaller member wins if two positions are equal.
     points: Vec<(u64, u32)>,
 }
 
 impl Ring {
-    /// The ring of these members, whose order and repetition do not matter.
+    /// Builds the ring for these members. Their order and any duplicates are ignored.
     #[must_use]
     pub fn new(members: &[Member]) -> Self {
         let mut members = members.to_vec();
@@ -34,19 +34,19 @@ impl Ring {
         Self { members, points }
     }
 
-    /// Who stands on it, in order.
+    /// Returns the members in sorted order.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// Whose point is the first at or after `place`; nobody on an empty ring.
+    /// Returns the member with the first point at or after `place`, or `None` if the ring is empty.
     #[must_use]
     pub fn owner(&self, place: u64) -> Option<Member> {
         self.walk(place).next().map(|index| self.members[index])
     }
 
-    /// The member, by its index in [`Ring::members`], of every point from `place` on, once around.
+    /// Walks once around the ring from `place`, yielding each point's member as an index into [`Ring::members`].
     pub fn walk(&self, place: u64) -> impl Iterator<Item = usize> + '_ {
         let start = self.points.partition_point(|point| point.0 < place);
         let (before, after) = self.points.split_at(start);
@@ -54,13 +54,13 @@ impl Ring {
     }
 }
 
-/// The places of a member, by point number: the fixed hash of its name, seeded by that number.
+/// Returns the positions of a member's points. Each is the fixed hash of its name, with the point number as the seed.
 pub fn points_of(member: Member) -> impl Iterator<Item = u64> {
     let name = name_of(member);
     (0..POINTS_PER_CORE as u64).map(move |point| hash64(name.as_bytes(), point))
 }
 
-/// The name under which a member is hashed: `node/core`, both decimal. It must never change.
+/// Returns the name under which a member is hashed: `node/core`, both in decimal. The format must never change.
 #[must_use]
 pub fn name_of((node, core): Member) -> String {
     format!("{}/{}", node.0, core.0)
@@ -75,7 +75,7 @@ mod tests {
         (NodeId(node), CoreId(core))
     }
 
-    /// Computed by another program from the description alone. Nodes of all versions must agree on them.
+    /// The expected values come from an independent implementation. Nodes of all versions must agree on them.
     #[test]
     fn points_never_change() {
         #[track_caller]

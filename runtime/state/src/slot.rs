@@ -1,53 +1,53 @@
-//! The slot: one of 16,384 parts of all keys, and the unit of everything that moves, is copied, counted or
-//! scanned. Which slot a key falls into is Redis Cluster's rule, so that ordinary cluster clients compute the
-//! same; its one surprise is the hash tag, by which a client puts keys together.
+//! Keys are divided into 16,384 slots, which are the unit of migration, replication, counting and scanning. The mapping
+//! is that of Redis Cluster, so ordinary cluster clients compute the same slots. A client can put several keys into one
+//! slot by giving them the same hash tag.
 
 use crate::hash::crc16;
 
-/// A slot number under [`Slot::COUNT`].
+/// A slot number below [`Slot::COUNT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Slot(u16);
 
 impl Slot {
-    /// How many slots there are: Redis Cluster's number.
+    /// The number of slots, as in Redis Cluster.
     pub const COUNT: usize = 16_384;
 
-    /// The slot of that number; none from [`Slot::COUNT`] on.
+    /// Returns the slot with this number, or `None` if the number is not below [`Slot::COUNT`].
     #[must_use]
     pub const fn new(number: u16) -> Option<Self> {
         if (number as usize) < Self::COUNT { Some(Self(number)) } else { None }
     }
 
-    /// The slot of a key: the CRC of its [hash tag](hash_tag) modulo [`Slot::COUNT`].
+    /// Returns the slot of a key, which is the CRC of its [hash tag](hash_tag) modulo [`Slot::COUNT`].
     #[must_use]
     pub fn of(key: &[u8]) -> Self {
         Self(crc16(hash_tag(key)) % Self::COUNT as u16)
     }
 
-    /// Its number.
+    /// Returns the slot number.
     #[must_use]
     pub const fn number(self) -> u16 {
         self.0
     }
 
-    /// Its number, as an index.
+    /// Returns the slot number as an index.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// All slots, in order.
+    /// Iterates over all slots in order.
     pub fn all() -> impl ExactSizeIterator<Item = Self> + DoubleEndedIterator + Clone {
         (0..Self::COUNT as u16).map(Self)
     }
 }
 
-/// Some of the slots: a bit each, two KiB in all, so that asking hardly ever waits for memory.
+/// A set of slots. It is a 2 KiB bitmap, so lookups rarely miss the cache.
 #[derive(Clone, Debug)]
 pub struct SlotSet(Box<[u64; Slot::COUNT / 64]>);
 
 impl SlotSet {
-    /// Whether that slot is one of them.
+    /// Returns whether the set contains `slot`.
     #[must_use]
     #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
@@ -63,8 +63,8 @@ impl FromIterator<Slot> for SlotSet {
     }
 }
 
-/// The part of a key that decides its slot: what stands between the first `{` and the first `}` after it, if
-/// that is not empty; else the whole key (Redis Cluster specification, "Hash tags").
+/// Returns the part of a key that determines its slot. This is the text between the first `{` and the next `}` if that
+/// is not empty, and otherwise the whole key (Redis Cluster specification, "Hash tags").
 #[must_use]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = find(b'{', key) else { return key };
@@ -75,8 +75,8 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Where a byte first is, eight looked at together: of a key without tag nothing else is wanted (Hacker's Delight,
-/// "Find First 0-Byte").
+/// Returns the position of the first `wanted` byte. It checks eight bytes at a time, because most keys have no tag and
+/// must be scanned completely (Hacker's Delight, "Find First 0-Byte").
 fn find(wanted: u8, bytes: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     const HIGHS: u64 = ONES << 7;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_is_found_where_it_first_is() {
+    fn find_returns_the_first_occurrence() {
         for len in 0..40 {
             for wanted in [0, b'{', 0x7a, 0x7c, 0x80, 0xfb, 0xff] {
                 let bytes: Vec<u8> = (0..len).map(|at: u8| at.wrapping_mul(37) ^ wanted ^ 0x81).collect();

@@ -1,10 +1,12 @@
-//! What reading a request head takes, beside httparse alone: a short GET and a browser's. The readers take turns, many
-//! heads a turn, and medians are told, because the machine may be busy: read the ratios.
+//! Compares the time to parse a request head with that of bare httparse, for a short GET and a browser's request. The
+//! machine may be busy, so the parsers are interleaved and medians are printed. Compare the ratios.
 //!
-//! Under `valgrind --tool=callgrind --toggle-collect='*heads::whole*'` with few heads and one round it counts the
-//! instructions of a head.
+//! To count the instructions per head, run one round with few heads under `valgrind --tool=callgrind
+//! --toggle-collect='*heads::whole*'`.
 //!
-//! `cargo run --profile profiling -p wire --example heads -- HEADS ROUNDS`, by default 20,000 heads a round, 101 rounds.
+//! `cargo run --profile profiling -p wire --example heads -- HEADS ROUNDS`
+//!
+//! The default is 20,000 heads per round and 101 rounds.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -21,13 +23,13 @@ const BROWSER: &[u8] = b"GET /search?q=ring HTTP/1.1\r\nHost: example.org\r\n\
     Referer: http://example.org/\r\nConnection: keep-alive\r\nCookie: session=0123456789abcdef\r\n\
     Upgrade-Insecure-Requests: 1\r\n\r\n";
 
-/// Fields that httparse alone is given room for: as many as the reader's limit.
+/// The size of the header array for bare httparse, which matches the reader's limit.
 const FIELDS_MAX: usize = 100;
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let number = |at: usize, otherwise: usize| {
-        words.get(at).map_or(otherwise, |word| word.parse().expect("a number is wanted here"))
+        words.get(at).map_or(otherwise, |word| word.parse().expect("the argument must be a number"))
     };
     let (heads, rounds) = (number(0, 20_000), number(1, 101));
     for (name, bytes) in [("short", SHORT), ("browser", BROWSER)] {
@@ -61,7 +63,7 @@ fn timed(heads: usize, mut work: impl FnMut() -> usize) -> f64 {
     took.as_nanos() as f64 / heads as f64
 }
 
-/// The parts of a head as httparse tells them, all of them looked at.
+/// Parses a head with bare httparse.
 #[inline(never)]
 fn alone(bytes: &[u8]) -> usize {
     let mut fields = [const { std::mem::MaybeUninit::uninit() }; FIELDS_MAX];

@@ -1,22 +1,21 @@
-//! Files of tokens and passwords, read the same way by every program, and how a secret is compared.
+//! Parses token and password files, in the same way for every program, and compares secrets in constant time.
 //!
-//! The one hard thing is that files of two habits mean the same here: a line may be a token alone, as HTTP programs
-//! have them, or `NAME:SECRET`, as users of the dht have theirs. So a line is kept whole beside its parts, and who
-//! asks decides which of them counts.
+//! A line is either a bare token, as used by the HTTP programs, or `NAME:SECRET`, as used by dht. The parser returns
+//! both the whole line and its parts, and the caller decides which to use.
 
 use core::fmt;
 use core::hint::black_box;
 
-/// One who may come in, as a line of a file says it.
+/// One line of a credentials file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Credential<'a> {
-    /// Which line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The whole line, without white space around it.
+    /// The whole line, without surrounding whitespace.
     pub whole: &'a str,
-    /// What stands before the first colon: a name, perhaps with a role (`ann/operator`). It has no white space.
+    /// The text before the first colon, if it has no whitespace. It is a name with an optional role (`ann/operator`).
     pub name: Option<&'a str>,
-    /// What stands behind that colon, or the whole line where no name does.
+    /// The text after that colon, or the whole line if there is no name.
     pub secret: &'a str,
 }
 
@@ -26,11 +25,11 @@ impl fmt::Debug for Credential<'_> {
     }
 }
 
-/// Reads a file: a line each. A byte-order mark, white space around lines, empty lines and those that begin with `#`
-/// mean nothing.
+/// Parses a file with one credential per line. A byte-order mark, surrounding whitespace, empty lines and lines that
+/// start with `#` are ignored.
 ///
 /// # Errors
-/// A sentence when nobody stands there: such a file would let in nobody, or everybody.
+/// Returns a message if the file has no credentials, since it would then admit either nobody or everybody.
 pub fn read(text: &str) -> Result<Vec<Credential<'_>>, &'static str> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = (1..).zip(text.lines().map(str::trim));
@@ -47,7 +46,7 @@ pub fn read(text: &str) -> Result<Vec<Credential<'_>>, &'static str> {
     if found.is_empty() { Err("there is no token in it") } else { Ok(found) }
 }
 
-/// Whether what was shown is the secret. How long that takes follows from the length of the secret alone.
+/// Returns whether `shown` equals the secret. The running time depends only on the length of the secret.
 #[must_use]
 pub fn is_same(secret: &[u8], shown: &[u8]) -> bool {
     let differs = |at: usize| secret[at] ^ shown.get(at).copied().unwrap_or_default();
@@ -55,7 +54,8 @@ pub fn is_same(secret: &[u8], shown: &[u8]) -> bool {
     (difference == 0) & (secret.len() == shown.len())
 }
 
-/// The password in what follows `Basic` in a field `Authorization` (RFC 7617); none where that is no such thing.
+/// Extracts the password from the text after `Basic` in an `Authorization` header (RFC 7617). Returns `None` if the
+/// text is malformed.
 #[must_use]
 pub fn password(encoded: &[u8]) -> Option<Vec<u8>> {
     let mut text = data_encoding::BASE64.decode(encoded).ok()?;
@@ -69,9 +69,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_of_a_line_is_read_and_what_is_no_token_is_none() {
+    fn parses_tokens_and_names_and_skips_comments() {
         let text = "\u{feff}# who may\r\n\r\nsesame \t\r\n  ann:open:wide\r\n \t\r\n  # nobody\r\nbob/operator:x\nopen sesame: now";
-        let found = read(text).expect("there are some");
+        let found = read(text).expect("the text has credentials");
         let parts: Vec<_> = found.iter().map(|one| (one.line, one.name, one.secret)).collect();
         assert_eq!(
             parts,
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_secret_is_the_same() {
+    fn only_the_exact_secret_matches() {
         for (shown, expected) in [("secret", true), ("secre", false), ("secrets", false), ("", false)] {
             assert_eq!(is_same(b"secret", shown.as_bytes()), expected, "{shown}");
         }

@@ -1,12 +1,12 @@
-//! That both ends of a link know the cluster's key, without saying it: each sends a challenge in its hello and answers
-//! the other's with an HMAC (RFC 2104) over both hellos.
+//! Proves that both ends of a link know the cluster key, without sending it. Each end puts a challenge in its hello,
+//! and then sends a proof, which is an HMAC (RFC 2104) over both hellos.
 //!
-//! The hard thing is that answers must be good for nothing else. They cover both challenges, both nodes and cores, the
-//! system and the version, and begin with which end speaks, so that neither an answer of an earlier link nor an end's
-//! own answer sent back to it is one. What follows on the link is as safe as the network it goes over: nothing is
-//! hidden, and who can change packets on their way can change it.
+//! A proof covers both challenges, both nodes and cores, the system, the version and the sender's role. It therefore
+//! cannot be replayed on another link or reflected back to its sender. Later traffic is neither encrypted nor
+//! authenticated, so an attacker on the network path can read and modify it.
 //!
-//! Order: hello of who dialled; hello and proof of who accepted; proof of who dialled; messages.
+//! The dialler sends its hello, the acceptor replies with its hello and proof, and the dialler sends its proof.
+//! Messages follow after that.
 
 use crate::link::{self, Hello};
 use hmac::{Hmac, Mac};
@@ -15,26 +15,27 @@ use std::fmt;
 
 pub use crate::link::{CHALLENGE, Challenge};
 
-/// Bytes of a proof.
+/// The length of a proof in bytes.
 pub const PROOF: usize = 32;
-/// The shortest key. A shorter one could be guessed from one overheard link.
+/// The minimum key length in bytes. A shorter key could be brute-forced from one captured handshake.
 pub const KEY_MIN: usize = 16;
 
-/// Which end of a link.
+/// The role of one end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It dialled.
+    /// The end that opened the connection.
     Dialler,
-    /// It accepted.
+    /// The end that accepted the connection.
     Acceptor,
 }
 
-/// A cluster's key. Never shown.
+/// The shared key of a cluster. Its `Debug` output hides the key.
 #[derive(Clone)]
 pub struct Key(Box<[u8]>);
 
 impl Key {
-    /// The key of these bytes, at least [`KEY_MIN`] once white space around them is left out, as an editor may add it.
+    /// Creates a key, ignoring surrounding whitespace, which an editor may have added. Returns `None` if fewer than
+    /// [`KEY_MIN`] bytes remain.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.trim_ascii();
@@ -42,25 +43,25 @@ impl Key {
     }
 
     fn mac(&self, end: End, dialler: &Hello<'_>, acceptor: &Hello<'_>) -> Hmac<Sha256> {
-        let mut said = vec![match end {
+        let mut transcript = vec![match end {
             End::Dialler => b'd',
             End::Acceptor => b'a',
         }];
-        link::write_hello(&mut said, dialler);
-        link::write_hello(&mut said, acceptor);
+        link::write_hello(&mut transcript, dialler);
+        link::write_hello(&mut transcript, acceptor);
         let mut mac =
             <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("HMAC takes keys of every length");
-        mac.update(&said);
+        mac.update(&transcript);
         mac
     }
 
-    /// What that end sends to prove that it knows the key.
+    /// Computes the proof that `end` sends to show that it knows the key.
     #[must_use]
     pub fn proof(&self, end: End, dialler: &Hello<'_>, acceptor: &Hello<'_>) -> [u8; PROOF] {
         self.mac(end, dialler, acceptor).finalize().into_bytes().into()
     }
 
-    /// Whether that end has proved it. Takes as long for every wrong proof.
+    /// Verifies the proof sent by `end`, in constant time.
     #[must_use]
     pub fn is_proved(
         &self,

@@ -1,34 +1,34 @@
 //! The framed text protocol of the dht: a 4-byte big-endian length, then `put k v`, `get k`, `rem k`, or a reply.
 //!
-//! Reading is stateless: the length is read again on each call (a few instructions), the text only once whole, so a
-//! frame in pieces costs what it costs in one. The one hard thing is that everything inside a frame has an
-//! answer: a bad request never costs the connection, only a length over the limit does.
+//! The parser is stateless. It rereads the length on each call and parses the text only when the frame is complete, so
+//! fragmented input costs no more than whole frames. Every frame gets a reply, even if the request is malformed. Only a
+//! length above the limit closes the connection.
 //!
-//! By design of the protocol a stored value that reads `SUCCESS`, `NONE` or `FAILURE …` can not be told from the
-//! reply of that name. RESP has no such ambiguity.
+//! The protocol cannot distinguish a stored value of `SUCCESS`, `NONE` or `FAILURE …` from the reply with that text.
+//! RESP has no such ambiguity.
 
 use crate::Outcome;
 #[doc(hidden)]
 pub use crate::released::frame::Fault;
 use std::fmt;
 
-/// Bytes of the length before each frame.
+/// The size of a frame's length prefix in bytes.
 pub const HEADER: usize = 4;
 
-/// Bytes of the text around a key and a value: `put `, a space, and some to spare for a reply's `FAILURE `.
-const AROUND: usize = 16;
+/// The room for a frame's text besides the key and value, such as `put ` and a space, or a reply's `FAILURE `.
+const TEXT_OVERHEAD: usize = 16;
 
-/// The bound on a frame's text, in bytes, that lets the longest key and the longest value through.
+/// Returns a limit for a frame's text, in bytes, that admits the longest key together with the longest value.
 pub const fn text_max(key_max: usize, value_max: usize) -> usize {
-    key_max + value_max + AROUND
+    key_max + value_max + TEXT_OVERHEAD
 }
 
-/// The announced length is over the limit: answer with one `FAILURE`, then close.
+/// The announced length exceeds the limit. The server should send one `FAILURE` and close the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParseError {
-    /// Bytes announced.
+    /// The announced length in bytes.
     pub length: u32,
-    /// Bytes allowed.
+    /// The limit in bytes.
     pub text_max: usize,
 }
 
@@ -40,37 +40,37 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// What a client asks. A value is always the end of its frame: of `used` bytes it is the last `value.len()`.
+/// A client's request. A value is always at the end of its frame, so it is the last `value.len()` of the `used` bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request<'a> {
     /// `put <key> <value>`; the value may hold spaces and may be empty.
     Put {
-        /// Not empty, without spaces.
+        /// The key, which is not empty and has no spaces.
         key: &'a [u8],
-        /// All that follows the key's space.
+        /// Everything after the space that follows the key.
         value: &'a [u8],
     },
     /// `get <key>`
     Get {
-        /// Not empty, without spaces.
+        /// The key, which is not empty and has no spaces.
         key: &'a [u8],
     },
     /// `rem <key>`
     Rem {
-        /// Not empty, without spaces.
+        /// The key, which is not empty and has no spaces.
         key: &'a [u8],
     },
-    /// A put of the wrong shape: the answer is `FAILURE` and this reason.
+    /// A malformed `put`. The reply is `FAILURE` with this reason.
     Misshapen(&'static str),
-    /// No verb we know, or no key: the answer is `NONE`.
+    /// An unknown verb or a missing key. The reply is `NONE`.
     Unknown,
 }
 
 impl<'a> Request<'a> {
-    /// What a frame's text asks. Every text asks something.
+    /// Parses the text of a frame. This never fails, because malformed requests have their own variants.
     pub fn parse(text: &'a [u8]) -> Request<'a> {
-        let (verb, rest) = word(text);
-        match (verb, rest.map(word)) {
+        let (verb, rest) = split_word(text);
+        match (verb, rest.map(split_word)) {
             (b"put", Some((key, Some(value)))) if !key.is_empty() => Request::Put { key, value },
             (b"put", Some((key, None))) if !key.is_empty() => Request::Misshapen("put needs a value"),
             (b"put", _) => Request::Misshapen("put needs a key and a value"),
@@ -81,29 +81,30 @@ impl<'a> Request<'a> {
     }
 }
 
-/// What precedes the first space, and what follows it if there is one.
-fn word(text: &[u8]) -> (&[u8], Option<&[u8]>) {
+/// Splits `text` at the first space, if there is one.
+fn split_word(text: &[u8]) -> (&[u8], Option<&[u8]>) {
     match memchr::memchr(b' ', text) {
         Some(space) => (&text[..space], Some(&text[space + 1..])),
         None => (text, None),
     }
 }
 
-/// What a server answers, as far as the text can tell: see the ambiguity above.
+/// A server's reply. A stored value can be mistaken for one of the other variants, as the module documentation
+/// explains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply<'a> {
-    /// `SUCCESS`: a put or rem was done.
+    /// `SUCCESS`: a `put` or `rem` succeeded.
     Success,
     /// `NONE`: no such key, or no such verb.
     None,
     /// `FAILURE <reason>`
     Failure(&'a [u8]),
-    /// Any other text: the value that was asked for.
+    /// Any other text, which is the requested value.
     Value(&'a [u8]),
 }
 
 impl<'a> Reply<'a> {
-    /// What a reply's text says.
+    /// Parses the text of a reply.
     pub fn parse(text: &'a [u8]) -> Reply<'a> {
         match text {
             b"SUCCESS" => Reply::Success,
@@ -117,8 +118,8 @@ impl<'a> Reply<'a> {
     }
 }
 
-/// The text of the first frame of `bytes`, which are all bytes received and not consumed. `need` is the whole
-/// frame as soon as its length is known, so that a long value can be received into a buffer of its own.
+/// Returns the text of the first frame in `bytes`, which must hold all unconsumed input. Once the length is known,
+/// `need` is the size of the whole frame, so that a long value can be received into its own buffer.
 #[inline]
 pub fn read(bytes: &[u8], text_max: usize) -> Outcome<&[u8], ParseError> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER>() else {
@@ -135,27 +136,27 @@ pub fn read(bytes: &[u8], text_max: usize) -> Outcome<&[u8], ParseError> {
     }
 }
 
-/// The server's reader.
+/// Reads the first request in `bytes`.
 #[inline]
 pub fn read_request(bytes: &[u8], text_max: usize) -> Outcome<Request<'_>, ParseError> {
     read(bytes, text_max).map(Request::parse)
 }
 
-/// The client's reader.
+/// Reads the first reply in `bytes`.
 #[inline]
 pub fn read_reply(bytes: &[u8], text_max: usize) -> Outcome<Reply<'_>, ParseError> {
     read(bytes, text_max).map(Reply::parse)
 }
 
-/// The header of a frame whose text of `length` bytes follows by other means (a blob). Lengths are bounded by
-/// whoever admitted the text; one over 4 GiB is our own mistake.
+/// Returns the header for a frame whose `length` bytes of text are sent separately, for example as a blob. Panics if
+/// `length` exceeds `u32::MAX`, so the caller must have limited it.
 #[inline]
 pub fn header(length: usize) -> [u8; HEADER] {
     assert!(length <= u32::MAX as usize, "a frame's text of {length} bytes");
     (length as u32).to_be_bytes()
 }
 
-/// Appends one frame whose text is `parts` in a row.
+/// Appends one frame whose text is the concatenation of `parts`.
 #[inline]
 pub fn write(into: &mut Vec<u8>, parts: &[&[u8]]) {
     let length = parts.iter().map(|part| part.len()).sum();
@@ -166,8 +167,8 @@ pub fn write(into: &mut Vec<u8>, parts: &[&[u8]]) {
     }
 }
 
-/// Appends a request. One that could not be parsed back as itself (no key, a space in the key) is the caller's to
-/// refuse; [`Request::Misshapen`] and [`Request::Unknown`] are written as an empty frame.
+/// Appends a request. The caller must reject keys that are empty or contain a space, which would not parse back
+/// correctly. [`Request::Misshapen`] and [`Request::Unknown`] are written as an empty frame.
 pub fn write_request(into: &mut Vec<u8>, request: Request<'_>) {
     match request {
         Request::Put { key, value } => write(into, &[b"put ", key, b" ", value]),

@@ -1,15 +1,16 @@
-//! HTTP/1.1 and 1.0, both ends: what browsers, programs and replicas say to each other.
+//! HTTP/1.1 and HTTP/1.0 parsing and serialization, for both clients and servers.
 //!
-//! [`RequestReader`] is the server's side, [`ResponseReader`] the client's (a balancer, a load generator), and
-//! [`Body`] what follows either head. [`HeadWriter`] says both heads, [`chunk`] what goes around a payload.
-//! Source: RFC 9110 (meaning) and RFC 9112 (bytes); every [`ParseError`] names its section.
+//! Servers use [`RequestReader`], and clients such as the balancer use [`ResponseReader`]. Both parse the *head* of a
+//! message, which is its start line and headers, and [`Body`] parses what follows. [`HeadWriter`] writes heads, and
+//! [`chunk`] writes chunked framing. The module follows RFC 9110 (semantics) and RFC 9112 (syntax), and every
+//! [`ParseError`] cites the relevant section.
 //!
-//! The one hard thing: two programs that read the same bytes must agree where a message ends, or a stranger
-//! slips a request into somebody else's connection. So there is one way to read every byte, and what the RFCs
-//! allow to be repaired (a bare line feed, a folded line, a request's repeated length) is refused. A connection
-//! that gave a fault is never read again.
+//! Two programs that read the same bytes must agree on where a message ends, or an attacker can smuggle a request into
+//! another client's connection. The parser is therefore strict, and rejects input that the RFCs allow a recipient to
+//! repair, such as a bare line feed, a folded line or a request's repeated length. A connection must not be read again
+//! after a parse error.
 //!
-//! A server's loop, in short:
+//! A minimal server loop:
 //!
 //! ```
 //! use wire::Outcome;
@@ -72,17 +73,18 @@ pub use target::{Target, is_host};
 pub use text::{BadEscape, decode, has_token, pairs, tokens};
 pub use writer::{HeadWriter, Unsayable, check_field};
 
-/// The two versions that are spoken here. Another one is [`ParseError::VersionUnknown`].
+/// A supported HTTP version. Any other version causes [`ParseError::VersionUnknown`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// HTTP/1.0: connections end after each message unless both say otherwise; no chunks.
+    /// HTTP/1.0, which has no chunked encoding and closes the connection after each message unless both sides agree on
+    /// keep-alive.
     Http10,
     /// HTTP/1.1
     Http11,
 }
 
 impl Version {
-    /// As it stands in a start line.
+    /// Returns the version as it appears in a start line.
     #[inline]
     #[must_use]
     pub const fn as_str(self) -> &'static str {

@@ -1,10 +1,13 @@
-//! Bytes ⇄ meaning: what clients, cores and nodes say, as bytes and as values.
+//! Parsers and serializers for the protocols between clients and nodes.
 //!
-//! This crate knows nothing about sockets, cores, clocks or systems; of our crates it imports `machine` alone, for messages between cores. Every reader
-//! is told all unconsumed bytes from the first one on and answers with an [`Outcome`]: done, partial or fault.
-//! The one hard thing, in every file: bytes come cut anywhere, and come slowly from those who wish us ill. So a
-//! cut is never a fault, no length is used before it is bounded, nothing is allocated because a length was
-//! merely announced, and reading a message in a thousand pieces costs about what reading it in one does.
+//! This crate does no I/O and has no knowledge of cores, clocks or individual systems. Its only internal dependency is
+//! `machine`, for messages between cores. A reader is given all unconsumed bytes and returns an [`Outcome`]: a complete
+//! message, a request for more input, or an error.
+//!
+//! Input may be fragmented at any byte, and a malicious peer may send it slowly. Every reader therefore follows the
+//! same rules. Incomplete input is never an error, every length is checked against a limit before it is used, and
+//! announcing a length does not allocate memory. Parsing a message in a thousand pieces costs about as much as parsing
+//! it whole.
 #![forbid(unsafe_code)]
 
 pub mod auth;

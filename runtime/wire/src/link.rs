@@ -1,26 +1,28 @@
-//! What nodes say to each other on a link: one hello each way, then messages for cores.
+//! The protocol between nodes. Each end of a link sends one hello, and then messages addressed to cores.
 //!
-//! A link carries for other nodes what lanes carry within one: the archive of a message and, if there is one, its
-//! blob. The one hard thing is that the other end may be older, newer, of another system or no node at all; so
-//! a link begins with magic, system and version, and whoever can not go on says why in one sentence.
+//! Like a message between cores, a link message consists of a serialized archive and an optional blob. The peer may run
+//! another version or another system, or may not be a node at all. A link therefore starts with a magic number, the
+//! system name and the version, and a mismatch produces a [`Refusal`] that explains the problem.
 //!
-//! Hello, numbers big-endian: `RWLK`, version (2), node (2), core (2), length of the system's name (1), name, flags (1),
-//! then what they announce: 1 a challenge (32), 2 the link's number (8). With challenges both ends prove that they know
-//! the cluster's key before anything else is read: see [`proof`](crate::proof). Who dials numbers its links upwards, so
-//! that what an old one still brings is known as old; the first release knows no numbers and refuses a hello with one.
+//! The hello uses big-endian numbers, with these sizes in bytes: `RWLK`, version (2), node (2), core (2), length of the
+//! system name (1), the name, and flags (1). Flag 1 adds a challenge (32), and flag 2 adds the link number (8).
 //!
-//! Message, 16 bytes little-endian before the archive and then the blob:
+//! With challenges, both ends prove that they know the cluster key before any message is read (see
+//! [`cluster_auth`](crate::cluster_auth)). The dialler gives its links increasing numbers, so that late data from an
+//! old link can be recognized. The first release has no link numbers and refuses a hello that contains one.
 //!
-//! | bytes | what |
+//! A message consists of a 16-byte little-endian header, the archive and the blob:
+//!
+//! | bytes | content |
 //! |---|---|
 //! | 0..4 | length of the archive |
 //! | 4..8 | length of the blob |
-//! | 8..10 | the core it is for |
+//! | 8..10 | destination core |
 //! | 10..12 | flags: 1 = a blob follows (it may be empty) |
 //! | 12..16 | reserved, zero |
 //!
-//! The blob comes last so that a long one can be received into a buffer of its own. The archive is copied into a
-//! [`Batch`](crate::peer::Batch) with [`carry`](crate::peer::Batch::carry): a stream does not keep alignment.
+//! The blob comes last so that a large one can be received into its own buffer. A stream does not preserve alignment,
+//! so the archive is copied into a [`Batch`](crate::peer::Batch) with [`carry`](crate::peer::Batch::carry).
 
 use crate::Outcome;
 #[doc(hidden)]
@@ -31,72 +33,72 @@ use std::ops::Range;
 /// The first bytes either end sends.
 pub const MAGIC: [u8; 4] = *b"RWLK";
 
-/// Bytes of a challenge.
+/// The length of a challenge in bytes.
 pub const CHALLENGE: usize = 32;
 
-/// Random bytes, new for each link, by which the other end proves that it knows the cluster's key.
+/// Random bytes, new for each link, which the other end uses to prove that it knows the cluster key.
 pub type Challenge = [u8; CHALLENGE];
 
 /// The longest name of a system, in bytes.
 pub const SYSTEM_MAX: usize = 32;
 
-/// Bytes of a hello without its name.
+/// The length of the part of a hello that precedes the system name.
 const HELLO_FIXED: usize = 11;
 
-/// Bytes of a link's number.
+/// The length of a link number in bytes.
 const NUMBER: usize = 8;
 
-/// Bytes before the archive of a message.
+/// The length of a message header in bytes.
 pub const HEADER: usize = 16;
 
 const FLAG_BLOB: u16 = 1;
 
-/// In a hello: a challenge follows.
+/// The hello flag that announces a challenge.
 const CHALLENGED: u8 = 1;
-/// In a hello: the link's number follows.
+/// The hello flag that announces a link number.
 const NUMBERED: u8 = 2;
 
-/// Who is at the other end.
+/// The first message on a link, which identifies its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hello<'a> {
-    /// The system they run: `dht`, `scheduler`, … At most [`SYSTEM_MAX`] bytes.
+    /// The name of the sender's system, such as `dht` or `scheduler`. It has at most [`SYSTEM_MAX`] bytes.
     pub system: &'a str,
-    /// The version of that system's messages that they speak.
+    /// The sender's version of that system's protocol.
     pub version: u16,
-    /// Their node.
+    /// The sender's node.
     pub node: u16,
-    /// The core of that node whose link this is.
+    /// The sender's core that owns this link.
     pub core: u16,
-    /// What the other end is to answer with its proof; none where the cluster has no key.
+    /// The challenge for the other end's proof, or `None` if the cluster has no key.
     pub challenge: Option<Challenge>,
 }
 
-/// Why there can be no link, as one sentence for the operator.
+/// The reason why a link was refused. Its `Display` output is a message for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// The first bytes are not [`MAGIC`].
+    /// The input does not start with [`MAGIC`], or the hello has unknown flags.
     Stranger,
     /// A system's name is empty, too long, or not plain letters, digits, `-` and `_`.
     Name,
-    /// They run another system.
+    /// The peer runs a different system.
     OtherSystem {
-        /// What they said, at most [`SYSTEM_MAX`] bytes.
+        /// The peer's system name, at most [`SYSTEM_MAX`] bytes.
         theirs: String,
-        /// What we run.
+        /// This node's system name.
         ours: String,
     },
-    /// They speak a version we do not know yet.
+    /// The peer uses a newer protocol version.
     Newer {
-        /// What they speak.
+        /// The peer's version.
         theirs: u16,
-        /// The newest we speak.
+        /// The newest version that this node supports.
         ours: u16,
     },
-    /// They have no cluster key, and we do.
+    /// This node has a cluster key, but the peer has none.
     Keyless,
-    /// They have a cluster key, and we do not.
+    /// The peer has a cluster key, but this node has none.
     Keyed,
-    /// They have another cluster key.
+    /// The peer has a different cluster key.
     OtherKey,
 }
 
@@ -104,9 +106,9 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::Stranger => {
-                f.write_str("what connected to the link port is not a node: check the address it was given")
+                f.write_str("the peer on the link port is not a node: check the address it was given")
             }
-            Refusal::Name => f.write_str("a node said a malformed system name in its hello"),
+            Refusal::Name => f.write_str("a node sent a malformed system name in its hello"),
             Refusal::OtherSystem { theirs, ours } => {
                 write!(f, "a node of system '{theirs}' connected to system '{ours}': check its list of nodes")
             }
@@ -131,13 +133,13 @@ impl fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// Reads the hello a link begins with, for a node that runs `ours.system` and speaks up to `ours.version`. An
-/// older version is accepted here: whether its messages can still be read is the system's to say.
+/// Reads the peer's hello and checks it against `ours`. Older versions are accepted here, and each system decides
+/// whether it can still read their messages.
 pub fn read_hello<'a>(bytes: &'a [u8], ours: &Hello<'_>) -> Outcome<Hello<'a>, Refusal> {
     read_numbered_hello(bytes, ours).map(|(hello, _)| hello)
 }
 
-/// The same with the link's number, where it has one.
+/// Like [`read_hello`], but also returns the link number if the hello has one.
 pub fn read_numbered_hello<'a>(
     bytes: &'a [u8],
     ours: &Hello<'_>,
@@ -194,12 +196,12 @@ pub fn read_numbered_hello<'a>(
     Outcome::Done { value: (Hello { system, version, node, core, challenge }, number), used }
 }
 
-/// Appends our hello. A name over [`SYSTEM_MAX`] bytes is our own mistake.
+/// Appends a hello. Panics if the system name is empty or longer than [`SYSTEM_MAX`] bytes.
 pub fn write_hello(into: &mut Vec<u8>, hello: &Hello<'_>) {
     write_numbered_hello(into, hello, None);
 }
 
-/// The same with the link's number, where it has one.
+/// Like [`write_hello`], but with an optional link number.
 pub fn write_numbered_hello(into: &mut Vec<u8>, hello: &Hello<'_>, number: Option<u64>) {
     let name = hello.system.as_bytes();
     assert!((1..=SYSTEM_MAX).contains(&name.len()), "a system's name of {} bytes", name.len());
@@ -215,27 +217,27 @@ pub fn write_numbered_hello(into: &mut Vec<u8>, hello: &Hello<'_>, number: Optio
     into.extend(number.into_iter().flat_map(u64::to_be_bytes));
 }
 
-/// How long a message on a link may be.
+/// The size limits for a message on a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of an archive.
+    /// The maximum size of an archive in bytes.
     pub archive_max: usize,
-    /// Bytes of a blob.
+    /// The maximum size of a blob in bytes.
     pub blob_max: usize,
 }
 
 impl Default for Limits {
-    /// 4 MiB an archive: the longest entry of a ledger and what may surround it; 17 MiB a blob: the longest value of
-    /// 16 MiB likewise.
+    /// Allows archives of 4 MiB and blobs of 17 MiB. These fit the largest ledger entry and the largest value (16 MiB)
+    /// respectively, with room for metadata.
     fn default() -> Self {
         Limits { archive_max: 4 * 1024 * 1024, blob_max: 17 * 1024 * 1024 }
     }
 }
 
-/// Why a link must be cut.
+/// An invalid message, after which the link must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParseError {
-    /// Flags or reserved bytes that no one sets, or a blob's length without its flag.
+    /// The header has unknown flags, nonzero reserved bytes, or a blob length without the blob flag.
     Header,
     /// An archive longer than allowed.
     ArchiveLength(u32),
@@ -257,28 +259,27 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// One message as a link delivers it.
+/// A message received on a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message<'a> {
-    /// The core it is for. Whether there is such a core is the receiver's to check.
+    /// The destination core. The receiver must check that it exists.
     pub to: u16,
     /// The archive, at any alignment.
     pub archive: &'a [u8],
-    /// The blob, if one came. It is the end of the message's bytes.
+    /// The attached blob, if any, which occupies the last bytes of the message.
     pub blob: Option<&'a [u8]>,
 }
 
 impl Message<'_> {
-    /// Where the blob is in the bytes that were read: take the buffer of `used` bytes and this sub-range of it is
-    /// the blob, uncopied.
+    /// Returns the range of the blob within the input, so that the caller can share the buffer instead of copying it.
     pub fn blob_range(&self) -> Option<Range<usize>> {
         let start = HEADER + self.archive.len();
         self.blob.map(|blob| start..start + blob.len())
     }
 }
 
-/// Reads the first message of `bytes`, which are all bytes received and not consumed. Stateless: the header is
-/// read again on each call, and `need` is the whole message as soon as the header is there.
+/// Reads the first message in `bytes`, which must hold all unconsumed input. The parser is stateless and rereads the
+/// header on each call. Once the header is complete, `need` is the size of the whole message.
 #[inline]
 pub fn read<'a>(bytes: &'a [u8], limits: &Limits) -> Outcome<Message<'a>, ParseError> {
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER>() else {
@@ -307,8 +308,8 @@ pub fn read<'a>(bytes: &'a [u8], limits: &Limits) -> Outcome<Message<'a>, ParseE
     Outcome::Done { value, used: HEADER + length }
 }
 
-/// The header of a message for core `to` whose archive of `archive` bytes, and then the blob of `blob` bytes if there
-/// is one, follow. Lengths over 4 GiB are our own mistake.
+/// Returns the header of a message for core `to`, given the lengths of its archive and optional blob. Panics if either
+/// length exceeds `u32::MAX`.
 #[inline]
 pub fn header(to: u16, archive: usize, blob: Option<usize>) -> [u8; HEADER] {
     let blob_length = blob.unwrap_or(0);

@@ -1,6 +1,7 @@
-//! Amounts of memory as Redis writes them, in options and in CONFIG SET.
+//! Parses memory sizes in the notation of Redis, for options and CONFIG SET.
 
-/// Reads `1000`, `100mb`, `1g`. As in Redis, k, m and g are powers of 1,000 and kb, mb and gb of 1,024.
+/// Parses a size such as `1000`, `100mb` or `1g`. As in Redis, k, m and g are powers of 1,000, and kb, mb and gb are
+/// powers of 1,024.
 #[must_use]
 pub fn parse_bytes(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|each: char| each.is_ascii_alphabetic());

@@ -1,33 +1,33 @@
-//! What a reader answers: done, partial or fault. One shape for every protocol, so that the loop around a reader
-//! is the same everywhere and a cut can not be mistaken for an error.
+//! The result type of all protocol readers. It lets every read loop have the same form, and keeps incomplete input
+//! distinct from invalid input.
 
-/// From this length on (bytes, 16 KiB) a value that comes last in its message is worth a buffer of its own: below
-/// it a copy costs less than the bookkeeping of a separate receive.
+/// The size, in bytes, from which a value at the end of a message is worth receiving into its own buffer. For smaller
+/// values, a copy is cheaper than the bookkeeping for a separate receive.
 pub const BLOB_MIN: usize = 16 * 1024;
 
-/// What reading one message from the front of the unconsumed bytes came to.
+/// The result of reading one message from the start of the unconsumed input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome<T, F> {
-    /// One whole message. The caller consumes `used` bytes (at least 1) and asks again.
+    /// A complete message. The caller consumes `used` bytes, at least 1, and reads again.
     Done {
-        /// What was said.
+        /// The parsed message.
         value: T,
-        /// Bytes of the input that said it.
+        /// The length of the message in the input, in bytes.
         used: usize,
     },
-    /// Not a whole message yet. Nothing is consumed.
+    /// The message is incomplete, and nothing was consumed.
     Partial {
-        /// Total bytes, from the first unconsumed one, that must be there before asking again can be worth it.
-        /// More than there are now, and never more than what could change the answer, so waiting for it can
-        /// not delay the report of a fault.
+        /// The total number of unconsumed bytes needed before another call can make progress. It is greater than the
+        /// current length of the input. No smaller amount could change the result, so waiting for it never delays an
+        /// error.
         need: usize,
     },
-    /// These bytes can never become a message. The connection has no future: answer, and close it.
+    /// The input is invalid. The caller should report the error to the peer and close the connection.
     Fault(F),
 }
 
 impl<T, F> Outcome<T, F> {
-    /// The same outcome with another value.
+    /// Applies a function to the value of a `Done` outcome.
     #[inline]
     pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Outcome<U, F> {
         match self {

@@ -1,13 +1,13 @@
-//! The names that released versions had, and what leads from them to today's. Nothing new is added here.
+//! Aliases that keep the names of earlier releases working. Do not add new API here.
 
 pub use crate::cluster_auth as proof;
 
-/// `machine::message`.
+/// The former location of `machine::message`.
 pub mod peer {
     pub use machine::message::{MessageSerializer as Ink, MessageValidator as Doubt, ParseError as Fault, *};
 }
 
-/// The old name of one item in each of these modules.
+/// Declares a module that re-exports one item under its former name.
 macro_rules! renamed {
     ($($module:ident: $new:ident as $old:ident;)*) => {
         $(pub(crate) mod $module {
@@ -29,6 +29,6 @@ renamed! {
 #[allow(non_upper_case_globals, reason = "this was a variant")]
 impl crate::websocket::Incoming {
     #[doc(hidden)]
-    /// `Closed`.
+    /// The former name of `Closed`.
     pub const Over: Self = Self::Closed;
 }

@@ -1,9 +1,9 @@
-//! RESP2 and RESP3, both ends: what Redis clients and servers say to each other.
+//! The Redis protocols RESP2 and RESP3, for both clients and servers.
 //!
-//! [`Reader`] and [`Writer`] are the server's side, [`Replies`] and [`write_request`] the client's (a load
-//! generator, tests, a node that forwards). Source: <https://redis.io/docs/latest/develop/reference/protocol-spec/>,
-//! and where the text is silent, what redis-server 7 does. The one hard thing: clients recognise errors by their
-//! exact words and depend on what is accepted by accident, so strictness is copied, not invented.
+//! Servers use [`Reader`] and [`Writer`]. Clients, such as the load generator or a forwarding node, use [`Replies`] and
+//! [`write_request`]. The module follows <https://redis.io/docs/latest/develop/reference/protocol-spec/>, and
+//! redis-server 7 where the specification is silent. Clients match the exact text of errors and rely on input that
+//! Redis happens to accept, so the parser is exactly as strict as Redis.
 
 mod error;
 mod fast_path;
@@ -22,12 +22,12 @@ pub use reply::{Elements, Many, Reply, ReplyFault, ReplyLimits};
 pub use request::{Arguments, Limits, Reader, Request};
 pub use writer::{Writer, write_request};
 
-/// Which of the two protocols a connection speaks; it begins with two and `HELLO 3` changes it.
+/// The protocol version of a connection. Connections start with RESP2 and switch with `HELLO 3`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     /// RESP2: five types, null as a length of -1.
     #[default]
     Two,
-    /// RESP3: maps, sets, pushes, doubles, booleans and a null of its own.
+    /// RESP3: adds maps, sets, pushes, doubles, booleans and a null type.
     Three,
 }

@@ -1,15 +1,14 @@
-//! Server-Sent Events (the HTML standard, section 9.2): events as the bytes of a `text/event-stream` body. Only
-//! written here: browsers and programs read them. The hard thing is small: a line end within the data would end the
-//! field, so each line of it is a field of its own.
+//! Writes Server-Sent Events (HTML standard, section 9.2) for a `text/event-stream` body. A line ending terminates a
+//! field, so each line of an event's data is written as its own field.
 
 /// The media type of a stream of events.
 pub const MEDIA_TYPE: &str = "text/event-stream";
 
-/// A line that says nothing: it keeps a silent stream from looking dead to what stands between.
+/// A comment line, which keeps proxies from closing an idle stream.
 pub const SILENCE: &[u8] = b":\n\n";
 
-/// Appends one event. `kind` is what listeners listen for, `message` where it is empty; line ends in it are left out,
-/// because it is a name. The data may hold any line ends; the reader gets each as `\n`.
+/// Appends one event. `kind` is the event type, from which line endings are removed. An empty `kind` means the default
+/// type `message`. The data may contain any line endings, and the client receives each as `\n`.
 pub fn event(kind: &str, data: &str, into: &mut Vec<u8>) {
     if !kind.is_empty() {
         into.extend_from_slice(b"event: ");
@@ -24,7 +23,7 @@ pub fn event(kind: &str, data: &str, into: &mut Vec<u8>) {
     into.push(b'\n');
 }
 
-/// Appends how long a reader should wait before it connects again, in milliseconds.
+/// Appends a `retry` field, which sets the client's reconnection delay in milliseconds.
 pub fn retry(after_ms: u64, into: &mut Vec<u8>) {
     into.extend_from_slice(b"retry: ");
     into.extend_from_slice(itoa::Buffer::new().format(after_ms).as_bytes());
@@ -50,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_is_told_when_to_come_back() {
+    fn retry_writes_the_reconnection_delay() {
         let mut bytes = Vec::new();
         retry(2000, &mut bytes);
         assert_eq!(bytes, b"retry: 2000\n\n");

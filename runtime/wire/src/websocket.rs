@@ -1,8 +1,9 @@
-//! WebSocket (RFC 6455), both sides, after the handshake: bytes in, messages out, and what must be answered.
+//! The WebSocket protocol (RFC 6455) for clients and servers, without I/O. It turns input bytes into messages and
+//! produces the required control replies.
 //!
-//! Framing, masks, fragments, UTF-8 and the closing handshake are tungstenite's, driven without a socket: it reads
-//! from the slice at hand and writes to a list of bytes. The one hard thing is its buffer: it reserves room for a
-//! frame as soon as a length is announced. So what is reserved is bounded by `message_max`, which is small.
+//! tungstenite implements framing, masking, fragmentation, UTF-8 validation and the closing handshake, here on top of
+//! in-memory buffers. It reserves space for a frame as soon as its length is announced, so `message_max` also limits
+//! that reservation and should be small.
 
 #[doc(hidden)]
 pub use crate::released::websocket::Heard;
@@ -15,27 +16,26 @@ use tungstenite::protocol::frame::Utf8Bytes;
 use tungstenite::protocol::frame::coding::CloseCode;
 use tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig, WebSocketContext};
 
-/// Bytes of what a socket reads at once; also what it holds while nothing comes.
+/// The size of the read buffer in bytes, which an idle socket also keeps allocated.
 const READ_BYTES: usize = 4 * 1024;
 
-/// What a key is completed with (RFC 6455, section 1.3).
-const COMPLETION: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// The GUID that is appended to the handshake key (RFC 6455, section 1.3).
+const ACCEPT_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// The `Sec-WebSocket-Accept` for a `Sec-WebSocket-Key` (RFC 6455, section 4.2.2). None when the key is not the
-/// base64 of sixteen bytes.
+/// Computes the `Sec-WebSocket-Accept` value for a `Sec-WebSocket-Key` (RFC 6455, section 4.2.2). Returns `None` if the
+/// key is not the base64 encoding of sixteen bytes.
 #[must_use]
 pub fn accept(key: &str) -> Option<String> {
     let nonce = data_encoding::BASE64.decode(key.as_bytes()).ok()?;
-    (nonce.len() == 16).then(|| completed(key))
+    (nonce.len() == 16).then(|| accept_value(key))
 }
 
-fn completed(key: &str) -> String {
-    data_encoding::BASE64.encode(&Sha1::new().chain_update(key).chain_update(COMPLETION).finalize())
+fn accept_value(key: &str) -> String {
+    data_encoding::BASE64.encode(&Sha1::new().chain_update(key).chain_update(ACCEPT_GUID).finalize())
 }
 
-/// The head by which a client asks for a WebSocket at a path (RFC 6455, section 4.1), and the `Sec-WebSocket-Accept`
-/// that the right answer carries. `nonce` should be new for each connection: it keeps an answer that was kept
-/// somewhere from being taken for a new one.
+/// Returns a client's handshake request (RFC 6455, section 4.1) and the `Sec-WebSocket-Accept` value to expect in the
+/// response. Use a new `nonce` for each connection, so that a cached response cannot be accepted.
 #[must_use]
 pub fn request(host: &str, path: &str, nonce: [u8; 16]) -> (String, String) {
     let key = data_encoding::BASE64.encode(&nonce);
@@ -43,13 +43,13 @@ pub fn request(host: &str, path: &str, nonce: [u8; 16]) -> (String, String) {
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
          Sec-WebSocket-Key: {key}\r\nSec-WebSocket-Version: 13\r\n\r\n"
     );
-    (head, completed(&key))
+    (head, accept_value(&key))
 }
 
-/// One connection's frames.
+/// The protocol state of one WebSocket connection.
 pub struct Socket {
     context: WebSocketContext,
-    /// It ended: nothing is read or written any more.
+    /// Whether the connection has ended, after which nothing is read or written.
     over: bool,
 }
 
@@ -59,50 +59,50 @@ impl fmt::Debug for Socket {
     }
 }
 
-/// What came.
+/// An event received from the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
-    /// A whole text.
+    /// A complete text message.
     Text(Text),
-    /// Whole bytes.
+    /// A complete binary message.
     Binary(Data),
-    /// They answered a ping, or said that they are there without being asked.
+    /// A pong, either in reply to a ping or as an unsolicited heartbeat.
     Pong,
-    /// It is over: they closed, or answered our close, or broke the rules; then they were told so. What must be sent
-    /// is in the output; the connection is to be closed after it. Nothing follows.
+    /// The closing handshake has finished, or the peer violated the protocol. Any final close frame is already in the
+    /// output, and the caller should send it and then close the connection. No further events follow.
     Closed,
 }
 
-/// Text as it came, valid UTF-8.
+/// The payload of a text message, which is valid UTF-8.
 pub type Text = Utf8Bytes;
 
-/// Bytes as they came.
+/// The payload of a binary message.
 pub type Data = Bytes;
 
-/// Why we close (RFC 6455, section 7.4.1).
+/// The status code of a close frame (RFC 6455, section 7.4.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Its purpose is fulfilled: 1000.
+    /// Normal closure (1000).
     Normal = 1000,
-    /// The server goes away: 1001.
+    /// The endpoint is going away (1001).
     Away = 1001,
-    /// They said what makes no sense to us: 1008.
+    /// The peer sent an unacceptable message (1008).
     Policy = 1008,
-    /// We cannot go on: 1011.
+    /// An internal error occurred (1011).
     Trouble = 1011,
-    /// Try again later: 1013.
+    /// The peer should try again later (1013).
     Again = 1013,
 }
 
 impl Socket {
-    /// The server's end of a connection whose handshake is done. A message, and each frame of one, has at most
-    /// `message_max` bytes; a longer one is told so (1009) and ends it.
+    /// Creates the server end of a connection after the handshake. A message or frame longer than `message_max` bytes
+    /// closes the connection with status 1009.
     #[must_use]
     pub fn server(message_max: usize) -> Self {
         Self::end(Role::Server, message_max)
     }
 
-    /// The client's end of the same: what it says is masked (RFC 6455, section 5.3).
+    /// Creates the client end of a connection after the handshake. It masks its frames (RFC 6455, section 5.3).
     #[must_use]
     pub fn client(message_max: usize) -> Self {
         Self::end(Role::Client, message_max)
@@ -117,21 +117,22 @@ impl Socket {
         Self { context: WebSocketContext::new(role, Some(config)), over: false }
     }
 
-    /// What comes next in `input`, of which what was read is cut off; none when it is all read. What must be answered
-    /// (pongs, closes) is appended to `output`. Call it until it gives none.
+    /// Returns the next event and advances `input` past the bytes that were read. Required replies, such as pongs and
+    /// close frames, are appended to `output`. Call this until it returns `None`, which means that all input is
+    /// consumed.
     pub fn take(&mut self, input: &mut &[u8], output: &mut Vec<u8>) -> Option<Incoming> {
         if self.over {
             *input = &[];
             return None;
         }
         loop {
-            let heard = match self.context.read(&mut Memory { input, output }) {
+            let incoming = match self.context.read(&mut MemoryStream { input, output }) {
                 Ok(Message::Text(text)) => Incoming::Text(text),
                 Ok(Message::Binary(data)) => Incoming::Binary(data),
                 Ok(Message::Pong(_)) => Incoming::Pong,
-                // Its answer is sent with the next read; a close's is, too, and ends it.
+                // The next read sends the reply. After a close frame, that read also ends the connection.
                 Ok(Message::Ping(_) | Message::Close(_)) => continue,
-                Ok(Message::Frame(_)) => unreachable!("frames are not given out"),
+                Ok(Message::Frame(_)) => unreachable!("`read` never returns raw frames"),
                 Err(Error::Io(error)) if error.kind() == ErrorKind::WouldBlock => return None,
                 Err(fault) => {
                     self.over = true;
@@ -140,37 +141,37 @@ impl Socket {
                     Incoming::Closed
                 }
             };
-            return Some(heard);
+            return Some(incoming);
         }
     }
 
-    /// Says a text. Whether it was said: after a close nothing is.
+    /// Appends a text message to `output`. Returns `false`, and sends nothing, if the connection is closing or closed.
     pub fn text(&mut self, text: &str, output: &mut Vec<u8>) -> bool {
-        self.say(Message::text(text), output)
+        self.send(Message::text(text), output)
     }
 
-    /// Says bytes.
+    /// Appends a binary message to `output`. Returns `false` if the connection is closing or closed.
     pub fn binary(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> bool {
-        self.say(Message::binary(Bytes::copy_from_slice(bytes)), output)
+        self.send(Message::binary(Bytes::copy_from_slice(bytes)), output)
     }
 
-    /// Asks whether they are there; a `Pong` follows.
+    /// Appends a ping, which the peer answers with a `Pong`. Returns `false` if the connection is closing or closed.
     pub fn ping(&mut self, output: &mut Vec<u8>) -> bool {
-        self.say(Message::Ping(Bytes::new()), output)
+        self.send(Message::Ping(Bytes::new()), output)
     }
 
-    /// Begins to close; `Closed` follows when they have answered.
+    /// Starts the closing handshake. [`Incoming::Closed`] follows when the peer has replied.
     pub fn close(&mut self, reason: Reason, output: &mut Vec<u8>) {
         let frame = CloseFrame { code: CloseCode::from(reason as u16), reason: Utf8Bytes::default() };
-        // Into memory: the only error is that it was closed before.
-        let _ = self.context.close(&mut Memory { input: &mut &[][..], output }, Some(frame));
+        // Writing to memory can only fail if the connection is already closed.
+        let _ = self.context.close(&mut MemoryStream { input: &mut &[][..], output }, Some(frame));
     }
 
-    fn say(&mut self, message: Message, output: &mut Vec<u8>) -> bool {
-        !self.over && self.context.write(&mut Memory { input: &mut &[][..], output }, message).is_ok()
+    fn send(&mut self, message: Message, output: &mut Vec<u8>) -> bool {
+        !self.over && self.context.write(&mut MemoryStream { input: &mut &[][..], output }, message).is_ok()
     }
 
-    /// Tells who broke the rules, which one.
+    /// Sends a close frame whose status code describes the error.
     fn refuse(&mut self, fault: &Error, input: &mut &[u8], output: &mut Vec<u8>) {
         let code = match fault {
             Error::Capacity(CapacityError::MessageTooLong { .. } | CapacityError::TooManyHeaders) => {
@@ -178,7 +179,7 @@ impl Socket {
             }
             Error::Utf8(_) => CloseCode::Invalid,
             Error::Protocol(_) => CloseCode::Protocol,
-            // It was closed in order.
+            // The connection was closed normally.
             Error::ConnectionClosed | Error::AlreadyClosed => return,
             Error::Io(_)
             | Error::Tls(_)
@@ -187,17 +188,17 @@ impl Socket {
             | Error::Url(_) => CloseCode::Error,
         };
         let frame = CloseFrame { code, reason: Utf8Bytes::default() };
-        let _ = self.context.close(&mut Memory { input, output }, Some(frame));
+        let _ = self.context.close(&mut MemoryStream { input, output }, Some(frame));
     }
 }
 
-/// What the library takes for a socket: the slice at hand, and a list that takes all.
-struct Memory<'m, 'i> {
+/// The stream that tungstenite uses instead of a socket. It reads from a slice and writes to a vector.
+struct MemoryStream<'m, 'i> {
     input: &'m mut &'i [u8],
     output: &'m mut Vec<u8>,
 }
 
-impl io::Read for Memory<'_, '_> {
+impl io::Read for MemoryStream<'_, '_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.input.is_empty() {
             return Err(ErrorKind::WouldBlock.into());
@@ -206,7 +207,7 @@ impl io::Read for Memory<'_, '_> {
     }
 }
 
-impl io::Write for Memory<'_, '_> {
+impl io::Write for MemoryStream<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.output.extend_from_slice(bytes);
         Ok(bytes.len())

@@ -1,4 +1,5 @@
-//! The blob store: each core's requests one at a time, on the disk that has its log. What was not carried out ends with the process.
+//! The simulated blob store. It shares a disk with the log and runs a node's requests one at a time. Pending requests
+//! are lost when the process ends.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -7,33 +8,33 @@ use core::time::Duration;
 use machine::{Blob, BlobError, BlobEvent, BlobKey, BlobRequest, CoreId, NodeId, Service};
 use std::collections::BTreeMap;
 
-/// How long a request takes, in nanoseconds: between these.
+/// The range of a request's duration, in nanoseconds.
 const REQUEST: (u64, u64) = (50_000, 5_000_000);
 
 impl<S: Service> Simulation<S> {
-    /// The blobs on a node's disk, to look at or to take away.
+    /// Returns the blobs on a node's disk, so that a test can inspect or remove them.
     pub fn stored_blobs(&mut self, node: NodeId) -> &mut BTreeMap<BlobKey, Blob> {
         &mut self.node_mut(node).blobs
     }
 
     pub(super) fn request_blob(&mut self, node: NodeId, core: CoreId, request: BlobRequest) {
-        let takes = Duration::from_nanos(self.chance.disk.between(REQUEST.0, REQUEST.1));
-        let at = self.node(node).blobs_busy_until.max(self.time) + takes;
+        let duration = Duration::from_nanos(self.rngs.disk.between(REQUEST.0, REQUEST.1));
+        let at = self.node(node).blobs_busy_until.max(self.time) + duration;
         self.node_mut(node).blobs_busy_until = at;
-        self.enter_on(node, at, NodeEvent::BlobStore(core, request));
+        self.schedule_on(node, at, NodeEvent::BlobStore(core, request));
     }
 
     pub(super) fn carry_out_blob_request(&mut self, node: NodeId, core: CoreId, request: BlobRequest) {
-        let takes_writes = !self.is_full(node) && !self.core_mut(node, core).desk.log.failed;
+        let is_writable = !self.is_full(node) && !self.core_mut(node, core).context.log.failed;
         let blobs = self.stored_blobs(node);
         let event = match request {
-            BlobRequest::Store(key, blob) if takes_writes => {
-                // Copies both ways: a service may ask whether a blob is shared.
+            BlobRequest::Store(key, blob) if is_writable => {
+                // Stores and loads both copy the bytes, because a service can observe whether a blob is shared.
                 blobs.insert(key, Blob::from(blob.to_vec()));
                 BlobEvent::Stored(key, Ok(()))
             }
             BlobRequest::Store(key, _) => {
-                BlobEvent::Stored(key, Err(BlobError::Io("the disk takes nothing".into())))
+                BlobEvent::Stored(key, Err(BlobError::Io("the disk is full or has failed".into())))
             }
             BlobRequest::Load(key) => BlobEvent::Loaded(
                 key,
@@ -42,7 +43,7 @@ impl<S: Service> Simulation<S> {
             BlobRequest::Remove(key) => return drop(blobs.remove(&key)),
             BlobRequest::List => BlobEvent::Listed(Ok(blobs.keys().copied().collect())),
         };
-        self.core_mut(node, core).desk.told.push_back(CoreReport::BlobStore(event));
-        self.rouse(node, core);
+        self.core_mut(node, core).context.reports.push_back(CoreReport::BlobStore(event));
+        self.wake_soon(node, core);
     }
 }

@@ -1,11 +1,11 @@
-//! Children at work: spawned, spoken to, signalled, ended. A child's pipes are wires of which the other end is a
-//! process; one direction of each is over before it begins.
+//! Spawns, runs, signals and terminates simulated child processes. Each pipe is a wire between the service and the
+//! process, with one direction closed from the start.
 
 use super::Simulation;
 use super::events::NodeEvent;
 use crate::children::{Child, ChildScript, Fate, Process, Stage};
 use crate::context::{CoreReport, Ends};
-use crate::net::{Holder, Wire};
+use crate::net::{Owner, Wire};
 use core::time::Duration;
 use machine::id::Key;
 use machine::{
@@ -13,16 +13,16 @@ use machine::{
     Signal,
 };
 
-/// What a pipe of the kernel holds.
+/// The capacity of a kernel pipe in bytes.
 const PIPE: usize = 64 * 1024;
 
 impl<S: Service> Simulation<S> {
-    /// Says what each command does. Without it none can be started.
+    /// Sets the function that chooses the behaviour of each spawned command. Without it, every spawn fails.
     pub fn children(&mut self, script: impl FnMut(&Command, &mut Rng) -> ChildScript + 'static) {
         self.scripts = Some(Box::new(script));
     }
 
-    /// How many children of a node run.
+    /// Returns the number of running children of a node.
     #[must_use]
     pub fn children_of(&self, node: NodeId) -> usize {
         self.node(node).children.values().filter(|child| child.running).count()
@@ -30,17 +30,18 @@ impl<S: Service> Simulation<S> {
 
     pub(super) fn spawn(&mut self, node: NodeId, core: CoreId, child: ChildId, command: Command) {
         self.node_mut(node).children.insert(child, Child { core, command, ..Child::default() });
-        let takes = Duration::from_nanos(self.chance.children.between(100_000, 3_000_000));
-        self.enter_on(node, self.time + takes, NodeEvent::ChildStarts(child));
+        let delay = Duration::from_nanos(self.rngs.children.between(100_000, 3_000_000));
+        self.schedule_on(node, self.time + delay, NodeEvent::ChildStarts(child));
     }
 
-    /// What a command does: asked when it starts, so that a test can say it after the world was made.
+    /// Creates the process for a command. The script is chosen when the child starts, not when it is requested, so that
+    /// a test can call `children` after creating the simulation.
     fn script(&mut self, command: &Command) -> Result<Box<dyn Process>, Box<str>> {
         let script = match &mut self.scripts {
-            Some(script) => script(command, &mut self.chance.children),
+            Some(script) => script(command, &mut self.rngs.children),
             None => ChildScript::Unstarted("no such file or directory".into()),
         };
-        if self.strikes(self.setup.faults.child_fails, "fault: child cannot start") {
+        if self.inject_fault(self.setup.faults.child_fails, "fault: child cannot start") {
             return Err("resource temporarily unavailable".into());
         }
         script.process()
@@ -53,21 +54,21 @@ impl<S: Service> Simulation<S> {
         let found = &mut self.nodes[usize::from(node.0)];
         found.pids += 1;
         let mut pipes = Vec::new();
-        let what = match script {
+        let outcome = match script {
             Err(why) => {
                 found.children.remove(&child);
                 ChildEvent::Unstarted(why)
             }
             Ok(process) => {
                 for kind in command.pipes {
-                    let mut wire = Wire::new(Holder::Coming, Holder::Child(node, child, kind), PIPE);
-                    // Of a pipe only one direction is ever used.
+                    let mut wire = Wire::new(Owner::Coming, Owner::Child(node, child, kind), PIPE);
+                    // A pipe uses only one direction of the wire.
                     let unused = if kind == PipeKind::Input { 1 } else { 0 };
                     wire.flows[unused].fin_sent = true;
                     wire.flows[unused].fin_arrived = true;
                     pipes.push((kind, self.wires.insert(wire)));
                 }
-                let of = found.children.get_mut(&child).expect("it is there");
+                let of = found.children.get_mut(&child).expect("the child was found above");
                 of.process = Some(process);
                 of.running = true;
                 of.started = self.time;
@@ -75,15 +76,15 @@ impl<S: Service> Simulation<S> {
                 ChildEvent::Started { pid: found.pids }
             }
         };
-        let runs = matches!(what, ChildEvent::Started { .. });
-        self.core_mut(node, core).desk.told.push_back(CoreReport::Child(child, what, pipes));
-        self.rouse(node, core);
+        let runs = matches!(outcome, ChildEvent::Started { .. });
+        self.core_mut(node, core).context.reports.push_back(CoreReport::Child(child, outcome, pipes));
+        self.wake_soon(node, core);
         if runs {
             self.act(node, child, |process, stage| process.on_start(stage));
         }
     }
 
-    /// A pipe of a child that has just been told to run becomes a connection.
+    /// Opens a child's pipe as a connection, after the service has been notified that the child started.
     pub(super) fn open_pipe(
         &mut self,
         (node, core): (NodeId, CoreId),
@@ -91,20 +92,20 @@ impl<S: Service> Simulation<S> {
         kind: PipeKind,
         wire: Key,
     ) -> ConnId {
-        let conn = self.settle_in(node, core, Ends { wire, side: 0 }, Opened::Pipe(child, kind));
-        if let Some(of) = self.core_mut(node, core).desk.conn(conn) {
+        let conn = self.add_connection(node, core, Ends { wire, side: 0 }, Opened::Pipe(child, kind));
+        if let Some(of) = self.core_mut(node, core).context.conn(conn) {
             of.finish = kind != PipeKind::Input;
-            of.half_told = true;
+            of.read_closed_reported = true;
         }
         match self.wires.get_mut(wire) {
-            Some(found) => found.ends[0] = Holder::Service(node, core, conn),
-            // Nobody reads any more what would be written here.
-            None => self.core_mut(node, core).desk.ends(conn, DisconnectReason::Reset),
+            Some(found) => found.ends[0] = Owner::Service(node, core, conn),
+            // The child has already closed its end.
+            None => self.core_mut(node, core).context.ends(conn, DisconnectReason::Reset),
         }
         conn
     }
 
-    /// Lets a process do something, and sees to what it did.
+    /// Delivers an event to a process and carries out the actions that it requests.
     pub(super) fn act(
         &mut self,
         node: NodeId,
@@ -140,20 +141,20 @@ impl<S: Service> Simulation<S> {
         if let Some(after) = stage.wake {
             found.wakes += 1;
             let wakes = found.wakes;
-            self.enter_on(node, time + after, NodeEvent::ChildWakes(child, wakes));
+            self.schedule_on(node, time + after, NodeEvent::ChildWakes(child, wakes));
         }
         if stage.fate != Fate::Lives {
-            self.doom(node, child, stage.fate);
+            self.schedule_death(node, child, stage.fate);
         }
     }
 
-    /// It will be dead in a moment.
-    fn doom(&mut self, node: NodeId, child: ChildId, fate: Fate) {
+    /// Schedules the death of a child after a short delay.
+    fn schedule_death(&mut self, node: NodeId, child: ChildId, fate: Fate) {
         let Some(found) = self.node_mut(node).children.get_mut(&child) else { return };
         if found.fate == Fate::Lives {
             found.fate = fate;
-            let takes = Duration::from_nanos(self.chance.children.between(10_000, 500_000));
-            self.enter_on(node, self.time + takes, NodeEvent::ChildDies(child));
+            let delay = Duration::from_nanos(self.rngs.children.between(10_000, 500_000));
+            self.schedule_on(node, self.time + delay, NodeEvent::ChildDies(child));
         }
     }
 
@@ -163,8 +164,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Something has happened at a pipe: input has come, or what it printed was taken.
-    pub(super) fn child_hears(&mut self, node: NodeId, child: ChildId, key: Key, side: usize) {
+    /// Delivers the bytes and the end of input that have arrived on a child's pipe.
+    pub(super) fn child_receives(&mut self, node: NodeId, child: ChildId, key: Key, side: usize) {
         let Some(wire) = self.wires.get_mut(key) else { return };
         if self.nodes[usize::from(node.0)].children.get(&child).is_some_and(|found| found.stopped) {
             return;
@@ -180,22 +181,26 @@ impl<S: Service> Simulation<S> {
         }
         if ended {
             self.act(node, child, |process, stage| process.on_input_end(stage));
-            self.settle(key);
+            self.remove_if_closed(key);
         }
     }
 
     pub(super) fn child_dies(&mut self, node: NodeId, child: ChildId) {
         let Some(found) = self.node_mut(node).children.remove(&child) else { return };
-        let what = match found.fate {
+        let outcome = match found.fate {
             Fate::Exits(status) => ChildEvent::Exited(status),
             Fate::Killed(signal) => ChildEvent::Killed(signal),
             Fate::Lives => return,
         };
-        self.core_mut(node, found.core).desk.told.push_back(CoreReport::Child(child, what, Vec::new()));
-        self.rouse(node, found.core);
+        self.core_mut(node, found.core).context.reports.push_back(CoreReport::Child(
+            child,
+            outcome,
+            Vec::new(),
+        ));
+        self.wake_soon(node, found.core);
         for (kind, key) in found.pipes {
             if kind == PipeKind::Input {
-                self.break_off(key, 1, DisconnectReason::Reset);
+                self.abort_end(key, 1, DisconnectReason::Reset);
             } else if let Some(wire) = self.wires.get_mut(key) {
                 wire.flows[1].fin_wanted = true;
                 self.pump(key, 1);
@@ -206,13 +211,13 @@ impl<S: Service> Simulation<S> {
     pub(super) fn signal(&mut self, node: NodeId, child: ChildId, signal: Signal) {
         let Some(found) = self.node_mut(node).children.get_mut(&child) else { return };
         match signal {
-            Signal::Kill => self.doom(node, child, Fate::Killed(9)),
+            Signal::Kill => self.schedule_death(node, child, Fate::Killed(9)),
             Signal::Stop => found.stopped = true,
             Signal::Continue => {
                 found.stopped = false;
                 for (kind, wire) in found.pipes.clone() {
                     if kind == PipeKind::Input {
-                        self.child_hears(node, child, wire, 1);
+                        self.child_receives(node, child, wire, 1);
                     }
                 }
                 self.act(node, child, |process, stage| process.on_room(stage));

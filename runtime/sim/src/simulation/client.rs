@@ -1,22 +1,24 @@
-//! The test's ends of connections: clients that connect to a node, and the accepted ends of the test's servers.
-//! A client hears as fast as bytes arrive unless it stalls or is slow; what it says waits for the shard's window.
+//! The connection ends that a test controls: clients of a node, and connections accepted by mock servers.
+//!
+//! A client reads bytes as soon as they arrive, unless it is stalled or slowed down. Its output is queued until the
+//! service's receive window has room.
 
 use super::Simulation;
 use super::events::Event;
 use crate::context::Ends;
-use crate::net::{Holder, ip_of};
-use crate::server::{Client, Say, Server, Speech};
+use crate::net::{Owner, ip_of};
+use crate::server::{Client, Say, Server, ServerAction};
 use core::time::Duration;
 use machine::id::Key;
 use machine::{Address, DisconnectReason, NodeId, Service};
 use std::net::SocketAddr;
 
-/// At which listener of a node a client connects.
+/// Selects the listener of a node to which a client connects.
 #[derive(Clone, Debug)]
 pub enum Listener {
-    /// The nth address that was listened at, from 0.
+    /// The listener with this index, counted from 0 in the order of binding.
     Nth(usize),
-    /// This address.
+    /// The listener at this address.
     At(Address),
 }
 
@@ -46,47 +48,48 @@ pub(crate) enum End {
     Disconnected(DisconnectReason),
 }
 
-/// What the test knows of a connection.
+/// The state of a connection that the test holds.
 #[derive(Debug, Default)]
-pub(crate) struct Talk {
+pub(crate) struct ClientState {
     ends: Option<Ends>,
-    /// Said before it was open.
+    /// Bytes sent before the connection opened.
     early: Vec<u8>,
     finish: bool,
-    heard: Vec<u8>,
+    received: Vec<u8>,
     pub(crate) end: Option<End>,
     stalled: bool,
-    /// Bytes a second that it takes, where it is slow.
+    /// The read rate of a slow client, in bytes per second.
     pace: Option<usize>,
-    /// It has taken its bytes of this moment.
+    /// Whether a slow client is waiting for its next read.
     is_resting: bool,
     server: Option<usize>,
 }
 
-/// Between two reads of a slow client.
+/// The interval between two reads of a slow client.
 const READ_EVERY: Duration = Duration::from_millis(100);
 
 impl<S: Service> Simulation<S> {
-    /// Connects to a listener of a node. It can be spoken on at once; that it was refused shows in `ended`.
+    /// Connects to a listener of a node. The client can send immediately. If the connection is refused,
+    /// [`disconnected`](Self::disconnected) reports that later.
     ///
     /// # Panics
-    /// When the node never listened at an nth address.
+    /// If the node is running and has no listener with the given index.
     #[track_caller]
-    pub fn connect(&mut self, node: NodeId, door: impl Into<Listener>) -> Client {
+    pub fn connect(&mut self, node: NodeId, listener: impl Into<Listener>) -> Client {
         let client = self.clients.len();
-        self.clients.push(Talk::default());
+        self.clients.push(ClientState::default());
         self.note(None, "client connects", client as u64, u64::from(node.0));
-        let at = match door.into() {
+        let at = match listener.into() {
             Listener::At(at) => Some(at),
             Listener::Nth(nth) if self.is_alive(node) => Some(
                 self.node(node).listeners.get(nth).unwrap_or_else(|| panic!("no listener {nth}")).at.clone(),
             ),
             Listener::Nth(_) => None,
         };
-        let when = self.time + self.way();
+        let when = self.time + self.packet_delay();
         match at {
-            Some(at) => self.enter(when, Event::Knock(Holder::Client(client), node, at)),
-            None => self.enter(when, Event::ClientFails(client, DisconnectReason::Refused)),
+            Some(at) => self.schedule_event(when, Event::ConnectRequest(Owner::Client(client), node, at)),
+            None => self.schedule_event(when, Event::ClientFails(client, DisconnectReason::Refused)),
         }
         Client(client)
     }
@@ -97,7 +100,7 @@ impl<S: Service> Simulation<S> {
         self.connect(NodeId(0), 0)
     }
 
-    /// So many [clients](Self::client).
+    /// Connects `count` [clients](Self::client).
     #[track_caller]
     pub fn clients(&mut self, count: usize) -> Vec<Client> {
         (0..count).map(|_| self.client()).collect()
@@ -108,9 +111,9 @@ impl<S: Service> Simulation<S> {
         let bytes = bytes.as_ref();
         self.note(None, "client says", client.0 as u64, bytes.len() as u64);
         self.trace.bytes(bytes);
-        let talk = &mut self.clients[client.0];
-        match talk.ends {
-            None => talk.early.extend_from_slice(bytes),
+        let state = &mut self.clients[client.0];
+        match state.ends {
+            None => state.early.extend_from_slice(bytes),
             Some(Ends { wire, side }) => {
                 if let Some(found) = self.wires.get_mut(wire) {
                     found.flows[side].waiting.extend(bytes);
@@ -120,18 +123,18 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// All that it has received and was not taken.
+    /// Returns the bytes that the client has received and that have not been taken.
     #[must_use]
     pub fn received(&self, client: Client) -> &[u8] {
-        &self.clients[client.0].heard
+        &self.clients[client.0].received
     }
 
-    /// Takes what it has received.
+    /// Removes and returns the bytes that the client has received.
     pub fn take_received(&mut self, client: Client) -> Vec<u8> {
-        core::mem::take(&mut self.clients[client.0].heard)
+        core::mem::take(&mut self.clients[client.0].received)
     }
 
-    /// Why it is no more; none while it is connected, or is being.
+    /// Returns why the client was disconnected, or `None` while it is connecting or connected.
     #[must_use]
     pub fn disconnected(&self, client: Client) -> Option<DisconnectReason> {
         match self.clients[client.0].end {
@@ -140,25 +143,25 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Whether the service has sent all that it will, and closed.
+    /// Returns whether the service has shut down its write side or the connection has ended.
     #[must_use]
     pub fn is_closed(&self, client: Client) -> bool {
         self.clients[client.0].end.is_some()
     }
 
-    /// Whether it is connected and not gone.
+    /// Returns whether the connection is established and has not ended.
     #[must_use]
     pub fn is_open(&self, client: Client) -> bool {
-        let talk = &self.clients[client.0];
-        talk.ends.is_some() && !matches!(talk.end, Some(End::Disconnected(_)))
+        let state = &self.clients[client.0];
+        state.ends.is_some() && !matches!(state.end, Some(End::Disconnected(_)))
     }
 
-    /// Says that all is said; still hears.
+    /// Shuts down the client's write side. The client can still receive.
     pub fn finish(&mut self, client: Client) {
         self.note(None, "client finishes", client.0 as u64, 0);
-        let talk = &mut self.clients[client.0];
-        talk.finish = true;
-        if let Some(Ends { wire, side }) = talk.ends {
+        let state = &mut self.clients[client.0];
+        state.finish = true;
+        if let Some(Ends { wire, side }) = state.ends {
             if let Some(found) = self.wires.get_mut(wire) {
                 found.flows[side].fin_wanted = true;
             }
@@ -169,67 +172,67 @@ impl<S: Service> Simulation<S> {
     /// Resets the connection.
     pub fn reset(&mut self, client: Client) {
         self.note(None, "client resets", client.0 as u64, 0);
-        let talk = &mut self.clients[client.0];
-        talk.end = Some(End::Disconnected(DisconnectReason::Reset));
-        if let Some(Ends { wire, side }) = talk.ends {
-            self.break_off(wire, side, DisconnectReason::Reset);
+        let state = &mut self.clients[client.0];
+        state.end = Some(End::Disconnected(DisconnectReason::Reset));
+        if let Some(Ends { wire, side }) = state.ends {
+            self.abort_end(wire, side, DisconnectReason::Reset);
         }
     }
 
-    /// Reads slowly from now on: so many bytes a second, ten at least. What it does not read fills its window.
-    pub fn slow_down(&mut self, client: Client, bytes_a_second: usize) {
-        self.note(None, "client slows down", client.0 as u64, bytes_a_second as u64);
-        self.clients[client.0].pace = Some(bytes_a_second);
+    /// Limits the client's read rate, to no less than 10 bytes per second. Unread bytes fill its receive window.
+    pub fn slow_down(&mut self, client: Client, bytes_per_second: usize) {
+        self.note(None, "client slows down", client.0 as u64, bytes_per_second as u64);
+        self.clients[client.0].pace = Some(bytes_per_second);
     }
 
-    /// Reads nothing more for now.
+    /// Stops the client from reading until [`unstall`](Self::unstall) is called.
     pub fn stall(&mut self, client: Client) {
         self.note(None, "client stalls", client.0 as u64, 0);
         self.clients[client.0].stalled = true;
     }
 
-    /// Reads again.
+    /// Lets a stalled client read again.
     pub fn unstall(&mut self, client: Client) {
         self.note(None, "client reads again", client.0 as u64, 0);
-        let talk = &mut self.clients[client.0];
-        talk.stalled = false;
-        if let Some(Ends { wire, side }) = talk.ends {
-            self.client_hears(wire, side);
+        let state = &mut self.clients[client.0];
+        state.stalled = false;
+        if let Some(Ends { wire, side }) = state.ends {
+            self.client_receives(wire, side);
         }
     }
 
-    /// A server that shards can dial at this address.
+    /// Starts a mock server that services can dial at this address.
     pub fn serve_at(&mut self, at: impl Into<Address>, server: impl Server) {
         self.servers.push((at.into(), Some(Box::new(server))));
     }
 
-    /// Nobody serves there any more; connections stay.
+    /// Stops the mock server at this address from accepting connections. Existing connections stay open.
     pub fn unserve(&mut self, at: &Address) {
         for (address, _) in self.servers.iter_mut().filter(|(address, _)| address == at) {
             *address = Address::Name("nowhere".into(), 0);
         }
     }
 
-    /// The connections that shards have made to the test's servers, oldest first.
+    /// Returns the connections that services have made to mock servers, oldest first.
     #[must_use]
     pub fn served(&self) -> Vec<Client> {
-        let talks = self.clients.iter().enumerate();
-        talks.filter(|(_, talk)| talk.server.is_some()).map(|(number, _)| Client(number)).collect()
+        let states = self.clients.iter().enumerate();
+        states.filter(|(_, state)| state.server.is_some()).map(|(number, _)| Client(number)).collect()
     }
 
-    /// The IP address of a node, at which other nodes reach its listeners.
+    /// Returns the IP address at which other nodes reach this node's listeners.
     #[must_use]
     pub fn ip(node: NodeId) -> std::net::IpAddr {
         ip_of(node)
     }
 
     pub(super) fn client_opens(&mut self, client: usize, ends: Ends) {
-        let talk = &mut self.clients[client];
-        if talk.end.is_some() {
-            return self.break_off(ends.wire, ends.side, DisconnectReason::Reset);
+        let state = &mut self.clients[client];
+        if state.end.is_some() {
+            return self.abort_end(ends.wire, ends.side, DisconnectReason::Reset);
         }
-        talk.ends = Some(ends);
-        let (early, finish) = (core::mem::take(&mut talk.early), talk.finish);
+        state.ends = Some(ends);
+        let (early, finish) = (core::mem::take(&mut state.early), state.finish);
         if let Some(wire) = self.wires.get_mut(ends.wire) {
             wire.flows[ends.side].waiting.extend(&early);
             wire.flows[ends.side].fin_wanted |= finish;
@@ -238,100 +241,100 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn client_ends(&mut self, client: usize, why: DisconnectReason) {
-        let talk = &mut self.clients[client];
-        if !matches!(talk.end, Some(End::Disconnected(_))) {
-            talk.end = Some(End::Disconnected(why));
+        let state = &mut self.clients[client];
+        if !matches!(state.end, Some(End::Disconnected(_))) {
+            state.end = Some(End::Disconnected(why));
             self.note(None, "client ended", client as u64, 0);
         }
     }
 
-    /// Takes in what has arrived at a client's end.
-    pub(super) fn client_hears(&mut self, key: Key, side: usize) {
+    /// Reads the bytes that have arrived at a client's end.
+    pub(super) fn client_receives(&mut self, key: Key, side: usize) {
         let Some(wire) = self.wires.get_mut(key) else { return };
-        let Holder::Client(client) = wire.ends[side] else { return };
-        let talk = &mut self.clients[client];
-        if talk.stalled || talk.is_resting {
+        let Owner::Client(client) = wire.ends[side] else { return };
+        let state = &mut self.clients[client];
+        if state.stalled || state.is_resting {
             return;
         }
         let flow = &mut wire.flows[1 - side];
-        let heard = match talk.pace {
-            None => flow.take(usize::MAX, &mut talk.heard),
-            Some(pace) => flow.take((pace / 10).max(1), &mut talk.heard),
+        let received = match state.pace {
+            None => flow.take(usize::MAX, &mut state.received),
+            Some(pace) => flow.take((pace / 10).max(1), &mut state.received),
         };
-        let half = flow.fin_arrived && flow.arrived.is_empty() && talk.end.is_none();
-        if half {
-            talk.end = Some(End::ReadClosed);
+        let is_read_closed = flow.fin_arrived && flow.arrived.is_empty() && state.end.is_none();
+        if is_read_closed {
+            state.end = Some(End::ReadClosed);
         }
-        talk.is_resting = talk.pace.is_some() && heard > 0;
-        if talk.is_resting {
-            self.enter(self.time + READ_EVERY, Event::Reads(client));
+        state.is_resting = state.pace.is_some() && received > 0;
+        if state.is_resting {
+            self.schedule_event(self.time + READ_EVERY, Event::Reads(client));
         }
-        if heard > 0 {
-            self.note(None, "client hears", client as u64, heard as u64);
+        if received > 0 {
+            self.note(None, "client hears", client as u64, received as u64);
             self.pump(key, 1 - side);
-            self.server_hears(client);
+            self.deliver_to_server(client);
         }
-        if half {
+        if is_read_closed {
             self.note(None, "client hears the end", client as u64, 0);
-            self.server(client, |server, client, say| server.on_end(client, say));
+            self.server(client, |server, client, reply| server.on_end(client, reply));
         }
-        self.settle(key);
+        self.remove_if_closed(key);
     }
 
-    /// A slow client reads again.
+    /// Performs the next read of a slow client.
     pub(super) fn client_reads_on(&mut self, client: usize) {
-        let talk = &mut self.clients[client];
-        talk.is_resting = false;
-        if let Some(Ends { wire, side }) = talk.ends {
-            self.client_hears(wire, side);
+        let state = &mut self.clients[client];
+        state.is_resting = false;
+        if let Some(Ends { wire, side }) = state.ends {
+            self.client_receives(wire, side);
         }
     }
 
-    /// The connection was reset: what has arrived can still be read, however slowly.
-    pub(super) fn client_hears_the_rest(&mut self, key: Key, side: usize) {
+    /// Reads everything that arrived before a reset, ignoring the client's rate limit.
+    pub(super) fn client_receives_remaining(&mut self, key: Key, side: usize) {
         if let Some(wire) = self.wires.get(key)
-            && let Holder::Client(client) = wire.ends[side]
+            && let Owner::Client(client) = wire.ends[side]
         {
-            let talk = &mut self.clients[client];
-            (talk.pace, talk.is_resting) = (None, false);
+            let state = &mut self.clients[client];
+            (state.pace, state.is_resting) = (None, false);
         }
-        self.client_hears(key, side);
+        self.client_receives(key, side);
     }
 
     pub(super) fn serve_client(&mut self, server: usize, ends: Ends) -> usize {
-        self.clients.push(Talk { ends: Some(ends), server: Some(server), ..Talk::default() });
+        self.clients.push(ClientState { ends: Some(ends), server: Some(server), ..ClientState::default() });
         self.clients.len() - 1
     }
 
-    fn server_hears(&mut self, client: usize) {
-        let mut heard = core::mem::take(&mut self.clients[client].heard);
-        self.server(client, |server, client, say| server.on_bytes(client, &mut heard, say));
-        self.clients[client].heard = heard;
+    fn deliver_to_server(&mut self, client: usize) {
+        let mut received = core::mem::take(&mut self.clients[client].received);
+        self.server(client, |server, client, reply| server.on_bytes(client, &mut received, reply));
+        self.clients[client].received = received;
     }
 
     pub(super) fn server(&mut self, client: usize, event: impl FnOnce(&mut dyn Server, Client, &mut Say)) {
         let Some(number) = self.clients[client].server else { return };
         let Some(mut server) = self.servers[number].1.take() else { return };
-        let mut say = Say::default();
-        event(&mut *server, Client(client), &mut say);
+        let mut reply = Say::default();
+        event(&mut *server, Client(client), &mut reply);
         self.servers[number].1 = Some(server);
-        for (after, speech) in say.said {
+        for (after, action) in reply.actions {
             if after == Duration::ZERO {
-                self.speak(client, speech);
+                self.apply_server_action(client, action);
             } else {
-                self.enter(self.time + after, Event::Said(client, speech));
+                self.schedule_event(self.time + after, Event::ServerAction(client, action));
             }
         }
     }
 
-    pub(super) fn speak(&mut self, client: usize, speech: Speech) {
+    pub(super) fn apply_server_action(&mut self, client: usize, action: ServerAction) {
         if !self.is_open(Client(client)) {
             return;
         }
-        match speech {
-            Speech::Bytes(bytes) => self.send(Client(client), &bytes),
-            Speech::Finish => self.finish(Client(client)),
-            Speech::Reset => self.reset(Client(client)),
+        match action {
+            ServerAction::Bytes(bytes) => self.send(Client(client), &bytes),
+            ServerAction::Finish => self.finish(Client(client)),
+            ServerAction::Reset => self.reset(Client(client)),
         }
     }
 }

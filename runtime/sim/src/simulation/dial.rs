@@ -1,8 +1,8 @@
-//! The dials of services. A dial to a name whose addresses the test has set makes one attempt for each of them, as in the reactor.
+//! Outgoing connections. As in the reactor, a dial to a host name makes one attempt for each of its addresses.
 
 use super::Simulation;
 use super::events::{Event, NodeEvent};
-use crate::net::Holder;
+use crate::net::Owner;
 use machine::address_race::AddressRace;
 use machine::{Address, ConnId, CoreId, Dial, DisconnectReason, Instant, NodeId, Service};
 use std::net::{IpAddr, SocketAddr};
@@ -20,21 +20,22 @@ impl<S: Service> Simulation<S> {
 
     pub(super) fn dial(&mut self, node: NodeId, core: CoreId, conn: ConnId, dial: Dial) {
         let by = self.time + dial.by.since(self.now_on(node).at);
-        let at = by.min(self.time + self.way());
+        let at = by.min(self.time + self.packet_delay());
         if dial.tls.is_some() {
-            return self.enter_on(node, at, NodeEvent::DialFails(core, conn, DisconnectReason::Untrusted));
+            return self.schedule_on(node, at, NodeEvent::DialFails(core, conn, DisconnectReason::Untrusted));
         }
         let addresses = self.addresses_to_race(&dial.to);
         if addresses.is_empty() {
-            self.enter_on(node, by, NodeEvent::DialFails(core, conn, DisconnectReason::TimedOut));
+            self.schedule_on(node, by, NodeEvent::DialFails(core, conn, DisconnectReason::TimedOut));
             self.attempt(node, core, conn, dial.to, at);
-        } else if let Some(found) = self.core_mut(node, core).desk.conn(conn) {
+        } else if let Some(found) = self.core_mut(node, core).context.conn(conn) {
             found.race = Some(AddressRace::new(&addresses, dial.from, by));
-            self.enter_on(node, at, NodeEvent::AdvanceRace(core, conn));
+            self.schedule_on(node, at, NodeEvent::AdvanceRace(core, conn));
         }
     }
 
-    /// The addresses of a name. Empty for anything else, and for a name at which a server of the test serves directly.
+    /// Resolves a host name. Returns nothing for other kinds of address, or if a mock server is registered under the
+    /// name.
     fn addresses_to_race(&self, to: &Address) -> Vec<SocketAddr> {
         match to {
             Address::Name(host, port) if self.servers.iter().all(|(at, _)| at != to) => {
@@ -44,29 +45,29 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Starts an attempt that arrives, unless a fault strikes, at that instant.
+    /// Starts a connection attempt that arrives at time `at`, unless a fault is injected.
     fn attempt(&mut self, node: NodeId, core: CoreId, conn: ConnId, to: Address, at: Instant) {
-        if self.strikes(self.setup.faults.lose_dial, "fault: lost dial") {
+        if self.inject_fault(self.setup.faults.lose_dial, "fault: lost dial") {
             return;
         }
-        if self.strikes(self.setup.faults.refuse, "fault: refused dial") {
+        if self.inject_fault(self.setup.faults.refuse, "fault: refused dial") {
             let reasons = [DisconnectReason::Refused, DisconnectReason::Unreachable];
-            let reason = reasons[self.chance.faults.below(2) as usize];
-            return self.enter_on(node, at, NodeEvent::DialFails(core, conn, reason));
+            let reason = reasons[self.rngs.faults.below(2) as usize];
+            return self.schedule_on(node, at, NodeEvent::DialFails(core, conn, reason));
         }
-        self.enter(at, Event::Knock(Holder::Service(node, core, conn), node, to));
+        self.schedule_event(at, Event::ConnectRequest(Owner::Service(node, core, conn), node, to));
     }
 
     /// Starts the next attempt of a dial to a name if one is due, or ends the dial if it has failed.
     pub(super) fn advance_race(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
         let now = self.time;
-        let Some(found) = self.core_mut(node, core).desk.conn(conn) else { return };
+        let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
         let Some(race) = &mut found.race else { return };
         match race.poll(now) {
             Ok(Some(to)) => {
                 let wake_at = race.wake_at();
-                self.enter_on(node, wake_at, NodeEvent::AdvanceRace(core, conn));
-                let at = now + self.way();
+                self.schedule_on(node, wake_at, NodeEvent::AdvanceRace(core, conn));
+                let at = now + self.packet_delay();
                 self.attempt(node, core, conn, to.into(), at);
             }
             Ok(None) => {}
@@ -77,16 +78,16 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// An attempt has failed. The dial fails with it unless it has other addresses.
+    /// Handles a failed attempt. The dial fails too unless it has other addresses to try.
     pub(super) fn dial_fails(&mut self, node: NodeId, core: CoreId, conn: ConnId, reason: DisconnectReason) {
-        let desk = &mut self.core_mut(node, core).desk;
-        let Some(found) = desk.conn(conn) else { return };
+        let context = &mut self.core_mut(node, core).context;
+        let Some(found) = context.conn(conn) else { return };
         if let Some(race) = &mut found.race {
             race.attempt_failed(reason);
             self.advance_race(node, core, conn);
         } else if found.ends.is_none() && !found.open && found.gone.is_none() {
-            desk.ends(conn, reason);
-            self.rouse(node, core);
+            context.ends(conn, reason);
+            self.wake_soon(node, core);
         }
     }
 }

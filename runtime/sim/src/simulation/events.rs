@@ -1,52 +1,52 @@
-//! What can be on the agenda, and who deals with it. Whatever belongs to a process carries which life of its node
-//! it was made in, and finds nobody when that is over.
+//! The events of the simulation and their dispatch. An event for a node's process carries the node's generation, and is
+//! ignored if that process has ended.
 
 use super::Simulation;
-use crate::net::Holder;
+use crate::net::Owner;
 use machine::id::Key;
 use machine::{
     Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Service, Ticket,
 };
 
-/// A life of a node.
-pub(super) type Life = (NodeId, u64);
+/// A node and its generation, which together identify one run of its process.
+pub(super) type Generation = (NodeId, u64);
 
-/// Something that will happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// Something of a node's process.
-    Node(Life, NodeEvent),
-    /// The front packet of what flies to that end arrives.
+    /// An event for a node's process.
+    Node(Generation, NodeEvent),
+    /// The oldest packet in flight arrives at this side of the wire.
     Arrive(Key, usize),
-    /// Somebody's request to connect arrives at this address.
-    Knock(Holder, NodeId, Address),
-    /// A connection that is closing on that side is to be looked at.
-    Look(Key, usize),
-    /// A client that reads slowly takes the next bytes.
+    /// A connection request arrives at this address.
+    ConnectRequest(Owner, NodeId, Address),
+    /// The progress of a graceful close on this side is checked.
+    CheckClosing(Key, usize),
+    /// A slow client reads its next bytes.
     Reads(usize),
-    /// A client learns how its connecting ended.
+    /// A client's connection attempt fails.
     ClientFails(usize, DisconnectReason),
-    /// What flies from one node to another arrives.
+    /// Messages from the first node arrive at the second.
     Link(NodeId, NodeId),
     /// Two nodes try to connect.
     LinkTry(NodeId, NodeId),
-    /// A silent link is given up; it was this life of it.
+    /// A cut link times out, if it is still in this generation.
     LinkDies(NodeId, NodeId, u64),
-    /// A node (first) learns that its link to the other is no more.
+    /// The first node learns that its link to the second is down.
     LinkDown(NodeId, NodeId, DisconnectReason),
-    /// What was cut between two nodes is whole again.
+    /// A cut between two nodes is repaired.
     LinkHeals(NodeId, NodeId),
-    /// A flapping link changes, so many times still.
+    /// A flapping link changes state. The number counts the remaining changes.
     Flap(NodeId, NodeId, u8),
-    /// What a server said with a delay.
-    Said(usize, crate::server::Speech),
-    /// A blow to nodes and links is due.
-    Blow,
+    /// A delayed action of a mock server is due.
+    ServerAction(usize, crate::server::ServerAction),
+    /// A node fault is due.
+    NodeFault,
     /// A node that is down is started again.
-    Restart(Life),
+    Restart(Generation),
 }
 
-/// Something that will happen to a node's process, unless it is over by then.
+/// An event for a node's process. It is dropped if the process has ended.
 #[derive(Debug)]
 pub(super) enum NodeEvent {
     /// A core takes its turn.
@@ -57,7 +57,7 @@ pub(super) enum NodeEvent {
     AdvanceRace(CoreId, ConnId),
     /// A batch arrives on a lane.
     Lane(CoreId, CoreId),
-    /// A core counts for another, whose ticket this is.
+    /// The second core reports its metrics to the first, which requested them with this ticket.
     Count(CoreId, Ticket, CoreId),
     /// The addresses of a name that a core has asked for arrive.
     Resolved(CoreId, Ticket, Box<str>),
@@ -67,51 +67,51 @@ pub(super) enum NodeEvent {
     Commit(CoreId),
     /// A full disk is tried again.
     Retry(CoreId),
-    /// A child comes to life, wakes or dies.
+    /// The next three events start, wake and terminate a child.
     ChildStarts(ChildId),
     ChildWakes(ChildId, u64),
     ChildDies(ChildId),
 }
 
 impl<S: Service> Simulation<S> {
-    /// Has something happen to the process that a node runs now.
-    pub(super) fn enter_on(&mut self, node: NodeId, at: Instant, event: NodeEvent) {
-        self.enter(at, Event::Node((node, self.node(node).life), event));
+    /// Schedules an event for the node's current process.
+    pub(super) fn schedule_on(&mut self, node: NodeId, at: Instant, event: NodeEvent) {
+        self.schedule_event(at, Event::Node((node, self.node(node).generation), event));
     }
 
-    pub(super) fn happen(&mut self, event: Event) {
+    pub(super) fn dispatch(&mut self, event: Event) {
         match event {
-            Event::Node((node, life), event) => {
-                if self.node(node).alive && self.node(node).life == life {
-                    self.happen_on(node, event);
+            Event::Node((node, generation), event) => {
+                if self.node(node).alive && self.node(node).generation == generation {
+                    self.dispatch_on(node, event);
                 }
             }
             Event::Arrive(wire, side) => self.arrive(wire, side),
-            Event::Look(wire, side) => self.look_at_closing(wire, side),
+            Event::CheckClosing(wire, side) => self.check_closing(wire, side),
             Event::Reads(client) => self.client_reads_on(client),
-            Event::Knock(who, from, at) => self.knock(who, from, &at),
+            Event::ConnectRequest(caller, from, at) => self.connect_request(caller, from, &at),
             Event::ClientFails(client, why) => self.client_ends(client, why),
             Event::Link(from, to) => self.link_delivers(from, to),
             Event::LinkTry(one, other) => self.link_try(one, other),
-            Event::LinkDies(one, other, life) => {
-                if self.links.life(one, other) == life && self.links.is_cut(one, other) {
+            Event::LinkDies(one, other, generation) => {
+                if self.links.generation(one, other) == generation && self.links.is_cut(one, other) {
                     self.link_ends(one, other, DisconnectReason::TimedOut);
                 }
             }
             Event::LinkDown(node, other, why) => self.link_down(node, other, why),
             Event::LinkHeals(one, other) => self.heal_link(one, other),
             Event::Flap(one, other, left) => self.flap(one, other, left),
-            Event::Said(client, speech) => self.speak(client, speech),
-            Event::Blow => self.blow(),
-            Event::Restart((node, life)) => {
-                if !self.node(node).alive && self.node(node).life == life {
+            Event::ServerAction(client, action) => self.apply_server_action(client, action),
+            Event::NodeFault => self.inject_node_fault(),
+            Event::Restart((node, generation)) => {
+                if !self.node(node).alive && self.node(node).generation == generation {
                     self.restart(node);
                 }
             }
         }
     }
 
-    fn happen_on(&mut self, node: NodeId, event: NodeEvent) {
+    fn dispatch_on(&mut self, node: NodeId, event: NodeEvent) {
         match event {
             NodeEvent::Turn(core) => {
                 if self.node(node).cores[core.index()].turn_at == Some(self.time) {
@@ -121,7 +121,7 @@ impl<S: Service> Simulation<S> {
             NodeEvent::DialFails(core, conn, why) => self.dial_fails(node, core, conn, why),
             NodeEvent::AdvanceRace(core, conn) => self.advance_race(node, core, conn),
             NodeEvent::Lane(from, to) => self.lane_arrives(node, from, to),
-            NodeEvent::Count(asker, ticket, core) => self.count_for(node, asker, ticket, core),
+            NodeEvent::Count(asker, ticket, core) => self.report_metrics(node, asker, ticket, core),
             NodeEvent::Resolved(core, ticket, host) => self.resolved(node, core, ticket, &host),
             NodeEvent::BlobStore(core, request) => self.carry_out_blob_request(node, core, request),
             NodeEvent::Commit(core) => self.commit_ends(node, core),

@@ -1,4 +1,4 @@
-//! The names of hosts, which lead where the test says.
+//! Host name resolution, with addresses set by the test.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -7,7 +7,8 @@ use machine::{CoreId, NodeId, Service, Ticket, distinct_addresses};
 use std::net::IpAddr;
 
 impl<S: Service> Simulation<S> {
-    /// Where a host's name leads from now on, for lookups and for dials. Without an address it is unknown, as every name is at first.
+    /// Sets the addresses of a host name for lookups and dials. A name without addresses, the default, fails to
+    /// resolve.
     pub fn set_addresses(&mut self, host: &str, addresses: Vec<IpAddr>) {
         self.names.insert(host.into(), distinct_addresses(addresses));
     }
@@ -20,14 +21,14 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn resolve(&mut self, node: NodeId, core: CoreId, ticket: Ticket, host: Box<str>) {
-        let at = self.time + self.way();
-        self.enter_on(node, at, NodeEvent::Resolved(core, ticket, host));
+        let at = self.time + self.packet_delay();
+        self.schedule_on(node, at, NodeEvent::Resolved(core, ticket, host));
     }
 
     pub(super) fn resolved(&mut self, node: NodeId, core: CoreId, ticket: Ticket, host: &str) {
         let found = self.addresses_of(host);
         let found = if found.is_empty() { Err("name or service not known".into()) } else { Ok(found) };
-        self.core_mut(node, core).desk.told.push_back(CoreReport::Resolved(ticket, found));
-        self.rouse(node, core);
+        self.core_mut(node, core).context.reports.push_back(CoreReport::Resolved(ticket, found));
+        self.wake_soon(node, core);
     }
 }

@@ -1,5 +1,5 @@
-//! Commits: one at a time a core, all that was logged before it began made safe together. A full disk is told
-//! once and tried again; a failed one is told once, for good.
+//! Log commits. Each core runs one commit at a time, which makes all records appended before its start durable. A full
+//! disk is reported once and then retried. A failed disk is reported once and stays failed until a restart.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -7,85 +7,85 @@ use crate::context::CoreReport;
 use core::time::Duration;
 use machine::{CoreId, NodeId, Service, StorageEvent};
 
-/// How long a commit takes, in nanoseconds: between these.
+/// The range of a commit's duration, in nanoseconds.
 const COMMIT: (u64, u64) = (80_000, 2_000_000);
-/// How often a full disk is tried again.
+/// The interval between retries on a full disk.
 const RETRY: Duration = Duration::from_millis(100);
 
 impl<S: Service> Simulation<S> {
     pub(super) fn commit_begins(&mut self, node: NodeId, core: CoreId) {
-        if !self.core_mut(node, core).desk.log.wants_commit() {
+        if !self.core_mut(node, core).context.log.wants_commit() {
             return;
         }
-        if self.strikes(self.setup.faults.disk_fails, "fault: disk failed") {
+        if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed") {
             return self.fail_disk_of(node, core);
         }
         if self.is_full(node) {
-            if self.core_mut(node, core).desk.log.full() {
-                self.tell_stored(node, core, StorageEvent::DiskFull);
+            if self.core_mut(node, core).context.log.full() {
+                self.report_storage_event(node, core, StorageEvent::DiskFull);
             }
-            if self.core_mut(node, core).desk.log.give_up_snapshots() {
-                self.tell_stored(node, core, StorageEvent::SnapshotAborted);
+            if self.core_mut(node, core).context.log.give_up_snapshots() {
+                self.report_storage_event(node, core, StorageEvent::SnapshotAborted);
             }
-            self.enter_on(node, self.time + RETRY, NodeEvent::Retry(core));
+            self.schedule_on(node, self.time + RETRY, NodeEvent::Retry(core));
             return;
         }
-        let mut takes = Duration::from_nanos(self.chance.disk.between(COMMIT.0, COMMIT.1));
-        if self.strikes(self.setup.faults.slow_disk, "fault: slow disk") {
-            takes += self.some_of(self.setup.faults.slow_disk_max);
+        let mut duration = Duration::from_nanos(self.rngs.disk.between(COMMIT.0, COMMIT.1));
+        if self.inject_fault(self.setup.faults.slow_disk, "fault: slow disk") {
+            duration += self.random_duration(self.setup.faults.slow_disk_max);
         }
-        let lying = self.lies(self.setup.lies.unsynced, "lie: unsynced");
-        self.core_mut(node, core).desk.log.begin(lying);
-        self.enter_on(node, self.time + takes, NodeEvent::Commit(core));
+        let lying = self.inject(self.setup.lies.unsynced, "lie: unsynced");
+        self.core_mut(node, core).context.log.begin(lying);
+        self.schedule_on(node, self.time + duration, NodeEvent::Commit(core));
     }
 
     pub(super) fn is_full(&mut self, node: NodeId) -> bool {
-        if self.strikes(self.setup.faults.full, "fault: disk full") {
-            let until = self.time + self.some_of(self.setup.faults.full_max);
+        if self.inject_fault(self.setup.faults.full, "fault: disk full") {
+            let until = self.time + self.random_duration(self.setup.faults.full_max);
             self.node_mut(node).full_until = until;
         }
         let found = self.node(node);
-        let held: u64 = found.cores.iter().map(|core| core.desk.log.bytes()).sum();
-        let by_chance = found.full_until > self.time && !self.calm;
-        found.disk_full || by_chance || held > self.setup.limits.disk_max
+        let held: u64 = found.cores.iter().map(|core| core.context.log.bytes()).sum();
+        let is_injected = found.full_until > self.time && !self.faults_stopped;
+        found.disk_full || is_injected || held > self.setup.limits.disk_max
     }
 
     pub(super) fn commit_ends(&mut self, node: NodeId, core: CoreId) {
-        for told in self.core_mut(node, core).desk.log.end() {
-            self.tell_stored(node, core, told);
+        for event in self.core_mut(node, core).context.log.end() {
+            self.report_storage_event(node, core, event);
         }
         self.commit_begins(node, core);
     }
 
-    fn tell_stored(&mut self, node: NodeId, core: CoreId, what: StorageEvent) {
-        self.core_mut(node, core).desk.told.push_back(CoreReport::Stored(what));
-        self.rouse(node, core);
+    fn report_storage_event(&mut self, node: NodeId, core: CoreId, event: StorageEvent) {
+        self.core_mut(node, core).context.reports.push_back(CoreReport::Stored(event));
+        self.wake_soon(node, core);
     }
 
     fn fail_disk_of(&mut self, node: NodeId, core: CoreId) {
-        let log = &mut self.core_mut(node, core).desk.log;
+        let log = &mut self.core_mut(node, core).context.log;
         if !core::mem::replace(&mut log.failed, true) {
-            self.tell_stored(node, core, StorageEvent::DiskFailed);
+            self.report_storage_event(node, core, StorageEvent::DiskFailed);
         }
     }
 
-    /// The node's disk has no room from now on.
+    /// Makes the node's disk full.
     pub fn fill_disk(&mut self, node: NodeId) {
         self.note(None, "disk filled", u64::from(node.0), 0);
         self.node_mut(node).disk_full = true;
     }
 
-    /// The node's disk has room again.
+    /// Makes space available on the node's disk again.
     pub fn free_disk(&mut self, node: NodeId) {
         self.note(None, "disk freed", u64::from(node.0), 0);
         self.node_mut(node).disk_full = false;
         self.node_mut(node).full_until = self.time;
     }
 
-    /// The node's disk fails: nothing more is stored before a restart.
+    /// Makes the node's disk fail. Nothing more is stored until the node restarts.
     pub fn fail_disk(&mut self, node: NodeId) {
         self.note(None, "disk failed", u64::from(node.0), 0);
-        for core in self.seats(node) {
+        for core in self.core_ids(node) {
             self.fail_disk_of(node, core);
         }
     }

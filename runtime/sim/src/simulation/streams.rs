@@ -1,21 +1,20 @@
-//! Bytes on their way: from what waits to packets, from packets to what has arrived, and every way in which a
-//! connection comes to its end.
+//! Moves bytes over wires: splits queued output into packets, delivers the packets, and closes or resets connections.
 
 use super::Simulation;
 use super::events::Event;
 use crate::context::Ends;
-use crate::net::{Holder, Packet, move_front};
+use crate::net::{Owner, Packet, move_front};
 use core::time::Duration;
 use machine::id::Key;
 use machine::{Closing, DisconnectReason, Ending, Instant, NodeId, Service, closing};
 
-/// The most bytes that arrive together.
+/// The maximum size of a packet in bytes.
 const PACKET_MAX: usize = 64 * 1024;
-/// How soon what did not get through a cut is sent again.
+/// The retransmission interval for a packet that is blocked by a cut link.
 const RESEND: Duration = Duration::from_millis(200);
 
 impl<S: Service> Simulation<S> {
-    /// Sends what waits at that end, as far as the other's window lets it.
+    /// Sends the bytes queued at this end, as far as the peer's window allows.
     pub(super) fn pump(&mut self, key: Key, side: usize) {
         loop {
             let Some(wire) = self.wires.get(key) else { return };
@@ -25,90 +24,90 @@ impl<S: Service> Simulation<S> {
             }
             if flow.waiting.is_empty() {
                 if flow.fin_wanted {
-                    self.fly(key, side, Packet::Fin);
+                    self.send_packet(key, side, Packet::Fin);
                 }
                 return;
             }
             let room = wire.window.saturating_sub(flow.in_window());
             let whole = room.min(flow.waiting.len()).min(PACKET_MAX);
-            let holder = wire.ends[side];
-            // A pipe of the kernel is not reset by anybody.
-            let is_pipe = wire.ends.iter().any(|end| matches!(end, Holder::Child(..)));
+            let owner = wire.ends[side];
+            // Pipes are never reset.
+            let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
             if whole == 0 {
                 return;
             }
-            let size = if self.strikes(self.setup.faults.cut, "fault: cut packet") {
-                self.chance.network.between(1, whole.min(12) as u64) as usize
+            let size = if self.inject_fault(self.setup.faults.cut, "fault: cut packet") {
+                self.rngs.network.between(1, whole.min(12) as u64) as usize
             } else {
                 whole
             };
-            if !is_pipe && self.strikes(self.setup.faults.reset, "fault: reset") {
-                self.tell_end(holder, DisconnectReason::Reset);
-                self.break_off(key, side, DisconnectReason::Reset);
+            if !is_pipe && self.inject_fault(self.setup.faults.reset, "fault: reset") {
+                self.report_disconnect(owner, DisconnectReason::Reset);
+                self.abort_end(key, side, DisconnectReason::Reset);
                 return;
             }
             let Some(wire) = self.wires.get_mut(key) else { return };
             let mut bytes = Vec::with_capacity(size);
             move_front(&mut wire.flows[side].waiting, size, &mut bytes);
-            if self.lies(self.setup.lies.wrong_byte, "lie: wrong byte") {
+            if self.inject(self.setup.lies.wrong_byte, "lie: wrong byte") {
                 bytes[0] ^= 1;
             }
-            self.fly(key, side, Packet::Bytes(bytes));
-            if let Holder::Service(node, core, conn) = holder {
+            self.send_packet(key, side, Packet::Bytes(bytes));
+            if let Owner::Service(node, core, conn) = owner {
                 let now = self.now_on(node).at;
-                let desk = &mut self.core_mut(node, core).desk;
-                desk.handed_over(conn, size, now);
-                if desk.conn(conn).is_some_and(|found| found.active) {
-                    self.rouse(node, core);
+                let context = &mut self.core_mut(node, core).context;
+                context.handed_over(conn, size, now);
+                if context.conn(conn).is_some_and(|found| found.active) {
+                    self.wake_soon(node, core);
                 }
             }
         }
     }
 
-    /// How long a packet takes.
-    pub(super) fn way(&mut self) -> Duration {
-        let (least, most) = self.setup.faults.delay;
-        let nanos = (machine::time::nanos(least), machine::time::nanos(most));
-        Duration::from_nanos(self.chance.network.between(nanos.0, nanos.1))
+    /// Returns a random one-way delay for a packet.
+    pub(super) fn packet_delay(&mut self) -> Duration {
+        let (min_delay, max_delay) = self.setup.faults.delay;
+        let nanos = (machine::time::nanos(min_delay), machine::time::nanos(max_delay));
+        Duration::from_nanos(self.rngs.network.between(nanos.0, nanos.1))
     }
 
-    fn fly(&mut self, key: Key, side: usize, packet: Packet) {
-        let mut delay = self.way();
-        if self.strikes(self.setup.faults.stall, "fault: stall") {
-            delay += self.some_of(self.setup.faults.stall_max);
+    fn send_packet(&mut self, key: Key, side: usize, packet: Packet) {
+        let mut delay = self.packet_delay();
+        if self.inject_fault(self.setup.faults.stall, "fault: stall") {
+            delay += self.random_duration(self.setup.faults.stall_max);
         }
         let at = self.time + delay;
         let Some(wire) = self.wires.get_mut(key) else { return };
         let flow = &mut wire.flows[side];
         match &packet {
-            Packet::Bytes(bytes) => flow.flying_bytes += bytes.len(),
+            Packet::Bytes(bytes) => flow.in_flight_bytes += bytes.len(),
             Packet::Fin => flow.fin_sent = true,
             Packet::Reset(_) => {}
         }
         flow.last_at = flow.last_at.max(at);
         let at: Instant = flow.last_at;
-        flow.flying.push_back((at, packet));
-        self.enter(at, Event::Arrive(key, 1 - side));
+        flow.in_flight.push_back((at, packet));
+        self.schedule_event(at, Event::Arrive(key, 1 - side));
     }
 
     pub(super) fn arrive(&mut self, key: Key, side: usize) {
         if self.is_cut_off(key, side) {
-            // The kernel sends it again until it gets through.
-            return self.enter(self.time + RESEND, Event::Arrive(key, side));
+            // The kernel retransmits the packet until it gets through.
+            return self.schedule_event(self.time + RESEND, Event::Arrive(key, side));
         }
         let Some(wire) = self.wires.get_mut(key) else { return };
-        let holder = wire.ends[side];
+        let owner = wire.ends[side];
         let flow = &mut wire.flows[1 - side];
-        let Some((_, packet)) = flow.flying.pop_front() else { return };
+        let Some((_, packet)) = flow.in_flight.pop_front() else { return };
         match packet {
             Packet::Bytes(bytes) => {
-                flow.flying_bytes -= bytes.len();
+                flow.in_flight_bytes -= bytes.len();
                 flow.taken += bytes.len() as u64;
-                match holder {
-                    Holder::Lingering(_) => wire.closing[side].drop_bytes(bytes.len()),
-                    Holder::Closed => return self.break_off(key, side, DisconnectReason::Reset),
-                    Holder::Nobody => {}
-                    Holder::Service(..) | Holder::Client(_) | Holder::Child(..) | Holder::Coming => {
+                match owner {
+                    Owner::Lingering(_) => wire.closing[side].drop_bytes(bytes.len()),
+                    Owner::Closed => return self.abort_end(key, side, DisconnectReason::Reset),
+                    Owner::Nobody => {}
+                    Owner::Service(..) | Owner::Client(_) | Owner::Child(..) | Owner::Coming => {
                         flow.arrived.extend(&bytes);
                     }
                 }
@@ -116,59 +115,59 @@ impl<S: Service> Simulation<S> {
             }
             Packet::Fin => flow.fin_arrived = true,
             Packet::Reset(why) => {
-                let drops = self.chance.network.below(2) == 0;
-                if !drops && matches!(holder, Holder::Client(_)) {
-                    self.client_hears_the_rest(key, side);
+                let drops = self.rngs.network.below(2) == 0;
+                if !drops && matches!(owner, Owner::Client(_)) {
+                    self.client_receives_remaining(key, side);
                 }
                 self.wires.remove(key);
-                return self.tell_end(holder, why);
+                return self.report_disconnect(owner, why);
             }
         }
-        match holder {
-            Holder::Service(node, core, conn) => {
-                self.core_mut(node, core).desk.activate(conn);
-                self.rouse(node, core);
+        match owner {
+            Owner::Service(node, core, conn) => {
+                self.core_mut(node, core).context.activate(conn);
+                self.wake_soon(node, core);
             }
-            Holder::Client(_) => self.client_hears(key, side),
-            Holder::Child(node, child, _) => self.child_hears(node, child, key, side),
-            Holder::Coming => {}
-            Holder::Lingering(_) | Holder::Closed | Holder::Nobody => {
+            Owner::Client(_) => self.client_receives(key, side),
+            Owner::Child(node, child, _) => self.child_receives(node, child, key, side),
+            Owner::Coming => {}
+            Owner::Lingering(_) | Owner::Closed | Owner::Nobody => {
                 self.pump(key, 1 - side);
-                self.settle(key);
+                self.remove_if_closed(key);
             }
         }
     }
 
-    /// Whether nothing passes between the nodes of this wire's ends, towards that end.
+    /// Returns whether traffic towards this side of the wire is blocked by a cut link.
     fn is_cut_off(&self, key: Key, side: usize) -> bool {
         let Some(wire) = self.wires.get(key) else { return false };
         match (wire.ends[1 - side], wire.ends[side]) {
-            (Holder::Service(from, ..), Holder::Service(to, ..)) => {
-                self.links.ways.get(&(from, to)).is_some_and(|way| way.cut)
+            (Owner::Service(from, ..), Owner::Service(to, ..)) => {
+                self.links.directions.get(&(from, to)).is_some_and(|direction| direction.cut)
             }
             _ => false,
         }
     }
 
-    /// The end of a connection is told to who holds that end of it.
-    pub(super) fn tell_end(&mut self, holder: Holder, why: DisconnectReason) {
-        match holder {
-            Holder::Service(node, core, conn) => {
+    /// Notifies the owner of an end that the connection has ended.
+    pub(super) fn report_disconnect(&mut self, owner: Owner, why: DisconnectReason) {
+        match owner {
+            Owner::Service(node, core, conn) => {
                 if self.node(node).alive {
-                    self.core_mut(node, core).desk.ends(conn, why);
-                    self.rouse(node, core);
+                    self.core_mut(node, core).context.ends(conn, why);
+                    self.wake_soon(node, core);
                 }
             }
-            Holder::Client(client) => self.client_ends(client, why),
-            Holder::Child(..) | Holder::Lingering(_) | Holder::Closed | Holder::Nobody | Holder::Coming => {}
+            Owner::Client(client) => self.client_ends(client, why),
+            Owner::Child(..) | Owner::Lingering(_) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
         }
     }
 
-    /// That end leaves at once; the other will see why.
-    pub(super) fn break_off(&mut self, key: Key, side: usize, why: DisconnectReason) {
+    /// Aborts this end immediately. The peer receives a reset with the given reason.
+    pub(super) fn abort_end(&mut self, key: Key, side: usize, why: DisconnectReason) {
         let Some(wire) = self.wires.get_mut(key) else { return };
-        wire.ends[side] = Holder::Nobody;
-        if wire.ends[1 - side] == Holder::Nobody {
+        wire.ends[side] = Owner::Nobody;
+        if wire.ends[1 - side] == Owner::Nobody {
             self.wires.remove(key);
             return;
         }
@@ -176,62 +175,62 @@ impl<S: Service> Simulation<S> {
             flow.waiting.clear();
             flow.fin_sent = true;
         }
-        self.fly(key, side, Packet::Reset(why));
+        self.send_packet(key, side, Packet::Reset(why));
     }
 
-    /// Both have said all, and heard all: then the connection is no more.
-    pub(super) fn settle(&mut self, key: Key) {
+    /// Removes the connection once both sides have shut down writing and read all their input.
+    pub(super) fn remove_if_closed(&mut self, key: Key) {
         let Some(wire) = self.wires.get(key) else { return };
         let ends = wire.ends;
-        let all_heard = [0, 1].map(|side| {
+        let all_received = [0, 1].map(|side| {
             let flow = &wire.flows[1 - side];
             flow.fin_arrived && flow.arrived.is_empty()
         });
         for side in [0, 1] {
-            let told = match ends[side] {
-                Holder::Service(node, core, conn) => {
-                    let desk = &self.nodes[usize::from(node.0)].cores[core.index()].desk;
-                    desk.conns.get(conn.0).is_none_or(|found| found.half_told)
+            let is_reported = match ends[side] {
+                Owner::Service(node, core, conn) => {
+                    let context = &self.nodes[usize::from(node.0)].cores[core.index()].context;
+                    context.conns.get(conn.0).is_none_or(|found| found.read_closed_reported)
                 }
                 _ => true,
             };
-            if !all_heard[side] || !told {
+            if !all_received[side] || !is_reported {
                 return;
             }
         }
         self.wires.remove(key);
-        for holder in ends {
-            self.tell_end(holder, DisconnectReason::Closed);
+        for owner in ends {
+            self.report_disconnect(owner, DisconnectReason::Closed);
         }
     }
 
-    /// A closed connection ends when the other side has everything, or takes nothing for long.
-    pub(super) fn look_at_closing(&mut self, key: Key, side: usize) {
+    /// Ends a graceful close when the peer has received all output, or has accepted none for the flush timeout.
+    pub(super) fn check_closing(&mut self, key: Key, side: usize) {
         let Some(wire) = self.wires.get_mut(key) else { return };
-        if !matches!(wire.ends[side], Holder::Lingering(_)) {
+        if !matches!(wire.ends[side], Owner::Lingering(_)) {
             return;
         }
         let progress = wire.flows[side].progress(0);
         match wire.closing[side].next_step(self.time, progress, self.setup.limits.flush) {
-            closing::Next::LookAt(at) => self.enter(at, Event::Look(key, side)),
-            closing::Next::End(Ending::Delivered) => wire.ends[side] = Holder::Closed,
-            closing::Next::End(Ending::GivenUp) => self.break_off(key, side, DisconnectReason::Reset),
+            closing::Next::LookAt(at) => self.schedule_event(at, Event::CheckClosing(key, side)),
+            closing::Next::End(Ending::Delivered) => wire.ends[side] = Owner::Closed,
+            closing::Next::End(Ending::GivenUp) => self.abort_end(key, side, DisconnectReason::Reset),
         }
     }
 
     pub(super) fn closed_by_service(&mut self, node: NodeId, ends: Option<Ends>, pending: Vec<u8>) {
         let Some(Ends { wire: key, side }) = ends else { return };
         let Some(wire) = self.wires.get_mut(key) else { return };
-        wire.ends[side] = Holder::Lingering(node);
+        wire.ends[side] = Owner::Lingering(node);
         let closing = Closing::new(self.time);
         wire.closing[side] = closing;
         wire.flows[side].waiting.extend(&pending);
         wire.flows[side].fin_wanted = true;
         wire.flows[1 - side].arrived.clear();
         self.trace.bytes(&pending);
-        self.enter(closing.first_look(self.setup.limits.flush), Event::Look(key, side));
+        self.schedule_event(closing.first_look(self.setup.limits.flush), Event::CheckClosing(key, side));
         self.pump(key, side);
         self.pump(key, 1 - side);
-        self.settle(key);
+        self.remove_if_closed(key);
     }
 }

@@ -1,5 +1,6 @@
-//! The turn of a core, in the reactor's order: due timers, peers, completions, flush lanes, flush log, flush
-//! writes, sleep. Each step has a bound, drawn anew each turn; the rest waits for the next.
+//! One turn of a core's event loop. The steps run in the reactor's order: due timers, peer messages, completions,
+//! flushing the lanes, the log and the writes, and sleep. Timers and messages are limited by a random bound in each
+//! turn, and any excess waits for the next turn.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -8,7 +9,7 @@ use machine::forward::ForwardedCall;
 use machine::message::Message;
 use machine::{CoreId, NodeId, Peer, Service};
 
-/// The most timers, and the most messages, of one turn.
+/// The upper bound for both the timers and the messages handled in one turn.
 const STEP_MAX: u64 = 256;
 
 impl<S: Service> Simulation<S> {
@@ -20,18 +21,18 @@ impl<S: Service> Simulation<S> {
         self.call_unrecorded(node, core, S::on_turn_end);
         self.flush_lanes(node, core);
         self.flush_links(node, core);
-        if self.core_mut(node, core).desk.log.wants_commit() {
+        if self.core_mut(node, core).context.log.wants_commit() {
             self.commit_begins(node, core);
         }
         self.flush_writes(node, core);
         self.sleep(node, core);
     }
 
-    /// How long the core is busy: a second turn never begins within the first.
+    /// Chooses how long the core is busy, so that its turns never overlap.
     fn begin_turn(&mut self, node: NodeId, core: CoreId) {
-        let mut busy = core::time::Duration::from_nanos(self.chance.schedule.between(1_000, 20_000));
-        if self.strikes(self.setup.faults.slow_turn, "fault: slow turn") {
-            busy += self.some_of(self.setup.faults.slow_turn_max);
+        let mut busy = core::time::Duration::from_nanos(self.rngs.schedule.between(1_000, 20_000));
+        if self.inject_fault(self.setup.faults.slow_turn, "fault: slow turn") {
+            busy += self.random_duration(self.setup.faults.slow_turn_max);
         }
         let until = self.time + busy;
         let found = self.core_mut(node, core);
@@ -40,39 +41,39 @@ impl<S: Service> Simulation<S> {
     }
 
     fn timers(&mut self, node: NodeId, core: CoreId) {
-        let bound = self.chance.schedule.between(1, STEP_MAX);
+        let bound = self.rngs.schedule.between(1, STEP_MAX);
         let mut now = self.now_on(node).at;
-        if self.lies(self.setup.lies.early_timer, "lie: early timer") {
+        if self.inject(self.setup.lies.early_timer, "lie: early timer") {
             now += core::time::Duration::from_millis(50);
         }
         for _ in 0..bound {
-            let Some(timer) = self.core_mut(node, core).desk.deadlines.due(now) else { break };
+            let Some(timer) = self.core_mut(node, core).context.deadlines.due(now) else { break };
             self.call(node, core, "on_timer", (timer.0, 0), |shard, out| shard.on_timer(timer, out));
         }
     }
 
     fn peers(&mut self, node: NodeId, core: CoreId) {
-        while let Some(from) = self.core_mut(node, core).desk.published.pop_front() {
-            self.hear_core(node, core, from);
+        while let Some(from) = self.core_mut(node, core).context.published.pop_front() {
+            self.receive_from_core(node, core, from);
         }
-        let bound = self.chance.schedule.between(1, STEP_MAX);
+        let bound = self.rngs.schedule.between(1, STEP_MAX);
         for _ in 0..bound {
-            let desk = &self.core_mut(node, core).desk;
-            let lanes = desk.heard.iter().enumerate().filter(|(_, heard)| !heard.is_empty());
+            let context = &self.core_mut(node, core).context;
+            let lanes = context.inbox.iter().enumerate().filter(|(_, inbox)| !inbox.is_empty());
             let lanes = lanes.map(|(from, _)| Peer::Core(CoreId(from as u16)));
-            let links = desk.from_links.iter().filter(|(_, items)| !items.is_empty());
-            let speakers: Vec<Peer> =
+            let links = context.from_links.iter().filter(|(_, items)| !items.is_empty());
+            let senders: Vec<Peer> =
                 lanes.chain(links.map(|(from, _)| Peer::Node(*from, CoreId(0)))).collect();
-            match self.chance.schedule.pick(&speakers) {
+            match self.rngs.schedule.pick(&senders) {
                 None => break,
-                Some(Peer::Core(from)) => self.hear_core(node, core, *from),
-                Some(Peer::Node(from, _)) => self.hear_link(node, core, *from),
+                Some(Peer::Core(from)) => self.receive_from_core(node, core, *from),
+                Some(Peer::Node(from, _)) => self.receive_from_link(node, core, *from),
             }
         }
     }
 
-    fn hear_core(&mut self, node: NodeId, core: CoreId, from: CoreId) {
-        let Some(mut message) = self.core_mut(node, core).desk.heard[from.index()].pop_front() else {
+    fn receive_from_core(&mut self, node: NodeId, core: CoreId, from: CoreId) {
+        let Some(mut message) = self.core_mut(node, core).context.inbox[from.index()].pop_front() else {
             return;
         };
         let bytes = message.len();
@@ -82,18 +83,18 @@ impl<S: Service> Simulation<S> {
             let detail = (u64::from(from.0), bytes as u64);
             self.call(node, core, "on_peer parcel", detail, |shard, out| shard.on_parcel(from, parcel, out));
         } else {
-            self.hear(node, core, Peer::Core(from), message);
+            self.deliver_message(node, core, Peer::Core(from), message);
         }
-        let speaker = &mut self.core_mut(node, from).desk;
-        let was = speaker.backlog;
-        speaker.lane_waiting[core.index()] -= bytes;
-        if was && !speaker.is_backlogged() {
-            self.rouse(node, from);
+        let sender = &mut self.core_mut(node, from).context;
+        let was_backlogged = sender.backlog;
+        sender.lane_waiting[core.index()] -= bytes;
+        if was_backlogged && !sender.is_backlogged() {
+            self.wake_soon(node, from);
         }
     }
 
     fn deliver_call(&mut self, node: NodeId, core: CoreId, call: ForwardedCall) {
-        if self.core_mut(node, core).desk.conn(call.conn).is_none() {
+        if self.core_mut(node, core).context.conn(call.conn).is_none() {
             return;
         }
         let timer = call.timer;
@@ -110,83 +111,90 @@ impl<S: Service> Simulation<S> {
         );
     }
 
-    fn hear_link(&mut self, node: NodeId, core: CoreId, from: NodeId) {
-        let items = self.core_mut(node, core).desk.from_links.get_mut(&from);
+    fn receive_from_link(&mut self, node: NodeId, core: CoreId, from: NodeId) {
+        let items = self.core_mut(node, core).context.from_links.get_mut(&from);
         match items.and_then(std::collections::VecDeque::pop_front) {
             None => {}
             Some(FromLink::Link(link)) => {
-                let who = (u64::from(from.0), 0);
-                self.call(node, core, "on_link", who, |shard, out| shard.on_link(from, link, out));
+                let id = (u64::from(from.0), 0);
+                self.call(node, core, "on_link", id, |shard, out| shard.on_link(from, link, out));
             }
-            Some(FromLink::Said(speaker, parcel)) => {
-                self.hear(node, core, Peer::Node(from, speaker), parcel);
+            Some(FromLink::Message(sender, parcel)) => {
+                self.deliver_message(node, core, Peer::Node(from, sender), parcel);
             }
         }
     }
 
-    fn hear(&mut self, node: NodeId, core: CoreId, from: Peer, parcel: crate::context::MessageBytes) {
+    fn deliver_message(
+        &mut self,
+        node: NodeId,
+        core: CoreId,
+        from: Peer,
+        parcel: crate::context::MessageBytes,
+    ) {
         self.trace.bytes(parcel.batch.bytes());
-        let who = match from {
+        let id = match from {
             Peer::Core(core) => u64::from(core.0),
             Peer::Node(node, core) => u64::from(node.0) << 32 | u64::from(core.0),
         };
         let envelope = parcel.batch.envelopes().next().expect("a parcel holds one message");
-        let heard = <S::Message as Message>::access(envelope.archive).expect("what was said can be heard");
+        let message =
+            <S::Message as Message>::access(envelope.archive).expect("a serialized message is valid");
         let blob = parcel.blob;
-        self.call(node, core, "on_peer", (who, envelope.archive.len() as u64), |shard, out| match blob {
-            None => shard.on_message(from, heard, out),
-            Some(blob) => shard.on_message_with_blob(from, heard, blob, out),
+        self.call(node, core, "on_peer", (id, envelope.archive.len() as u64), |shard, out| match blob {
+            None => shard.on_message(from, message, out),
+            Some(blob) => shard.on_message_with_blob(from, message, blob, out),
         });
     }
 
     fn flush_lanes(&mut self, node: NodeId, core: CoreId) {
-        for to in self.seats(node) {
-            let mut batch = core::mem::take(&mut self.core_mut(node, core).desk.lanes[to.index()]);
-            if self.lies(self.setup.lies.lose_tell, "lie: lost tell") && !batch.is_empty() {
-                let lost = self.chance.faults.below(batch.len() as u64) as usize;
+        for to in self.core_ids(node) {
+            let mut batch = core::mem::take(&mut self.core_mut(node, core).context.lanes[to.index()]);
+            if self.inject(self.setup.lies.lose_tell, "lie: lost tell") && !batch.is_empty() {
+                let lost = self.rngs.faults.below(batch.len() as u64) as usize;
                 let lost = batch.remove(lost);
-                self.core_mut(node, core).desk.lane_waiting[to.index()] -= lost.len();
+                self.core_mut(node, core).context.lane_waiting[to.index()] -= lost.len();
             }
-            if batch.len() > 1 && self.lies(self.setup.lies.swap_lane, "lie: swapped lane") {
-                let first = self.chance.faults.below(batch.len() as u64 - 1) as usize;
+            if batch.len() > 1 && self.inject(self.setup.lies.swap_lane, "lie: swapped lane") {
+                let first = self.rngs.faults.below(batch.len() as u64 - 1) as usize;
                 batch.swap(first, first + 1);
             }
             if batch.is_empty() {
                 continue;
             }
-            let mut delay = core::time::Duration::from_nanos(self.chance.schedule.between(100, 5_000));
-            if self.strikes(self.setup.faults.slow_lane, "fault: slow lane") {
-                delay += self.some_of(self.setup.faults.slow_lane_max);
+            let mut delay = core::time::Duration::from_nanos(self.rngs.schedule.between(100, 5_000));
+            if self.inject_fault(self.setup.faults.slow_lane, "fault: slow lane") {
+                delay += self.random_duration(self.setup.faults.slow_lane_max);
             }
             let at = self.time + delay;
             if S::CAUSAL_DELIVERY {
-                // The messages are there at once, and the delay only postpones the wake-up.
-                let desk = &mut self.core_mut(node, to).desk;
-                desk.published.extend(batch.iter().map(|_| core));
-                desk.heard[core.index()].extend(batch);
+                // The messages are visible immediately. The delay only postpones the wake-up.
+                let context = &mut self.core_mut(node, to).context;
+                context.published.extend(batch.iter().map(|_| core));
+                context.inbox[core.index()].extend(batch);
                 self.wake(node, to, at);
                 continue;
             }
             let cores = self.setup.cores;
             let lane = &mut self.node_mut(node).lanes[usize::from(core.0 * cores + to.0)];
             lane.last_at = lane.last_at.max(at);
-            lane.flying.push_back(batch);
+            lane.in_flight.push_back(batch);
             let at = lane.last_at;
-            self.enter_on(node, at, NodeEvent::Lane(core, to));
+            self.schedule_on(node, at, NodeEvent::Lane(core, to));
         }
     }
 
     pub(super) fn lane_arrives(&mut self, node: NodeId, from: CoreId, to: CoreId) {
         let cores = self.setup.cores;
         let lane = &mut self.node_mut(node).lanes[usize::from(from.0 * cores + to.0)];
-        let Some(batch) = lane.flying.pop_front() else { return };
-        self.core_mut(node, to).desk.heard[from.index()].extend(batch);
-        self.rouse(node, to);
+        let Some(batch) = lane.in_flight.pop_front() else { return };
+        self.core_mut(node, to).context.inbox[from.index()].extend(batch);
+        self.wake_soon(node, to);
     }
 
     fn flush_writes(&mut self, node: NodeId, core: CoreId) {
-        for conn in core::mem::take(&mut self.core_mut(node, core).desk.dirty) {
-            let Some(found) = self.core_mut(node, core).desk.conn(conn) else { continue };
+        for conn in core::mem::take(&mut self.core_mut(node, core).context.dirty) {
+            let Some(found) = self.core_mut(node, core).context.conn(conn) else { continue };
             let Some(ends) = found.ends else { continue };
             let finish = found.finish;
             let pending = core::mem::take(&mut found.pending);
@@ -200,21 +208,21 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Sleeps until a timer is due or something comes; not at all when something is left.
+    /// Schedules the next turn: soon if work is left, and otherwise when the next timer is due.
     fn sleep(&mut self, node: NodeId, core: CoreId) {
-        let desk = &mut self.core_mut(node, core).desk;
-        let backlogged = desk.is_backlogged();
-        let left = !desk.told.is_empty()
-            || (!desk.active.is_empty() && !backlogged)
-            || desk.heard.iter().any(|heard| !heard.is_empty())
-            || desk.from_links.values().any(|items| !items.is_empty())
-            || !desk.dirty.is_empty();
-        let earliest = desk.deadlines.earliest();
+        let context = &mut self.core_mut(node, core).context;
+        let backlogged = context.is_backlogged();
+        let left = !context.reports.is_empty()
+            || (!context.active.is_empty() && !backlogged)
+            || context.inbox.iter().any(|inbox| !inbox.is_empty())
+            || context.from_links.values().any(|items| !items.is_empty())
+            || !context.dirty.is_empty();
+        let earliest = context.deadlines.earliest();
         if left {
-            self.rouse(node, core);
+            self.wake_soon(node, core);
         }
         if let Some(earliest) = earliest {
-            let late = self.chance.schedule.between(0, 100_000);
+            let late = self.rngs.schedule.between(0, 100_000);
             let due =
                 machine::Instant::ZERO + earliest.since(machine::Instant::ZERO + self.node(node).origin);
             self.wake(node, core, due + core::time::Duration::from_nanos(late));

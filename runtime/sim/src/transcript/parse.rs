@@ -1,16 +1,16 @@
-//! A transcript's text into steps: as written → as meant. A line that means nothing is an error with its number.
+//! Parses the text of a transcript into steps. Errors carry the line number.
 
 use super::Step;
 use core::time::Duration;
 
-type Wrong = (usize, String);
+type ParseError = (usize, String);
 
 /// The longest name of a connection.
 const NAME_MAX: usize = 16;
-/// The most repetitions of `\(n)`.
+/// The largest count allowed in `\(n)`.
 const REPEAT_MAX: usize = 64 << 20;
 
-pub(super) fn steps(text: &str) -> Result<Vec<(usize, String, Step)>, Wrong> {
+pub(super) fn steps(text: &str) -> Result<Vec<(usize, String, Step)>, ParseError> {
     let mut steps: Vec<(usize, String, Step)> = Vec::new();
     let mut end: &[u8] = b"\r\n";
     for (index, line) in text.lines().enumerate() {
@@ -27,12 +27,12 @@ pub(super) fn steps(text: &str) -> Result<Vec<(usize, String, Step)>, Wrong> {
             };
             continue;
         }
-        let (name, step) = said(line, end)
+        let (name, step) = data_line(line, end)
             .or_else(|| directive(line))
             .ok_or_else(|| format!("neither sent (>), expected (< or ~) nor a directive: {line}"))
             .and_then(|(name, step)| Ok((name, step?)))
             .map_err(|what| (number, what))?;
-        // Lines that follow each other are sent together.
+        // Consecutive lines for the same connection are sent together.
         match (steps.last_mut(), step) {
             (Some((_, last, Step::Send(bytes))), Step::Send(more)) if *last == name => bytes.extend(more),
             (_, step) => steps.push((number, name.to_owned(), step)),
@@ -41,8 +41,8 @@ pub(super) fn steps(text: &str) -> Result<Vec<(usize, String, Step)>, Wrong> {
     Ok(steps)
 }
 
-/// `name> bytes` and its like.
-fn said<'a>(line: &'a str, end: &[u8]) -> Option<(&'a str, Result<Step, String>)> {
+/// Parses a line of the form `name> bytes`, `name< bytes` or `name~ pattern`.
+fn data_line<'a>(line: &'a str, end: &[u8]) -> Option<(&'a str, Result<Step, String>)> {
     let at = line.find(['>', '<', '~'])?;
     let name = &line[..at];
     if name.len() > NAME_MAX || !name.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
@@ -71,7 +71,7 @@ fn like(text: &str, end: &[u8]) -> Result<Vec<Vec<u8>>, String> {
 fn directive(line: &str) -> Option<(&str, Result<Step, String>)> {
     let listener = |nth: &str| match nth.parse() {
         Ok(nth) => Ok(Step::Listener(nth)),
-        Err(_) => Err(format!("the nth listener, from 0, not {nth}")),
+        Err(_) => Err(format!("expected a listener index (from 0), found {nth}")),
     };
     let words: Vec<&str> = line.split_whitespace().collect();
     Some(match words[..] {
@@ -83,7 +83,7 @@ fn directive(line: &str) -> Option<(&str, Result<Step, String>)> {
         ["ended"] => ("", Ok(Step::Ended)),
         ["ended", name] => (name, Ok(Step::Ended)),
         ["leave", name] => (name, Ok(Step::Leave)),
-        // `door` is its earlier name.
+        // `door` is the former name of this directive.
         ["listener" | "door", nth] => ("", listener(nth)),
         ["listener" | "door", name, nth] => (name, listener(nth)),
         _ => return None,
@@ -93,16 +93,17 @@ fn directive(line: &str) -> Option<(&str, Result<Step, String>)> {
 fn span(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (count, unit) = text.split_at(digits);
-    let count: u64 = count.parse().map_err(|_| format!("a time is a number and us, ms or s, not {text}"))?;
+    let count: u64 =
+        count.parse().map_err(|_| format!("expected a number followed by us, ms or s, found {text}"))?;
     match unit {
         "us" => Ok(Duration::from_micros(count)),
         "ms" => Ok(Duration::from_millis(count)),
         "s" => Ok(Duration::from_secs(count)),
-        _ => Err(format!("a time is a number and us, ms or s, not {text}")),
+        _ => Err(format!("expected a number followed by us, ms or s, found {text}")),
     }
 }
 
-/// Text with escapes into bytes, and the line's end unless a lone `\` takes it away.
+/// Unescapes `text` and appends the line ending, unless the text ends with a lone `\`.
 fn bytes(text: &str, end: &[u8]) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(text.len() + end.len());
     let mut rest = text.as_bytes();
@@ -121,9 +122,9 @@ fn bytes(text: &str, end: &[u8]) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// What follows a backslash; gives what follows that.
+/// Decodes the escape that follows a backslash and returns the remaining input.
 fn escape<'a>(rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], String> {
-    let (kind, rest) = rest.split_first().ok_or("an escape ends with its line")?;
+    let (kind, rest) = rest.split_first().ok_or("incomplete escape at the end of the line")?;
     match kind {
         b'r' => bytes.push(b'\r'),
         b'n' => bytes.push(b'\n'),
@@ -131,13 +132,13 @@ fn escape<'a>(rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], String> {
         b'0' => bytes.push(0),
         b'\\' => bytes.push(b'\\'),
         b'x' => {
-            let (digits, rest) = rest.split_at_checked(2).ok_or("\\x is followed by two digits")?;
-            let digits = core::str::from_utf8(digits).map_err(|_| "\\x is followed by two digits")?;
-            bytes.push(u8::from_str_radix(digits, 16).map_err(|_| "\\x is followed by two digits")?);
+            let (digits, rest) = rest.split_at_checked(2).ok_or("\\x needs two hex digits")?;
+            let digits = core::str::from_utf8(digits).map_err(|_| "\\x needs two hex digits")?;
+            bytes.push(u8::from_str_radix(digits, 16).map_err(|_| "\\x needs two hex digits")?);
             return Ok(rest);
         }
         b'(' => {
-            let close = rest.iter().position(|byte| *byte == b')').ok_or("\\( is closed by )")?;
+            let close = rest.iter().position(|byte| *byte == b')').ok_or("\\( needs a closing )")?;
             let count =
                 core::str::from_utf8(&rest[..close]).ok().and_then(|count| count.parse::<usize>().ok());
             let count = count.filter(|count| *count <= REPEAT_MAX).ok_or("\\(n)c repeats c n times")?;
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_what_they_say() {
+    fn parses_each_kind_of_line() {
         check("# nothing\n\n> PING\n", &[(3, "", Step::Send(b"PING\r\n".to_vec()))]);
         check("a> x\\", &[(1, "a", Step::Send(b"x".to_vec()))]);
         let sent = |line, name, bytes: &[u8]| (line, name, Step::Send(bytes.to_vec()));
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_means_nothing_is_named() {
+    fn syntax_errors_report_the_line_number() {
         for (text, line) in
             [("what", 1), ("> a\nwait long", 2), ("> \\q", 1), ("ends some", 1), ("> \\x1", 1)]
         {

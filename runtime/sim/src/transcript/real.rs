@@ -1,13 +1,13 @@
-//! The real arm of a transcript: a TCP client of a process that runs, with a deadline for everything it waits
-//! for. The only place of this crate that touches a socket.
+//! Runs a transcript against a real process over TCP, with a timeout for every wait. This is the only module of the
+//! crate that uses sockets.
 
-use super::{Arm, Mismatch, More, Transcript};
+use super::{Mismatch, ReadOutcome, Target, Transcript};
 use core::time::Duration;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-/// Runs a transcript against a real process that listens at these addresses, in their order. Whatever does not come within
-/// `deadline` is a mismatch.
+/// Runs a transcript against a real process. `at` lists the addresses of its listeners in order. Expected input that
+/// does not arrive within `deadline` is a mismatch.
 pub fn run_real(transcript: &Transcript, at: &[SocketAddr], deadline: Duration) -> Result<(), Mismatch> {
     transcript.run(&mut Real { at, deadline, streams: Vec::new() })
 }
@@ -20,11 +20,11 @@ struct Real<'a> {
 
 impl Real<'_> {
     fn stream(&mut self, conn: usize) -> &mut TcpStream {
-        self.streams[conn].as_mut().expect("a connection that was left is opened anew")
+        self.streams[conn].as_mut().expect("a closed connection is reopened before use")
     }
 }
 
-impl Arm for Real<'_> {
+impl Target for Real<'_> {
     fn open(&mut self, listener: usize) -> Result<usize, String> {
         let at = self.at.get(listener).ok_or_else(|| format!("no listener {listener}"))?;
         let stream =
@@ -35,12 +35,12 @@ impl Arm for Real<'_> {
         Ok(self.streams.len() - 1)
     }
 
-    fn say(&mut self, conn: usize, bytes: &[u8]) -> Result<(), String> {
+    fn send(&mut self, conn: usize, bytes: &[u8]) -> Result<(), String> {
         self.stream(conn).write_all(bytes).map_err(|error| format!("could not be sent: {error}"))
     }
 
     fn finish(&mut self, conn: usize) {
-        // Refused only when the connection is gone, which `ended` shows.
+        // This fails only if the connection is already closed, which `ended` detects.
         let _ = self.stream(conn).shutdown(Shutdown::Write);
     }
 
@@ -48,29 +48,29 @@ impl Arm for Real<'_> {
         let deadline = self.deadline;
         let stream = self.stream(conn);
         stream.set_read_timeout(Some(deadline)).expect("a deadline is not zero");
-        let came = stream.peek(&mut [0]);
+        let peeked = stream.peek(&mut [0]);
         self.streams[conn] = None;
-        match came {
+        match peeked {
             Ok(1..) => Ok(()),
-            Ok(0) | Err(_) => Err("nothing came that could be left unread".to_owned()),
+            Ok(0) | Err(_) => Err("`leave` needs unread input, but none arrived".to_owned()),
         }
     }
 
-    fn more(&mut self, conn: usize, heard: &mut Vec<u8>, span: Option<Duration>) -> More {
+    fn read_more(&mut self, conn: usize, received: &mut Vec<u8>, span: Option<Duration>) -> ReadOutcome {
         let span = span.unwrap_or(self.deadline);
         let stream = self.stream(conn);
         stream.set_read_timeout(Some(span)).expect("a span is not zero");
         let mut bytes = [0; 64 * 1024];
         match stream.read(&mut bytes) {
-            Ok(0) => More::Ended,
+            Ok(0) => ReadOutcome::Ended,
             Ok(count) => {
-                heard.extend_from_slice(&bytes[..count]);
-                More::Bytes
+                received.extend_from_slice(&bytes[..count]);
+                ReadOutcome::Bytes
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                More::Nothing
+                ReadOutcome::Nothing
             }
-            Err(_) => More::Ended,
+            Err(_) => ReadOutcome::Ended,
         }
     }
 

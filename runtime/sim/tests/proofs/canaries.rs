@@ -1,5 +1,5 @@
-//! Known lies, each told to the oracle that relies on the opposite. An oracle that does not catch its lie within
-//! the stated number of seeds proves nothing when it is silent.
+//! Checks that the other tests can fail. Each canary breaks one guarantee and runs the test that relies on it, which
+//! must then fail within the given number of seeds.
 
 use crate::{conform, echo_log, forward, trial};
 use libtest_mimic::Trial;
@@ -7,47 +7,57 @@ use sim::{BrokenGuarantees, Faults, Setup};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let truth = BrokenGuarantees::none();
+    let none = BrokenGuarantees::none();
     let canary = |name: &str, seeds: u64, run: fn(u64, BrokenGuarantees), lies: BrokenGuarantees| {
-        trial(format!("canary::{name}"), move || caught(seeds, |seed| run(seed, lies)))
+        trial(format!("canary::{name}"), move || assert_detected(seeds, |seed| run(seed, lies)))
     };
     vec![
-        canary("a_disk_that_says_synced", 20, kept, BrokenGuarantees { unsynced: 300, ..truth }),
-        canary("a_checksum_not_looked_at", 20, kept, BrokenGuarantees { unchecked: 1000, ..truth }),
-        canary("a_reply_before_its_commit", 20, hasty, truth),
-        canary("a_lane_that_swaps_two_messages", 10, told, BrokenGuarantees { swap_lane: 500, ..truth }),
-        canary("a_tell_that_is_lost", 10, told, BrokenGuarantees { lose_tell: 500, ..truth }),
-        canary("a_byte_that_is_another", 10, carried, BrokenGuarantees { wrong_byte: 50, ..truth }),
-        canary("a_timer_that_is_early", 10, timed, BrokenGuarantees { early_timer: 500, ..truth }),
+        canary("detects_unsynced_commit", 20, run_echo_log, BrokenGuarantees { unsynced: 300, ..none }),
+        canary("detects_ignored_checksum", 20, run_echo_log, BrokenGuarantees { unchecked: 1000, ..none }),
+        canary("detects_reply_before_commit", 20, run_echo_log_without_waiting, none),
+        canary(
+            "detects_reordered_core_messages",
+            10,
+            run_core_messages,
+            BrokenGuarantees { swap_lane: 500, ..none },
+        ),
+        canary(
+            "detects_lost_core_message",
+            10,
+            run_core_messages,
+            BrokenGuarantees { lose_tell: 500, ..none },
+        ),
+        canary("detects_corrupted_byte", 10, run_forwarder, BrokenGuarantees { wrong_byte: 50, ..none }),
+        canary("detects_early_timer", 10, run_timers, BrokenGuarantees { early_timer: 500, ..none }),
     ]
 }
 
-/// Fails unless one of so many seeds fails.
-fn caught(seeds: u64, run: impl Fn(u64)) {
+/// Panics unless `run` fails for at least one of the first `seeds` seeds.
+fn assert_detected(seeds: u64, run: impl Fn(u64)) {
     let hook = std::panic::take_hook();
-    // What a canary says on its way down is no failure of this test.
+    // The expected panics should not be printed.
     std::panic::set_hook(Box::new(|_| {}));
     let caught = (0..seeds).any(|seed| catch_unwind(AssertUnwindSafe(|| run(seed))).is_err());
     std::panic::set_hook(hook);
-    assert!(caught, "nobody noticed the lie in {seeds} seeds");
+    assert!(caught, "the broken guarantee was not detected in {seeds} seeds");
 }
 
-fn kept(seed: u64, lies: BrokenGuarantees) {
+fn run_echo_log(seed: u64, lies: BrokenGuarantees) {
     echo_log::power_cuts(seed, Setup { lies, ..echo_log::setup(true) });
 }
 
-fn hasty(seed: u64, lies: BrokenGuarantees) {
+fn run_echo_log_without_waiting(seed: u64, lies: BrokenGuarantees) {
     echo_log::power_cuts(seed, Setup { lies, ..echo_log::setup(false) });
 }
 
-fn told(seed: u64, lies: BrokenGuarantees) {
+fn run_core_messages(seed: u64, lies: BrokenGuarantees) {
     conform::promise("tells", seed, Faults::none(), lies);
 }
 
-fn timed(seed: u64, lies: BrokenGuarantees) {
+fn run_timers(seed: u64, lies: BrokenGuarantees) {
     conform::promise("timers", seed, Faults::none(), lies);
 }
 
-fn carried(seed: u64, lies: BrokenGuarantees) {
+fn run_forwarder(seed: u64, lies: BrokenGuarantees) {
     forward::transfer(seed, Setup { lies, ..forward::setup(Faults::none()) });
 }

@@ -1,5 +1,5 @@
-//! The promises: each a transcript, run against the probe in the simulated world (calm and rough, many
-//! seeds) and on the reactor.
+//! Conformance tests. Each guarantee of the runtime is a transcript in `promises/`, which runs against the probe
+//! service in the simulator (with and without faults, for many seeds) and on the reactor.
 
 use crate::probe::{Addresses, Probe};
 use crate::real::{DEADLINE, Scratch, Server};
@@ -10,15 +10,15 @@ use sim::transcript::{Transcript, run_real, run_world};
 use sim::{BrokenGuarantees, ChildScript, Counts, Faults, Setup, Simulation, for_seeds};
 use std::path::PathBuf;
 
-/// Seeds of each promise in each weather.
+/// The number of seeds for each transcript and fault setting.
 const SEEDS: u64 = 10;
-/// The probe runs on so many cores, in both worlds.
+/// The number of cores that the probe runs on, both simulated and real.
 const CORES: usize = 2;
 
-/// Their folder.
+/// The directory of the transcripts.
 const PROMISES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/proofs/promises");
 
-/// What the simulated arm must have been through, over all promises.
+/// The events and faults that the simulated runs must exercise in total.
 const EXERCISED: &str = "\
     on_bytes, on_bytes held, on_child exited, on_child killed, on_child started, on_child unstarted, \
     on_end closed, on_end half, on_end overfull, on_end refused, on_end reset, on_gathered, on_listen, \
@@ -34,9 +34,9 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials
 }
 
-/// The names of all promises.
+/// Returns the names of all transcripts.
 fn promises() -> Vec<String> {
-    let files = std::fs::read_dir(PROMISES).expect("the promises are there").flatten();
+    let files = std::fs::read_dir(PROMISES).expect("the transcript directory is readable").flatten();
     let names = files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".txt")?.to_owned()));
     let mut names: Vec<String> = names.collect();
     names.sort();
@@ -44,7 +44,7 @@ fn promises() -> Vec<String> {
 }
 
 fn transcript(name: &str) -> Transcript {
-    let text = std::fs::read_to_string(format!("{PROMISES}/{name}.txt")).expect("a promise of that name");
+    let text = std::fs::read_to_string(format!("{PROMISES}/{name}.txt")).expect("the transcript exists");
     Transcript::parse(name, &text).unwrap_or_else(|mismatch| panic!("{mismatch}"))
 }
 
@@ -60,16 +60,16 @@ fn simulated() {
     counts.assert_all(&EXERCISED.split(", ").collect::<Vec<_>>());
 }
 
-/// Runs one promise in the simulated world.
+/// Runs one transcript in the simulator.
 pub(crate) fn promise(name: &str, seed: u64, faults: Faults, lies: BrokenGuarantees) -> Counts {
-    let mut world = Simulation::<Probe>::new(seed, setup(faults).lies(lies));
-    world.children(|command, _| match &*command.program {
+    let mut simulation = Simulation::<Probe>::new(seed, setup(faults).lies(lies));
+    simulation.children(|command, _| match &*command.program {
         "cat" => ChildScript::Echoes,
         "sleep" => ChildScript::Hangs,
         _ => ChildScript::Unstarted("no such file or directory".into()),
     });
-    run_world(&transcript(name), &mut world, NodeId(0)).unwrap_or_else(|mismatch| panic!("{mismatch}"));
-    world.counts().clone()
+    run_world(&transcript(name), &mut simulation, NodeId(0)).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    simulation.counts().clone()
 }
 
 fn setup(faults: Faults) -> Setup<Addresses> {
@@ -81,13 +81,13 @@ fn real(name: &str) {
     let scratch = Scratch::new(name);
     let mut server = Server::start("probe", &[&scratch.0.display().to_string()]);
     run_real(&transcript(name), &server.addresses, DEADLINE).unwrap_or_else(|mismatch| panic!("{mismatch}"));
-    assert!(server.stop(), "the server ended by itself");
+    assert!(server.stop(), "the server exits successfully");
 }
 
 pub(crate) fn serve(data: Option<PathBuf>) -> ! {
     let nobody = {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        listener.local_addr().expect("it is bound")
+        listener.local_addr().expect("the listener is bound")
     };
     let config = |at: &[_]| Addresses { control: at[0], data: at[1], nobody };
     crate::real::serve::<Probe>("probe", CORES, 2, data, config)

@@ -1,5 +1,6 @@
-//! The guarantees for messages between cores: parcels stay in order with messages, what `on_turn_end` sends leaves in
-//! the same turn, and with causal delivery neither a message nor a client overtakes an earlier message.
+//! Tests the guarantees for messages between cores. Parcels stay in order with messages, and messages sent from
+//! `on_turn_end` leave in the same turn. With causal delivery, neither a message nor a client overtakes an earlier
+//! message.
 
 use crate::real::{DEADLINE, Server};
 use crate::trial;

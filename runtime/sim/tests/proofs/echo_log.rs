@@ -1,5 +1,5 @@
-//! Says a line again only after the log says that it is safe. What leans on it: a reply means kept, whatever the
-//! disk does, also when it fills, also when power fails.
+//! A service that echoes each line only after it is durable in the log. The tests check that an echoed line is never
+//! lost, even if the disk fills up or the power fails.
 
 use crate::real::{DEADLINE, Scratch, Server};
 use crate::trial;
@@ -15,23 +15,23 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where it listens, and whether it waits for the log at all.
+/// The listen address, and whether replies wait for the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     listen: SocketAddr,
-    /// Off only in a canary: it then replies before the commit.
+    /// False only in a canary, which replies before the commit.
     waits: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct EchoLog {
     waits: bool,
-    /// What is to be said when everything before the mark is safe.
+    /// The replies to send once the log is durable up to their position.
     waiting: VecDeque<(LogPosition, ConnId, Vec<u8>)>,
     conns: BTreeSet<ConnId>,
     full: bool,
-    /// What was kept before the last end.
-    kept: BTreeSet<Vec<u8>>,
+    /// The records recovered at startup.
+    recovered: BTreeSet<Vec<u8>>,
 }
 
 impl Service for EchoLog {
@@ -45,7 +45,7 @@ impl Service for EchoLog {
 
     fn on_recover(&mut self, what: Recovered<'_>) {
         let Recovered::Record(record) = what else { unreachable!("no snapshot is made") };
-        self.kept.insert(record.to_vec());
+        self.recovered.insert(record.to_vec());
     }
 
     fn on_open(&mut self, conn: ConnId, _: Opened, _: &mut impl Context<Message = ()>) {
@@ -59,9 +59,9 @@ impl Service for EchoLog {
         while let Some(end) = input.bytes().iter().position(|byte| *byte == b'\n') {
             let line = input.bytes()[..=end].to_vec();
             input.consume(end + 1);
-            let mark = cx.append_record(&line);
+            let position = cx.append_record(&line);
             if self.waits {
-                self.waiting.push_back((mark, conn, line));
+                self.waiting.push_back((position, conn, line));
             } else {
                 cx.write(conn, &line);
             }
@@ -79,8 +79,9 @@ impl Service for EchoLog {
     fn on_storage(&mut self, what: StorageEvent, cx: &mut impl Context<Message = ()>) {
         match what {
             StorageEvent::LogDurable(upto) => {
-                while self.waiting.front().is_some_and(|(mark, ..)| *mark <= upto) {
-                    let (_, conn, line) = self.waiting.pop_front().expect("there is a front");
+                while self.waiting.front().is_some_and(|(position, ..)| *position <= upto) {
+                    let (_, conn, line) =
+                        self.waiting.pop_front().expect("the loop condition checked the front");
                     cx.write(conn, &line);
                 }
                 if core::mem::take(&mut self.full) {
@@ -107,7 +108,7 @@ impl Service for EchoLog {
     }
 
     fn metrics(&self, into: &mut Metrics) {
-        into.gauge("kept", "records replayed", self.kept.len() as i64);
+        into.gauge("kept", "records replayed", self.recovered.len() as i64);
     }
 }
 
@@ -120,7 +121,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     ]
 }
 
-/// Lines of a client that says a few at a time.
+/// Returns a unique line for a client, with a length that varies with `number`.
 fn line(client: Client, number: u64) -> Vec<u8> {
     let fill = "x".repeat((number * 37 % 700) as usize);
     format!("{client:?} {number} {fill}\n").into_bytes()
@@ -128,49 +129,52 @@ fn line(client: Client, number: u64) -> Vec<u8> {
 
 pub(crate) fn setup(waits: bool) -> Setup<Config> {
     let listen = SocketAddr::from(([127, 0, 0, 1], 1));
-    // Full disks are an ordinary thing here, and resets would only end the conversation.
+    // Full disks are common in this test. Resets are left out because they would only end the connection.
     let faults = Faults { full: 20, full_max: Duration::from_millis(400), ..Faults::rough() };
     Setup::new(Config { listen, waits }).faults(faults)
 }
 
-/// Lines that a client has heard again.
-fn echoed(world: &Simulation<EchoLog>, client: Client) -> impl Iterator<Item = &[u8]> {
-    let lines = world.received(client).split_inclusive(|byte| *byte == b'\n');
+/// Returns the lines that were echoed to a client.
+fn echoed(simulation: &Simulation<EchoLog>, client: Client) -> impl Iterator<Item = &[u8]> {
+    let lines = simulation.received(client).split_inclusive(|byte| *byte == b'\n');
     lines.filter(|line| **line != *b"FULL\n" && **line != *b"ROOM\n")
 }
 
-/// The oracle: after any number of power cuts and kills, every line that was said again is kept, and no line that
-/// nobody said.
+/// Checks after each power cut or kill that every echoed line was recovered, and that every recovered line was sent.
 pub(crate) fn power_cuts(seed: u64, setup: Setup<Config>) -> Counts {
-    let mut world = Simulation::<EchoLog>::new(seed, setup);
+    let mut simulation = Simulation::<EchoLog>::new(seed, setup);
     let node = NodeId(0);
-    let mut ever = BTreeSet::new();
+    let mut sent = BTreeSet::new();
     for _ in 0..4 {
-        let clients: Vec<_> = (0..3).map(|_| world.connect(node, 0)).collect();
+        let clients: Vec<_> = (0..3).map(|_| simulation.connect(node, 0)).collect();
         for number in 0..30 {
-            let client = clients[world.workload().below(3) as usize];
-            world.send(client, line(client, number));
-            ever.insert(line(client, number));
-            let pause = Duration::from_micros(world.workload().between(0, 900));
-            world.run_for(pause);
+            let client = clients[simulation.workload().below(3) as usize];
+            simulation.send(client, line(client, number));
+            sent.insert(line(client, number));
+            let pause = Duration::from_micros(simulation.workload().between(0, 900));
+            simulation.run_for(pause);
         }
-        if world.workload().below(3) == 0 {
-            world.kill(node)
+        if simulation.workload().below(3) == 0 {
+            simulation.kill(node)
         } else {
-            world.power_cut(node)
+            simulation.power_cut(node)
         }
-        world.run_for(Duration::from_millis(50));
-        world.restart(node);
-        let kept = &world.shard(node, CoreId(0)).kept;
-        let strange = kept.iter().find(|line| !ever.contains(*line));
-        assert_eq!(strange, None, "kept, and never said");
+        simulation.run_for(Duration::from_millis(50));
+        simulation.restart(node);
+        let recovered = &simulation.shard(node, CoreId(0)).recovered;
+        let unexpected = recovered.iter().find(|line| !sent.contains(*line));
+        assert_eq!(unexpected, None, "recovered a line that was never sent");
         for client in clients {
-            for said in echoed(&world, client).filter(|line| line.ends_with(b"\n")) {
-                assert!(kept.contains(said), "said again, and not kept: {}", said.escape_ascii());
+            for acknowledged in echoed(&simulation, client).filter(|line| line.ends_with(b"\n")) {
+                assert!(
+                    recovered.contains(acknowledged),
+                    "echoed but not recovered: {}",
+                    acknowledged.escape_ascii()
+                );
             }
         }
     }
-    world.counts().clone()
+    simulation.counts().clone()
 }
 
 fn power_cuts_simulated() {
@@ -182,47 +186,47 @@ fn power_cuts_simulated() {
 
 fn full_simulated() {
     for_seeds(60, |seed| {
-        let mut world = Simulation::<EchoLog>::new(seed, setup(true));
+        let mut simulation = Simulation::<EchoLog>::new(seed, setup(true));
         let node = NodeId(0);
-        let client = world.connect(node, 0);
+        let client = simulation.connect(node, 0);
         let mut expected = Vec::new();
         for number in 0..40 {
             if number == 10 {
-                world.fill_disk(node);
+                simulation.fill_disk(node);
             }
             if number == 30 {
-                world.run_until(|world| world.received(client).ends_with(b"FULL\n"));
-                world.free_disk(node);
+                simulation.run_until(|simulation| simulation.received(client).ends_with(b"FULL\n"));
+                simulation.free_disk(node);
             }
-            world.send(client, line(client, number));
+            simulation.send(client, line(client, number));
             expected.extend(line(client, number));
-            world.run_for(Duration::from_millis(1));
+            simulation.run_for(Duration::from_millis(1));
         }
-        world.stop_faults();
-        world.run_until(|world| echoed(world, client).flatten().count() >= expected.len());
-        assert!(echoed(&world, client).flatten().eq(&expected), "every line once, in order");
+        simulation.stop_faults();
+        simulation.run_until(|simulation| echoed(simulation, client).flatten().count() >= expected.len());
+        assert!(echoed(&simulation, client).flatten().eq(&expected), "every line once, in order");
     });
 }
 
-// The real arm.
+// Tests with a real process.
 
 pub(crate) fn serve(data: PathBuf) -> ! {
     let config = |at: &[SocketAddr]| Config { listen: at[0], waits: true };
     crate::real::serve::<EchoLog>("echolog", 1, 1, Some(data), config)
 }
 
-/// One line from the server.
-fn hear(reader: &mut BufReader<TcpStream>) -> String {
+/// Reads one line from the server.
+fn read_reply(reader: &mut BufReader<TcpStream>) -> String {
     let mut line = String::new();
-    reader.read_line(&mut line).expect("it comes in time");
+    reader.read_line(&mut line).expect("the read completes before the timeout");
     assert!(!line.is_empty(), "the server is gone");
     line.trim_end().to_owned()
 }
 
 fn connect(server: &Server) -> (TcpStream, BufReader<TcpStream>) {
-    let stream = TcpStream::connect(server.addresses[0]).expect("it listens");
-    stream.set_read_timeout(Some(DEADLINE)).expect("a deadline is not zero");
-    let reader = BufReader::new(stream.try_clone().expect("a descriptor is left"));
+    let stream = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    stream.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
+    let reader = BufReader::new(stream.try_clone().expect("the stream can be cloned"));
     (stream, reader)
 }
 
@@ -237,17 +241,17 @@ fn full_real() {
     let filler = PathBuf::from(format!("/proc/{}/root{}/filler", server.id(), scratch.0.display()));
     let (mut stream, mut reader) = connect(&server);
     let fill = "x".repeat(60_000);
-    stream.write_all(b"before\n").expect("it is taken");
-    assert_eq!(hear(&mut reader), "before");
-    let mut file = std::fs::File::create(&filler).expect("the disk can be reached");
+    stream.write_all(b"before\n").expect("the write succeeds");
+    assert_eq!(read_reply(&mut reader), "before");
+    let mut file = std::fs::File::create(&filler).expect("the server's disk is accessible");
     while file.write_all(&[0; 4096]).is_ok() {}
     for number in 0..20 {
-        stream.write_all(format!("{number} {fill}\n").as_bytes()).expect("it is taken");
+        stream.write_all(format!("{number} {fill}\n").as_bytes()).expect("the write succeeds");
     }
-    // Until the last page of its log is full it may answer, then it says so, and answers no more.
+    // The server may reply until the last page of its log is full. It then sends FULL and stops replying.
     let mut next = 0;
     loop {
-        match hear(&mut reader) {
+        match read_reply(&mut reader) {
             full if full == "FULL" => break,
             line => {
                 assert!(line.starts_with(&format!("{next} ")), "in order");
@@ -256,9 +260,9 @@ fn full_real() {
         }
     }
     drop(file);
-    std::fs::remove_file(&filler).expect("it is there");
+    std::fs::remove_file(&filler).expect("the filler file exists");
     while next < 20 {
-        match hear(&mut reader) {
+        match read_reply(&mut reader) {
             words if words == "ROOM" || words == "FULL" => {}
             line => {
                 assert!(line == format!("{next} {fill}"), "every line once, in order");
@@ -266,42 +270,42 @@ fn full_real() {
             }
         }
     }
-    assert!(server.stop(), "the server ended by itself");
+    assert!(server.stop(), "the server exits successfully");
 }
 
-/// Killed at any moment, five times over: what was said again is in the log's files.
+/// Kills the server five times under load, and checks that every echoed line is in the log files.
 fn killed_real() {
     let scratch = Scratch::new("killed");
     let data = scratch.0.display().to_string();
-    let mut said: BTreeSet<String> = BTreeSet::new();
+    let mut acknowledged: BTreeSet<String> = BTreeSet::new();
     for round in 0..5 {
         let server = Server::start("echolog", &[&data]);
         let (mut stream, mut reader) = connect(&server);
         for number in 0..200 {
-            stream.write_all(format!("{round}.{number}\n").as_bytes()).expect("it is taken");
+            stream.write_all(format!("{round}.{number}\n").as_bytes()).expect("the write succeeds");
         }
         for _ in 0..round * 40 + 1 {
-            said.insert(hear(&mut reader));
+            acknowledged.insert(read_reply(&mut reader));
         }
-        // Its drop kills it, with most of the lines unanswered.
+        // Dropping the server kills it while most lines are still unanswered.
     }
-    let kept = kept_in(&scratch.0);
-    for line in &said {
+    let recovered = read_all_files(&scratch.0);
+    for line in &acknowledged {
         let line = format!("{line}\n");
-        let found = kept.windows(line.len()).any(|window| window == line.as_bytes());
-        assert!(found, "said again, and not kept: {line}");
+        let found = recovered.windows(line.len()).any(|window| window == line.as_bytes());
+        assert!(found, "echoed but not recovered: {line}");
     }
 }
 
-/// All bytes of all files there.
-fn kept_in(folder: &std::path::Path) -> Vec<u8> {
+/// Returns the concatenated contents of all files under a directory.
+fn read_all_files(folder: &std::path::Path) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("the log is there").flatten() {
+    for entry in std::fs::read_dir(folder).expect("the log directory exists").flatten() {
         let path = entry.path();
         bytes.extend(if path.is_dir() {
-            kept_in(&path)
+            read_all_files(&path)
         } else {
-            std::fs::read(path).expect("it can be read")
+            std::fs::read(path).expect("the file is readable")
         });
     }
     bytes

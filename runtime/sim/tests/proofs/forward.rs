@@ -1,6 +1,5 @@
-//! A TCP forwarder: what comes on one side goes out on the other. It leans on everything that flow control
-//! promises: room and pause on both sides at once, halves passed on, a dial that fails, and no memory to speak of
-//! whoever stalls.
+//! A TCP forwarder, which exercises all flow control guarantees: backpressure in both directions at once, half-closes,
+//! failed dials, and bounded memory when either side stalls.
 
 use crate::real::{DEADLINE, Server};
 use crate::trial;
@@ -14,14 +13,14 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// Where it listens, and where to it forwards.
+/// The listen address and the forwarding target.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) listen: SocketAddr,
     pub(crate) to: SocketAddr,
 }
 
-/// Each connection, and the one that it is forwarded to.
+/// Maps each connection to the one that its input is forwarded to.
 pub(crate) struct Forward {
     to: SocketAddr,
     other: BTreeMap<ConnId, ConnId>,
@@ -94,69 +93,69 @@ pub(crate) fn trials() -> Vec<Trial> {
     ]
 }
 
-/// Bytes in which no shift, swap or loss goes unseen for long: a period that shares nothing with any buffer.
+/// Returns bytes in which a shift, swap or loss is easy to detect. The period is prime, so it matches no buffer size.
 fn pattern(count: usize) -> Vec<u8> {
     const PERIOD: u64 = 65_521;
     (0..count as u64).map(|at| ((at % PERIOD).wrapping_mul(0x9e37_79b9) >> 16) as u8).collect()
 }
 
-// The simulated arm.
+// Simulated tests.
 
 fn at(port: u16) -> SocketAddr {
     SocketAddr::from(([10, 9, 9, 9], port))
 }
 
 pub(crate) fn setup(faults: Faults) -> Setup<Config> {
-    // Twice the slack over the high mark is all that a polite forwarder ever needs.
+    // A forwarder that respects backpressure never exceeds the high watermark by more than twice the slack.
     let limits = Limits { output_max: (256 << 10) + 2 * machine::READ_SLACK, ..Limits::default() };
     let listen = SocketAddr::from(([127, 0, 0, 1], 1));
     Setup { limits, ..Setup::new(Config { listen, to: at(2) }).faults(faults) }
 }
 
-/// Says so many bytes to whoever connects, and that it is all.
+/// Sends `bytes` bytes on each connection, and then shuts down its write side if `finishes` is set.
 struct Origin {
     bytes: usize,
     finishes: bool,
 }
 
 impl Script for Origin {
-    fn on_open(&mut self, _: Client, say: &mut Say) {
-        say.bytes(&pattern(self.bytes));
+    fn on_open(&mut self, _: Client, reply: &mut Say) {
+        reply.bytes(&pattern(self.bytes));
         if self.finishes {
-            say.finish();
+            reply.finish();
         }
     }
     fn on_bytes(&mut self, _: Client, _: &mut Vec<u8>, _: &mut Say) {}
 }
 
-/// One transfer each way, with one side or the other stalling for a while.
+/// Runs one transfer in each direction, during which each side stalls for a while.
 pub(crate) fn transfer(seed: u64, setup: Setup<Config>) -> Counts {
-    let mut world = Simulation::<Forward>::new(seed, setup);
-    let bytes = world.workload().between(1, 2 << 20) as usize;
-    let finishes = world.workload().below(2) == 0;
-    world.serve_at(at(2), Origin { bytes, finishes });
-    let client = world.connect(NodeId(0), 0);
-    world.send(client, pattern(bytes));
-    world.finish(client);
-    world.run_until(|world| !world.served().is_empty() || world.is_closed(client));
-    let origin = world.served()[0];
+    let mut simulation = Simulation::<Forward>::new(seed, setup);
+    let bytes = simulation.workload().between(1, 2 << 20) as usize;
+    let finishes = simulation.workload().below(2) == 0;
+    simulation.serve_at(at(2), Origin { bytes, finishes });
+    let client = simulation.connect(NodeId(0), 0);
+    simulation.send(client, pattern(bytes));
+    simulation.finish(client);
+    simulation.run_until(|simulation| !simulation.served().is_empty() || simulation.is_closed(client));
+    let origin = simulation.served()[0];
     for stalls in [client, origin] {
-        let until = Duration::from_micros(world.workload().between(1, 20_000));
-        world.stall(stalls);
-        world.run_for(until);
-        world.unstall(stalls);
+        let until = Duration::from_micros(simulation.workload().between(1, 20_000));
+        simulation.stall(stalls);
+        simulation.run_for(until);
+        simulation.unstall(stalls);
     }
-    let gone = |world: &Simulation<Forward>| {
-        [client, origin].iter().all(|end| world.disconnected(*end) == Some(DisconnectReason::Closed))
+    let gone = |simulation: &Simulation<Forward>| {
+        [client, origin].iter().all(|end| simulation.disconnected(*end) == Some(DisconnectReason::Closed))
     };
-    world.run_until(gone);
+    simulation.run_until(gone);
     let expected = pattern(bytes);
     for end in [client, origin] {
-        assert!(world.received(end) == expected, "what arrived is what was sent, {bytes} bytes");
+        assert!(simulation.received(end) == expected, "what arrived is what was sent, {bytes} bytes");
     }
-    world.run_for(Duration::from_secs(2));
-    assert_eq!(world.metrics(NodeId(0)).number("connections"), 0, "nothing is left behind");
-    world.counts().clone()
+    simulation.run_for(Duration::from_secs(2));
+    assert_eq!(simulation.metrics(NodeId(0)).number("connections"), 0, "all connections were released");
+    simulation.counts().clone()
 }
 
 fn both_ways_simulated() {
@@ -168,73 +167,73 @@ fn both_ways_simulated() {
 
 fn refused_simulated() {
     for_seeds(50, |seed| {
-        let mut world = Simulation::<Forward>::new(seed, setup(Faults::rough()));
-        let client = world.connect(NodeId(0), 0);
-        world.send(client, b"for nobody");
-        world.run_until(|world| world.is_closed(client));
-        assert_eq!(world.received(client), b"");
+        let mut simulation = Simulation::<Forward>::new(seed, setup(Faults::rough()));
+        let client = simulation.connect(NodeId(0), 0);
+        simulation.send(client, b"for nobody");
+        simulation.run_until(|simulation| simulation.is_closed(client));
+        assert_eq!(simulation.received(client), b"");
     });
 }
 
-// The real arm.
+// Tests with a real process.
 
 pub(crate) fn serve(to: &str) -> ! {
     let to = to.parse().expect("an address to forward to");
     crate::real::serve::<Forward>("forward", 1, 1, None, |at| Config { listen: at[0], to })
 }
 
-/// Sends so many bytes of the pattern, and that they are all.
+/// Sends `bytes` bytes of the pattern and shuts down the write side.
 fn send(mut stream: TcpStream, bytes: usize) {
     let block = pattern(65_521);
     let mut left = bytes;
     while left > 0 {
         let count = left.min(block.len());
-        stream.write_all(&block[..count]).expect("it is taken");
+        stream.write_all(&block[..count]).expect("the write succeeds");
         left -= count;
     }
-    stream.shutdown(Shutdown::Write).expect("it is still there");
+    stream.shutdown(Shutdown::Write).expect("the connection is open");
 }
 
-/// Takes bytes of the pattern to their end, and waits a while in the middle; gives how many.
+/// Reads and checks the pattern until the stream ends, stalling once halfway. Returns the number of bytes read.
 fn receive(mut stream: TcpStream, expected: usize, stall: Duration) -> usize {
-    stream.set_read_timeout(Some(DEADLINE)).expect("a deadline is not zero");
+    stream.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     let twice = [pattern(65_521), pattern(65_521)].concat();
     let mut buffer = vec![0; 60_000];
-    let (mut heard, mut stalled) = (0, false);
+    let (mut received, mut stalled) = (0, false);
     loop {
-        let count = stream.read(&mut buffer).expect("it comes in time");
+        let count = stream.read(&mut buffer).expect("the read completes before the timeout");
         if count == 0 {
-            return heard;
+            return received;
         }
-        let from = heard % 65_521;
+        let from = received % 65_521;
         assert!(buffer[..count] == twice[from..from + count], "what arrived is what was sent");
-        heard += count;
-        if !stalled && heard > expected / 2 {
+        received += count;
+        if !stalled && received > expected / 2 {
             stalled = true;
             std::thread::sleep(stall);
         }
     }
 }
 
-/// So many bytes each way at once; either end stalls for so long.
+/// Transfers the given number of bytes in both directions at once. Each receiver stalls for its given duration.
 fn exchange(server: &Server, origin: &TcpListener, bytes: [usize; 2], stalls: [Duration; 2]) {
-    let client = TcpStream::connect(server.addresses[0]).expect("it listens");
-    let (accepted, _) = origin.accept().expect("it dials");
-    let copy = |stream: &TcpStream| stream.try_clone().expect("a descriptor is left");
+    let client = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    let (accepted, _) = origin.accept().expect("the forwarder connects");
+    let copy = |stream: &TcpStream| stream.try_clone().expect("the stream can be cloned");
     let (one, other) = (copy(&client), copy(&accepted));
     std::thread::scope(|scope| {
         scope.spawn(move || send(one, bytes[0]));
         scope.spawn(move || send(other, bytes[1]));
         let there = scope.spawn(move || receive(accepted, bytes[0], stalls[0]));
         let back = scope.spawn(move || receive(client, bytes[1], stalls[1]));
-        assert_eq!(there.join().expect("it arrived"), bytes[0]);
-        assert_eq!(back.join().expect("it arrived"), bytes[1]);
+        assert_eq!(there.join().expect("the receiver finished"), bytes[0]);
+        assert_eq!(back.join().expect("the receiver finished"), bytes[1]);
     });
 }
 
 fn start() -> (Server, TcpListener) {
     let origin = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let to = origin.local_addr().expect("it is bound").to_string();
+    let to = origin.local_addr().expect("the listener is bound").to_string();
     (Server::start("forward", &[&to]), origin)
 }
 
@@ -242,13 +241,13 @@ fn both_ways_real() {
     const PAIR_MAX: usize = 4 << 20;
     let stall = Duration::from_millis(300);
     let (mut server, origin) = start();
-    // Warm: buffers that all pairs share are in use from here on.
+    // Warm up, so that the shared buffers are allocated before the measurement.
     exchange(&server, &origin, [64 << 20; 2], [Duration::ZERO; 2]);
     let before = server.memory_peak();
     exchange(&server, &origin, [1 << 30; 2], [stall; 2]);
     let grown = server.memory_peak() - before;
-    assert!(grown < PAIR_MAX, "a pair took {grown} bytes");
-    assert!(server.stop(), "the server ended by itself");
+    assert!(grown < PAIR_MAX, "one pair of connections used {grown} bytes");
+    assert!(server.stop(), "the server exits successfully");
 }
 
 fn halves_real() {
@@ -256,15 +255,15 @@ fn halves_real() {
     for bytes in [[0, 1 << 20], [1 << 20, 0], [1, 16 << 20], [16 << 20, 1]] {
         exchange(&server, &origin, bytes, [Duration::from_millis(20); 2]);
     }
-    assert!(server.stop(), "the server ended by itself");
+    assert!(server.stop(), "the server exits successfully");
 }
 
 fn refused_real() {
     let (mut server, origin) = start();
     drop(origin);
-    let mut client = TcpStream::connect(server.addresses[0]).expect("it listens");
-    client.set_read_timeout(Some(DEADLINE)).expect("a deadline is not zero");
-    // A reset is as good an end as any.
+    let mut client = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    client.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
+    // The connection may end with either a close or a reset.
     assert!(matches!(client.read(&mut [0]), Ok(0) | Err(_)));
-    assert!(server.stop(), "the server ended by itself");
+    assert!(server.stop(), "the server exits successfully");
 }

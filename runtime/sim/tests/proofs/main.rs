@@ -1,12 +1,12 @@
-//! What the seam promises, proved in both worlds: every promise as a transcript against a probe (promises/), and
-//! three small systems that lean on the hard ones: `forward` on backpressure both ways, `pipe` on a child that
-//! never stops, `echo_log` on a disk that fills.
+//! Checks that the simulator and the reactor give a service the same guarantees. Each guarantee has a transcript in
+//! `promises/` that runs against a probe service. Three small services stress the hardest cases: `forward` for
+//! backpressure in both directions, `pipe` for a child that prints endlessly, and `echo_log` for a full disk.
 //!
-//! Each runs simulated, over many seeds, and as a real process on the reactor: this binary run again as `serve
-//! NAME`. It has its own main because a keeper forks before there is a thread.
+//! Each test runs in the simulator for many seeds, and against a real process, which is this binary started as `serve
+//! NAME`. The binary has its own `main` because the process supervisor must be forked before any thread starts.
 #![allow(
     clippy::disallowed_methods,
-    reason = "the real arm starts processes and waits in real time; no shard here asks for either"
+    reason = "the tests start real processes and wait in real time; the services do neither"
 )]
 
 mod canaries;
@@ -34,7 +34,7 @@ fn main() {
     trials.extend(echo_log::trials());
     trials.extend(core_messages::trials());
     trials.extend(canaries::trials());
-    // Real processes share two cores: one test at a time keeps each one's waits its own.
+    // The real processes share two CPUs, so run one test at a time to keep them from delaying each other.
     let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
     libtest_mimic::run(&arguments, trials).exit();
 }
@@ -50,7 +50,7 @@ fn serve(name: &str, word: Option<&String>) -> ! {
     }
 }
 
-/// A trial that fails when it panics, and says why.
+/// Creates a trial that fails if `test` panics.
 fn trial(name: String, test: impl FnOnce() + Send + 'static) -> Trial {
     Trial::test(name, move || {
         test();

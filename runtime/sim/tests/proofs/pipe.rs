@@ -1,5 +1,5 @@
-//! A child that prints without end, and one reader that comes late: until then nothing may pile up, from then on
-//! everything comes, and when the reader leaves the child is ended.
+//! Relays a child that prints endlessly to a reader that connects late. Output must not accumulate before the reader
+//! connects, all of it must arrive afterwards, and the child is killed when the reader disconnects.
 
 use crate::real::{DEADLINE, Server};
 use crate::trial;
@@ -13,13 +13,13 @@ use std::io::Read as _;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// The child is `yes`.
+/// The service. Its child is `yes`.
 #[derive(Default)]
 pub(crate) struct Pipe {
     child: Option<ChildId>,
     output: Option<ConnId>,
     reader: Option<ConnId>,
-    /// Bytes that came while nobody read.
+    /// The number of bytes that arrived while there was no reader.
     unread: usize,
 }
 
@@ -59,7 +59,7 @@ impl Service for Pipe {
             return;
         }
         let Some(reader) = self.reader else {
-            // Left where it is: it comes again.
+            // The input is not consumed, so it will be delivered again.
             self.unread = input.bytes().len();
             assert!(self.unread <= READ_SLACK, "at most READ_SLACK comes after a pause");
             return;
@@ -104,7 +104,7 @@ impl Service for Pipe {
             ChildEvent::Started { .. } => {}
             ChildEvent::Killed(9) => cx.shutdown_complete(),
             ChildEvent::Unstarted(_) | ChildEvent::Exited(_) | ChildEvent::Killed(_) => {
-                panic!("it only ends by being killed: {what:?}")
+                panic!("the child should only end by SIGKILL: {what:?}")
             }
         }
     }
@@ -128,21 +128,21 @@ fn simulated() {
     for_seeds(40, |seed| {
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
         let listen = SocketAddr::from(([127, 0, 0, 1], 1));
-        let mut world = Simulation::<Pipe>::new(seed, Setup::new(listen).faults(faults));
-        world.children(|_, _| ChildScript::Prints(b"y\n".to_vec()));
-        world.run_for(Duration::from_secs(1));
-        let reader = world.connect(NodeId(0), 0);
-        world.run_until(|world| world.received(reader).len() > ENOUGH / 2);
-        world.stall(reader);
-        world.run_for(Duration::from_millis(200));
-        world.unstall(reader);
-        world.run_until(|world| world.received(reader).len() > ENOUGH);
-        let mut lines = world.received(reader).chunks(2);
+        let mut simulation = Simulation::<Pipe>::new(seed, Setup::new(listen).faults(faults));
+        simulation.children(|_, _| ChildScript::Prints(b"y\n".to_vec()));
+        simulation.run_for(Duration::from_secs(1));
+        let reader = simulation.connect(NodeId(0), 0);
+        simulation.run_until(|simulation| simulation.received(reader).len() > ENOUGH / 2);
+        simulation.stall(reader);
+        simulation.run_for(Duration::from_millis(200));
+        simulation.unstall(reader);
+        simulation.run_until(|simulation| simulation.received(reader).len() > ENOUGH);
+        let mut lines = simulation.received(reader).chunks(2);
         assert!(lines.all(|line| b"y\n".starts_with(line)), "what the child printed, in order");
-        world.reset(reader);
-        world.run_until(|world| world.drained(NodeId(0)));
-        assert_eq!(world.children_of(NodeId(0)), 0, "the child was ended");
-        counts.add(world.counts());
+        simulation.reset(reader);
+        simulation.run_until(|simulation| simulation.drained(NodeId(0)));
+        assert_eq!(simulation.children_of(NodeId(0)), 0, "the child was ended");
+        counts.add(simulation.counts());
     });
     counts.assert_all(&["on_open pipe", "on_room", "on_child killed", "fault: slack after a pause"]);
 }
@@ -155,26 +155,26 @@ fn real() {
     const WARM: usize = 64 << 20;
     const ENOUGH: usize = 512 << 20;
     let mut server = Server::start("pipe", &[]);
-    // While nobody reads the child could print gigabytes.
+    // Without backpressure, the child could print gigabytes during this wait.
     std::thread::sleep(Duration::from_millis(500));
-    let mut reader = TcpStream::connect(server.addresses[0]).expect("it listens");
-    reader.set_read_timeout(Some(DEADLINE)).expect("a deadline is not zero");
+    let mut reader = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    reader.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     let mut buffer = vec![0; 1 << 16];
-    let (mut heard, mut warm) = (0, None);
-    while heard < ENOUGH {
-        let even = buffer.len() - heard % 2;
-        let count = reader.read(&mut buffer[..even]).expect("it comes in time");
-        assert!(count > 0, "it never ends by itself");
-        let first = heard % 2;
+    let (mut received, mut warm) = (0, None);
+    while received < ENOUGH {
+        let even = buffer.len() - received % 2;
+        let count = reader.read(&mut buffer[..even]).expect("the read completes before the timeout");
+        assert!(count > 0, "the stream ended early");
+        let first = received % 2;
         assert!(buffer[..count].iter().enumerate().all(|(at, byte)| *byte == b"y\n"[(at + first) % 2]));
-        heard += count;
-        if warm.is_none() && heard > WARM {
+        received += count;
+        if warm.is_none() && received > WARM {
             warm = Some(server.memory_peak());
             std::thread::sleep(Duration::from_millis(300));
         }
     }
-    let grown = server.memory_peak() - warm.expect("more was heard than that");
-    assert!(grown < 4 << 20, "a stalled reader took {grown} bytes");
+    let grown = server.memory_peak() - warm.expect("the warm-up finished");
+    assert!(grown < 4 << 20, "memory grew during a stall by {grown} bytes");
     drop(reader);
     assert!(server.ends(), "the child was killed, and the server ended by itself");
 }

@@ -1,10 +1,12 @@
-//! A small shard that does on command what the seam lets a shard do, and says what it is told: every promise of
-//! the seam is a transcript against it (promises/), run in both worlds.
+//! A service that performs `Context` operations on command and reports the events that it receives. The transcripts in
+//! `promises/` drive it, both in the simulator and on the reactor.
 //!
-//! Commands are lines to the first listener; what happens at the second, to dials, timers, children and the log
-//! is remembered as facts. `await FACT` answers when the fact is there. Connections of the second listener are d0,
-//! d1 and so on, dials e0 and so on, pipes after their kind. The shard itself checks what no transcript can: that
-//! no timer is early, no more than READ_SLACK comes after a pause, marks grow, and tells keep their order.
+//! Commands are lines sent to the first listener. Events from the second listener, dials, timers, children and the log
+//! are recorded as *facts*, and `await FACT` replies once that fact is recorded. Connections to the second listener are
+//! named d0, d1 and so on, dials e0, e1 and so on, and pipes after their kind.
+//!
+//! The probe also asserts what a transcript cannot observe: no timer fires early, at most `READ_SLACK` bytes arrive
+//! after a pause, log positions increase, and messages between cores stay in order.
 
 use machine::{
     Address, Archived, Blob, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial, DisconnectReason,
@@ -15,7 +17,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Where the probe listens: commands, data, and an address at which nobody listens.
+/// The probe's control and data listeners, and an address on which nothing listens.
 #[derive(Clone, Debug)]
 pub(crate) struct Addresses {
     pub(crate) control: SocketAddr,
@@ -23,17 +25,17 @@ pub(crate) struct Addresses {
     pub(crate) nobody: SocketAddr,
 }
 
-/// What the probe says to cores.
+/// A message between the probe's cores.
 #[derive(rkyv::Archive, rkyv::Serialize)]
 pub(crate) struct Message {
     number: u64,
     of: u64,
-    /// On its way back to who began.
+    /// Whether the message is returning to its original sender.
     back: bool,
 }
 
 pub(crate) struct Probe {
-    seat: ShardInfo,
+    shard_info: ShardInfo,
     addresses: Addresses,
     control: Option<ConnId>,
     data: BTreeMap<String, Data>,
@@ -43,18 +45,18 @@ pub(crate) struct Probe {
     timers: BTreeMap<u64, Instant>,
     next_count: Vec<u64>,
     returned: Vec<u64>,
-    mark: LogPosition,
+    log_position: LogPosition,
     children: Vec<ChildId>,
-    /// Facts known when gauges were last asked for.
-    asked_with: i64,
+    /// The number of facts when metrics were last requested.
+    facts_at_request: i64,
 }
 
 #[derive(Debug)]
 struct Data {
     conn: ConnId,
-    heard: Vec<u8>,
+    received: Vec<u8>,
     need: usize,
-    /// Bytes that came since the pause, while there is one.
+    /// The number of bytes received since the connection was paused, or `None` if it is not paused.
     since_pause: Option<usize>,
     open: bool,
 }
@@ -64,10 +66,10 @@ impl Service for Probe {
     type Message = Message;
 
     fn start(addresses: &Addresses, cx: &mut impl Context<Message = Message>) -> Self {
-        let seat = cx.shard();
-        let cores = usize::from(seat.cores);
+        let shard_info = cx.shard();
+        let cores = usize::from(shard_info.cores);
         Self {
-            seat,
+            shard_info,
             addresses: addresses.clone(),
             control: None,
             data: BTreeMap::new(),
@@ -77,16 +79,16 @@ impl Service for Probe {
             timers: BTreeMap::new(),
             next_count: vec![0; cores],
             returned: vec![0; cores],
-            mark: LogPosition::default(),
+            log_position: LogPosition::default(),
             children: Vec::new(),
-            asked_with: 0,
+            facts_at_request: 0,
         }
     }
 
     fn on_recover(&mut self, _: machine::Recovered<'_>) {}
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
-        if self.seat.core == CoreId(0) {
+        if self.shard_info.core == CoreId(0) {
             cx.listen(Address::Ip(self.addresses.control));
             cx.listen(Address::Ip(self.addresses.data));
         }
@@ -116,7 +118,7 @@ impl Service for Probe {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
-        assert!(!input.bytes().is_empty(), "bytes are brought when there are some");
+        assert!(!input.bytes().is_empty(), "on_bytes is never called with empty input");
         if Some(conn) == self.control {
             while let Some(end) = input.bytes().iter().position(|byte| *byte == b'\n') {
                 let line = String::from_utf8_lossy(&input.bytes()[..end]).trim_end().to_owned();
@@ -135,7 +137,7 @@ impl Service for Probe {
             }
             let blob = input.take(data.need);
             data.need = 0;
-            data.heard.extend_from_slice(&blob);
+            data.received.extend_from_slice(&blob);
             self.fact(&format!("blob {name} {}", blob.len()), cx);
         }
         self.on_rest(&name, input, cx);
@@ -157,37 +159,37 @@ impl Service for Probe {
         if let Some(data) = self.data.get_mut(&name) {
             data.open = false;
         }
-        assert_eq!(cx.writable_bytes(conn), 0, "who is gone has no room");
+        assert_eq!(cx.writable_bytes(conn), 0, "a closed connection is not writable");
         cx.write(conn, b"dropped without a word");
         self.fact(&format!("gone {name} {why:?}"), cx);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
         let name = self.name_of(conn);
-        assert!(cx.writable_bytes(conn) > 0, "there is room when it is said");
+        assert!(cx.writable_bytes(conn) > 0, "the connection is writable in on_writable");
         self.fact(&format!("room {name}"), cx);
     }
 
     fn on_message_with_blob(
         &mut self,
         from: Peer,
-        heard: &Archived<Message>,
+        message: &Archived<Message>,
         blob: Blob,
         cx: &mut impl Context<Message = Message>,
     ) {
         let Peer::Core(from) = from else { unreachable!("one node") };
-        let (number, of) = (heard.number.to_native(), heard.of.to_native());
-        assert_eq!(blob[..], number.to_le_bytes(), "its own blob comes along");
-        if heard.back {
+        let (number, of) = (message.number.to_native(), message.of.to_native());
+        assert_eq!(blob[..], number.to_le_bytes(), "the blob matches its message");
+        if message.back {
             let next = &mut self.returned[from.index()];
-            assert_eq!(number, *next, "tells come back in order, and all of them");
+            assert_eq!(number, *next, "all messages return in order");
             *next = (number + 1) % of;
             if number + 1 == of {
                 self.fact(&format!("counted {}", from.0), cx);
             }
         } else {
             let next = &mut self.next_count[from.index()];
-            assert_eq!(number, *next, "tells come in order, and all of them");
+            assert_eq!(number, *next, "all messages arrive in order");
             *next = (number + 1) % of;
             let blob = Blob::from(number.to_le_bytes().to_vec());
             cx.send_with_blob(Peer::Core(from), Message { number, of, back: true }, blob);
@@ -202,7 +204,7 @@ impl Service for Probe {
 
     fn on_storage(&mut self, what: StorageEvent, cx: &mut impl Context<Message = Message>) {
         match what {
-            StorageEvent::LogDurable(upto) if upto >= self.mark => self.fact("logged", cx),
+            StorageEvent::LogDurable(upto) if upto >= self.log_position => self.fact("logged", cx),
             StorageEvent::LogDurable(_) => {}
             StorageEvent::SnapshotCommitted(_) => self.fact("saved", cx),
             StorageEvent::SnapshotAborted => self.fact("unsaved", cx),
@@ -215,7 +217,7 @@ impl Service for Probe {
         assert!(self.children.contains(&child), "a child of ours");
         match what {
             ChildEvent::Started { .. } => {
-                assert!(!self.has("open output"), "its pipes open after it is said to run");
+                assert!(!self.has("open output"), "pipes open after the start event");
                 self.fact("started", cx);
             }
             ChildEvent::Unstarted(_) => self.fact("unstarted", cx),
@@ -237,7 +239,7 @@ impl Service for Probe {
 
     fn on_event_timed(&mut self, what: EventTiming, cx: &mut impl Context<Message = Message>) {
         assert!(what.count > 0 && !what.took.is_zero(), "{what:?}");
-        // In capitals: what is asked for by a word in small letters is something else.
+        // Uppercase, so that the `facts` command does not match it when searching for a lowercase word.
         let fact = format!("spent {}", what.event.name().to_ascii_uppercase());
         if !self.facts.contains(&fact) {
             self.fact(&fact, cx);
@@ -245,31 +247,31 @@ impl Service for Probe {
     }
 
     fn on_metrics(&mut self, ticket: Ticket, gauges: &[Metrics], cx: &mut impl Context<Message = Message>) {
-        assert_eq!(gauges.len(), usize::from(self.seat.cores), "the gauges of every core");
+        assert_eq!(gauges.len(), usize::from(self.shard_info.cores), "the gauges of every core");
         for (core, gauges) in gauges.iter().enumerate() {
-            assert_eq!(gauges.number("probe_core"), core as i64, "each at its core's place");
+            assert_eq!(gauges.number("probe_core"), core as i64, "metrics are ordered by core");
         }
-        let counted = gauges[self.seat.core.index()].number("probe_facts");
-        assert!(counted >= self.asked_with, "what was there when it was asked is counted");
+        let counted = gauges[self.shard_info.core.index()].number("probe_facts");
+        assert!(counted >= self.facts_at_request, "the metrics include all facts from before the request");
         self.fact(&format!("gathered {}", ticket.0), cx);
     }
 
     fn metrics(&self, into: &mut Metrics) {
-        into.gauge("probe_core", "which core counted", i64::from(self.seat.core.0));
+        into.gauge("probe_core", "which core counted", i64::from(self.shard_info.core.0));
         into.gauge("probe_facts", "facts known", self.facts.len() as i64);
     }
 }
 
 impl Data {
     fn new(conn: ConnId, open: bool) -> Self {
-        Self { conn, heard: Vec::new(), need: 0, since_pause: None, open }
+        Self { conn, received: Vec::new(), need: 0, since_pause: None, open }
     }
 }
 
 impl Probe {
     fn name_of(&self, conn: ConnId) -> String {
         let found = self.data.iter().rev().find(|(_, data)| data.conn == conn);
-        found.map_or_else(|| panic!("{conn:?} is nobody's"), |(name, _)| name.clone())
+        found.map_or_else(|| panic!("{conn:?} is unknown"), |(name, _)| name.clone())
     }
 
     fn has(&self, fact: &str) -> bool {
@@ -277,19 +279,19 @@ impl Probe {
     }
 
     fn on_rest(&mut self, name: &str, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
-        let data = self.data.get_mut(name).expect("it is there");
+        let data = self.data.get_mut(name).expect("the connection is known");
         let count = input.bytes().len();
         if let Some(since_pause) = &mut data.since_pause {
             *since_pause += count;
             assert!(*since_pause <= READ_SLACK, "at most READ_SLACK comes after a pause");
         }
-        data.heard.extend_from_slice(input.bytes());
+        data.received.extend_from_slice(input.bytes());
         input.consume(count);
-        let heard = data.heard.len();
+        let received = data.received.len();
         self.awaited.retain(|awaited| {
             let reached = awaited.strip_prefix("heard ").and_then(|rest| rest.split_once(' '));
             let reached = reached.is_some_and(|(of, count)| {
-                of == name && count.parse().is_ok_and(|count: usize| heard >= count)
+                of == name && count.parse().is_ok_and(|count: usize| received >= count)
             });
             if reached && let Some(control) = self.control {
                 cx.write(control, format!("{awaited}\r\n").as_bytes());
@@ -298,7 +300,7 @@ impl Probe {
         });
     }
 
-    /// Remembers what happened, and says so to who waits for it.
+    /// Records a fact, and replies to a pending `await` for it.
     fn fact(&mut self, fact: &str, cx: &mut impl Context<Message = Message>) {
         self.facts.push(fact.to_owned());
         if let Some(at) = self.awaited.iter().position(|awaited| awaited == fact) {
@@ -341,12 +343,12 @@ impl Probe {
                 cx.set_timer_at(TimerId(timer), at);
             }
             ["log", text] => {
-                let mark = cx.append_record(text.as_bytes());
-                assert!(mark > self.mark, "marks grow");
-                self.mark = mark;
+                let log_position = cx.append_record(text.as_bytes());
+                assert!(log_position > self.log_position, "log positions increase");
+                self.log_position = log_position;
             }
             ["gather", ticket] => {
-                self.asked_with = self.facts.len() as i64;
+                self.facts_at_request = self.facts.len() as i64;
                 cx.collect_metrics(Ticket(ticket.parse().expect("a ticket")));
             }
             ["signal", signal] => {
@@ -361,18 +363,18 @@ impl Probe {
 
     fn await_heard(&mut self, name: &str, count: &str, cx: &mut impl Context<Message = Message>) {
         let line = format!("heard {name} {count}");
-        let heard = self.data.get(name).map_or(0, |data| data.heard.len());
-        if heard >= count.parse().expect("a count") {
+        let received = self.data.get(name).map_or(0, |data| data.received.len());
+        if received >= count.parse().expect("a count") {
             self.answer(&line, cx);
         } else {
             self.awaited.push(line);
         }
     }
 
-    /// Tells every core, this one too, so many numbers; each sends them back.
+    /// Sends `of` numbers to every core, including this one. Each core sends them back.
     fn count(&mut self, of: u64, cx: &mut impl Context<Message = Message>) {
         for number in 0..of {
-            for core in self.seat.all_cores() {
+            for core in self.shard_info.all_cores() {
                 let blob = Blob::from(number.to_le_bytes().to_vec());
                 cx.send_with_blob(Peer::Core(core), Message { number, of, back: false }, blob);
             }
@@ -380,7 +382,7 @@ impl Probe {
     }
 
     fn dial(&mut self, to: SocketAddr, cx: &mut impl Context<Message = Message>) {
-        // So far away that only an answer ends it.
+        // The deadline is so distant that the dial never times out.
         let by = Instant::from_nanos(u64::MAX);
         let conn = cx.dial(Dial { to: Address::Ip(to), from: None, tls: None, by });
         cx.write(conn, b"early");
@@ -399,7 +401,7 @@ impl Probe {
         self.children.push(child);
     }
 
-    /// What is done to one connection.
+    /// Runs a command on the named connection.
     fn act(&mut self, verb: &str, name: &str, rest: &[&str], cx: &mut impl Context<Message = Message>) {
         let number = |at: usize| rest.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
         let Some(data) = self.data.get_mut(name) else {
@@ -426,7 +428,7 @@ impl Probe {
                 self.answer(answer, cx);
             }
             "got" => {
-                let got = format!("got {name} {} {}", data.heard.len(), data.heard.escape_ascii());
+                let got = format!("got {name} {} {}", data.received.len(), data.received.escape_ascii());
                 self.answer(&got, cx);
             }
             _ => self.answer("what?", cx),

@@ -1,5 +1,4 @@
-//! Real sockets that are read slowly, or not at all, after the probe has closed them: what tests/closing.rs shows of the
-//! simulated world.
+//! Tests slow and stalled readers of real sockets that the probe has closed. `tests/closing.rs` covers the simulator.
 
 use crate::real::{DEADLINE, FLUSH, Scratch, Server};
 use crate::trial;
@@ -9,60 +8,60 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const BYTES: usize = 1_500_000;
-/// Bytes of one read, and the pause after it.
+/// The size of each read. `PAUSE` is the delay between reads.
 const READ: usize = 8_000;
 const PAUSE: Duration = Duration::from_millis(25);
-/// All of them take more than twice as long as somebody may take nothing.
+/// Reading everything must take more than twice the flush timeout.
 const _: () = assert!(BYTES / READ * PAUSE.as_millis() as usize > 2 * FLUSH.as_millis() as usize);
 
 pub(crate) fn trials() -> Vec<Trial> {
     vec![
-        trial("real::readers::slow".to_owned(), who_reads_slowly_gets_everything),
-        trial("real::readers::none".to_owned(), who_reads_nothing_is_given_up),
+        trial("real::readers::slow".to_owned(), a_slow_reader_receives_everything),
+        trial("real::readers::none".to_owned(), a_stalled_reader_is_reset),
     ]
 }
 
-/// A connection to which everything was said and which was closed.
+/// Returns a connection that the probe has written `BYTES` bytes to and then closed.
 fn closed(server: &Server) -> TcpStream {
-    let mut control = TcpStream::connect(server.addresses[0]).expect("it listens");
-    control.set_read_timeout(Some(DEADLINE)).expect("a deadline is not zero");
-    let data = TcpStream::connect(server.addresses[1]).expect("it listens");
-    control.write_all(b"await open d0\r\n").expect("it is read");
+    let mut control = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    control.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
+    let data = TcpStream::connect(server.addresses[1]).expect("the server listens");
+    control.write_all(b"await open d0\r\n").expect("the command is sent");
     control.read_exact(&mut [0; 9]).expect("the connection is known");
     let commands = format!("write d0 {BYTES}\r\nclose d0 flushed\r\n");
-    control.write_all(commands.as_bytes()).expect("it is read");
+    control.write_all(commands.as_bytes()).expect("the command is sent");
     data
 }
 
-fn who_reads_slowly_gets_everything() {
+fn a_slow_reader_receives_everything() {
     let scratch = Scratch::new("slow");
     let mut server = Server::start("probe", &[&scratch.0.display().to_string()]);
     let mut data = closed(&server);
-    let (mut heard, mut buffer) = (0, vec![0; READ]);
+    let (mut received, mut buffer) = (0, vec![0; READ]);
     std::thread::scope(|scope| {
-        // Told to end meanwhile, it ends when everybody has everything.
+        // Shut the server down meanwhile. It must not exit before all output is delivered.
         let ends = scope.spawn(|| server.stop());
         loop {
             match data.read(&mut buffer) {
                 Ok(0) => break,
-                Ok(count) => heard += count,
-                Err(error) => panic!("after {heard} of {BYTES} bytes: {error}"),
+                Ok(count) => received += count,
+                Err(error) => panic!("after {received} of {BYTES} bytes: {error}"),
             }
             std::thread::sleep(PAUSE);
         }
-        assert!(ends.join().expect("it is waited for"), "it ends as it should");
+        assert!(ends.join().expect("the stopping thread finished"), "the server exits successfully");
     });
-    assert_eq!(heard, BYTES);
+    assert_eq!(received, BYTES);
 }
 
-fn who_reads_nothing_is_given_up() {
+fn a_stalled_reader_is_reset() {
     let scratch = Scratch::new("none");
     let mut server = Server::start("probe", &[&scratch.0.display().to_string()]);
     let data = closed(&server);
     let until = Instant::now() + DEADLINE;
-    while data.take_error().expect("it can be asked").is_none() {
-        assert!(Instant::now() < until, "who reads nothing is held for ever");
+    while data.take_error().expect("the socket error is readable").is_none() {
+        assert!(Instant::now() < until, "a stalled reader was never disconnected");
         std::thread::sleep(PAUSE);
     }
-    assert!(server.stop(), "the server ended by itself");
+    assert!(server.stop(), "the server exits successfully");
 }

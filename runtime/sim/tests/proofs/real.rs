@@ -1,5 +1,5 @@
-//! The real arm: this test's own binary, run again as a server on the reactor. It must be a process of its own,
-//! because the keeper forks before there is a thread, and because its memory and its disk are measured.
+//! Runs this test binary again as a server on the reactor. The server needs its own process, because the supervisor
+//! must be forked before any thread starts and because the tests measure its memory and disk.
 
 use reactor::{ListenAddresses, ProcessSupervisor, RuntimeConfig, fatal};
 use std::io::{BufRead as _, BufReader};
@@ -8,32 +8,32 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// How long a test waits for anything real before it fails.
+/// The timeout for every wait on a real process.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// How long the other side of a closed connection may take nothing: short, so that a test sees who is given up.
+/// The flush timeout for closed connections. It is short so that a test can observe it.
 pub(crate) const FLUSH: Duration = Duration::from_secs(2);
 
-/// A server that runs, and ends with this value.
+/// A running server process, which is killed on drop.
 pub(crate) struct Server {
     process: Child,
-    /// Where it listens.
+    /// The addresses of its listeners.
     pub(crate) addresses: Vec<SocketAddr>,
 }
 
 impl Server {
     /// Runs `serve NAME ARGS` of this binary and waits until it listens.
     pub(crate) fn start(name: &str, args: &[&str]) -> Self {
-        let me = std::env::current_exe().expect("this test has a file");
+        let me = std::env::current_exe().expect("the test binary has a path");
         let mut command = Command::new(me);
         command.arg("serve").arg(name).args(args).stdout(Stdio::piped());
         Self::run(&mut command)
     }
 
-    /// Runs it in a mount namespace of its own, with a small memory disk at `data`. None where that is not
-    /// allowed.
+    /// Starts the server in its own mount namespace, with a small tmpfs at `data`. Returns `None` if that is not
+    /// permitted.
     pub(crate) fn start_on_small_disk(name: &str, data: &Path, bytes: usize) -> Option<Self> {
-        let me = std::env::current_exe().expect("this test has a file");
+        let me = std::env::current_exe().expect("the test binary has a path");
         let script = format!(
             "mount -t tmpfs -o size={bytes} tmpfs '{data}' && exec '{me}' serve {name} '{data}'",
             data = data.display(),
@@ -49,38 +49,39 @@ impl Server {
     }
 
     fn run(command: &mut Command) -> Self {
-        let mut process = command.spawn().expect("this test can be run again");
+        let mut process = command.spawn().expect("the server starts");
         let mut line = String::new();
-        let output = process.stdout.take().expect("it is piped");
-        BufReader::new(output).read_line(&mut line).expect("it says where it listens");
+        let output = process.stdout.take().expect("stdout is piped");
+        BufReader::new(output).read_line(&mut line).expect("the server prints its addresses");
         let addresses = line.split_whitespace().map(|at| at.parse().expect("an address")).collect();
         assert!(!line.is_empty(), "the server ended before it listened");
         Self { process, addresses }
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub(crate) fn id(&self) -> u32 {
         self.process.id()
     }
 
-    /// The most memory it has had, in bytes.
+    /// Returns the peak resident memory in bytes.
     pub(crate) fn memory_peak(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()));
-        let status = status.expect("it runs");
-        let line = status.lines().find(|line| line.starts_with("VmHWM:")).expect("the kernel says it");
+        let status = status.expect("the server is running");
+        let line =
+            status.lines().find(|line| line.starts_with("VmHWM:")).expect("the status has a VmHWM line");
         let kilobytes: usize =
             line.split_whitespace().nth(1).and_then(|word| word.parse().ok()).expect("a number");
         kilobytes * 1024
     }
 
-    /// Asks it to end, and says whether it did so by itself.
+    /// Sends SIGTERM and returns whether the server exited successfully.
     pub(crate) fn stop(&mut self) -> bool {
-        let asked = Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status();
-        assert!(asked.is_ok_and(|status| status.success()), "it is there to be asked");
+        let signalled = Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status();
+        assert!(signalled.is_ok_and(|status| status.success()), "SIGTERM could not be sent");
         self.ends()
     }
 
-    /// Waits for it to end, and says whether it did so as it should.
+    /// Waits for the server to exit and returns whether it succeeded.
     pub(crate) fn ends(&mut self) -> bool {
         self.process.wait().is_ok_and(|status| status.success())
     }
@@ -93,7 +94,7 @@ impl Drop for Server {
     }
 }
 
-/// A directory of this test's own, gone with this value.
+/// A temporary directory, which is removed on drop.
 pub(crate) struct Scratch(pub(crate) PathBuf);
 
 impl Scratch {
@@ -110,7 +111,7 @@ impl Drop for Scratch {
     }
 }
 
-/// The server's side: reserves ports, says them when every core listens, and runs until it is told to end.
+/// The server's main function. It reserves ports, prints them once every core is listening, and runs until shutdown.
 pub(crate) fn serve<S>(
     name: &'static str,
     cores: usize,
@@ -122,7 +123,7 @@ where
     S: machine::Service + Send,
     S::Config: Clone + Send,
 {
-    let keeper = ProcessSupervisor::fork(cores).unwrap_or_else(|fatal| fatal::exit(fatal));
+    let supervisor = ProcessSupervisor::fork(cores).unwrap_or_else(|fatal| fatal::exit(fatal));
     let reserved = ListenAddresses::default();
     let any = || SocketAddr::from(([127, 0, 0, 1], 0));
     let at: Vec<SocketAddr> =
@@ -132,7 +133,7 @@ where
     plan.cores = reactor::allowed_cores().into_iter().cycle().take(cores).collect();
     plan.listen = reserved;
     plan.data = data;
-    plan.supervisor = Some(keeper);
+    plan.supervisor = Some(supervisor);
     plan.limits.flush = FLUSH;
     plan.shutdown_timeout = 3 * DEADLINE;
     plan.on_ready = Box::new(move || {

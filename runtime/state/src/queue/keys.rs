@@ -1,12 +1,12 @@
-//! Idempotency keys: what somebody called a request, so that the same request said again is the same work.
+//! Idempotency keys, which let a service recognize a retried request and avoid doing its work twice.
 //!
-//! A key is remembered for a time, and in the order of arrival, so forgetting the oldest costs nothing.
+//! Keys are kept for a limited time and stored in arrival order, so the oldest can be removed without a search.
 
 use core::time::Duration;
 use machine::WallTime;
 use std::collections::{BTreeMap, VecDeque};
 
-/// One core's keys, each with what it stands for.
+/// One core's idempotency keys, each with an associated value.
 #[derive(Clone, Debug, Default)]
 pub struct Keys<V> {
     known: BTreeMap<Box<[u8]>, V>,
@@ -15,19 +15,19 @@ pub struct Keys<V> {
 }
 
 impl<V: Copy> Keys<V> {
-    /// None.
+    /// Creates an empty set of keys.
     #[must_use]
     pub fn new() -> Self {
         Self { known: BTreeMap::new(), order: VecDeque::new() }
     }
 
-    /// What a key stands for.
+    /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<V> {
         self.known.get(key).copied()
     }
 
-    /// A key stands for that, from then on. One that is known keeps what it stands for.
+    /// Inserts a key that arrived at time `at`. If the key is already present, it keeps its old value.
     pub fn put(&mut self, key: &[u8], value: V, at: WallTime) {
         if !self.known.contains_key(key) {
             self.known.insert(key.into(), value);
@@ -35,7 +35,7 @@ impl<V: Copy> Keys<V> {
         }
     }
 
-    /// Forgets keys older than `span`, and the oldest of more than `keys_max`.
+    /// Removes keys that are at least `span` old, and then the oldest keys until at most `keys_max` remain.
     pub fn forget(&mut self, now: WallTime, span: Duration, keys_max: usize) {
         while let Some((at, _)) = self.order.front() {
             if self.order.len() <= keys_max && *at + span > now {
@@ -47,19 +47,19 @@ impl<V: Copy> Keys<V> {
         }
     }
 
-    /// How many are known.
+    /// Returns the number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// Whether none is.
+    /// Returns whether there are no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
 
-    /// All, oldest first, with when they came.
+    /// Iterates over the keys with their arrival times and values, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = (WallTime, &[u8], V)> {
         let known = |key: &[u8]| self.known.get(key).copied();
         self.order.iter().filter_map(move |(at, key)| known(key).map(|value| (*at, &**key, value)))

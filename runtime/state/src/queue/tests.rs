@@ -1,9 +1,9 @@
-//! The queue against the simplest thing that is surely right, over random work; and what its promises mean one by one.
+//! Tests each guarantee of the queue, and compares the queue with a simple model under random operations.
 
 use super::*;
 use machine::{Rng, Seed, WallTime};
 
-const PATIENCE: RetryPolicy =
+const POLICY: RetryPolicy =
     RetryPolicy { attempts_max: 3, pause: Duration::from_nanos(10), pause_max: Duration::from_nanos(25) };
 
 fn at(nanos: u64) -> Instant {
@@ -27,7 +27,7 @@ fn a_late_result_changes_nothing() {
     let mut queue: Queue<u8> = Queue::new();
     let item = queue.add(1, 7);
     let first = queue.take(0).expect("it is ready");
-    assert_eq!(queue.lost(item, first.attempt, 0, &PATIENCE, at(0)), Lost::Again(at(10)));
+    assert_eq!(queue.lost(item, first.attempt, 0, &POLICY, at(0)), Lost::Again(at(10)));
     assert!(!queue.done(item, first.attempt, 0), "its lease had ended");
     assert_eq!(queue.take(1), None);
     queue.wake(at(10));
@@ -41,29 +41,29 @@ fn a_late_result_changes_nothing() {
 }
 
 #[test]
-fn attempts_used_up_are_dead_until_revived() {
+fn an_item_without_attempts_is_dead_until_revived() {
     let mut queue: Queue<u8> = Queue::new();
     let item = queue.add(1, 7);
     for attempt in 1..=3 {
         queue.wake(at(1000 * u64::from(attempt)));
         assert_eq!(queue.take(0).map(|lease| lease.attempt), Some(attempt));
-        let lost = queue.lost(item, attempt, 0, &PATIENCE, at(1000 * u64::from(attempt)));
+        let lost = queue.lost(item, attempt, 0, &POLICY, at(1000 * u64::from(attempt)));
         assert_eq!(lost == Lost::Dead, attempt == 3, "{lost:?}");
     }
     assert_eq!(queue.take(0), None);
     assert!(queue.revive(item) && !queue.revive(item));
     assert_eq!(queue.take(0).map(|lease| lease.attempt), Some(4));
-    assert!(matches!(queue.lost(item, 4, 0, &PATIENCE, at(0)), Lost::Again(_)));
+    assert!(matches!(queue.lost(item, 4, 0, &POLICY, at(0)), Lost::Again(_)));
 }
 
 #[test]
-fn attempts_go_on_where_they_were_kept() {
+fn resume_restores_attempt_counters() {
     let mut queue: Queue<u8> = Queue::new();
     let item = queue.add(1, 7);
     queue.resume(item, 5, 2);
     assert_eq!(queue.tried(item), 2);
     assert_eq!(queue.take(0).map(|lease| lease.attempt), Some(6));
-    assert_eq!(queue.lost(item, 6, 0, &PATIENCE, at(0)), Lost::Dead, "the third that counts");
+    assert_eq!(queue.lost(item, 6, 0, &POLICY, at(0)), Lost::Dead, "the third that counts");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_line_that_is_passed_over_keeps_its_turn() {
 }
 
 #[test]
-fn what_is_postponed_does_not_use_up_attempts() {
+fn postponing_does_not_use_up_attempts() {
     let mut queue: Queue<u8> = Queue::new();
     let item = queue.add(1, 7);
     for attempt in 1..=5 {
@@ -107,7 +107,7 @@ fn what_is_postponed_does_not_use_up_attempts() {
     }
     queue.wake(at(1000));
     assert!(matches!(queue.take(0), Some(Lease { attempt: 6, .. })));
-    assert!(matches!(queue.lost(item, 6, 0, &PATIENCE, at(1000)), Lost::Again(_)));
+    assert!(matches!(queue.lost(item, 6, 0, &POLICY, at(1000)), Lost::Again(_)));
 }
 
 #[test]
@@ -117,19 +117,19 @@ fn keys_are_forgotten_by_age_and_by_number() {
         keys.put(&[second as u8], second, WallTime::from_millis(second * 1000));
     }
     keys.put(&[0], 99, WallTime::from_millis(9000));
-    assert_eq!(keys.get(&[0]), Some(0), "the first meaning stays");
+    assert_eq!(keys.get(&[0]), Some(0), "the first value is kept");
     keys.forget(WallTime::from_millis(6000), Duration::from_secs(5), 10);
     assert_eq!((keys.get(&[1]), keys.get(&[2])), (None, Some(2)));
     keys.forget(WallTime::from_millis(6000), Duration::from_secs(5), 1);
     assert_eq!(keys.iter().map(|(_, _, value)| value).collect::<Vec<_>>(), [4]);
 }
 
-/// The simplest thing that is surely right: a list that is searched.
+/// A reference implementation that uses linear search.
 #[derive(Debug, Default)]
 struct Model {
     items: Vec<ModelItem>,
     arrivals: u64,
-    /// Of each line its priority and group.
+    /// The priority and group of each line, in round-robin order.
     turns: Vec<(i8, u32)>,
 }
 
@@ -156,13 +156,13 @@ impl Model {
         }
     }
 
-    fn settle(&mut self) {
+    fn drop_empty_lines(&mut self) {
         let items = &self.items;
         self.turns.retain(|line| items.iter().any(|item| item.line == *line && item.state == State::Ready));
     }
 
     fn take(&mut self, holder: u8) -> Option<Lease> {
-        self.settle();
+        self.drop_empty_lines();
         let highest = self.turns.iter().map(|(priority, _)| *priority).max()?;
         let next = self.turns.iter().position(|(priority, _)| *priority == highest)?;
         let line = self.turns.remove(next);
@@ -175,7 +175,7 @@ impl Model {
         item.state = State::Leased(holder);
         let lease = Lease { item: item.key, attempt: item.attempt, token: item.token };
         self.turns.push(line);
-        self.settle();
+        self.drop_empty_lines();
         Some(lease)
     }
 
@@ -191,7 +191,8 @@ impl Model {
     }
 }
 
-/// One seed of random work on both. With a canary, the queue is asked wrongly, and the model must notice.
+/// Applies random operations to the queue and the model. With `accept_late`, the queue is always given the current
+/// attempt number, which simulates a bug that the comparison must detect.
 fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
     let mut stream = Seed::new(seed).stream("work");
     let (mut queue, mut model): (Queue<u8>, Model) = (Queue::new(), Model::default());
@@ -223,11 +224,11 @@ fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
                 let item = model.items[index].clone();
                 let (attempt, holder) = (stream.between(0, 3) as u32, stream.below(3) as u8);
                 let is_right = item.state == State::Leased(holder) && item.attempt == attempt;
-                let truth = item.attempt;
-                let said = if accept_late { truth } else { attempt };
-                let ours = queue.done(item.key, said, holder);
+                let current = item.attempt;
+                let reported = if accept_late { current } else { attempt };
+                let ours = queue.done(item.key, reported, holder);
                 if ours != is_right {
-                    return Err(format!("done said {ours}, the model {is_right}"));
+                    return Err(format!("done returned {ours}, the model {is_right}"));
                 }
                 if is_right {
                     model.items.remove(index);
@@ -237,14 +238,14 @@ fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
                 let Some(index) = any(&mut stream, &model) else { continue };
                 let State::Leased(holder) = model.items[index].state else { continue };
                 let item = &mut model.items[index];
-                let ours = queue.lost(item.key, item.attempt, holder, &PATIENCE, at(now));
+                let ours = queue.lost(item.key, item.attempt, holder, &POLICY, at(now));
                 let tried = item.attempt - item.forgiven;
                 let expected = match tried {
                     3.. => Lost::Dead,
                     tried => Lost::Again(at(now + [10, 20][tried as usize - 1])),
                 };
                 if ours != expected {
-                    return Err(format!("lost said {ours:?}, the model {expected:?}"));
+                    return Err(format!("lost returned {ours:?}, the model {expected:?}"));
                 }
                 item.state = match expected {
                     Lost::Again(at) => State::Delayed(at),
@@ -255,7 +256,7 @@ fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
                 let Some(index) = any(&mut stream, &model) else { continue };
                 let item = model.items.remove(index);
                 if queue.remove(item.key) != Some(item.state) {
-                    return Err("removed from elsewhere".into());
+                    return Err("remove returned the wrong state".into());
                 }
             }
             7 => {
@@ -285,10 +286,10 @@ fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
                 queue.prioritize(key, priority);
                 let (is_ready, before) = (model.items[index].state == State::Ready, model.items[index].line);
                 if before.0 != priority {
-                    // It leaves its line and comes last to another.
+                    // The item leaves its line and joins the end of another.
                     model.items[index].state = if is_ready { State::Dead } else { model.items[index].state };
                     model.items[index].line.0 = priority;
-                    model.settle();
+                    model.drop_empty_lines();
                     if is_ready {
                         model.ready(index);
                     }
@@ -330,7 +331,7 @@ fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
                 }
             }
         }
-        model.settle();
+        model.drop_empty_lines();
         if queue.counts() != model.counts() {
             return Err(format!("{:?}, the model {:?}", queue.counts(), model.counts()));
         }
@@ -346,6 +347,6 @@ fn agrees_with_a_list_over_random_work() {
 }
 
 #[test]
-fn a_queue_that_accepts_late_attempts_is_found_out() {
+fn the_model_detects_accepted_late_attempts() {
     assert!((0..20).any(|seed| agree(seed, true).is_err()));
 }

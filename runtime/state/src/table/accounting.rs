@@ -33,7 +33,7 @@ impl Table {
                 self.moved += moved as u64;
                 new
             } else {
-                table.follow(index)
+                table.add_overflow(index)
             };
             self.bytes = self.bytes + table.bytes - before;
             self.register(SegmentName { slot, segment: index });
@@ -41,7 +41,7 @@ impl Table {
         }
     }
 
-    /// Removes an entry. Returns its large, if it has one.
+    /// Removes an entry. Returns its [`Large`] allocation, if it has one.
     pub(super) fn take(&mut self, slot: Slot, segment: u32, at: usize) -> Option<Large> {
         let deadline = self.deadline_of(slot, segment, at).unwrap_or(NEVER);
         let mut large = None;
@@ -54,7 +54,8 @@ impl Table {
         large
     }
 
-    /// Changes a segment, after which an entry in it may have this deadline. `change` returns how many entries moved.
+    /// Applies `change` to a segment and updates the bookkeeping. `deadline` is the deadline that the change may give
+    /// to an entry. `change` returns the number of entries that it moved.
     pub(super) fn change(
         &mut self,
         slot: Slot,
@@ -90,7 +91,7 @@ impl Table {
         let Some(table) = self.slots[name.slot.index()].take_if(|table| table.len == 0) else { return };
         self.bytes -= table.bytes;
         if table.segments() > FREED_AT_ONCE_MAX {
-            self.buried.push(table);
+            self.pending_free.push(table);
         }
     }
 

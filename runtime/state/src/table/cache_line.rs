@@ -1,9 +1,9 @@
-//! Asks the processor for memory that will be read soon.
+//! CPU prefetch hints.
 
 use prefetch_index::prefetch_index;
 
-/// Has the cache line fetched in which this begins.
+/// Prefetches the cache line that contains the start of `value`.
 #[inline]
-pub(super) fn prefetch_line<T>(what: &T) {
-    prefetch_index(core::slice::from_ref(what), 0);
+pub(super) fn prefetch_line<T>(value: &T) {
+    prefetch_index(core::slice::from_ref(value), 0);
 }

@@ -1,19 +1,21 @@
-//! Where the records of a segment lie: in chunks of one size, whatever their own. So what one segment gives back any
-//! other can use, and nothing is copied when a segment grows. (Bytes in one piece for each segment were tried: the
-//! dozen sizes they grew through left the allocator with a fifth of all memory in blocks that nobody wanted.)
+//! Storage for the records of a segment, in chunks of a fixed size. Any segment can reuse a chunk that another has
+//! freed, and a growing segment copies nothing.
+//!
+//! One contiguous buffer per segment was tried and rejected. The buffers grew through a dozen size classes, which left
+//! a fifth of all memory in free blocks that the allocator could not reuse.
 
 use super::relocation::Relocator;
 
-/// Bytes in a chunk. Smaller ones waste more at their ends, where no record fits any more, larger ones more in
-/// the last of each segment; of what was measured this wastes the least.
+/// The size of a chunk in bytes. Smaller chunks waste more space at their ends, where no record fits. Larger ones waste
+/// more in the last chunk of each segment. This size wasted the least in measurements.
 pub(super) const CHUNK: usize = 384;
 
-/// Chunks reached without a further wait for memory: 56 records of 53 bytes.
+/// The number of chunks reachable without an extra cache miss. They hold 56 records of 53 bytes.
 const FIRST_CHUNKS: usize = 8;
 
 type Chunk = Box<[u8; CHUNK]>;
 
-/// Bytes by offset, in chunks.
+/// A byte store made of chunks and addressed by offset.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub(super) struct Chunks {
@@ -21,13 +23,13 @@ pub(super) struct Chunks {
     /// Boxed because few segments have them.
     #[expect(clippy::box_collection, reason = "sixteen bytes less in each segment")]
     more: Option<Box<Vec<Chunk>>>,
-    /// How many bytes of the last chunk are taken.
+    /// The number of used bytes in the last chunk.
     end: u16,
     count: u8,
 }
 
 impl Chunks {
-    /// The bytes from an offset to the end of its chunk.
+    /// Returns the bytes from an offset to the end of its chunk.
     #[inline]
     pub(super) fn at(&self, offset: u16) -> &[u8] {
         let (index, start) = split(offset);
@@ -38,7 +40,7 @@ impl Chunks {
         &chunk.expect("an offset lies in a chunk")[start..]
     }
 
-    /// The same, to be changed.
+    /// The mutable version of [`at`](Self::at).
     #[inline]
     pub(super) fn at_mut(&mut self, offset: u16) -> &mut [u8] {
         let (index, start) = split(offset);
@@ -49,12 +51,12 @@ impl Chunks {
         &mut chunk.expect("an offset lies in a chunk")[start..]
     }
 
-    /// Whether so many bytes fit without another chunk.
+    /// Returns whether `size` bytes fit without adding a chunk.
     pub(super) const fn has_room(&self, size: usize) -> bool {
         self.count > 0 && self.end as usize + size <= CHUNK
     }
 
-    /// Takes `size` bytes, at most [`CHUNK`], at the end. Returns their offset.
+    /// Reserves `size` bytes, at most [`CHUNK`], at the end and returns their offset.
     pub(super) fn take(&mut self, size: usize) -> u16 {
         if !self.has_room(size) {
             self.add_chunk();
@@ -64,12 +66,12 @@ impl Chunks {
         offset as u16
     }
 
-    /// How many bytes of the last chunk are taken.
+    /// Returns the number of used bytes in the last chunk.
     pub(super) const fn end(&self) -> usize {
         self.end as usize
     }
 
-    /// What they have allocated, in bytes.
+    /// Returns the allocated memory in bytes.
     pub(super) fn allocated(&self) -> usize {
         let more =
             self.more.as_ref().map_or(0, |more| size_of_val(&**more) + more.capacity() * size_of::<Chunk>());

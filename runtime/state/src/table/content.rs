@@ -7,7 +7,7 @@ use machine::WallTime;
 /// The greatest type tag of a value. The tag 0 costs no memory, and any other costs at most two bytes.
 pub const TAG_MAX: u8 = 31;
 
-/// A value with its type tag, on its way into a table.
+/// A value with its type tag, to be stored in a table.
 #[derive(Debug)]
 pub struct Content<'a> {
     pub(super) tag: u8,
@@ -21,7 +21,7 @@ pub(super) enum Body<'a> {
 }
 
 impl<'a> Content<'a> {
-    /// Bytes whose meaning `tag` names. Panics if the tag exceeds [`TAG_MAX`].
+    /// Creates a byte value with a type tag. Panics if the tag exceeds [`TAG_MAX`].
     #[must_use]
     #[inline]
     pub fn bytes(tag: u8, value: Value<'a>) -> Self {
@@ -29,7 +29,7 @@ impl<'a> Content<'a> {
         Self { tag, body: Body::Bytes(value) }
     }
 
-    /// An object whose type `tag` names. Panics if the tag exceeds [`TAG_MAX`].
+    /// Creates an object value with a type tag. Panics if the tag exceeds [`TAG_MAX`].
     #[must_use]
     pub fn object(tag: u8, object: Box<dyn Object>) -> Self {
         assert!(tag <= TAG_MAX, "a type tag has five bits");

@@ -1,4 +1,4 @@
-//! An entry as it is seen from outside: a key, a value on its way in or as it lies, and what else is known.
+//! The public types for storing values in a table and reading entries from it.
 
 use super::relocation::Relocator;
 use super::usage::{Track, Usage};
@@ -7,22 +7,22 @@ use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::{Blob, WallTime};
 
-/// What a small entry costs beside its key and value, in bytes, on average over segments that are two thirds full:
-/// what stands before them in its record (5), its tag and offset (5), its part of the rest of its segment and of the
-/// slot's table (5), of ends of chunks (5), and of what the allocator keeps to itself (2).
+/// The average memory overhead of a small entry in bytes, when segments are two thirds full. It consists of the record
+/// header (5), the tag and offset (5), a share of the segment and slot table (5), unused chunk ends (5) and allocator
+/// overhead (2).
 pub const ENTRY_OVERHEAD: usize = 22;
 
-/// A value on its way into the table.
+/// A value to be stored in a table.
 #[derive(Clone, Debug)]
 pub enum Value<'a> {
-    /// To be copied.
+    /// Bytes that the table copies.
     Bytes(&'a [u8]),
-    /// To be shared; copied after all when it is shorter than [`BLOB_MIN`](machine::blob::BLOB_MIN).
+    /// A blob that the table shares, or copies if it is shorter than [`BLOB_MIN`](machine::blob::BLOB_MIN).
     Blob(Blob),
 }
 
 impl Value<'_> {
-    /// Its bytes.
+    /// Returns the bytes of the value.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         match self {
@@ -44,17 +44,17 @@ impl From<Blob> for Value<'_> {
     }
 }
 
-/// A value as it lies in the table: a blob from [`BLOB_MIN`](machine::blob::BLOB_MIN) bytes on, else bytes.
+/// A borrowed value in a table. Values of at least [`BLOB_MIN`](machine::blob::BLOB_MIN) bytes are blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View<'a> {
-    /// Copied when it is to leave the table.
+    /// Bytes that must be copied to outlive the borrow.
     Bytes(&'a [u8]),
-    /// Cloned when it is to leave the table.
+    /// A blob, which can be cloned cheaply to outlive the borrow.
     Blob(&'a Blob),
 }
 
 impl<'a> View<'a> {
-    /// Its bytes.
+    /// Returns the bytes of the value.
     #[must_use]
     pub fn as_bytes(self) -> &'a [u8] {
         match self {
@@ -63,7 +63,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The same, to be put into a table.
+    /// Converts the view into a value that can be stored in a table.
     #[must_use]
     pub fn to_value(self) -> Value<'a> {
         match self {
@@ -82,7 +82,7 @@ pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     fn duplicate(&self) -> Box<dyn Object>;
 
     /// The typical size of its heap blocks, in bytes. Compaction counts the whole object in that size class, so a
-    /// new result can start a pass and should be rare. It may change only when that of [`bytes`](Self::bytes) may.
+    /// change can start a pass and should be rare. Like [`bytes`](Self::bytes), it may change only during an edit.
     fn block_bytes(&self) -> usize {
         0
     }
@@ -97,16 +97,16 @@ pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     }
 }
 
-/// An entry as it is shown.
+/// A borrowed entry of a table.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Its key.
+    /// The key.
     pub key: &'a [u8],
-    /// Its value. It is empty if the value is an [object](Self::object).
+    /// The value. It is empty if the value is an [object](Self::object).
     pub value: View<'a>,
-    /// From when on it is gone; none when it stays.
+    /// The time at which the entry expires, if any.
     pub expiry: Option<WallTime>,
-    /// When it was last looked up or set, in whole seconds of the wall clock modulo 2^32; modulo 2^24 in a sample.
+    /// The wall-clock second of the last lookup or write, modulo 2^32. In a sampled entry it is modulo 2^24.
     pub used_second: u32,
     pub(super) tag: u8,
     pub(super) object: Option<&'a dyn Object>,
@@ -115,35 +115,35 @@ pub struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// The bytes of its value.
+    /// Returns the bytes of the value.
     #[must_use]
     pub fn as_bytes(&self) -> &'a [u8] {
         self.value.as_bytes()
     }
 
-    /// The type tag of its value. [`Table::set`](super::Table::set) stores the tag 0.
+    /// Returns the type tag of the value. [`Table::set`](super::Table::set) stores the tag 0.
     #[must_use]
     #[inline]
     pub const fn tag(&self) -> u8 {
         self.tag
     }
 
-    /// Its value, if that is an object.
+    /// Returns the value if it is an object.
     #[must_use]
     #[inline]
     pub const fn object(&self) -> Option<&'a dyn Object> {
         self.object
     }
 
-    /// Seconds since it was last looked up or set, modulo 194 days. In whole minutes modulo 45 days, while the
-    /// table tracks frequency.
+    /// Returns the seconds since the last lookup or write, modulo 194 days. If the table tracks frequency, the result
+    /// has a resolution of one minute and wraps after 45 days.
     #[must_use]
     pub fn idle_seconds(&self, now: WallTime) -> u32 {
         self.usage.idle_seconds(self.track, now)
     }
 
-    /// About how often it was used, on a scale to 255 that some million uses reach; none unless the table tracks
-    /// frequency.
+    /// Returns the logarithmic access counter, which reaches its maximum of 255 after about a million uses. Returns
+    /// `None` unless the table tracks frequency.
     #[must_use]
     pub fn frequency(&self, now: WallTime) -> Option<u8> {
         match self.track {
@@ -152,7 +152,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// About what it costs in memory, in bytes.
+    /// Returns the approximate memory use of the entry in bytes.
     #[must_use]
     pub fn cost(&self) -> usize {
         let expiry = if self.expiry.is_some() { size_of::<WallTime>() } else { 0 };

@@ -1,7 +1,8 @@
-//! Aims: where the entry of a key is or would be, worked out once and used for several steps. A look-up alone needs
-//! none; who has many keys at hand aims at all of them, [warms](Table::warm) what they will touch, and then looks up
-//! each. The hard thing is that an aim must not outlive what it was taken from: it is the number of a slot and a hash,
-//! nothing that a change of the table could make wrong.
+//! The location of a key, computed once and reused for several operations.
+//!
+//! A single lookup does not need this. A caller with a batch of keys computes all locations,
+//! [prefetches](Table::prefetch) them and then looks up each key. A location holds only a slot and a hash, so changes
+//! to the table cannot invalidate it.
 
 use super::cache_line::prefetch_line;
 use super::{Table, of_slot, of_slot_mut};
@@ -9,7 +10,7 @@ use crate::slot::Slot;
 use crate::table::View;
 use machine::WallTime;
 
-/// Where the entry of a key is, in the table that aimed.
+/// The slot and hash of a key. It is valid only for the table that computed it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EntryLocation {
     pub(super) slot: Slot,
@@ -17,14 +18,15 @@ pub struct EntryLocation {
 }
 
 impl EntryLocation {
-    /// The slot.
+    /// Returns the slot.
     #[must_use]
     #[inline]
     pub const fn slot(self) -> Slot {
         self.slot
     }
 
-    /// The hash of the key: the same for as long as the table lives, and the order of a [scan](Table::scan).
+    /// Returns the hash of the key. It is stable for the life of the table and determines the order of a
+    /// [scan](Table::scan).
     #[must_use]
     #[inline]
     pub const fn hash(self) -> u32 {
@@ -33,8 +35,7 @@ impl EntryLocation {
 }
 
 impl Table {
-    /// Where the entry of a key is, or would be. The first step towards it is made at once: what leads to the slot is
-    /// brought near.
+    /// Computes the location of a key, whether or not the key exists, and prefetches the pointer to its slot's table.
     #[must_use]
     #[inline]
     pub fn aim(&self, slot: Slot, key: &[u8]) -> EntryLocation {
@@ -44,15 +45,15 @@ impl Table {
         EntryLocation { slot, hash: self.hash(key) }
     }
 
-    /// The value of a key that was aimed at; none if there is none, or it is expired at `now`, and then it is
-    /// removed. Marks it as used. What [`Table::get`] finds, without the rest of the entry.
+    /// Returns the value of a key and marks it as used, like [`Table::get`] but without the rest of the entry. Returns
+    /// `None` if the key is missing or has expired at `now`. An expired entry is removed.
     #[inline]
-    pub fn value_at(&mut self, aim: EntryLocation, key: &[u8], now: WallTime) -> Option<View<'_>> {
-        let EntryLocation { slot, hash } = aim;
-        let (track, chance) = (self.track, &mut self.chance);
+    pub fn value_at(&mut self, location: EntryLocation, key: &[u8], now: WallTime) -> Option<View<'_>> {
+        let EntryLocation { slot, hash } = location;
+        let (track, rng) = (self.track, &mut self.rng);
         let table = of_slot_mut(&mut self.slots, slot)?;
         let (segment, at) = table.find(hash, key)?;
-        let marked = table.segment_mut(segment).mark_used(at, now, |used| used.again(track, chance, now));
+        let marked = table.segment_mut(segment).mark_used(at, now, |used| used.after_access(track, rng, now));
         if !marked {
             self.take(slot, segment, at);
             self.expired += 1;

@@ -10,41 +10,41 @@ use super::segment_index::{Scope, SegmentName};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
 
-/// The most empty places that a draw skips before it accepts a neighbour of the next. More than a quarter of all
-/// listed places hold an entry, so fewer than one draw in a million gets that far.
+/// The most empty places that a draw skips before it falls back to another entry of the drawn segment. More than a
+/// quarter of all listed places hold an entry, so fewer than one draw in a million gets that far.
 const REDRAWS_MAX: usize = 48;
 
-/// What goes when memory is full. The names in brackets are those of the configuration clients know.
+/// Selects the entries to evict when memory is full. The names in parentheses are those of the Redis configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// Nothing (`noeviction`).
+    /// Evicts nothing (`noeviction`).
     #[default]
     NoEviction,
-    /// What was used the longest ago (`allkeys-lru`).
+    /// Evicts the least recently used entry (`allkeys-lru`).
     AllKeysLru,
-    /// What is used the least often (`allkeys-lfu`); wants [`Track::Frequency`](super::Track::Frequency).
+    /// Evicts the least frequently used entry (`allkeys-lfu`). Requires [`Track::Frequency`](super::Track::Frequency).
     AllKeysLfu,
-    /// Anything (`allkeys-random`).
+    /// Evicts a random entry (`allkeys-random`).
     AllKeysRandom,
-    /// Of what has an expiry, what was used the longest ago (`volatile-lru`).
+    /// Evicts the least recently used entry that has an expiry (`volatile-lru`).
     VolatileLru,
-    /// Of what has an expiry, what is used the least often (`volatile-lfu`).
+    /// Evicts the least frequently used entry that has an expiry (`volatile-lfu`).
     VolatileLfu,
-    /// Anything that has an expiry (`volatile-random`).
+    /// Evicts a random entry that has an expiry (`volatile-random`).
     VolatileRandom,
-    /// What expires first (`volatile-ttl`).
+    /// Evicts the entry that expires first (`volatile-ttl`).
     VolatileTtl,
 }
 
 impl Table {
     /// Returns a uniformly random entry, which may have expired, or `None` if the table is empty.
-    pub fn sample(&self, chance: &mut Rng) -> Option<(Slot, Entry<'_>)> {
-        self.draw(Scope::All, chance)
+    pub fn sample(&self, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
+        self.draw(Scope::All, rng)
     }
 
     /// Returns a uniformly random entry among those with an expiry, or `None` if there is none. It may have expired.
-    pub fn sample_expiring(&self, chance: &mut Rng) -> Option<(Slot, Entry<'_>)> {
-        self.draw(Scope::Expiring, chance)
+    pub fn sample_expiring(&self, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
+        self.draw(Scope::Expiring, rng)
     }
 
     /// Returns the slot and key of the entry to evict next, or `None` if the policy allows none. The caller removes it.
@@ -54,7 +54,7 @@ impl Table {
     pub fn evict_candidate(
         &self,
         policy: Policy,
-        chance: &mut Rng,
+        rng: &mut Rng,
         now: WallTime,
         samples: usize,
     ) -> Option<(Slot, Vec<u8>)> {
@@ -63,12 +63,12 @@ impl Table {
         let rare = |entry: &Entry<'_>| u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle(entry);
         let (slot, entry) = match policy {
             Policy::NoEviction => None,
-            Policy::AllKeysRandom => self.draw(Scope::All, chance),
-            Policy::VolatileRandom => self.draw(Scope::Expiring, chance),
-            Policy::AllKeysLru => self.pick_victim(Scope::All, chance, samples, idle),
-            Policy::VolatileLru => self.pick_victim(Scope::Expiring, chance, samples, idle),
-            Policy::AllKeysLfu => self.pick_victim(Scope::All, chance, samples, rare),
-            Policy::VolatileLfu => self.pick_victim(Scope::Expiring, chance, samples, rare),
+            Policy::AllKeysRandom => self.draw(Scope::All, rng),
+            Policy::VolatileRandom => self.draw(Scope::Expiring, rng),
+            Policy::AllKeysLru => self.pick_victim(Scope::All, rng, samples, idle),
+            Policy::VolatileLru => self.pick_victim(Scope::Expiring, rng, samples, idle),
+            Policy::AllKeysLfu => self.pick_victim(Scope::All, rng, samples, rare),
+            Policy::VolatileLfu => self.pick_victim(Scope::Expiring, rng, samples, rare),
             Policy::VolatileTtl => self.first_to_expire(),
         }?;
         Some((slot, entry.key.to_vec()))

@@ -1,6 +1,7 @@
-//! Hints: which segment is to be walked for expired entries, and when. One hint for a segment with expiring
-//! entries instead of one for each entry: a core with ten million of them keeps some hundred thousand hints, and
-//! a deadline later than its segment's earliest, which is nearly every one, costs nothing here.
+//! Expiry hints, which record when each segment must next be checked for expired entries.
+//!
+//! There is one hint per segment with expiring entries, not one per entry, so ten million expiring entries need only a
+//! few hundred thousand hints. Nearly all new deadlines are later than their segment's hint and need no update here.
 
 use super::record::NEVER;
 use super::segment::Segment;
@@ -8,21 +9,21 @@ use super::segment_index::SegmentName;
 use machine::WallTime;
 use std::collections::BTreeSet;
 
-/// Segments by when they are to be walked.
+/// Segments ordered by the time of their next expiry check.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
     by_time: BTreeSet<(u64, SegmentName)>,
 }
 
 impl Hints {
-    /// Sees to it that the segment is walked at `deadline` or before.
+    /// Ensures that the segment is checked no later than `deadline`.
     pub(super) fn not_after(&mut self, name: SegmentName, segment: &mut Segment, deadline: u64) {
         if deadline < segment.walk_at {
             self.set(name, segment, deadline);
         }
     }
 
-    /// Has the segment walked at exactly `deadline`.
+    /// Schedules the segment's check for exactly `deadline`.
     pub(super) fn set(&mut self, name: SegmentName, segment: &mut Segment, deadline: u64) {
         if segment.walk_at == deadline {
             return;
@@ -36,24 +37,24 @@ impl Hints {
         segment.walk_at = deadline;
     }
 
-    /// The segment that is due first.
+    /// Returns the segment with the earliest hint, if that is due at `now`.
     pub(super) fn due(&self, now: WallTime) -> Option<SegmentName> {
         let (at, name) = self.by_time.first()?;
         (*at <= now.micros()).then_some(*name)
     }
 
-    /// The segment with the earliest hint, whether or not it is due.
+    /// Returns the segment with the earliest hint, whether or not it is due.
     pub(super) fn first(&self) -> Option<SegmentName> {
         self.by_time.first().map(|(_, name)| *name)
     }
 
-    /// How many there are.
+    /// Returns the number of hints.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.by_time.len()
     }
 
-    /// When the first segment is due.
+    /// Returns the time of the earliest hint.
     pub(super) fn earliest(&self) -> Option<WallTime> {
         self.by_time.first().map(|(at, _)| WallTime::from_micros(*at))
     }

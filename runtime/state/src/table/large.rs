@@ -1,34 +1,34 @@
-//! The larges of a segment: entries too long for a record, each with an allocation of its own; a value from
-//! [`BLOB_MIN`] on is a counted blob instead. A record keeps the place. Places are used again, so there are never
-//! more of them than records.
+//! Large entries, which do not fit into a record and have their own allocation. A value of at least [`BLOB_MIN`] bytes
+//! is stored as a reference-counted blob. The record holds only an index into the segment's list of large entries. Free
+//! indexes are reused, so the list never needs more places than a segment has records.
 
 use super::content::Body;
 use super::entry::{Object, Value, View};
 use super::relocation::Relocator;
-use super::room::{make_room, roomy};
+use super::room::{make_room, size_class_bytes};
 use super::size_classes::{Footprint, SizeClasses};
 use machine::Blob;
 use machine::blob::BLOB_MIN;
 
-/// What a blob takes beside its bytes: its count and vector in one allocation, [`Shared`] in another.
-const BLOB_OVERHEAD: usize = 48 + roomy(size_of::<Shared>());
+/// The memory overhead of a blob: one allocation for its reference count and vector, and one for [`Shared`].
+const BLOB_OVERHEAD: usize = 48 + size_class_bytes(size_of::<Shared>());
 
-/// Entries too long for a record.
+/// The large entries of one segment.
 #[derive(Debug, Default)]
-pub(super) struct Larges {
+pub(super) struct LargeEntries {
     places: Vec<Option<Large>>,
-    /// What they have allocated, `places` apart.
+    /// The memory allocated by the entries in bytes, excluding `places` itself.
     bytes: usize,
 }
 
 #[derive(Debug)]
 pub(super) enum Large {
-    /// Key, then value.
+    /// The key followed by the value.
     Bytes {
         key_len: u32,
         bytes: Box<[u8]>,
     },
-    /// A value that is not copied.
+    /// A value that is shared instead of copied.
     Blob(Box<Shared>),
     Object(Box<Structured>),
 }
@@ -40,7 +40,7 @@ pub(super) struct Structured {
     value: Box<dyn Object>,
 }
 
-/// Boxed to keep places small; beside a blob the allocation is nothing.
+/// A blob with its key. It is boxed to keep [`Large`] small, and the extra allocation is negligible next to the blob.
 #[derive(Debug)]
 pub(super) struct Shared {
     key: Box<[u8]>,
@@ -93,7 +93,7 @@ impl Large {
         (self.key().to_vec(), self.into_object())
     }
 
-    /// The bytes of a value that is not shared.
+    /// Returns the mutable bytes of the value, or `None` for a blob or an object.
     pub(super) fn value_mut(&mut self) -> Option<&mut [u8]> {
         match self {
             Self::Bytes { key_len, bytes } => Some(&mut bytes[*key_len as usize..]),
@@ -125,23 +125,27 @@ impl Large {
         Footprint { block, bytes: self.cost() }
     }
 
-    /// What it has allocated, in bytes.
+    /// Returns the allocated memory in bytes.
     pub(super) fn cost(&self) -> usize {
         match self {
-            Self::Bytes { bytes, .. } => roomy(bytes.len()),
-            Self::Blob(shared) => roomy(shared.key.len()) + roomy(shared.value.len()) + BLOB_OVERHEAD,
-            Self::Object(object) => roomy(object.key.len()) + size_of::<Structured>() + object.value.bytes(),
+            Self::Bytes { bytes, .. } => size_class_bytes(bytes.len()),
+            Self::Blob(shared) => {
+                size_class_bytes(shared.key.len()) + size_class_bytes(shared.value.len()) + BLOB_OVERHEAD
+            }
+            Self::Object(object) => {
+                size_class_bytes(object.key.len()) + size_of::<Structured>() + object.value.bytes()
+            }
         }
     }
 }
 
-impl Larges {
+impl LargeEntries {
     pub(super) fn get(&self, place: usize) -> &Large {
-        self.places[place].as_ref().expect("a record names a place in use")
+        self.places[place].as_ref().expect("a record refers to an occupied index")
     }
 
     pub(super) fn get_mut(&mut self, place: usize) -> &mut Large {
-        self.places[place].as_mut().expect("a record names a place in use")
+        self.places[place].as_mut().expect("a record refers to an occupied index")
     }
 
     /// Changes an object and accounts for its new size. Returns `None` if the value is not an object.
@@ -176,7 +180,7 @@ impl Larges {
         relocator.vec(&mut self.places);
     }
 
-    /// Keeps it. Returns where.
+    /// Stores an entry and returns its index.
     pub(super) fn put(&mut self, large: Large) -> usize {
         self.bytes += large.cost();
         let place = match self.places.iter().position(Option::is_none) {
@@ -191,9 +195,9 @@ impl Larges {
         place
     }
 
-    /// Takes it out.
+    /// Removes and returns the entry at an index.
     pub(super) fn take(&mut self, place: usize) -> Large {
-        let large = self.places[place].take().expect("a record names a place in use");
+        let large = self.places[place].take().expect("a record refers to an occupied index");
         self.bytes -= large.cost();
         while self.places.last().is_some_and(Option::is_none) {
             self.places.pop();
@@ -205,12 +209,12 @@ impl Larges {
         self.places.is_empty()
     }
 
-    /// What they have allocated, in bytes.
+    /// Returns the allocated memory in bytes.
     pub(super) fn allocated(&self) -> usize {
         size_of::<Self>() + self.places.capacity() * size_of::<Option<Large>>() + self.bytes
     }
 
-    /// The same, counted anew.
+    /// Recomputes [`allocated`](Self::allocated) from the entries.
     #[cfg(test)]
     pub(super) fn recounted(&self) -> usize {
         let costs: usize = self.iter().map(Large::cost).sum();

@@ -1,10 +1,12 @@
-//! The table of a core: a small table for each slot it owns, in an array of all slots. A slot is thereby the unit
-//! of move, count, snapshot and scan, and growth is nearly free: no call moves more than [`MOVES_MAX`] entries,
-//! however many there are. The hard thing is to keep that promise everywhere: growing splits one segment of a
-//! slot, shrinking merges sparse ones, expiry walks one segment at a time, and what is cleared is only set aside and freed bit by bit.
+//! The key-value table of one core. It consists of a small hash table for each slot, so slots can be moved, counted,
+//! snapshotted and scanned independently.
 //!
-//! The hash of look-ups is keyed at start, because clients choose the keys. The order of a scan follows from seed
-//! and history alone.
+//! No call moves more than [`MOVES_MAX`] entries, regardless of the table's size. To keep that bound, growth splits one
+//! segment of a slot, shrinking merges sparse segments, expiry handles one segment at a time, and cleared data is set
+//! aside and freed incrementally.
+//!
+//! The lookup hash is keyed at startup, because clients choose the keys. The order of a scan depends only on the seed
+//! and the history of operations.
 
 mod accounting;
 mod cache_line;
@@ -54,51 +56,53 @@ use size_classes::SizeClasses;
 use slot_table::SlotTable;
 use usage::Usage;
 
-/// The most entries that one call moves, [`Table::expire_some`] for each segment it walks. (A hash whose leading
-/// 24 bits some 64 others share would break it; with keyed hashes nobody can find one.)
+/// The most entries that one call moves. For [`Table::expire_some`], the limit applies to each segment that it visits.
+/// About 64 keys whose hashes share their leading 24 bits would break the limit, but the keyed hash keeps clients from
+/// finding such keys.
 pub const MOVES_MAX: usize = SEGMENT_ENTRIES_MAX;
 
-/// A table that ran empty is freed at once up to so many segments, else bit by bit: some ten microseconds.
+/// An empty slot table with at most this many segments is freed immediately, which takes about ten microseconds. Larger
+/// ones are freed incrementally.
 const FREED_AT_ONCE_MAX: usize = 256;
 
-/// Until when a value that is being set lives.
+/// The expiry of a value that is being set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// Until it is removed.
+    /// The value does not expire.
     Never,
-    /// As long as the value that was there before; until removed if there was none.
+    /// The value keeps the expiry of the previous value. It does not expire if the key is new.
     Keep,
-    /// It is gone from then on.
+    /// The value expires at this time.
     At(WallTime),
 }
 
-/// What [`Table::set`] found.
+/// The result of [`Table::set`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Set {
-    /// There was no such key.
+    /// The key did not exist.
     New,
-    /// Its value was another one.
+    /// The key existed and its value was replaced.
     Replaced,
 }
 
-/// The tables of slots that have any entries, by the slot.
+/// The table of each non-empty slot, indexed by slot.
 type Slots = [Option<Box<SlotTable>>];
 
 /// All entries of a core, by slot.
 #[derive(Debug)]
 pub struct Table {
-    /// Of every slot, from the first entry on; before that there is nothing here.
+    /// Has one element per slot, but stays unallocated until the first insertion.
     slots: Box<Slots>,
     hasher: RandomState,
     hints: Hints,
     /// One for each [`segment_index::Scope`].
     indexes: [SegmentIndex; 2],
     track: Track,
-    /// Decides whether a use counts, while frequency is tracked.
-    chance: Rng,
-    /// Tables that were cleared and are freed bit by bit.
+    /// Decides whether an access increments the frequency counter.
+    rng: Rng,
+    /// Cleared slot tables that are waiting to be freed incrementally.
     #[expect(clippy::vec_box, reason = "the tables are boxed already, and clearing must not copy them")]
-    buried: Vec<Box<SlotTable>>,
+    pending_free: Vec<Box<SlotTable>>,
     sizes: SizeClasses,
     len: usize,
     expiring: usize,
@@ -108,8 +112,9 @@ pub struct Table {
 }
 
 impl Table {
-    /// An empty table for any slots. It costs nothing until its first entry; then an unused slot costs eight bytes. The hash is keyed from `keys`, which in a
-    /// process must come from the system and in a simulation from the seed.
+    /// Creates an empty table. It allocates nothing until the first insertion, after which each unused slot costs eight
+    /// bytes. The hash is keyed from `keys`, which must be seeded by the operating system in production and from the
+    /// seed in a simulation.
     #[must_use]
     pub fn new(keys: &mut Rng) -> Self {
         let [a, b, c, d] = core::array::from_fn(|_| keys.next_u64());
@@ -119,8 +124,8 @@ impl Table {
             hints: Hints::default(),
             indexes: Default::default(),
             track: Track::default(),
-            chance: keys.clone(),
-            buried: Vec::new(),
+            rng: keys.clone(),
+            pending_free: Vec::new(),
             sizes: SizeClasses::default(),
             len: 0,
             expiring: 0,
@@ -130,20 +135,21 @@ impl Table {
         }
     }
 
-    /// Says what is noted at each use. What was noted of the other kind before means nothing any more, so say it at
-    /// start, or accept some minutes of poor choices.
+    /// Selects whether accesses record recency or frequency. Changing this invalidates the data recorded so far, so
+    /// call it at startup or expect poor eviction choices for a few minutes.
     pub fn track(&mut self, track: Track) {
         self.track = track;
     }
 
-    /// The entry of a key. One that is expired at `now` is absent and removed. Marks it as used.
+    /// Returns the entry of a key and marks it as used. An entry that has expired at `now` is removed instead.
     #[inline]
     pub fn get(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<Entry<'_>> {
         let (segment, at) = self.find_used(slot, key, now)?;
         Some(of_slot(&self.slots, slot)?.segment(segment).entry(at, self.track, now))
     }
 
-    /// The entry of a key, changing nothing: not when it was used, and if expired at `now` it is absent but stays.
+    /// Returns the entry of a key without marking it as used. An entry that has expired at `now` is not returned, but
+    /// it is not removed either.
     #[must_use]
     pub fn peek(&self, slot: Slot, key: &[u8], now: WallTime) -> Option<Entry<'_>> {
         let (segment, at) = self.find(slot, self.hash(key), key)?;
@@ -151,36 +157,37 @@ impl Table {
         (!segment.record(at).is_expired(now)).then(|| segment.entry(at, self.track, now))
     }
 
-    /// The bytes of a value, to be changed where they lie; none for a missing key and for a blob, which others may
-    /// share. Marks it as used.
+    /// Returns the bytes of a value for modification in place, and marks the entry as used. Returns `None` if the key
+    /// is missing, or if the value is an object or a blob, which may be shared.
     pub fn get_mut(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<&mut [u8]> {
         let (segment, at) = self.find_used(slot, key, now)?;
         of_slot_mut(&mut self.slots, slot)?.segment_mut(segment).value_mut(at)
     }
 
-    /// Sets the value of a key. An expiry that is over already is taken as it is: the entry is absent at once.
+    /// Sets the value of a key. An expiry in the past is accepted, and the entry is then immediately treated as
+    /// missing.
     ///
-    /// `value` is copied, except a blob of at least `BLOB_MIN` bytes, which is shared; longer plain bytes become
-    /// a blob, so that they are copied only once.
+    /// A value of at least `BLOB_MIN` bytes is stored as a blob: an existing blob is shared, and plain bytes are copied
+    /// once. Shorter values are always copied.
     pub fn set(&mut self, slot: Slot, key: &[u8], value: Value<'_>, expiry: Expiry, now: WallTime) -> Set {
         self.set_at(self.aim(slot, key), key, value, expiry, now)
     }
 
-    /// [`Table::set`] of a key that was aimed at.
+    /// Does the same as [`Table::set`], with a location from [`Table::aim`].
     #[inline]
     pub fn set_at(
         &mut self,
-        aim: EntryLocation,
+        location: EntryLocation,
         key: &[u8],
         value: Value<'_>,
         expiry: Expiry,
         now: WallTime,
     ) -> Set {
-        let EntryLocation { slot, hash } = aim;
+        let EntryLocation { slot, hash } = location;
         let value = Content::bytes(0, value);
         let Some((segment, at)) = self.find(slot, hash, key) else {
             let deadline = Self::deadline_by(expiry, NEVER);
-            self.insert(aim, key, value, deadline, Usage::fresh(self.track, now));
+            self.insert(location, key, value, deadline, Usage::fresh(self.track, now));
             return Set::New;
         };
         let before = self.deadline_of(slot, segment, at).unwrap_or(NEVER);
@@ -189,7 +196,7 @@ impl Table {
             self.replace(slot, segment, at, key, value, deadline);
             return Set::Replaced;
         }
-        // An expired entry is absent; that it still lies there only saves the room for the new one.
+        // The expired entry counts as missing, but its space is reused for the new one.
         self.expired += 1;
         let deadline = Self::deadline_by(expiry, NEVER);
         let used = Usage::fresh(self.track, now);
@@ -199,14 +206,14 @@ impl Table {
         Set::New
     }
 
-    /// Removes a key. True when it was there and not expired at `now`.
+    /// Removes a key. Returns `true` if it existed and had not expired at `now`.
     pub fn remove(&mut self, slot: Slot, key: &[u8], now: WallTime) -> bool {
         let Some((segment, at)) = self.find_live(slot, key, now) else { return false };
         self.take(slot, segment, at);
         true
     }
 
-    /// Sets or, with none, lifts the expiry of a key. False when there is no such key at `now`.
+    /// Sets the expiry of a key, or removes it if `at` is `None`. Returns `false` if the key is missing or has expired.
     pub fn expire_at(&mut self, slot: Slot, key: &[u8], at: Option<WallTime>, now: WallTime) -> bool {
         let Some((segment, place)) = self.find_live(slot, key, now) else { return false };
         let deadline = at.map_or(NEVER, WallTime::micros);
@@ -214,52 +221,54 @@ impl Table {
         true
     }
 
-    /// How many entries there are, expired ones that were not removed yet included.
+    /// Returns the number of entries, including expired entries that have not been removed yet.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether the table has no entries.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// How many of them have an expiry.
+    /// Returns the number of entries that have an expiry.
     #[must_use]
     pub const fn expiring(&self) -> usize {
         self.expiring
     }
 
-    /// What all entries cost in memory, in bytes: what was asked of the allocator, in sizes that it has, less half of
-    /// the holes that removals leave for a while, so that each removal makes it less at once. The resident set is
-    /// about 4 % more in a table that only grew, and under constant eviction about 10 %. The slots of a table
-    /// that was ever used take a fixed 128 KiB. What was cleared counts no more, although [`Table::free_some`] has yet to give it back.
+    /// Returns the memory used by all entries, in bytes.
+    ///
+    /// This is the allocated memory, rounded up to the allocator's size classes, minus half of the holes left by
+    /// removals. The discount makes every removal lower the result immediately. Resident memory is about 4% higher for
+    /// a table that has only grown, and about 10% higher under constant eviction. The slot array takes a further 128
+    /// KiB after the first insertion. Cleared entries are not counted, even before [`Table::free_some`] frees them.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many entries a slot has.
+    /// Returns the number of entries in a slot.
     #[must_use]
     pub fn slot_len(&self, slot: Slot) -> usize {
         of_slot(&self.slots, slot).map_or(0, |table| table.len)
     }
 
-    /// What the entries of a slot cost in memory, in bytes.
+    /// Returns the memory used by the entries of a slot, in bytes.
     #[must_use]
     pub fn slot_bytes(&self, slot: Slot) -> usize {
         of_slot(&self.slots, slot).map_or(0, |table| table.bytes)
     }
 
-    /// How many entries were ever removed because they had expired.
+    /// Returns the total number of entries that were removed because they had expired.
     #[must_use]
     pub const fn expired(&self) -> u64 {
         self.expired
     }
 
-    /// How many entries were ever moved from one place in memory to another.
+    /// Returns the total number of times that an entry was moved in memory.
     #[must_use]
     pub const fn moved(&self) -> u64 {
         self.moved
@@ -273,7 +282,7 @@ impl Table {
         of_slot(&self.slots, slot)?.find(hash, key)
     }
 
-    /// Segment and place of a key's entry; if it is expired it is removed.
+    /// Returns the segment and position of a key's entry. An expired entry is removed instead.
     fn find_live(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<(u32, usize)> {
         let (segment, at) = self.find(slot, self.hash(key), key)?;
         if self.deadline_of(slot, segment, at)? <= now.micros() {
@@ -288,7 +297,7 @@ impl Table {
         Some(of_slot(&self.slots, slot)?.segment(segment).record(at).deadline())
     }
 
-    /// Segment and place of a key's entry, marked as used; if it is expired it is removed.
+    /// Like `find_live`, but also marks the entry as used.
     #[inline]
     fn find_used(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<(u32, usize)> {
         let (segment, at) = self.find(slot, self.hash(key), key)?;
@@ -300,20 +309,20 @@ impl Table {
         None
     }
 
-    /// Marks an entry as used, unless it is expired at `now`. Whether it is not.
+    /// Marks an entry as used. Returns `false`, and marks nothing, if it has expired at `now`.
     #[inline]
     fn mark_used(&mut self, slot: Slot, segment: u32, at: usize, now: WallTime) -> bool {
         let Some(table) = of_slot_mut(&mut self.slots, slot) else { return false };
-        let (track, chance) = (self.track, &mut self.chance);
-        table.segment_mut(segment).mark_used(at, now, |used| used.again(track, chance, now))
+        let (track, rng) = (self.track, &mut self.rng);
+        table.segment_mut(segment).mark_used(at, now, |used| used.after_access(track, rng, now))
     }
 
-    /// The deadline of a value that comes in the place of one with the deadline `kept`.
+    /// Returns the deadline for a new value. `kept` is the deadline of the value that it replaces.
     fn deadline_by(expiry: Expiry, kept: u64) -> u64 {
         match expiry {
             Expiry::Never => NEVER,
             Expiry::Keep => kept,
-            // The largest number says "never", and is some 580,000 years away.
+            // `u64::MAX` means "never", but as a time it is about 580,000 years away.
             Expiry::At(at) => at.micros(),
         }
     }

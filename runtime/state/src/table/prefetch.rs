@@ -1,16 +1,18 @@
-//! Prefetching what the look-ups of a batch will need. A look-up waits for memory some three times, each wait for an
-//! address that the one before fetched. Waits of one key cannot overlap; those of many keys can, when all first
-//! steps are made first, then all second ones: the processor has a dozen or so in flight. The hard thing is not to wait
-//! here instead: each step only asks for lines, and what it reads itself was asked for by the step before. (Plain loads
-//! were tried: they fill the processor's window after some eight keys, and half of the waits remain.)
+//! Prefetching for batches of lookups.
+//!
+//! A lookup has about three cache misses, and each address depends on the previous load. The misses of one key cannot
+//! overlap, but the CPU can keep about a dozen misses for different keys in flight. Prefetching therefore runs in three
+//! stages across the batch: slot tables, segments and records. Each stage reads only memory that the previous stage
+//! prefetched, so it rarely stalls itself. Plain loads were tried instead of prefetch instructions, but they fill the
+//! CPU's reorder window after about eight keys and leave half of the stalls.
 
 use super::segment::Segment;
 use super::{EntryLocation, Table, of_slot};
 
-/// Keys prefetched in one go. A first-level cache of 32 KiB holds what that many need.
+/// The most keys prefetched in one batch. Their data fits into a 32 KiB L1 cache.
 pub const PREFETCH_MAX: usize = 32;
 
-/// How far the prefetching of a batch has come: how many of its keys each step was made for.
+/// The progress of prefetching a batch: the number of keys that each stage has handled.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Warming {
     tables: usize,
@@ -18,58 +20,58 @@ pub struct Warming {
     records: usize,
 }
 
-/// A step is made for a key so many keys after the one before, while a batch is being read: by then what it reads has
-/// arrived, at some ten nanoseconds for reading a key.
+/// While a batch is being parsed, each stage runs this many keys behind the previous one. Parsing a key takes about ten
+/// nanoseconds, so the prefetched data has arrived by then.
 const LAG: usize = 4;
 
 impl Table {
-    /// Fetches the memory that look-ups of these keys will touch. It changes nothing. Worth it from some
-    /// four keys on, in a table larger than the caches; locations beyond [`PREFETCH_MAX`] are not looked at.
+    /// Prefetches the memory for lookups of these keys, without changing the table. This pays off from about four keys
+    /// in a table that is larger than the CPU caches. Locations after the first [`PREFETCH_MAX`] are ignored.
     #[inline]
-    pub fn prefetch(&self, aims: &[EntryLocation]) {
-        self.warm_rest(aims, Warming::default());
+    pub fn prefetch(&self, locations: &[EntryLocation]) {
+        self.warm_rest(locations, Warming::default());
     }
 
-    /// Makes the steps that are due while a batch grows: `aims` are those of all its keys so far.
+    /// Advances prefetching while a batch is still growing. `locations` holds all keys of the batch so far.
     #[inline]
-    pub fn warm_along(&self, aims: &[EntryLocation], warming: &mut Warming) {
-        let all = aims.len().min(PREFETCH_MAX);
-        self.make_steps(aims, warming, [1, 1 + LAG, 1 + 2 * LAG].map(|lag| all.saturating_sub(lag)));
+    pub fn warm_along(&self, locations: &[EntryLocation], warming: &mut Warming) {
+        let all = locations.len().min(PREFETCH_MAX);
+        self.run_stages(locations, warming, [1, 1 + LAG, 1 + 2 * LAG].map(|lag| all.saturating_sub(lag)));
     }
 
-    /// Makes the steps that are left once a batch is whole.
+    /// Finishes prefetching once the batch is complete.
     #[inline]
-    pub fn warm_rest(&self, aims: &[EntryLocation], mut warming: Warming) {
-        self.make_steps(aims, &mut warming, [aims.len().min(PREFETCH_MAX); 3]);
+    pub fn warm_rest(&self, locations: &[EntryLocation], mut warming: Warming) {
+        self.run_stages(locations, &mut warming, [locations.len().min(PREFETCH_MAX); 3]);
     }
 
-    /// Makes each step for so many keys in all: of one step all that are due, then of the next.
+    /// Runs the three stages in order, until stage `i` has handled `due[i]` keys.
     #[inline]
-    fn make_steps(&self, aims: &[EntryLocation], warming: &mut Warming, due: [usize; 3]) {
+    fn run_stages(&self, locations: &[EntryLocation], warming: &mut Warming, due: [usize; 3]) {
         while warming.tables < due[0] {
-            if let Some(table) = of_slot(&self.slots, aims[warming.tables].slot) {
+            if let Some(table) = of_slot(&self.slots, locations[warming.tables].slot) {
                 table.prefetch();
             }
             warming.tables += 1;
         }
         while warming.segments < due[1] {
-            if let Some(segment) = self.segment_of(aims[warming.segments]) {
+            if let Some(segment) = self.segment_of(locations[warming.segments]) {
                 segment.prefetch();
             }
             warming.segments += 1;
         }
         while warming.records < due[2] {
-            let aim = aims[warming.records];
-            if let Some(segment) = self.segment_of(aim) {
-                segment.bring_record(aim.hash);
+            let location = locations[warming.records];
+            if let Some(segment) = self.segment_of(location) {
+                segment.prefetch_record(location.hash);
             }
             warming.records += 1;
         }
     }
 
     #[inline]
-    fn segment_of(&self, aim: EntryLocation) -> Option<&Segment> {
-        let table = of_slot(&self.slots, aim.slot)?;
-        Some(table.segment(table.index_of(aim.hash)))
+    fn segment_of(&self, location: EntryLocation) -> Option<&Segment> {
+        let table = of_slot(&self.slots, location.slot)?;
+        Some(table.segment(table.index_of(location.hash)))
     }
 }

@@ -1,24 +1,24 @@
-//! A record: how an entry lies among the bytes of its segment. Five bytes and the deadline, if there is one, come
-//! before key and value; nothing is aligned and nothing is padded, because millions of these are what memory goes
-//! to. The one choice to make was what all records carry: their lengths and when they were used, no hash.
+//! The encoding of an entry within its segment. A header of at least five bytes and an optional deadline precede the
+//! key and value. Records account for most of the memory, so they have no alignment or padding and do not store the
+//! hash.
 //!
 //! ```text
 //! flags, lengths   2 bytes   a key of at most 31 bytes and a value of at most 255
-//!                  4 bytes   longer ones, to RECORD_MAX in all, and all that have a type tag
-//! used             3 bytes   see usage
+//!                  4 bytes   longer ones, up to RECORD_MAX in total, and all entries with a type tag
+//! used             3 bytes   see the usage module
 //! deadline         8 bytes   microseconds, only when there is one
-//! key, value                 or, outside, nothing: then the key's length is the place among the segment's larges
+//! key, value                 absent for a large entry, whose index is stored in the key length field
 //! ```
 
 use super::chunks::CHUNK;
 use super::usage::Usage;
 use machine::WallTime;
 
-/// Stands for "never" among deadlines.
+/// The deadline of an entry that never expires.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// The longest record: two fit into a chunk. A longer entry has an allocation of its own, which then costs it
-/// little.
+/// The maximum size of a record, chosen so that two fit into a chunk. A longer entry gets its own allocation, whose
+/// overhead is small at that size.
 pub(super) const RECORD_MAX: usize = CHUNK / 2;
 
 const EXPIRES: u8 = 0x80;
@@ -32,10 +32,10 @@ const USED_BYTES: usize = 3;
 const DEADLINE_BYTES: usize = 8;
 const HEAD_MAX: usize = 4 + USED_BYTES + DEADLINE_BYTES;
 
-/// A record as it lies.
+/// A view of an encoded record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
-    /// From its first byte on, and further than its last.
+    /// The bytes from the start of the record. The slice may extend past its end.
     bytes: &'a [u8],
     flags: u8,
     key_len: usize,
@@ -43,7 +43,7 @@ pub(super) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The record that begins with the first of `bytes`.
+    /// Decodes the record at the start of `bytes`.
     #[inline]
     pub(super) fn at(bytes: &'a [u8]) -> Self {
         let flags = bytes[0];
@@ -73,34 +73,34 @@ impl<'a> Record<'a> {
         self.flags & EXPIRES != 0
     }
 
-    /// The place among the larges, if the entry lies there.
+    /// Returns the index of the large entry, if the key and value are stored outside the record.
     pub(super) const fn outside(self) -> Option<usize> {
         if self.flags & OUTSIDE == 0 { None } else { Some(self.key_len) }
     }
 
-    /// The bytes it takes.
+    /// Returns the size of the record in bytes.
     pub(super) const fn size(self) -> usize {
         self.value_range().1
     }
 
-    /// Where the value begins and ends, both after the record's start.
+    /// Returns the start and end of the value, relative to the start of the record.
     pub(super) const fn value_range(self) -> (usize, usize) {
         let start = self.key_at() + if self.outside().is_some() { 0 } else { self.key_len };
         (start, start + self.value_len)
     }
 
-    /// The key, of a record that is not outside.
+    /// Returns the key. Must not be called for a large entry.
     pub(super) fn key(self) -> &'a [u8] {
         &self.bytes[self.key_at()..][..self.key_len]
     }
 
-    /// Whether that is the key, of a record that is not outside.
+    /// Returns whether the record has this key. Must not be called for a large entry.
     #[inline]
     pub(super) fn has_key(self, key: &[u8]) -> bool {
-        self.key_len == key.len() && same(self.key(), key)
+        self.key_len == key.len() && keys_equal(self.key(), key)
     }
 
-    /// The value, of a record that is not outside.
+    /// Returns the value. Must not be called for a large entry.
     pub(super) fn value(self) -> &'a [u8] {
         let (start, end) = self.value_range();
         &self.bytes[start..end]
@@ -124,16 +124,16 @@ impl<'a> Record<'a> {
         self.expires().then(|| WallTime::from_micros(self.deadline()))
     }
 
-    /// Whether it is gone at `now`: from its deadline on.
+    /// Returns whether the deadline is at or before `now`.
     pub(super) fn is_expired(self, now: WallTime) -> bool {
         self.expires() && self.deadline() <= now.micros()
     }
 }
 
-/// Whether two texts of one length are the same. Keys of 8 to 16 bytes, which most are, are compared as two words, with
-/// some bytes in both, and without a call.
+/// Compares two slices of equal length. Most keys have 8 to 16 bytes, and those are compared as two overlapping words
+/// to avoid a call to `memcmp`.
 #[inline]
-fn same(one: &[u8], other: &[u8]) -> bool {
+fn keys_equal(one: &[u8], other: &[u8]) -> bool {
     match (one.first_chunk::<8>(), other.first_chunk::<8>(), one.last_chunk::<8>(), other.last_chunk::<8>()) {
         (Some(first), Some(second), Some(third), Some(fourth)) if one.len() <= 16 => {
             (u64::from_le_bytes(*first) ^ u64::from_le_bytes(*second))
@@ -144,24 +144,24 @@ fn same(one: &[u8], other: &[u8]) -> bool {
     }
 }
 
-/// Notes in the record that begins with the first of `bytes` when it was used.
+/// Updates the usage field of the record at the start of `bytes`.
 pub(super) fn set_used(bytes: &mut [u8], used: Usage) {
     let at = Record::at(bytes).used_at();
     bytes[at..at + USED_BYTES].copy_from_slice(&used.to_bytes());
 }
 
-/// Changes the deadline of the record that begins with the first of `bytes`, which must have one.
+/// Updates the deadline of the record at the start of `bytes`, which must already have one.
 pub(super) fn set_deadline(bytes: &mut [u8], deadline: u64) {
     let at = Record::at(bytes).used_at() + USED_BYTES;
     bytes[at..at + DEADLINE_BYTES].copy_from_slice(&deadline.to_le_bytes());
 }
 
-/// Changes the place among the larges in the record that begins with the first of `bytes`, which is outside.
+/// Updates the large-entry index of the record at the start of `bytes`, which must refer to a large entry.
 pub(super) fn set_outside(bytes: &mut [u8], place: usize) {
     bytes[1] = place as u8;
 }
 
-/// A record on its way in.
+/// A record that is ready to be written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Draft<'a> {
     head: [u8; HEAD_MAX],
@@ -171,16 +171,16 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Of an entry that fits ([`fits`]).
+    /// Creates the record for an entry that is stored inline (see [`fits`]).
     pub(super) fn inside(tag: u8, key: &'a [u8], value: &'a [u8], deadline: u64, used: Usage) -> Self {
         let flags = if tag == 0 { 0 } else { LONG | tag };
         let (head, head_len) = head(flags, key.len(), value.len(), deadline, used);
         Self { head, head_len, key, value }
     }
 
-    /// Of an entry that lies among the larges.
+    /// Creates the record for the large entry at index `place`.
     pub(super) fn outside(tag: u8, place: usize, deadline: u64, used: Usage) -> Self {
-        // Always the long form, so that the place can be changed where it lies.
+        // Always use the long form, so that the index can be updated in place.
         let (head, head_len) = head(OUTSIDE | LONG | tag, place, 0, deadline, used);
         Self { head, head_len, key: &[], value: &[] }
     }
@@ -189,7 +189,7 @@ impl<'a> Draft<'a> {
         self.head_len + self.key.len() + self.value.len()
     }
 
-    /// Writes it over the first of `bytes`.
+    /// Writes the record to the start of `bytes`.
     pub(super) fn write(&self, bytes: &mut [u8]) {
         let (head, rest) = bytes.split_at_mut(self.head_len);
         let (key, rest) = rest.split_at_mut(self.key.len());
@@ -199,8 +199,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Whether such an entry is to lie among the records: the same with and without a deadline, so that where an
-/// entry lies follows from its lengths.
+/// Returns whether an entry is stored inline. The result depends only on the lengths, so adding or removing a deadline
+/// never changes how an entry is stored.
 pub(super) const fn fits(key_len: usize, value_len: usize) -> bool {
     key_len.saturating_add(value_len) <= RECORD_MAX - HEAD_MAX
 }
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_says_what_was_written_at_every_length() {
+    fn records_of_every_length_round_trip() {
         let used = Usage::from_bytes([1, 2, 3]);
         let text = [b'x'; 300];
         for key_len in [0, 1, 31, 32, 100, 240, 241] {
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_outside_says_where() {
+    fn a_large_entry_record_holds_its_index() {
         for place in 0..64 {
             let draft = Draft::outside(3, place, 5, Usage::default());
             let mut bytes = vec![0; draft.size()];
@@ -271,14 +271,14 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_the_same_when_every_byte_is() {
+    fn key_comparison_checks_every_byte() {
         let text: Vec<u8> = (0..40).collect();
         for len in 0..=text.len() {
             let mut other = text[..len].to_vec();
-            assert!(same(&text[..len], &other));
+            assert!(keys_equal(&text[..len], &other));
             for at in 0..len {
                 other[at] ^= 0x10;
-                assert!(!same(&text[..len], &other), "{len} bytes, another at {at}");
+                assert!(!keys_equal(&text[..len], &other), "{len} bytes, differing at {at}");
                 other[at] ^= 0x10;
             }
         }

@@ -1,9 +1,9 @@
-//! How much room is asked for: always a size that the allocator has, so that nothing is lost inside its blocks and
-//! what is accounted for is what is taken.
+//! Rounds allocations to the allocator's size classes, so that no space inside a block is wasted and the accounted
+//! memory matches the real use.
 
-/// The least size from `bytes` on that an allocator with four size classes between powers of two gives out whole:
-/// mimalloc has these, jemalloc too. It is more than asked for by a quarter at most, an eighth on average.
-pub(super) const fn roomy(bytes: usize) -> usize {
+/// Rounds `bytes` up to the next size class, assuming four classes between powers of two as in mimalloc and jemalloc.
+/// Above 64 bytes, this adds at most a quarter, and an eighth on average.
+pub(super) const fn size_class_bytes(bytes: usize) -> usize {
     if bytes <= 64 {
         return bytes.next_multiple_of(16);
     }
@@ -11,10 +11,10 @@ pub(super) const fn roomy(bytes: usize) -> usize {
     bytes.next_multiple_of(step)
 }
 
-/// Makes room in a vector of `T` for one more, growing it by a quarter at most.
+/// Reserves space for one more item, growing the vector only to the next size class.
 pub(super) fn make_room<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() {
-        let whole = roomy((items.len() + 1) * size_of::<T>()) / size_of::<T>();
+        let whole = size_class_bytes((items.len() + 1) * size_of::<T>()) / size_of::<T>();
         items.reserve_exact(whole - items.len());
     }
 }
@@ -32,7 +32,7 @@ mod tests {
 
     #[test]
     fn sizes_are_those_of_the_allocator() {
-        let check = |bytes, expected| assert_eq!(roomy(bytes), expected, "{bytes} bytes");
+        let check = |bytes, expected| assert_eq!(size_class_bytes(bytes), expected, "{bytes} bytes");
         check(0, 0);
         check(1, 16);
         check(64, 64);
@@ -44,8 +44,12 @@ mod tests {
         check(2_049, 2_560);
         check(65_472, 65_536);
         for bytes in 1..70_000 {
-            let room = roomy(bytes);
-            assert!(room >= bytes && roomy(room) == room && (room <= 64 || room <= bytes + bytes / 4 + 1));
+            let room = size_class_bytes(bytes);
+            assert!(
+                room >= bytes
+                    && size_class_bytes(room) == room
+                    && (room <= 64 || room <= bytes + bytes / 4 + 1)
+            );
         }
     }
 }

@@ -1,13 +1,13 @@
-//! A segment: the entries of a slot whose hashes share some leading bits, at most 64 of them. One byte of each hash
-//! lies in a line of its own, which a look-up searches eight at a time; where it finds its byte, an offset leads to
-//! the record in the chunks that all 64 share. So a look-up touches the segment and a record, two waits for
-//! memory, and a small entry has no allocation of its own.
+//! A segment holds up to 64 entries of a slot whose hashes share a prefix.
 //!
-//! The hard thing is to waste neither room nor time. A record that goes, or has to grow and is written anew at the
-//! end, leaves a hole. When the holes come to more than the last chunk holds, all records, at most 64, are written
-//! anew without them.
+//! The segment stores one byte of each hash, the tag, and a lookup compares eight tags at a time. On a match, an offset
+//! leads to the record in the segment's chunks. A lookup therefore has two cache misses, for the segment and the
+//! record, and a small entry needs no allocation of its own.
+//!
+//! A record that is removed, or that grows and is rewritten at the end, leaves a hole. When the holes add up to more
+//! than the contents of the last chunk, the segment is compacted by rewriting its records.
 
-mod lay;
+mod records;
 mod reshape;
 
 pub(super) use reshape::SegmentCursor;
@@ -16,18 +16,18 @@ use super::cache_line::prefetch_line;
 use super::chunks::{CHUNK, Chunks};
 use super::content::{Body, Content};
 use super::entry::{Entry, Object, View};
-use super::large::{Large, Larges};
+use super::large::{Large, LargeEntries};
 use super::record::{self, Draft, NEVER, Record};
 use super::segment_index::{HINT_BYTES, Listing, SEGMENT_ENTRIES_MAX, Scope, SegmentName};
 use super::size_classes::SizeClasses;
 use super::usage::{Track, Usage};
 use machine::WallTime;
 
-/// Entries that share a piece of the index.
+/// The number of entries in one group of the index.
 const GROUP: usize = 16;
 const GROUPS_MORE: usize = SEGMENT_ENTRIES_MAX / GROUP - 1;
 
-/// A piece of the index: a byte of each hash, and where the records are.
+/// A part of the index, with the hash tag and the record offset of each entry.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(C)]
 struct Group {
@@ -35,27 +35,27 @@ struct Group {
     offsets: [u16; GROUP],
 }
 
-/// Entries by a byte of their hashes. The order of the fields is that of the lines a look-up touches: in a segment of
-/// few entries it needs the first line alone, for it ends with the way to the first chunk.
+/// Up to 64 entries, indexed by hash tag. The fields are ordered as a lookup reads them. The first cache line ends with
+/// the pointer to the first chunk, so a lookup in a small segment needs only that line.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct Segment {
     len: u8,
-    /// How many leading bits its hashes share.
+    /// The number of leading bits that all hashes in the segment share.
     pub(super) depth: u8,
-    /// How many bytes are holes.
-    dead: u16,
-    /// The segment that has what found no room in this one, which only hashes alike in all leading bits cause.
+    /// The total size of the holes in bytes.
+    hole_bytes: u16,
+    /// The overflow segment. It is needed only if a full segment cannot be split any further.
     pub(super) next: Option<core::num::NonZeroU32>,
     first: Group,
     /// The records, with holes.
     chunks: Chunks,
-    /// When it is to be walked for expired entries: not after the earliest deadline in it. Kept with the hints.
+    /// The time of the next expiry check, which is never after the earliest deadline. It mirrors the segment's hint.
     pub(super) walk_at: u64,
     more: [Group; GROUPS_MORE],
-    /// Boxed because hardly any segment has them.
-    larges: Option<Box<Larges>>,
-    /// Which places have an expiry, as bits.
+    /// The large entries. Boxed because few segments have any.
+    large_entries: Option<Box<LargeEntries>>,
+    /// A bitmap of the positions whose entries have an expiry.
     pub(super) expiring: u64,
     /// Its position in the index of each [`Scope`].
     pub(super) listings: [Listing; 2],
@@ -63,12 +63,14 @@ pub(super) struct Segment {
     pub(super) prefix: u32,
 }
 
-/// Holes of fewer bytes are let be, so that a segment is not written anew by every other call.
-const DEAD_MIN: usize = CHUNK / 4;
+/// Holes are ignored until they total this many bytes, so that a segment is not compacted on every other call.
+const HOLE_BYTES_MIN: usize = CHUNK / 4;
 
 const _: () = assert!(size_of::<Segment>() == 320, "five cache lines");
-const _: () =
-    assert!(core::mem::offset_of!(Segment, chunks) == 56, "the way to the first chunk ends the first line");
+const _: () = assert!(
+    core::mem::offset_of!(Segment, chunks) == 56,
+    "the first chunk pointer must end the first cache line"
+);
 const _: () = assert!(SEGMENT_ENTRIES_MAX * CHUNK <= 1 << u16::BITS, "offsets have 16 bits");
 
 impl Segment {
@@ -76,13 +78,13 @@ impl Segment {
         Self {
             len: 0,
             depth,
-            dead: 0,
+            hole_bytes: 0,
             next: None,
             first: Group::default(),
             chunks: Chunks::default(),
             walk_at: NEVER,
             more: [Group::default(); GROUPS_MORE],
-            larges: None,
+            large_entries: None,
             expiring: 0,
             listings: Default::default(),
             prefix: 0,
@@ -109,18 +111,18 @@ impl Segment {
         }
     }
 
-    /// What it has allocated and what the hint for it takes, in bytes, less half of its holes: they are let be for a
-    /// while, but eviction must see at once that it did something.
+    /// Returns the memory of the segment's allocations and its hint, in bytes. Half of the holes are subtracted,
+    /// because compaction is deferred but eviction must see the effect of each removal immediately.
     pub(super) fn allocated(&self) -> usize {
-        let larges = self.larges.as_ref().map_or(0, |larges| larges.allocated());
+        let large_entries = self.large_entries.as_ref().map_or(0, |large_entries| large_entries.allocated());
         let hint = if self.expiring == 0 { 0 } else { HINT_BYTES + size_of::<SegmentName>() };
-        self.chunks.allocated() - usize::from(self.dead) / 2 + larges + hint
+        self.chunks.allocated() - usize::from(self.hole_bytes) / 2 + large_entries + hint
     }
 
-    /// Where the entry of this key lies.
+    /// Returns the position of a key's entry.
     #[inline]
     pub(super) fn find(&self, hash: u32, key: &[u8]) -> Option<usize> {
-        self.find_alike(hash, |at| {
+        self.find_by_tag(hash, |at| {
             let record = self.record(at);
             match record.outside() {
                 None => record.has_key(key),
@@ -129,9 +131,9 @@ impl Segment {
         })
     }
 
-    /// The first place whose hash has the same tag and that is the one.
+    /// Returns the first position whose tag matches `hash` and for which `is_match` returns true.
     #[inline]
-    fn find_alike(&self, hash: u32, is_it: impl Fn(usize) -> bool) -> Option<usize> {
+    fn find_by_tag(&self, hash: u32, is_match: impl Fn(usize) -> bool) -> Option<usize> {
         let pattern = u64::from(tag(hash)) * LOW_BITS;
         let len = self.len();
         let groups = core::iter::once(&self.first).chain(&self.more);
@@ -144,7 +146,7 @@ impl Segment {
                     if at >= len {
                         return None;
                     }
-                    if is_it(at) {
+                    if is_match(at) {
                         return Some(at);
                     }
                     equal &= equal - 1;
@@ -164,7 +166,7 @@ impl Segment {
         if at < GROUP { &mut self.first } else { &mut self.more[at / GROUP - 1] }
     }
 
-    /// Where the record at a place is.
+    /// Returns the offset of the record at a position.
     #[inline]
     fn offset(&self, at: usize) -> u16 {
         self.group(at).offsets[at % GROUP]
@@ -185,7 +187,7 @@ impl Segment {
         self.group_mut(at).tags[at % GROUP] = tag;
     }
 
-    /// Has brought near what a look-up reads of the segment itself.
+    /// Prefetches the parts of the segment that a lookup reads.
     #[inline]
     pub(super) fn prefetch(&self) {
         prefetch_line(self);
@@ -193,23 +195,23 @@ impl Segment {
         prefetch_line(&self.more[1]);
     }
 
-    /// Has brought near what a look-up reads of the record, whose place it reads here.
+    /// Searches the index for `hash` and prefetches the first matching record.
     #[inline]
-    pub(super) fn bring_record(&self, hash: u32) {
-        if let Some(at) = self.find_alike(hash, |_| true) {
+    pub(super) fn prefetch_record(&self, hash: u32) {
+        if let Some(at) = self.find_by_tag(hash, |_| true) {
             let bytes = self.chunks.at(self.offset(at));
             prefetch_line(&bytes[0]);
             prefetch_line(&bytes[bytes.len().min(LINE) - 1]);
         }
     }
 
-    /// The record at a place.
+    /// Returns the record at a position.
     #[inline]
     pub(super) fn record(&self, at: usize) -> Record<'_> {
         Record::at(self.chunks.at(self.offset(at)))
     }
 
-    /// The key at a place.
+    /// Returns the key at a position.
     #[inline]
     pub(super) fn key(&self, at: usize) -> &[u8] {
         let record = self.record(at);
@@ -219,7 +221,7 @@ impl Segment {
         }
     }
 
-    /// The value at a place.
+    /// Returns the value at a position.
     #[inline]
     pub(super) fn value(&self, at: usize) -> View<'_> {
         let record = self.record(at);
@@ -229,7 +231,7 @@ impl Segment {
         }
     }
 
-    /// The entry at a place, used before `now`.
+    /// Returns the entry at a position. Its last use is assumed to be before `now`.
     #[inline]
     pub(super) fn entry(&self, at: usize, track: Track, now: WallTime) -> Entry<'_> {
         let record = self.record(at);
@@ -249,17 +251,17 @@ impl Segment {
         }
     }
 
-    /// The bytes of the value at a place, if it is not shared.
+    /// Returns the mutable bytes of the value at a position, or `None` for a blob or an object.
     pub(super) fn value_mut(&mut self, at: usize) -> Option<&mut [u8]> {
         let record = self.record(at);
         if let Some(place) = record.outside() {
-            return self.larges.as_mut()?.get_mut(place).value_mut();
+            return self.large_entries.as_mut()?.get_mut(place).value_mut();
         }
         let (start, end) = record.value_range();
         Some(&mut self.chunks.at_mut(self.offset(at))[start..end])
     }
 
-    /// Changes the object at a place. Returns `None` if the value is not an object.
+    /// Changes the object at a position. Returns `None` if the value is not an object.
     #[inline]
     pub(super) fn edit_object<R>(
         &mut self,
@@ -268,29 +270,34 @@ impl Segment {
         edit: impl FnOnce(&mut dyn Object) -> R,
     ) -> Option<R> {
         let place = self.record(at).outside()?;
-        self.larges.as_mut()?.edit_object(place, sizes, edit)
+        self.large_entries.as_mut()?.edit_object(place, sizes, edit)
     }
 
-    /// Notes when the entry at a place was used, as `again` says from when it was before, unless it is expired at
-    /// `now`. Whether it is not.
+    /// Updates the usage of the entry at a position with `update`. Returns `false`, and changes nothing, if the entry
+    /// has expired at `now`.
     #[inline]
-    pub(super) fn mark_used(&mut self, at: usize, now: WallTime, again: impl FnOnce(Usage) -> Usage) -> bool {
+    pub(super) fn mark_used(
+        &mut self,
+        at: usize,
+        now: WallTime,
+        update: impl FnOnce(Usage) -> Usage,
+    ) -> bool {
         let bytes = self.chunks.at_mut(self.offset(at));
         let record = Record::at(bytes);
         if record.is_expired(now) {
             return false;
         }
         let before = record.used();
-        let used = again(before);
-        // Nearly always in the same second as before: what is not written need not be written back.
+        let used = update(before);
+        // The usage is usually unchanged, and skipping the write keeps the cache line clean.
         if used != before {
             record::set_used(bytes, used);
         }
         true
     }
 
-    /// Puts a value and a deadline over those of an entry, if the one is as long and not shared, and the other is none
-    /// too, or neither is. Whether it did.
+    /// Tries to overwrite an entry's value and deadline in place, and returns whether it succeeded. The old value must
+    /// be unshared bytes with the same length and type tag, and either both or neither must have a deadline.
     #[inline]
     pub(super) fn overwrite(&mut self, at: usize, content: &Content<'_>, deadline: u64) -> bool {
         let Body::Bytes(value) = &content.body else { return false };
@@ -309,7 +316,7 @@ impl Segment {
         true
     }
 
-    /// Adds an entry whose key is not there, to a segment that is not full. Returns how many entries moved.
+    /// Adds an entry. The key must be new and the segment must not be full. Returns how many entries moved.
     pub(super) fn push(
         &mut self,
         hash: u32,
@@ -322,12 +329,12 @@ impl Segment {
         let at = self.len();
         self.set_tag(at, tag(hash));
         self.len += 1;
-        let moved = self.lay(at, key, value, deadline, used, 0, sizes);
-        self.note_expiring(at, deadline != NEVER);
+        let moved = self.write_record(at, key, value, deadline, used, 0, sizes);
+        self.set_expiring(at, deadline != NEVER);
         moved
     }
 
-    /// Puts another value and deadline in the place of those of an entry. Returns how many entries moved.
+    /// Replaces the value and deadline of an entry. Returns how many entries moved.
     pub(super) fn replace(
         &mut self,
         at: usize,
@@ -342,8 +349,8 @@ impl Segment {
         if let Some(place) = outside {
             sizes.remove(self.take_large(place).footprint());
         }
-        let moved = self.lay(at, key, value, deadline, used, size, sizes);
-        self.note_expiring(at, deadline != NEVER);
+        let moved = self.write_record(at, key, value, deadline, used, size, sizes);
+        self.set_expiring(at, deadline != NEVER);
         moved
     }
 
@@ -356,78 +363,82 @@ impl Segment {
             }
             return 0;
         }
-        self.note_expiring(at, expires);
+        self.set_expiring(at, expires);
         let record = self.record(at);
         let (size, used, tag) = (record.size(), record.used(), record.tag());
         if let Some(place) = record.outside() {
-            return self.lay_draft(at, &Draft::outside(tag, place, deadline, used), size);
+            return self.write_draft(at, &Draft::outside(tag, place, deadline, used), size);
         }
         let (key, value) = (record.key().to_vec(), record.value().to_vec());
-        self.lay_draft(at, &Draft::inside(tag, &key, &value, deadline, used), size)
+        self.write_draft(at, &Draft::inside(tag, &key, &value, deadline, used), size)
     }
 
-    /// Takes an entry out. Returns its large, if it has one, and how many entries moved.
+    /// Removes an entry. Returns its [`Large`] allocation, if it has one, and how many entries moved.
     pub(super) fn remove(&mut self, at: usize, sizes: &mut SizeClasses) -> (Option<Large>, usize) {
-        (self.forget(at, sizes), self.tidy())
+        (self.remove_record(at, sizes), self.maybe_compact())
     }
 
-    /// Takes out all entries that are expired at `now`, telling each key. Returns how many, and how many moved.
+    /// Removes all entries that have expired at `now` and passes each to `on_expired`. Returns how many entries were
+    /// removed and how many moved.
     pub(super) fn take_expired(
         &mut self,
         now: WallTime,
         sizes: &mut SizeClasses,
-        mut gone: impl FnMut(&[u8], Option<Box<dyn Object>>),
+        mut on_expired: impl FnMut(&[u8], Option<Box<dyn Object>>),
     ) -> (usize, usize) {
         let mut count = 0;
-        // From the last place on: what takes the place of one that goes was looked at before.
+        // Iterate backwards, so that the entry swapped into a freed position has already been checked.
         for at in (0..self.len()).rev() {
             if self.expiring & (1 << at) != 0 && self.record(at).is_expired(now) {
                 if self.record(at).outside().is_none() {
-                    gone(self.key(at), None);
+                    on_expired(self.key(at), None);
                 }
-                if let Some((key, object)) = self.forget(at, sizes).map(Large::into_parts) {
-                    gone(&key, object);
+                if let Some((key, object)) = self.remove_record(at, sizes).map(Large::into_parts) {
+                    on_expired(&key, object);
                 }
                 count += 1;
             }
         }
-        (count, if count > 0 { self.tidy() } else { 0 })
+        (count, if count > 0 { self.maybe_compact() } else { 0 })
     }
 
     /// Removes its entries from the size classes, before it is dropped.
-    pub(super) fn write_off(&self, sizes: &mut SizeClasses) {
-        self.larges.iter().flat_map(|larges| larges.iter()).for_each(|large| sizes.remove(large.footprint()));
+    pub(super) fn remove_from_size_classes(&self, sizes: &mut SizeClasses) {
+        self.large_entries
+            .iter()
+            .flat_map(|large_entries| large_entries.iter())
+            .for_each(|large| sizes.remove(large.footprint()));
     }
 
-    /// The earliest deadline in it.
+    /// Returns the earliest deadline in the segment.
     pub(super) fn earliest(&self) -> u64 {
         bits(self.expiring).map(|at| self.record(at).deadline()).min().unwrap_or(NEVER)
     }
 
-    /// Not inlined: every look-up would read `larges` ahead of need, and wait for a cache line that is not prefetched.
+    /// Not inlined: every look-up would read `large_entries` ahead of need, and wait for a cache line that is not prefetched.
     #[inline(never)]
     fn large(&self, place: usize) -> &Large {
-        self.larges.as_ref().expect("a record outside has its large").get(place)
+        self.large_entries.as_ref().expect("the record refers to a large entry").get(place)
     }
 }
 
-/// Bytes in a cache line.
+/// The size of a cache line in bytes.
 const LINE: usize = 64;
 
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;
 
-/// The byte of a hash that is kept: the last one, for the leading ones are alike here.
+/// Returns the tag of a hash. It is the lowest byte, because the hashes in a segment share their leading bits.
 const fn tag(hash: u32) -> u8 {
     hash as u8
 }
 
-/// The high bit of every byte that is zero, and of no other.
+/// Returns a word in which exactly the zero bytes of `word` have their high bit set.
 const fn zero_bytes(word: u64) -> u64 {
     const REST: u64 = !(LOW_BITS << 7);
     !(((word & REST) + REST) | word | REST)
 }
 
-/// The bits that are set, from the lowest on.
+/// Iterates over the positions of the set bits, lowest first.
 pub(super) fn bits(mut word: u64) -> impl Iterator<Item = usize> {
     core::iter::from_fn(move || {
         let bit = (word != 0).then(|| word.trailing_zeros() as usize)?;

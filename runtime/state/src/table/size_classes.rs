@@ -80,12 +80,12 @@ impl SizeClasses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::room::roomy;
+    use crate::table::room::size_class_bytes;
 
     #[test]
     fn blocks_share_a_class_exactly_if_the_allocator_rounds_them_to_the_same_size() {
         for block in BLOCK_MIN + 1..SHARED_PAGE_BLOCK_MAX - 1 {
-            let step = usize::from(roomy(block) != roomy(block + 1));
+            let step = usize::from(size_class_bytes(block) != size_class_bytes(block + 1));
             assert_eq!(class_of(block + 1), class_of(block) + step, "{block} bytes");
         }
         assert_ne!(class_of(0), STRUCTURE);

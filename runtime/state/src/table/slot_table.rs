@@ -1,8 +1,9 @@
-//! The table of one slot: segments in a directory by the leading bits of the hash (extendible hashing: Fagin,
-//! Nievergelt, Pippenger, Strong 1979). It grows by splitting one full segment in two, so no call moves more than
-//! its 64 entries however large the slot has become; only the directory, four bytes for some thirty entries, is at
-//! times copied as a whole, and up to 64 segments, without their records, are copied to where there is room for one
-//! more. While there are few segments the directory lies here, which saves a look-up a wait for memory.
+//! The table of one slot. A directory maps the leading bits of a hash to a segment (extendible hashing: Fagin,
+//! Nievergelt, Pippenger, Strong 1979).
+//!
+//! The table grows by splitting one full segment, so no call moves more than 64 entries. Only two other things are ever
+//! copied: the directory when it doubles, at four bytes for about thirty entries, and up to 64 segments, without their
+//! records, when their vector grows. A small directory is stored inline, which saves a cache miss per lookup.
 
 use super::cache_line::prefetch_line;
 use super::relocation::Relocator;
@@ -12,39 +13,39 @@ use super::segment_index::SEGMENT_ENTRIES_MAX;
 use super::segment_index::SegmentName;
 use core::num::NonZeroU32;
 
-/// Leading bits that the directory may tell apart: 2^24 segments, some 750 million entries a slot. Past that, a
-/// full segment is followed by another. The eight bits left are those that a segment itself goes by.
+/// The maximum depth of the directory, which allows 2^24 segments or about 750 million entries per slot. Beyond that, a
+/// full segment gets an overflow segment. The remaining eight hash bits are the tag used within a segment.
 const DEPTH_MAX: u8 = 24;
 
-/// Leading bits that the directory in place tells apart: 32 segments, about 1,400 entries.
+/// The maximum depth of the inline directory, which allows 32 segments or about 1,400 entries.
 const NEAR_DEPTH_MAX: u8 = 5;
 
-/// Segments that lie in one piece.
+/// The number of segments per allocation.
 const CHUNK_SEGMENTS: usize = 64;
 
 /// Sibling segments are merged when they have at most this many entries together. It is half of the number at which
 /// they are split, so a slot of steady size does neither.
 const MERGED_ENTRIES_MAX: usize = SEGMENT_ENTRIES_MAX / 2;
 
-/// Entries of one slot. What a look-up reads comes first, and in one line.
+/// The entries of one slot. The fields that a lookup reads come first and share one cache line.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct SlotTable {
     depth: u8,
     directory: Directory,
-    /// In place: while a slot has few entries a look-up has one wait for memory less.
+    /// The first segment is stored inline, which saves a cache miss while the slot has few entries.
     first: Segment,
-    /// The next segments.
+    /// The next [`CHUNK_SEGMENTS`] segments.
     near: Vec<Segment>,
-    /// Those after the next [`CHUNK_SEGMENTS`], so many in each.
+    /// All further segments, in vectors of [`CHUNK_SEGMENTS`].
     far: Vec<Vec<Segment>>,
     pub(super) len: usize,
     pub(super) expiring: usize,
-    /// What all of this has allocated.
+    /// The memory allocated by the table and its segments, in bytes.
     pub(super) bytes: usize,
 }
 
-/// Which segment has the hashes with these leading `depth` bits.
+/// Maps the leading `depth` bits of a hash to a segment index.
 #[derive(Debug)]
 enum Directory {
     Near([u8; 1 << NEAR_DEPTH_MAX]),
@@ -79,8 +80,8 @@ impl SlotTable {
         if index == 0 { &self.first } else { self.further(index as usize - 1) }
     }
 
-    /// Not inlined: what leads to the further segments would be read before it is known to be needed, and lies in a
-    /// line that a look-up in the first one does not touch.
+    /// Not inlined, because the vectors would then be read speculatively. They are in a cache line that a lookup in the
+    /// first segment does not otherwise touch.
     #[inline(never)]
     fn further(&self, index: usize) -> &Segment {
         match index / CHUNK_SEGMENTS {
@@ -102,7 +103,7 @@ impl SlotTable {
         }
     }
 
-    /// Has brought near what a look-up reads of it first, with the whole of its first segment's index if that is short.
+    /// Prefetches the directory, the first cache line of the first segment, and the pointers to the other segments.
     #[inline]
     pub(super) fn prefetch(&self) {
         prefetch_line(&self.depth);
@@ -110,7 +111,7 @@ impl SlotTable {
         prefetch_line(&self.near);
     }
 
-    /// Which segment a hash falls into.
+    /// Returns the index of the segment for a hash.
     #[inline]
     pub(super) fn index_of(&self, hash: u32) -> u32 {
         let prefix = (u64::from(hash) >> (32 - self.depth)) as usize;
@@ -120,7 +121,7 @@ impl SlotTable {
         }
     }
 
-    /// Segment and place of the entry of a key.
+    /// Returns the segment and position of a key's entry.
     #[inline]
     pub(super) fn find(&self, hash: u32, key: &[u8]) -> Option<(u32, usize)> {
         let mut index = self.index_of(hash);
@@ -133,7 +134,7 @@ impl SlotTable {
         }
     }
 
-    /// The first segment with room for an entry of that hash, or else the last that it may be in.
+    /// Returns the first segment in the chain for `hash` that has room, or the last one if all are full.
     pub(super) fn open_index(&self, hash: u32) -> u32 {
         let mut index = self.index_of(hash);
         while let Some(next) = self.segment(index).next.filter(|_| self.segment(index).is_full()) {
@@ -142,7 +143,7 @@ impl SlotTable {
         index
     }
 
-    /// Whether the segment of that index can be split, as it should be when it is full.
+    /// Returns whether the segment is below the maximum depth and can therefore be split.
     pub(super) fn can_split(&self, index: u32) -> bool {
         self.segment(index).depth < DEPTH_MAX
     }
@@ -216,8 +217,8 @@ impl SlotTable {
         self.segment_mut(index).relocate(cursor, relocator)
     }
 
-    /// Has a full segment that cannot be split followed by an empty one. Returns the index of that.
-    pub(super) fn follow(&mut self, index: u32) -> u32 {
+    /// Adds an overflow segment to a full segment that cannot be split, and returns its index.
+    pub(super) fn add_overflow(&mut self, index: u32) -> u32 {
         let before = self.structure();
         let new = self.add(Segment::new(self.segment(index).depth));
         self.segment_mut(index).next = NonZeroU32::new(new);
@@ -225,7 +226,7 @@ impl SlotTable {
         new
     }
 
-    /// Changes a segment and puts the sums right.
+    /// Applies `change` to a segment and updates the table's totals.
     pub(super) fn change<R>(&mut self, index: u32, change: impl FnOnce(&mut Segment) -> R) -> R {
         let segment = self.segment_mut(index);
         let (len, expiring, bytes) = (segment.len(), segment.expiring(), segment.allocated());
@@ -237,8 +238,8 @@ impl SlotTable {
         result
     }
 
-    /// The first and the last hash that fall into the same segment as `hash`.
-    pub(super) fn alike(&self, hash: u32) -> (u32, u32) {
+    /// Returns the first and last hash that map to the same segment as `hash`.
+    pub(super) fn hash_range(&self, hash: u32) -> (u32, u32) {
         let depth = self.segment(self.index_of(hash)).depth;
         let rest = u32::MAX.checked_shr(u32::from(depth)).unwrap_or(0);
         (hash & !rest, hash | rest)
@@ -256,13 +257,14 @@ impl SlotTable {
         segment
     }
 
-    /// What it has allocated beside what its segments have, and what their names take, in bytes.
+    /// Returns the memory of the table's own structure and its segment names in bytes, excluding the segments'
+    /// allocations.
     pub(super) fn structure(&self) -> usize {
         let directory = match &self.directory {
             Directory::Near(_) => 0,
             Directory::Far(far) => far.capacity() * size_of::<u32>(),
         };
-        // All but the last are full.
+        // All vectors except the last are full.
         let far = self.far.last().map_or(0, |last| (self.far.len() - 1) * CHUNK_SEGMENTS + last.capacity());
         size_of::<Self>()
             + directory

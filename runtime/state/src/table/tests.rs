@@ -1,4 +1,4 @@
-//! The table against a sorted map, its books against a recount, and its bounds against counters.
+//! Compares the table with a sorted map, checks its accounting by recounting, and checks its work limits with counters.
 
 use super::*;
 use machine::blob::BLOB_MIN;
@@ -25,14 +25,14 @@ pub(super) fn set(table: &mut Table, slot: Slot, key: &[u8], value: &[u8], expir
     table.set(slot, key, Value::Bytes(value), expiry, START)
 }
 
-/// Recounts everything that is kept as a sum or a hint.
+/// Checks all cached totals, hints and indexes against the entries.
 pub(super) fn audit(table: &Table) {
     let (mut len, mut expiring, mut bytes, mut hints) = (0, 0, 0, 0);
     let mut listed = [0; 2];
     let mut sizes = SizeClasses::default();
     for slot in Slot::all() {
         let Some(of_slot) = super::of_slot(&table.slots, slot) else { continue };
-        assert!(of_slot.len > 0, "an empty table is let go");
+        assert!(of_slot.len > 0, "an empty slot table is released");
         let mut sums = (0, 0, 0);
         for index in 0..of_slot.segments() as u32 {
             let segment = of_slot.segment(index);
@@ -44,12 +44,16 @@ pub(super) fn audit(table: &Table) {
                 assert_eq!(table.indexes[scope as usize].get(listing), name);
                 listed[scope as usize] += usize::from(name.is_some());
             }
-            assert!(segment.walk_at <= segment.earliest(), "walked too late");
+            assert!(segment.walk_at <= segment.earliest(), "the hint is after the earliest deadline");
             assert_eq!(segment.walk_at == NEVER, segment.expiring() == 0);
             hints += usize::from(segment.walk_at != NEVER);
             for at in 0..segment.len() {
                 let hash = table.hash(segment.key(at));
-                assert_eq!(of_slot.find(hash, segment.key(at)), Some((index, at)), "an entry lost");
+                assert_eq!(
+                    of_slot.find(hash, segment.key(at)),
+                    Some((index, at)),
+                    "an entry cannot be found"
+                );
             }
             sums.0 += segment.len();
             sums.1 += segment.expiring();
@@ -62,7 +66,7 @@ pub(super) fn audit(table: &Table) {
     assert_eq!((len, expiring, bytes), (table.len(), table.expiring(), table.bytes));
     assert_eq!(listed, table.indexes.each_ref().map(SegmentIndex::len));
     assert_eq!(hints, table.hints.len(), "one hint for each segment in which something expires");
-    if table.buried.is_empty() {
+    if table.pending_free.is_empty() {
         assert_eq!(sizes.with_structure(bytes), table.sizes.with_structure(bytes));
     }
 }
@@ -79,7 +83,7 @@ fn scan_all(table: &Table, slot: Slot, now: WallTime) -> Vec<(Vec<u8>, Vec<u8>)>
     }
 }
 
-/// Random work on a table and on the simplest model of it, compared at every answer.
+/// Applies random operations to a table and a model, and compares every result.
 struct Trial {
     table: Table,
     model: Model,
@@ -108,7 +112,7 @@ impl Trial {
         let len = match self.stream.below(100) {
             0 => BLOB_MIN + self.stream.below(3) as usize - 1,
             1..=20 => self.stream.below(600) as usize,
-            // As long as another that lies outside its record.
+            // A fixed length, so that a large entry is sometimes overwritten in place.
             21..=28 => 300,
             _ => self.stream.below(24) as usize,
         };
@@ -180,7 +184,7 @@ impl Trial {
         let bytes = self.table.get_mut(name.0, &name.1, at(self.now));
         match live {
             Some((mut value, deadline)) if value.len() < BLOB_MIN => {
-                let bytes = bytes.expect("a small value can be changed where it lies");
+                let bytes = bytes.expect("a small value can be changed in place");
                 assert_eq!(bytes, value);
                 bytes.reverse();
                 value.reverse();
@@ -190,7 +194,7 @@ impl Trial {
         }
     }
 
-    /// One segment a call, whatever is due.
+    /// Expires the entries of at most one segment.
     fn expire(&mut self) {
         let mut gone = BTreeSet::new();
         let done = self.table.expire_some(at(self.now), 1, |slot, key| {
@@ -198,18 +202,18 @@ impl Trial {
         });
         assert_eq!(done.removed, gone.len());
         for name in gone {
-            let (_, deadline) = self.model.remove(&name).expect("what is removed was there");
+            let (_, deadline) = self.model.remove(&name).expect("the expired key is in the model");
             assert!(deadline <= self.now, "removed too early");
         }
     }
 
-    /// All that is due, after which table and model hold the same.
+    /// Expires everything that is due and checks that the table and the model have the same contents.
     fn finish(mut self) {
         audit(&self.table);
         let mut calls = 0;
         while self.table.expire_some(at(self.now), 1, |_, _| {}).more {
             calls += 1;
-            assert!(calls < 1_000, "expiry does not come to an end");
+            assert!(calls < 1_000, "expiry does not terminate");
         }
         self.model.retain(|_, (_, deadline)| *deadline > self.now);
         assert_eq!(self.table.len(), self.model.len());
@@ -263,11 +267,11 @@ fn no_call_moves_more_than_the_stated_number() {
         assert!(table.moved() - before <= MOVES_MAX as u64);
     }
     assert!(table.is_empty() && table.bytes() == 0);
-    assert!(table.buried.is_empty(), "the segments were merged and freed one by one");
+    assert!(table.pending_free.is_empty(), "the segments were merged and freed one by one");
 }
 
 #[test]
-fn hashes_that_cannot_be_told_apart_still_keep_their_entries() {
+fn entries_with_equal_hashes_use_overflow_segments() {
     const HASH: u32 = 0xabcd_ef12;
     let mut table = SlotTable::new();
     let sizes = &mut SizeClasses::default();
@@ -281,7 +285,7 @@ fn hashes_that_cannot_be_told_apart_still_keep_their_entries() {
             splits += 1;
         }
         if table.segment(index).is_full() {
-            index = table.follow(index);
+            index = table.add_overflow(index);
         }
         let content = Content::bytes(0, Value::Bytes(b"v"));
         table.change(index, |segment| segment.push(HASH, &key, content, NEVER, Usage::default(), sizes));
@@ -302,7 +306,7 @@ fn recount(table: &SlotTable) -> usize {
 }
 
 #[test]
-fn a_scan_shows_what_stays_exactly_once_whatever_comes_and_goes() {
+fn a_scan_returns_stable_keys_once_despite_concurrent_changes() {
     for seed in 0..30 {
         let mut stream = Seed::new(seed).stream("work");
         let mut table = table(seed);
@@ -329,17 +333,17 @@ fn a_scan_shows_what_stays_exactly_once_whatever_comes_and_goes() {
                 }
             }
             calls += 1;
-            assert!(calls < 100_000, "a scan does not come to an end");
+            assert!(calls < 100_000, "a scan does not terminate");
         }
         let stayed = shown.iter().filter(|(key, _)| key.starts_with(b"stays"));
         assert!(stayed.clone().all(|(_, times)| *times == 1), "shown twice");
         assert_eq!(stayed.count(), stays);
-        assert!(stays < 3_000 || shown.len() > stays, "the test must meet a growing table");
+        assert!(stays < 3_000 || shown.len() > stays, "the table must grow during the scan");
     }
 }
 
 #[test]
-fn a_scan_shows_no_key_twice_even_if_the_slot_ran_empty_between() {
+fn a_scan_repeats_no_key_after_the_slot_was_emptied() {
     let mut table = table(1);
     let keys: Vec<Vec<u8>> = (0..1_000u32).map(|number| number.to_le_bytes().to_vec()).collect();
     keys.iter().for_each(|key| assert_eq!(set(&mut table, slot(3), key, b"", Expiry::Never), Set::New));
@@ -354,10 +358,7 @@ fn a_scan_shows_no_key_twice_even_if_the_slot_ran_empty_between() {
     assert_eq!(table.scan(slot(3), cursor, START, |entry| shown.push(entry.key.to_vec())), 0);
     let distinct: BTreeSet<&Vec<u8>> = shown.iter().collect();
     assert_eq!(distinct.len(), shown.len());
-    assert!(
-        keys[..60].iter().all(|key| distinct.contains(key)),
-        "what is there again was shown, then or now"
-    );
+    assert!(keys[..60].iter().all(|key| distinct.contains(key)), "every reinserted key was returned once");
 }
 
 #[test]
@@ -374,7 +375,7 @@ fn the_order_of_a_scan_follows_from_the_seed() {
 }
 
 #[test]
-fn a_value_lies_by_its_length_alone() {
+fn the_representation_of_a_value_depends_only_on_its_length() {
     const SHORT_MAX: usize = record::RECORD_MAX - 15 - 3;
     assert!(record::fits(3, SHORT_MAX) && !record::fits(3, SHORT_MAX + 1));
     let mut table = table(1);
@@ -399,7 +400,7 @@ fn a_value_lies_by_its_length_alone() {
 }
 
 #[test]
-fn an_entry_is_gone_from_its_deadline_on() {
+fn an_entry_expires_exactly_at_its_deadline() {
     let mut table = table(1);
     let now = START.millis();
     set(&mut table, slot(0), b"a", b"1", Expiry::At(at(now + 10)));
@@ -412,7 +413,7 @@ fn an_entry_is_gone_from_its_deadline_on() {
 }
 
 #[test]
-fn one_call_of_expiry_walks_little_however_much_is_due() {
+fn each_expiry_call_does_bounded_work() {
     let mut table = table(1);
     for number in 0..5_000u32 {
         let expiry = Expiry::At(at(START.millis() + 1 + u64::from(number % 3)));
@@ -428,13 +429,13 @@ fn one_call_of_expiry_walks_little_however_much_is_due() {
         if !done.more {
             break;
         }
-        assert!(done.removed > 0, "every walk of what is due removes something");
+        assert!(done.removed > 0, "every call makes progress");
     }
     assert_eq!(left, 0);
 }
 
 #[test]
-fn what_is_cleared_is_gone_at_once_and_freed_bit_by_bit() {
+fn cleared_entries_vanish_immediately_and_are_freed_incrementally() {
     let mut table = table(1);
     let fill = |table: &mut Table, value: &[u8]| {
         for number in 0..3_000u32 {
@@ -453,14 +454,14 @@ fn what_is_cleared_is_gone_at_once_and_freed_bit_by_bit() {
     let due = at(START.millis() + 5);
     let mut gone = 0;
     while table.expire_some(due, 64, |_, _| gone += 1).more {}
-    assert_eq!(gone, 3_000, "what was cleared does not expire as well");
+    assert_eq!(gone, 3_000, "cleared entries are not reported as expired");
     while table.free_some(10) {}
     audit(&table);
     assert_eq!(table.next_expiry(), None);
 }
 
 #[test]
-fn bytes_are_what_is_allocated_and_nothing_when_all_is_gone() {
+fn bytes_tracks_allocations_and_returns_to_zero() {
     let mut table = table(1);
     set(&mut table, slot(0), b"key", b"small", Expiry::Never);
     let small = table.bytes();
@@ -476,7 +477,7 @@ fn bytes_are_what_is_allocated_and_nothing_when_all_is_gone() {
 }
 
 #[test]
-fn every_removal_makes_the_bytes_fewer_at_once() {
+fn every_removal_lowers_bytes_immediately() {
     let mut table = table(1);
     for number in 0..5_000u32 {
         set(&mut table, slot(number as u16 % 9), &number.to_le_bytes(), &[1; 60], Expiry::Never);
@@ -484,51 +485,51 @@ fn every_removal_makes_the_bytes_fewer_at_once() {
     for number in (0..5_000u32).step_by(3) {
         let before = table.bytes();
         assert!(table.remove(slot(number as u16 % 9), &number.to_le_bytes(), START));
-        assert!(before - table.bytes() >= 32, "or eviction would not know when to stop");
+        assert!(before - table.bytes() >= 32, "eviction relies on this to know when to stop");
     }
     audit(&table);
 }
 
 #[test]
-fn warming_changes_nothing() {
+fn prefetching_changes_nothing() {
     let mut table = table(1);
     let keys: Vec<[u8; 4]> = (0..100u32).map(u32::to_le_bytes).collect();
     keys[..60].iter().for_each(|key| {
         set(&mut table, slot(5), key, &[2; 300], Expiry::At(at(START.millis() + 1)));
     });
     let before = format!("{table:?}");
-    let aims: Vec<_> = keys.iter().map(|key| table.aim(slot(5), key)).collect();
-    table.prefetch(&aims);
-    table.prefetch(&aims[90..]);
+    let locations: Vec<_> = keys.iter().map(|key| table.aim(slot(5), key)).collect();
+    table.prefetch(&locations);
+    table.prefetch(&locations[90..]);
     table.prefetch(&[table.aim(slot(6), b"nobody")]);
     let mut warming = Warming::default();
-    for count in 1..=aims.len() {
-        table.warm_along(&aims[..count], &mut warming);
+    for count in 1..=locations.len() {
+        table.warm_along(&locations[..count], &mut warming);
     }
-    table.warm_rest(&aims, warming);
+    table.warm_rest(&locations, warming);
     assert_eq!(format!("{table:?}"), before);
 }
 
 #[test]
-fn an_aim_finds_what_a_look_up_finds() {
+fn lookup_by_location_matches_lookup_by_key() {
     let mut table = table(1);
-    let mut chance = Seed::new(7).stream("keys");
+    let mut rng = Seed::new(7).stream("keys");
     for round in 0..20_000u32 {
-        let number = chance.below(400);
+        let number = rng.below(400);
         let key = format!("{number:0width$}", width = number as usize % 40);
         let (slot, now) = (slot(number as u16 % 3), at(START.millis() + u64::from(round)));
         let aim = table.aim(slot, key.as_bytes());
-        if chance.below(3) == 0 {
-            let value = vec![number as u8; chance.below(300) as usize];
-            let expiry = match chance.below(2) {
+        if rng.below(3) == 0 {
+            let value = vec![number as u8; rng.below(300) as usize];
+            let expiry = match rng.below(2) {
                 0 => Expiry::Never,
-                _ => Expiry::At(at(now.millis() + chance.below(500))),
+                _ => Expiry::At(at(now.millis() + rng.below(500))),
             };
             table.set_at(aim, key.as_bytes(), Value::Bytes(&value), expiry, now);
         }
         let peeked = table.peek(slot, key.as_bytes(), now).map(|entry| entry.as_bytes().to_vec());
-        let aimed = table.value_at(aim, key.as_bytes(), now).map(|value| value.as_bytes().to_vec());
-        assert_eq!(aimed, peeked);
+        let by_location = table.value_at(aim, key.as_bytes(), now).map(|value| value.as_bytes().to_vec());
+        assert_eq!(by_location, peeked);
         assert_eq!(table.get(slot, key.as_bytes(), now).map(|entry| entry.as_bytes().to_vec()), peeked);
     }
     audit(&table);

@@ -1,30 +1,30 @@
-//! When, or how often, an entry was used, in three bytes: what eviction goes by. Which of the two is kept is the
-//! table's to say ([`Track`]), as both in full would cost more than they tell.
+//! The three bytes of usage data in each entry, on which eviction is based. They hold either the time of the last use
+//! or a frequency counter, as selected by [`Track`]. Storing both in full would not be worth the memory.
 //!
-//! The count is the one of Redis ("LFU mode" in its documentation on eviction; Morris 1978): it grows the slower
-//! the larger it is, some million uses fill it, and it falls by one for each minute without any.
+//! The frequency counter is that of Redis ("LFU mode" in its documentation on eviction; Morris 1978). It grows
+//! logarithmically, saturates after about a million uses, and decreases by one for each idle minute.
 
 use machine::{Rng, WallTime};
 
-/// What is noted at each use of an entry.
+/// The usage data that is recorded on each access to an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Track {
-    /// The second.
+    /// The second of the last access.
     #[default]
     Recency,
-    /// The minute, and about how often.
+    /// The minute of the last access and an approximate access count.
     Frequency,
 }
 
-/// The count of a new entry: it should not be the first to go.
+/// The initial counter value, which keeps a new entry from being evicted first.
 const FRESH_COUNT: u8 = 5;
 
-/// The chance to count one more is one in `(count - FRESH_COUNT) * this + 1`.
-const SLOWNESS: u64 = 10;
+/// An access increments the counter with a probability of one in `(count - FRESH_COUNT) * LOG_FACTOR + 1`.
+const LOG_FACTOR: u64 = 10;
 
 const SECONDS: u32 = 0xff_ffff;
 
-/// As it lies in a record: a second modulo 2^24 (194 days), or a minute modulo 2^16 and a count.
+/// The encoded usage: either a second modulo 2^24 (194 days), or a minute modulo 2^16 and a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage(u32);
 
@@ -38,7 +38,7 @@ impl Usage {
         [a, b, c]
     }
 
-    /// The usage of an entry that is made now.
+    /// Returns the usage of an entry created at `now`.
     pub(super) const fn fresh(track: Track, now: WallTime) -> Self {
         match track {
             Track::Recency => Self(second(now)),
@@ -46,20 +46,21 @@ impl Usage {
         }
     }
 
-    /// The usage of an entry that is used now.
-    pub(super) fn again(self, track: Track, chance: &mut Rng, now: WallTime) -> Self {
+    /// Returns the usage after an access at `now`.
+    pub(super) fn after_access(self, track: Track, rng: &mut Rng, now: WallTime) -> Self {
         match track {
             Track::Recency => Self(second(now)),
             Track::Frequency => {
                 let count = self.count(now);
-                let against = u64::from(count.saturating_sub(FRESH_COUNT)) * SLOWNESS + 1;
-                let more = against == 1 || chance.below(against) == 0;
-                Self::counted(count.saturating_add(u8::from(more)), now)
+                let odds = u64::from(count.saturating_sub(FRESH_COUNT)) * LOG_FACTOR + 1;
+                let increments = odds == 1 || rng.below(odds) == 0;
+                Self::counted(count.saturating_add(u8::from(increments)), now)
             }
         }
     }
 
-    /// Seconds since the last use; modulo 194 days, or, counting, minutes modulo 45 days.
+    /// Returns the seconds since the last use, modulo 194 days. With `Track::Frequency`, the result has a resolution of
+    /// one minute and wraps after 45 days.
     pub(super) const fn idle_seconds(self, track: Track, now: WallTime) -> u32 {
         match track {
             Track::Recency => second(now).wrapping_sub(self.0) & SECONDS,
@@ -67,12 +68,12 @@ impl Usage {
         }
     }
 
-    /// The second of the last use, modulo 2^32.
+    /// Returns the second of the last use, modulo 2^32.
     pub(super) const fn used_second(self, track: Track, now: WallTime) -> u32 {
         ((now.micros() / 1_000_000) as u32).wrapping_sub(self.idle_seconds(track, now))
     }
 
-    /// The count as it is now.
+    /// Returns the counter after applying the decay up to `now`.
     pub(super) fn count(self, now: WallTime) -> u8 {
         let [count, ..] = self.0.to_le_bytes();
         count.saturating_sub(self.idle_minutes(now).min(u16::from(u8::MAX)) as u8)
@@ -101,7 +102,7 @@ mod tests {
     use machine::Seed;
 
     #[test]
-    fn an_idle_second_is_one_over_the_wrap() {
+    fn idle_time_is_correct_across_the_wraparound() {
         for start in [0, 5, (1 << 24) - 3] {
             let at = |second: u64| WallTime::from_millis(second * 1_000);
             let usage = Usage::fresh(Track::Recency, at(start));
@@ -110,13 +111,13 @@ mod tests {
     }
 
     #[test]
-    fn a_count_grows_ever_slower_and_falls_by_the_minute() {
-        let mut chance = Seed::new(1).stream("uses");
+    fn the_counter_grows_logarithmically_and_decays_each_minute() {
+        let mut rng = Seed::new(1).stream("uses");
         let at = |minute: u64| WallTime::from_millis(minute * 60_000);
         let mut usage = Usage::fresh(Track::Frequency, at(7));
         let mut reached = Vec::new();
         for uses in 1..=100_000 {
-            usage = usage.again(Track::Frequency, &mut chance, at(7));
+            usage = usage.after_access(Track::Frequency, &mut rng, at(7));
             if [10, 100, 1_000, 100_000].contains(&uses) {
                 reached.push(usage.count(at(7)));
             }

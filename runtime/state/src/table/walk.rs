@@ -1,7 +1,8 @@
-//! What goes over a table in pieces: expiry, scans, samples, clearing. Each call does a bounded part, a segment or
-//! a few, and the place to go on from is either kept in the table or, for a scan, is a hash: the cursor says which
-//! hashes were passed, and since an entry never changes its hash, no growth or removal between calls can make a
-//! scan miss or repeat it.
+//! Incremental operations on a table: expiry, scanning and clearing. Each call handles one or a few segments.
+//!
+//! The position of expiry and clearing is kept in the table. A scan's cursor is a hash, below which all entries have
+//! been visited. An entry's hash never changes, so growth or removals between calls cannot make a scan miss or repeat
+//! it.
 
 use super::entry::{Entry, Object};
 use super::entry_location::EntryLocation;
@@ -13,7 +14,7 @@ use super::{Table, of_slot};
 use crate::slot::Slot;
 use machine::WallTime;
 
-/// What [`Table::expire_some`] did.
+/// The result of [`Table::expire_some`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expired {
     /// How many entries were removed.
@@ -23,15 +24,16 @@ pub struct Expired {
 }
 
 impl Table {
-    /// Removes entries that are expired at `now`, telling slot and key of each. Walks segments of at most
-    /// [`MOVES_MAX`](super::MOVES_MAX) entries until `budget` entries were looked at, at least one segment.
+    /// Removes entries that have expired at `now`, and passes the slot and key of each to `on_expired`. It visits whole
+    /// segments of at most [`MOVES_MAX`](super::MOVES_MAX) entries until it has examined `budget` entries, and always
+    /// visits one segment if any is due.
     pub fn expire_some(
         &mut self,
         now: WallTime,
         budget: usize,
-        mut gone: impl FnMut(Slot, &[u8]),
+        mut on_expired: impl FnMut(Slot, &[u8]),
     ) -> Expired {
-        self.take_expired(now, budget, |slot, key, _| gone(slot, key))
+        self.take_expired(now, budget, |slot, key, _| on_expired(slot, key))
     }
 
     /// Does the same as [`expire_some`](Self::expire_some), and also passes on each value that is an object.
@@ -39,7 +41,7 @@ impl Table {
         &mut self,
         now: WallTime,
         budget: usize,
-        mut gone: impl FnMut(Slot, &[u8], Option<Box<dyn Object>>),
+        mut on_expired: impl FnMut(Slot, &[u8], Option<Box<dyn Object>>),
     ) -> Expired {
         let mut seen = 0;
         let mut removed = 0;
@@ -48,32 +50,32 @@ impl Table {
                 return Expired { removed, more: true };
             }
             let before = self.len;
-            seen += self.walk_expired(name, now, |key, object| gone(name.slot, key, object)).max(1);
+            seen += self.walk_expired(name, now, |key, object| on_expired(name.slot, key, object)).max(1);
             removed += before - self.len;
         }
         Expired { removed, more: false }
     }
 
-    /// When [`Table::expire_some`] next has something to look at: not after the earliest expiry.
+    /// Returns when [`Table::expire_some`] should next be called. This is never after the earliest expiry.
     #[must_use]
     pub fn next_expiry(&self) -> Option<WallTime> {
         self.hints.earliest()
     }
 
-    /// Shows some entries of a slot (those of one segment, at most 64) that are not expired at `now`, and returns
-    /// the cursor from which to go on: 0 to begin, 0 at the end, under 2^32 between.
+    /// Visits the unexpired entries of one segment of a slot, at most 64, and returns the cursor for the next call. A
+    /// scan starts with the cursor 0 and is complete when 0 is returned. All cursors are below 2^32.
     ///
-    /// An entry that is there from the first call to the last is shown exactly once, whatever is set and removed
-    /// between calls, and no key is ever shown twice. A cursor means the same as long as this `Table` lives; after
-    /// a restart, begin again.
+    /// An entry that exists for the whole scan is visited exactly once, regardless of changes between calls, and no key
+    /// is visited twice. A cursor is valid for the life of this `Table`, so a scan must start over after a restart.
     pub fn scan(&self, slot: Slot, cursor: u64, now: WallTime, mut visit: impl FnMut(Entry<'_>)) -> u64 {
         let (Some(table), Ok(from)) = (of_slot(&self.slots, slot), u32::try_from(cursor)) else { return 0 };
-        let (first, last) = table.alike(from);
+        let (first, last) = table.hash_range(from);
         let mut index = Some(table.index_of(from));
         while let Some(segment) = index.map(|index| table.segment(index)) {
             (0..segment.len())
                 .filter(|at| !segment.record(*at).is_expired(now))
-                // A cursor within a segment is from when there were more of them. Rare, so the hash is not kept.
+                // The cursor points into the middle of a segment only after a merge. That is rare, so rehashing is
+                // fine.
                 .filter(|at| from == first || self.hash(segment.key(*at)) >= from)
                 .for_each(|at| visit(segment.entry(at, self.track, now)));
             index = segment.next.map(core::num::NonZeroU32::get);
@@ -84,20 +86,22 @@ impl Table {
         }
     }
 
-    /// Shows the entries of a slot that have the hash of this aim and are not expired at `now`: nearly always one at
-    /// most. Looks at one segment.
-    pub fn twins(&self, aim: EntryLocation, now: WallTime, mut visit: impl FnMut(Entry<'_>)) {
-        let Some(table) = of_slot(&self.slots, aim.slot) else { return };
-        let mut index = Some(table.index_of(aim.hash));
+    /// Visits the unexpired entries that have the slot and hash of `location`. There is almost never more than one, and
+    /// only the segment for that hash is searched.
+    pub fn twins(&self, location: EntryLocation, now: WallTime, mut visit: impl FnMut(Entry<'_>)) {
+        let Some(table) = of_slot(&self.slots, location.slot) else { return };
+        let mut index = Some(table.index_of(location.hash));
         while let Some(segment) = index.map(|index| table.segment(index)) {
             (0..segment.len())
-                .filter(|at| !segment.record(*at).is_expired(now) && self.hash(segment.key(*at)) == aim.hash)
+                .filter(|at| {
+                    !segment.record(*at).is_expired(now) && self.hash(segment.key(*at)) == location.hash
+                })
                 .for_each(|at| visit(segment.entry(at, self.track, now)));
             index = segment.next.map(core::num::NonZeroU32::get);
         }
     }
 
-    /// The first slot from `from` on, that one included, with an entry, expired ones counted. O([`Slot::COUNT`]).
+    /// Returns the first slot at or after `from` that has an entry, even an expired one. Takes O([`Slot::COUNT`]) time.
     #[must_use]
     pub fn occupied_from(&self, from: Slot) -> Option<Slot> {
         let after = self.slots.get(from.index()..)?.iter().position(Option::is_some)?;
@@ -125,15 +129,15 @@ impl Table {
     /// Frees up to `budget` cleared segments, of at most 64 entries each. Returns true if more are left.
     pub fn free_some(&mut self, budget: usize) -> bool {
         for _ in 0..budget {
-            let Some(table) = self.buried.last_mut() else { return false };
+            let Some(table) = self.pending_free.last_mut() else { return false };
             let last = table.segment(table.segments() as u32 - 1);
-            last.write_off(&mut self.sizes);
+            last.remove_from_size_classes(&mut self.sizes);
             self.sizes.count_turnover(last.allocated());
             if table.pop().is_none() {
-                self.buried.pop();
+                self.pending_free.pop();
             }
         }
-        !self.buried.is_empty()
+        !self.pending_free.is_empty()
     }
 
     /// Sets aside the table of a slot whose segments are no longer registered. Returns how many entries it had.
@@ -143,22 +147,22 @@ impl Table {
         self.len -= len;
         self.expiring -= table.expiring;
         self.bytes -= table.bytes;
-        self.buried.push(table);
+        self.pending_free.push(table);
         len
     }
 
-    /// Removes the expired entries of one segment and passes them to `gone`. Returns how many entries it examined.
+    /// Removes the expired entries of one segment and passes them to `on_expired`. Returns how many entries it examined.
     fn walk_expired(
         &mut self,
         name: SegmentName,
         now: WallTime,
-        gone: impl FnMut(&[u8], Option<Box<dyn Object>>),
+        on_expired: impl FnMut(&[u8], Option<Box<dyn Object>>),
     ) -> usize {
         let segment = self.named(name);
         let (walked, deadline) = (segment.len(), segment.walk_at);
         let mut removed = 0;
         self.change(name.slot, name.segment, NEVER, |segment, sizes| {
-            let (count, moved) = segment.take_expired(now, sizes, gone);
+            let (count, moved) = segment.take_expired(now, sizes, on_expired);
             removed = count;
             moved
         });

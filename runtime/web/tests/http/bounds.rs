@@ -107,7 +107,7 @@ fn responses_do_not_depend_on_input_splits() {
     whole.receive(ALL);
     let expected = whole.written();
     assert_eq!(expected.matches("HTTP/1.1 ").count(), 8, "{expected}");
-    assert!(expected.ends_with("Content-Length is there more than once\n"), "{expected}");
+    assert!(expected.ends_with("Content-Length appears more than once\n"), "{expected}");
     for cut in 0..ALL.len() {
         let mut fixture = Fixture::new();
         fixture.receive(&ALL[..cut]);

@@ -1,8 +1,8 @@
-//! What follows a head: where in each piece of bytes its payload is, and where it ends.
+//! A streaming parser for message bodies, which locates the payload in each piece of input and finds the body's end.
 //!
-//! Nothing is copied or kept but counters: every byte that is brought is used, whatever its cut, so a body of any
-//! length goes through a buffer of any size. The one hard thing is the chunk line, where one reader's size is
-//! another one's nonsense: only hexadecimal digits are a size here, and only CR LF is an end.
+//! It copies nothing and keeps only counters, so a body of any length can pass through a buffer of any size. Chunk
+//! lines are parsed strictly, because parsers that disagree on a chunk's size allow request smuggling. A size consists
+//! only of hexadecimal digits, and a line ends only with CR LF.
 
 use super::error::ParseError;
 use super::framing::Framing;
@@ -10,148 +10,151 @@ use super::limits::Limits;
 use super::lines::Lines;
 use std::ops::Range;
 
-/// What was found in a piece of a body.
+/// The result of parsing one piece of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {
-    /// Where payload is, in the bytes that were brought. Empty where there was only framing.
+    /// The range of the input that holds payload. It is empty if the input held only framing.
     pub payload: Range<usize>,
-    /// Where lines of a trailer section are, ends of lines included but for the empty one. Well-formed, and no headers:
-    /// they are dropped, or passed on by [`trailers::pass`](super::trailers::pass).
+    /// The range of the input that holds trailer lines, including their line endings but not the final empty line.
+    /// Trailers must not be treated as headers. Drop them, or forward them with
+    /// [`trailers::pass`](super::trailers::pass).
     pub trailers: Range<usize>,
-    /// How many bytes are done with. All, unless the body ended before or another payload follows: then ask again
-    /// with the rest.
+    /// The number of bytes consumed. It is less than the input's length only if the body has ended or another chunk's
+    /// payload follows. In the latter case, call [`Body::next`] again with the rest.
     pub used: usize,
 }
 
-/// Where in a body the next byte stands.
+/// The parser's position within a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum At {
-    /// In the payload of a body with a length; so many bytes follow.
+enum State {
+    /// In a body with a known length, with this many bytes left.
     Length(u64),
-    /// In a body that only the connection's end ends.
+    /// In a body that ends when the connection closes.
     UntilClose,
     /// At the first digit of a chunk's size.
     SizeStart,
-    /// Behind a digit, with the size so far.
+    /// After a digit, with the size so far.
     Size(u64),
-    /// In white space behind the size, where a `;` must follow.
+    /// In whitespace after the size, which a `;` must follow.
     SizeSpace(u64),
     Extension(u64),
-    /// Behind the carriage return of a chunk line.
+    /// After the carriage return of a chunk line.
     SizeFeed(u64),
-    /// In a chunk's payload; so many bytes follow.
+    /// In a chunk's payload, with this many bytes left.
     Chunk(u64),
-    /// Behind it.
+    /// After a chunk's payload.
     ChunkReturn,
     ChunkFeed,
     Trailers(Lines),
     Done,
 }
 
-/// A body on its way. One a message; made from what its head said.
+/// The parser for the body of one message, created from the framing in its head.
 #[derive(Debug, Clone)]
 pub struct Body {
-    at: At,
+    state: State,
     limits: Limits,
-    /// Payload bytes that came, and of a chunk that begins, those announced.
+    /// The payload length so far, including the announced size of the current chunk.
     total: u64,
-    /// Bytes of this chunk line, or of the trailer section.
+    /// The length so far of the current chunk line or of the trailer section.
     line: usize,
     extensions: usize,
 }
 
 impl Body {
-    /// The body of a message with this framing. A tunnel is read like a body until the connection ends, without a bound.
+    /// Creates the parser for a body with this framing. A tunnel is read until the connection closes, without a size
+    /// limit.
     #[must_use]
     pub fn new(framing: Framing, limits: Limits) -> Self {
         let body_max = if framing == Framing::Tunnel { u64::MAX } else { limits.body_max };
-        let at = match framing {
-            Framing::None | Framing::Length(0) => At::Done,
-            Framing::Length(length) => At::Length(length),
-            Framing::Chunked => At::SizeStart,
-            Framing::UntilClose | Framing::Tunnel => At::UntilClose,
+        let state = match framing {
+            Framing::None | Framing::Length(0) => State::Done,
+            Framing::Length(length) => State::Length(length),
+            Framing::Chunked => State::SizeStart,
+            Framing::UntilClose | Framing::Tunnel => State::UntilClose,
         };
-        Body { at, limits: Limits { body_max, ..limits.cut() }, total: 0, line: 0, extensions: 0 }
+        Body { state, limits: Limits { body_max, ..limits.cut() }, total: 0, line: 0, extensions: 0 }
     }
 
-    /// Whether the message is over. The bytes behind belong to the next one.
+    /// Returns whether the body is complete. Any further bytes belong to the next message.
     #[inline]
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.at == At::Done
+        self.state == State::Done
     }
 
-    /// How many bytes of payload are known to follow, without a line of framing between: a reason to receive them
-    /// into one buffer. None where that is not known.
+    /// Returns how many payload bytes are known to follow without framing in between, or `None` if that is unknown. The
+    /// caller can use this to receive them into one buffer.
     #[must_use]
     pub fn ahead(&self) -> Option<u64> {
-        match self.at {
-            At::Length(left) | At::Chunk(left) => Some(left),
-            At::Done => Some(0),
-            At::UntilClose
-            | At::SizeStart
-            | At::Size(_)
-            | At::SizeSpace(_)
-            | At::Extension(_)
-            | At::SizeFeed(_)
-            | At::ChunkReturn
-            | At::ChunkFeed
-            | At::Trailers(_) => None,
+        match self.state {
+            State::Length(left) | State::Chunk(left) => Some(left),
+            State::Done => Some(0),
+            State::UntilClose
+            | State::SizeStart
+            | State::Size(_)
+            | State::SizeSpace(_)
+            | State::Extension(_)
+            | State::SizeFeed(_)
+            | State::ChunkReturn
+            | State::ChunkFeed
+            | State::Trailers(_) => None,
         }
     }
 
-    /// The connection has ended.
+    /// Tells the parser that the connection has closed.
     ///
     /// # Errors
-    /// [`ParseError::Truncated`] if more should have come (RFC 9112 section 8): what came is not the whole.
+    /// Returns [`ParseError::Truncated`] if the body is incomplete (RFC 9112 section 8).
     pub fn end(&mut self) -> Result<(), ParseError> {
-        match self.at {
-            At::Done | At::UntilClose => {
-                self.at = At::Done;
+        match self.state {
+            State::Done | State::UntilClose => {
+                self.state = State::Done;
                 Ok(())
             }
             _ => Err(ParseError::Truncated),
         }
     }
 
-    /// What is in `bytes`, which follow those that were used before. Uses at least one byte if there is one and the
-    /// body is not done.
+    /// Parses `bytes`, which must start right after the bytes consumed so far. Consumes at least one byte unless the
+    /// input is empty or the body is complete.
     ///
     /// # Errors
-    /// The framing is broken or over a limit: nothing of `bytes` counts, and the connection ends.
+    /// Fails if the framing is invalid or a limit is exceeded. The caller must discard `bytes` and close the
+    /// connection.
     #[inline]
     pub fn next(&mut self, bytes: &[u8]) -> Result<Piece, ParseError> {
-        match self.at {
-            At::Length(left) => {
+        match self.state {
+            State::Length(left) => {
                 let (now, left) = take(left, bytes.len());
-                self.at = if left == 0 { At::Done } else { At::Length(left) };
+                self.state = if left == 0 { State::Done } else { State::Length(left) };
                 Ok(Piece { payload: 0..now, trailers: 0..0, used: now })
             }
-            At::UntilClose => {
+            State::UntilClose => {
                 self.admit(bytes.len() as u64)?;
                 Ok(Piece { payload: 0..bytes.len(), trailers: 0..0, used: bytes.len() })
             }
-            At::Done => Ok(Piece { payload: 0..0, trailers: 0..0, used: 0 }),
+            State::Done => Ok(Piece { payload: 0..0, trailers: 0..0, used: 0 }),
             _ => self.chunks(bytes),
         }
     }
 
-    /// Framing, one payload, and the framing behind it.
+    /// Parses at most one chunk payload, with the framing before and after it.
     fn chunks(&mut self, bytes: &[u8]) -> Result<Piece, ParseError> {
         let mut piece = Piece { payload: 0..0, trailers: 0..0, used: 0 };
         while let Some(&byte) = bytes.get(piece.used) {
-            match self.at {
-                At::Done => break,
-                At::Chunk(_) if !piece.payload.is_empty() => break,
-                At::Chunk(left) => {
+            match self.state {
+                State::Done => break,
+                State::Chunk(_) if !piece.payload.is_empty() => break,
+                State::Chunk(left) => {
                     let (now, left) = take(left, bytes.len() - piece.used);
                     piece.payload = piece.used..piece.used + now;
                     piece.used += now;
-                    self.at = if left == 0 { At::ChunkReturn } else { At::Chunk(left) };
+                    self.state = if left == 0 { State::ChunkReturn } else { State::Chunk(left) };
                 }
-                At::Trailers(lines) => self.trailer(lines, byte, &mut piece)?,
+                State::Trailers(lines) => self.trailer(lines, byte, &mut piece)?,
                 _ => {
-                    self.at = self.chunk_line(byte)?;
+                    self.state = self.chunk_line(byte)?;
                     piece.used += 1;
                 }
             }
@@ -159,46 +162,46 @@ impl Body {
         Ok(piece)
     }
 
-    /// One byte of the framing between payloads.
-    fn chunk_line(&mut self, byte: u8) -> Result<At, ParseError> {
-        match (self.at, byte) {
-            (At::ChunkReturn, b'\r') => return Ok(At::ChunkFeed),
-            (At::ChunkFeed, b'\n') => return Ok(At::SizeStart),
-            (At::ChunkReturn | At::ChunkFeed, _) => return Err(ParseError::ChunkEnd),
-            (At::SizeFeed(0), b'\n') => {
+    /// Parses one byte of the framing between payloads.
+    fn chunk_line(&mut self, byte: u8) -> Result<State, ParseError> {
+        match (self.state, byte) {
+            (State::ChunkReturn, b'\r') => return Ok(State::ChunkFeed),
+            (State::ChunkFeed, b'\n') => return Ok(State::SizeStart),
+            (State::ChunkReturn | State::ChunkFeed, _) => return Err(ParseError::ChunkEnd),
+            (State::SizeFeed(0), b'\n') => {
                 self.line = 0;
-                return Ok(At::Trailers(Lines::START));
+                return Ok(State::Trailers(Lines::START));
             }
-            (At::SizeFeed(size), b'\n') => {
+            (State::SizeFeed(size), b'\n') => {
                 self.line = 0;
                 self.admit(size)?;
-                return Ok(At::Chunk(size));
+                return Ok(State::Chunk(size));
             }
-            (At::SizeFeed(_), _) => return Err(ParseError::BareCarriageReturn),
-            (At::Size(size) | At::Extension(size), b'\r') => return Ok(At::SizeFeed(size)),
+            (State::SizeFeed(_), _) => return Err(ParseError::BareCarriageReturn),
+            (State::Size(size) | State::Extension(size), b'\r') => return Ok(State::SizeFeed(size)),
             _ => {}
         }
         self.line += 1;
         if self.line > self.limits.chunk_line_max {
             return Err(ParseError::ChunkLineTooLong);
         }
-        match (self.at, byte) {
-            (At::SizeStart, byte) => digit(0, byte),
-            (At::Size(size) | At::SizeSpace(size), b';') => Ok(At::Extension(size)),
-            (At::Size(size) | At::SizeSpace(size), b' ' | b'\t') => Ok(At::SizeSpace(size)),
-            (At::Size(size), byte) => digit(size, byte),
-            (At::Extension(size), byte) => self.extension(size, byte),
+        match (self.state, byte) {
+            (State::SizeStart, byte) => digit(0, byte),
+            (State::Size(size) | State::SizeSpace(size), b';') => Ok(State::Extension(size)),
+            (State::Size(size) | State::SizeSpace(size), b' ' | b'\t') => Ok(State::SizeSpace(size)),
+            (State::Size(size), byte) => digit(size, byte),
+            (State::Extension(size), byte) => self.extension(size, byte),
             (_, _) => Err(ParseError::ChunkSize),
         }
     }
 
-    fn extension(&mut self, size: u64, byte: u8) -> Result<At, ParseError> {
+    fn extension(&mut self, size: u64, byte: u8) -> Result<State, ParseError> {
         self.extensions += 1;
         match byte {
             b'\n' => Err(ParseError::BareLineFeed),
             byte if !super::byte::is_value(byte) => Err(ParseError::ChunkExtension),
             _ if self.extensions > self.limits.extensions_max => Err(ParseError::ChunkLineTooLong),
-            _ => Ok(At::Extension(size)),
+            _ => Ok(State::Extension(size)),
         }
     }
 
@@ -208,7 +211,7 @@ impl Body {
             return Err(ParseError::TrailersTooLong);
         }
         let ended = lines.step(byte, self.limits.fields_max)?;
-        self.at = if ended { At::Done } else { At::Trailers(lines) };
+        self.state = if ended { State::Done } else { State::Trailers(lines) };
         if !ended && !lines.is_ending() {
             if piece.trailers.is_empty() {
                 piece.trailers = piece.used..piece.used;
@@ -219,25 +222,25 @@ impl Body {
         Ok(())
     }
 
-    /// Counts payload against the bound on the whole.
+    /// Counts payload bytes against `body_max`.
     fn admit(&mut self, payload: u64) -> Result<(), ParseError> {
         self.total = self.total.saturating_add(payload);
         if self.total > self.limits.body_max { Err(ParseError::BodyTooLong) } else { Ok(()) }
     }
 }
 
-/// Of `left` bytes, those that are among `there`, and those that are not.
+/// Splits `left` expected bytes into the number that is `available` now and the number still missing.
 #[inline]
-fn take(left: u64, there: usize) -> (usize, u64) {
-    let now = usize::try_from(left).unwrap_or(usize::MAX).min(there);
+fn take(left: u64, available: usize) -> (usize, u64) {
+    let now = usize::try_from(left).unwrap_or(usize::MAX).min(available);
     (now, left - now as u64)
 }
 
-fn digit(size: u64, byte: u8) -> Result<At, ParseError> {
+fn digit(size: u64, byte: u8) -> Result<State, ParseError> {
     match char::from(byte).to_digit(16) {
         None if byte == b'\n' => Err(ParseError::BareLineFeed),
         None => Err(ParseError::ChunkSize),
         Some(_) if size >= 1 << 56 => Err(ParseError::ChunkOverflow),
-        Some(digit) => Ok(At::Size(size << 4 | u64::from(digit))),
+        Some(digit) => Ok(State::Size(size << 4 | u64::from(digit))),
     }
 }

@@ -1,9 +1,9 @@
-//! Which bytes may stand where: the grammar's character classes as tables and ranges.
+//! The character classes of the HTTP grammar.
 
-/// `tchar` of RFC 9110 section 5.6.2: what methods, field names and codings are made of.
+/// The `tchar` class of RFC 9110 section 5.6.2, used for methods, header names and transfer codings.
 const TOKEN: [bool; 256] = alphanumeric_and(b"!#$%&'*+-.^_`|~");
 
-/// What a host's name is made of (RFC 3986 section 3.2.2) but for escapes; and no comma.
+/// The characters of a host name (RFC 3986 section 3.2.2), except for percent escapes and the comma.
 const HOST_NAME: [bool; 256] = alphanumeric_and(b"-._~!$&'()*+;=");
 
 const fn alphanumeric_and(others: &[u8]) -> [bool; 256] {
@@ -21,39 +21,39 @@ const fn alphanumeric_and(others: &[u8]) -> [bool; 256] {
     table
 }
 
-/// Whether a host's name may hold this byte.
+/// Returns whether a host name may contain this byte.
 #[inline]
 pub(super) const fn is_host_name(byte: u8) -> bool {
     HOST_NAME[byte as usize]
 }
 
-/// Whether a token may hold this byte.
+/// Returns whether a token may contain this byte.
 #[inline]
 pub(super) const fn is_token(byte: u8) -> bool {
     TOKEN[byte as usize]
 }
 
-/// Whether `bytes` is a token: at least one byte, all of them allowed.
+/// Returns whether `bytes` is a non-empty token.
 pub(super) fn is_all_token(bytes: &[u8]) -> bool {
     !bytes.is_empty() && bytes.iter().all(|&byte| is_token(byte))
 }
 
-/// Whether a field value or a reason may hold this byte (RFC 9110 section 5.5): visible, a space, a tab, or over
-/// 0x7f. NUL, CR, LF, the other controls and DEL are not.
+/// Returns whether a header value or reason phrase may contain this byte (RFC 9110 section 5.5). Visible characters,
+/// space, tab and bytes above 0x7f are allowed. All other control characters and DEL are not.
 #[inline]
 pub(super) const fn is_value(byte: u8) -> bool {
     matches!(byte, b'\t' | b' '..=b'~' | 0x80..)
 }
 
-/// Whether a request target may hold this byte: visible and no `#`, for a fragment is never sent (RFC 9112 section
-/// 3.2). Quotes, braces, bars, `^` and the back slash are no URI characters, but browsers send them in queries; nor are
-/// letters beyond ASCII, which curl sends as they were typed.
+/// Returns whether a request target may contain this byte. Any visible character is allowed except `#`, because a
+/// fragment is never sent (RFC 9112 section 3.2). This is more than URIs allow: browsers send quotes, braces, `|`, `^`
+/// and backslashes in queries, and curl sends non-ASCII characters unescaped.
 #[inline]
 pub(super) const fn is_target(byte: u8) -> bool {
     matches!(byte, b'!'..=b'~' | 0x80..) && byte != b'#'
 }
 
-/// Without spaces and tabs at either end: the grammar's OWS.
+/// Removes leading and trailing spaces and tabs (OWS in the grammar).
 #[inline]
 pub(super) fn trim(mut bytes: &[u8]) -> &[u8] {
     while let [b' ' | b'\t', rest @ ..] | [rest @ .., b' ' | b'\t'] = bytes {

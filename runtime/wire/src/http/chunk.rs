@@ -1,17 +1,17 @@
-//! What goes around a payload that is sent in chunks. The payload itself is sent as it lies (RFC 9112 section 7.1).
+//! Writes the framing of the chunked transfer coding (RFC 9112 section 7.1). The payload itself is sent unchanged.
 
 use super::writer::{Unsayable, field_line};
 
-/// What follows each chunk's payload.
+/// The bytes that follow each chunk's payload.
 pub const TAIL: &[u8] = b"\r\n";
 
-/// The end of a chunked body without trailers. Not after a [`TAIL`] is missing.
+/// The end of a chunked body without trailers. The preceding chunk must already have its [`TAIL`].
 pub const LAST: &[u8] = b"0\r\n\r\n";
 
-/// Digits of the longest size, and a line end.
+/// The length of the longest chunk size plus a line ending.
 const HEAD_BYTES: usize = 18;
 
-/// What precedes a chunk's payload: its size and a line end.
+/// The size line that precedes a chunk's payload.
 #[derive(Debug, Clone, Copy)]
 pub struct Head {
     bytes: [u8; HEAD_BYTES],
@@ -19,7 +19,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// As it is sent.
+    /// Returns the bytes to send.
     #[inline]
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
@@ -27,10 +27,10 @@ impl Head {
     }
 }
 
-/// What precedes a payload of `length` bytes. Send no chunk of 0: that is [`LAST`].
+/// Returns the size line for a payload of `length` bytes. To end the body, send [`LAST`] instead.
 ///
 /// # Panics
-/// When `length` is 0: it would end the body.
+/// If `length` is 0, because an empty chunk would end the body.
 #[inline]
 #[must_use]
 pub fn head(length: usize) -> Head {
@@ -47,7 +47,7 @@ pub fn head(length: usize) -> Head {
     Head { bytes, start: start as u8 }
 }
 
-/// Appends a payload as one chunk; nothing if it is empty.
+/// Appends a payload as one chunk. Does nothing if the payload is empty.
 pub fn write(into: &mut Vec<u8>, payload: &[u8]) {
     if !payload.is_empty() {
         into.reserve(payload.len() + HEAD_BYTES + TAIL.len());
@@ -60,8 +60,8 @@ pub fn write(into: &mut Vec<u8>, payload: &[u8]) {
 /// Appends the end of a body with trailers (RFC 9110 section 6.5).
 ///
 /// # Errors
-/// [`Unsayable`], and nothing was appended: a name or value that can not be sent, or a field that is not for trailers
-/// because it says where the message ends or whom it is for.
+/// Returns [`Unsayable`], and appends nothing, if a name or value is invalid, or if a trailer is `Host`,
+/// `Content-Length` or `Transfer-Encoding`.
 pub fn write_last(into: &mut Vec<u8>, trailers: &[(&str, &[u8])]) -> Result<(), Unsayable> {
     let before = into.len();
     into.extend_from_slice(b"0\r\n");
@@ -70,9 +70,9 @@ pub fn write_last(into: &mut Vec<u8>, trailers: &[(&str, &[u8])]) -> Result<(), 
             true => Err(Unsayable::Framing),
             false => field_line(into, name.as_bytes(), value),
         };
-        if let Err(unsayable) = written {
+        if let Err(error) = written {
             into.truncate(before);
-            return Err(unsayable);
+            return Err(error);
         }
     }
     into.extend_from_slice(b"\r\n");

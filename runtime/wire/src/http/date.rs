@@ -1,17 +1,17 @@
-//! Moments as text: the field Date, `Sun, 06 Nov 1994 08:49:37 GMT` (RFC 9110 section 5.6.7), and what logs have,
-//! `1994-11-06T08:49:37.000Z` (RFC 3339).
+//! Formats times for the `Date` header, as in `Sun, 06 Nov 1994 08:49:37 GMT` (RFC 9110 section 5.6.7), and for logs,
+//! as in `1994-11-06T08:49:37.000Z` (RFC 3339).
 
-/// Bytes of a date, always.
+/// The length of a formatted HTTP date in bytes.
 pub const DATE_BYTES: usize = 29;
 
 const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
-/// The last second of the year 9999, which is the last that has the form.
+/// The last second of the year 9999, after which the year no longer fits the format.
 const LAST: u64 = 253_402_300_799;
 
-/// The date of a second since 1970 in UTC, cut to the year 9999. Write it once a second and keep it.
+/// Formats a Unix time as an HTTP date, clamped to the year 9999. Callers should cache the result for each second.
 #[must_use]
 pub fn date(unix_seconds: u64) -> [u8; DATE_BYTES] {
     let seconds = unix_seconds.min(LAST);
@@ -19,10 +19,10 @@ pub fn date(unix_seconds: u64) -> [u8; DATE_BYTES] {
     let (year, month, day) = civil(days);
     let (weekday, month) = (DAYS[(days % 7) as usize], MONTHS[month as usize]);
     let text = format!("{weekday}, {day:02} {month} {year:04} {} GMT", clock(seconds));
-    text.as_bytes().try_into().expect("every date has as many bytes")
+    text.as_bytes().try_into().expect("dates have a fixed length")
 }
 
-/// A moment in UTC as RFC 3339 has it, to the millisecond, cut to the year 9999.
+/// Formats a Unix time as an RFC 3339 timestamp in UTC with milliseconds, clamped to the year 9999.
 #[must_use]
 pub fn timestamp(unix_millis: u64) -> String {
     let (seconds, millis) = match unix_millis / 1000 {
@@ -33,13 +33,14 @@ pub fn timestamp(unix_millis: u64) -> String {
     format!("{year:04}-{:02}-{day:02}T{}.{millis:03}Z", month + 1, clock(seconds))
 }
 
-/// `08:49:37`
+/// Formats the time of day, as in `08:49:37`.
 fn clock(seconds: u64) -> String {
     format!("{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
 }
 
-/// Year, month from 0, and day from 1 of a day since 1970-01-01. Howard Hinnant, "chrono-Compatible Low-Level Date
-/// Algorithms", `civil_from_days`: years begin in March there, so that the leap day is the last one.
+/// Converts days since 1970-01-01 to the year, the month (from 0) and the day (from 1). This is `civil_from_days` from
+/// Howard Hinnant's "chrono-Compatible Low-Level Date Algorithms", in which years start in March so that the leap day
+/// comes last.
 fn civil(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let (era, of_era) = (shifted / 146_097, shifted % 146_097);

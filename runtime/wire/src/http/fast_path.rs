@@ -1,30 +1,31 @@
-//! Whole heads in one pass, which is nearly all heads: `httparse` finds the parts, many bytes at a time.
+//! Parses a complete head in one pass with `httparse`, which checks many bytes at a time. Nearly all heads take this
+//! path.
 //!
-//! The one hard thing: httparse is kinder than we are. It takes a bare line feed for a line end, bytes over 0x7f
-//! and `#` in a target, and any number of empty lines before a head. So each place where it may have been kind is
-//! looked at again here, a few bytes a line. Nothing here is a fault: none says only "not ordinary", and the strict
-//! reader (`progress`) then finds out why, or that the head is merely cut.
+//! `httparse` is more lenient than this crate. It accepts a bare line feed as a line ending, `#` and bytes above 0x7f
+//! in a target, and any number of empty lines before a head, so those cases are checked again here. This path never
+//! reports an error. It returns `None`, and the strict parser in `progress` then determines whether the head is
+//! invalid, unusual or incomplete.
 
 use super::Version;
 use super::fields::{Fields, SPANS_INLINE, Span};
-use super::framing::Known;
+use super::framing::KnownHeaders;
 use super::limits::{Limits, METHOD_MAX};
 use httparse::{Header, Status};
 use smallvec::SmallVec;
 use std::mem::MaybeUninit;
 
-/// `HTTP/1.1` has this many bytes.
+/// The length of `HTTP/1.1`.
 const VERSION_BYTES: usize = 8;
-/// `HTTP/1.1 200` has this many bytes.
+/// The length of `HTTP/1.1 200`.
 const STATUS_LINE_BYTES: usize = 12;
 
-/// The parts of a request's head, well-formed each by itself.
+/// The parts of a request head. Each is well-formed, but their combination has not been validated.
 pub(super) struct RequestParts<'a> {
     pub(super) method: &'a str,
     pub(super) target: &'a str,
     pub(super) version: Version,
     pub(super) fields: Fields<'a>,
-    pub(super) known: Known<'a>,
+    pub(super) known: KnownHeaders<'a>,
 }
 
 /// The parts of a response's head.
@@ -33,10 +34,10 @@ pub(super) struct ResponseParts<'a> {
     pub(super) status: u16,
     pub(super) reason: &'a [u8],
     pub(super) fields: Fields<'a>,
-    pub(super) known: Known<'a>,
+    pub(super) known: KnownHeaders<'a>,
 }
 
-/// A whole request head at the front of `bytes`, and how many of them it has.
+/// Parses a complete request head at the start of `bytes`, and returns it with its length.
 #[inline(always)]
 pub(super) fn request<'a>(bytes: &'a [u8], limits: &Limits) -> Option<(RequestParts<'a>, usize)> {
     let bytes = &bytes[..bytes.len().min(limits.head_max)];
@@ -49,11 +50,11 @@ pub(super) fn request<'a>(bytes: &'a [u8], limits: &Limits) -> Option<(RequestPa
     };
     let (method, target, minor) = (parsed.method?, parsed.path?, parsed.version?);
     let line_end = method.len() + 1 + target.len() + 1 + VERSION_BYTES;
-    // With empty lines before it, the method would not be at the front.
-    if place(bytes, method.as_bytes()) != 0
+    // If empty lines precede the head, the method is not at offset 0.
+    if offset_of(bytes, method.as_bytes()) != 0
         || method.len() > METHOD_MAX
         || target.len() > limits.target_max
-        || target.bytes().fold(false, |strange, byte| strange | (byte == b'#') | (byte >= 0x7f))
+        || target.bytes().fold(false, |is_unusual, byte| is_unusual | (byte == b'#') | (byte >= 0x7f))
     {
         return None;
     }
@@ -61,7 +62,7 @@ pub(super) fn request<'a>(bytes: &'a [u8], limits: &Limits) -> Option<(RequestPa
     Some((RequestParts { method, target, version: version(minor), fields, known }, used))
 }
 
-/// The same of a response.
+/// Parses a complete response head at the start of `bytes`, and returns it with its length.
 #[inline]
 pub(super) fn response<'a>(bytes: &'a [u8], limits: &Limits) -> Option<(ResponseParts<'a>, usize)> {
     let bytes = &bytes[..bytes.len().min(limits.head_max)];
@@ -76,8 +77,8 @@ pub(super) fn response<'a>(bytes: &'a [u8], limits: &Limits) -> Option<(Response
         return None;
     };
     let (minor, status) = (parsed.version?, parsed.code?);
-    // The line ends where the first field begins, or the empty line.
-    let next = parsed.headers.first().map_or(used - 2, |field| place(bytes, field.name.as_bytes()));
+    // The status line ends just before the first header, or before the empty line if there are no headers.
+    let next = parsed.headers.first().map_or(used - 2, |field| offset_of(bytes, field.name.as_bytes()));
     let line_end = next.checked_sub(2)?;
     let reason = match bytes.get(STATUS_LINE_BYTES..line_end)? {
         [] => &[][..],
@@ -91,16 +92,21 @@ pub(super) fn response<'a>(bytes: &'a [u8], limits: &Limits) -> Option<(Response
     Some((ResponseParts { version: version(minor), status, reason, fields, known }, used))
 }
 
-/// Notes the fields of the head `text`, if every line of it ends in CR LF, the start line at `line_end`.
+/// Collects the headers of the head `text`, whose start line ends at `line_end`. Returns `None` unless every line ends
+/// in CR LF.
 #[inline(always)]
-fn collect<'a>(text: &'a [u8], line_end: usize, headers: &[Header<'a>]) -> Option<(Fields<'a>, Known<'a>)> {
-    let (mut spans, mut known) = ([Span::NONE; SPANS_INLINE], Known::default());
+fn collect<'a>(
+    text: &'a [u8],
+    line_end: usize,
+    headers: &[Header<'a>],
+) -> Option<(Fields<'a>, KnownHeaders<'a>)> {
+    let (mut spans, mut known) = ([Span::NONE; SPANS_INLINE], KnownHeaders::default());
     let mut at = line_end;
     for (span, header) in spans.iter_mut().zip(headers) {
         if text.get(at..at + 2)? != b"\r\n" {
             return None;
         }
-        let (name, value) = (at + 2, place(text, header.value));
+        let (name, value) = (at + 2, offset_of(text, header.value));
         let end = value + header.value.len();
         known.note(header.name.as_bytes(), header.value);
         *span = Span::new(name, name + header.name.len(), value, end);
@@ -113,9 +119,9 @@ fn collect<'a>(text: &'a [u8], line_end: usize, headers: &[Header<'a>]) -> Optio
     (text.get(at..)? == b"\r\n\r\n").then(|| (Fields { text, spans, connection: known.connection }, known))
 }
 
-/// Where `part`, which was cut out of `text`, begins in it.
+/// Returns the offset of `part`, which must be a subslice of `text`.
 #[inline]
-fn place(text: &[u8], part: &[u8]) -> usize {
+fn offset_of(text: &[u8], part: &[u8]) -> usize {
     part.as_ptr() as usize - text.as_ptr() as usize
 }
 

@@ -1,20 +1,20 @@
-//! The fields of a head: places in the bytes that were read, nothing copied.
+//! The header fields of a message, stored as ranges of the input without copying.
 //!
-//! Up to 24 fields cost no allocation; browsers send some 15. A [`Field`] is made by the readers alone, so whoever
-//! holds one holds the proof that it can be written again.
+//! Up to 24 fields need no allocation, and browsers send about 15. Only the parsers can create a [`Field`], so every
+//! `Field` is valid and can be written again without checks.
 
 use super::byte::trim;
-use super::framing::{Connection, Known};
+use super::framing::{Connection, KnownHeaders};
 use super::text::has_token;
 use smallvec::SmallVec;
 use std::fmt;
 
-/// Fields noted without an allocation. The quick reader takes heads of so many and leaves longer ones to the strict one.
+/// The number of fields stored without an allocation. The fast path leaves heads with more fields to the strict parser.
 pub(super) const SPANS_INLINE: usize = 24;
 
-/// Fields that concern one connection alone (RFC 9110 sections 7.6.1, 7.8, 10.1.4 and 11.7, RFC 7540 section 3.2.1),
-/// and Content-Length: who forwards a message says its framing anew.
-const HOPS: [&str; 10] = [
+/// The hop-by-hop headers (RFC 9110 sections 7.6.1, 7.8, 10.1.4 and 11.7, RFC 7540 section 3.2.1). Content-Length is
+/// included because a proxy writes its own framing.
+const HOP_BY_HOP: [&str; 10] = [
     "connection",
     "keep-alive",
     "proxy-connection",
@@ -27,7 +27,7 @@ const HOPS: [&str; 10] = [
     "content-length",
 ];
 
-/// Where a field is in its head, which has 16 bits of bytes at most.
+/// The position of a field within its head. The offsets fit into 16 bits because of the limit on a head's size.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
     name: u16,
@@ -37,17 +37,17 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// No field.
+    /// A placeholder for unused array elements.
     pub(super) const NONE: Span = Span { name: 0, colon: 0, value: 0, end: 0 };
 
-    /// A name from `name` on, its colon, and the value trimmed.
+    /// Creates a span from the offsets of the name, the colon, and the start and end of the trimmed value.
     #[inline(always)]
     pub(super) fn new(name: usize, colon: usize, value: usize, end: usize) -> Self {
         Span { name: name as u16, colon: colon as u16, value: value as u16, end: end as u16 }
     }
 }
 
-/// One field as it came: a name that is a token, and a value without control bytes and outer white space.
+/// A parsed header field. The name is a token, and the value has no control bytes or surrounding whitespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Field<'a> {
     name: &'a [u8],
@@ -55,21 +55,21 @@ pub struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// The name, in the case in which it came.
+    /// Returns the name in its original case.
     #[inline]
     #[must_use]
     pub fn name(&self) -> &'a [u8] {
         self.name
     }
 
-    /// The value: visible bytes, spaces, tabs, and bytes over 0x7f. May be empty.
+    /// Returns the value, which may be empty. It consists of visible characters, spaces, tabs and bytes above 0x7f.
     #[inline]
     #[must_use]
     pub fn value(&self) -> &'a [u8] {
         self.value
     }
 
-    /// Whether its name is this, in any case.
+    /// Returns whether the field has this name, ignoring case.
     #[inline]
     #[must_use]
     pub fn is(&self, name: &str) -> bool {
@@ -83,19 +83,19 @@ impl fmt::Debug for Field<'_> {
     }
 }
 
-/// The fields of one head, in the order in which they came.
+/// The header fields of one message, in their original order.
 #[derive(Clone)]
 pub struct Fields<'a> {
     pub(super) text: &'a [u8],
-    /// Places in the head `text`.
+    /// The positions of the fields in `text`.
     pub(super) spans: SmallVec<[Span; SPANS_INLINE]>,
     pub(super) connection: Connection,
 }
 
 impl<'a> Fields<'a> {
-    /// The fields of a head that was found well-formed, its first field line at `at`.
-    pub(super) fn split(text: &'a [u8], mut at: usize) -> (Self, Known<'a>) {
-        let (mut spans, mut known) = (SmallVec::new(), Known::default());
+    /// Splits an already validated head into fields. The first field line starts at `at`.
+    pub(super) fn split(text: &'a [u8], mut at: usize) -> (Self, KnownHeaders<'a>) {
+        let (mut spans, mut known) = (SmallVec::new(), KnownHeaders::default());
         while let Some(feed) = memchr::memchr(b'\n', &text[at..])
             && let Some(colon) = memchr::memchr(b':', &text[at..at + feed])
         {
@@ -110,55 +110,55 @@ impl<'a> Fields<'a> {
         (Fields { text, spans, connection: known.connection }, known)
     }
 
-    /// How many fields.
+    /// Returns the number of fields.
     #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
         self.spans.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no fields.
     #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
 
-    /// All of them.
+    /// Iterates over all fields.
     #[inline]
     #[must_use]
     pub fn iter(&self) -> Iter<'a, '_> {
         Iter { text: self.text, spans: self.spans.iter() }
     }
 
-    /// The value of the first field of this name, in any case.
+    /// Returns the value of the first field with this name, ignoring case.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&'a [u8]> {
         self.iter().find(|field| field.is(name)).map(|field| field.value())
     }
 
-    /// The values of all fields of this name.
+    /// Returns the values of all fields with this name, ignoring case.
     pub fn all<'f>(&'f self, name: &'f str) -> impl Iterator<Item = &'a [u8]> + 'f {
         self.iter().filter(move |field| field.is(name)).map(|field| field.value())
     }
 
-    /// What the Connection fields said.
+    /// Returns the options from the Connection headers.
     #[inline]
     #[must_use]
     pub fn connection(&self) -> Connection {
         self.connection
     }
 
-    /// What is passed on to the next hop: all but Connection, what it names, the other fields of one connection
-    /// (RFC 9110 section 7.6.1) and Content-Length, since a writer says the framing anew. Host is passed on even if
-    /// Connection names it.
+    /// Iterates over the fields that a proxy forwards. This excludes Connection, the fields that it names, the other
+    /// hop-by-hop fields (RFC 9110 section 7.6.1), and Content-Length, because the proxy writes its own framing. Host
+    /// is forwarded even if Connection names it.
     #[must_use]
     pub fn end_to_end(&self) -> EndToEnd<'a, '_> {
         EndToEnd { fields: self, all: self.iter() }
     }
 
-    fn is_hop(&self, field: &Field<'a>) -> bool {
-        HOPS.iter().any(|hop| field.is(hop))
+    fn is_hop_by_hop(&self, field: &Field<'a>) -> bool {
+        HOP_BY_HOP.iter().any(|hop| field.is(hop))
             || (self.connection.names_others
                 && !field.is("host")
                 && self.all("connection").any(|value| has_token(value, field.name)))
@@ -171,7 +171,7 @@ impl fmt::Debug for Fields<'_> {
     }
 }
 
-/// Fields, one after another.
+/// An iterator over all fields of a head.
 #[derive(Debug, Clone)]
 pub struct Iter<'a, 'f> {
     text: &'a [u8],
@@ -196,7 +196,7 @@ impl<'a> Iterator for Iter<'a, '_> {
 
 impl ExactSizeIterator for Iter<'_, '_> {}
 
-/// The fields that are passed on.
+/// An iterator over the fields that a proxy forwards.
 #[derive(Debug, Clone)]
 pub struct EndToEnd<'a, 'f> {
     fields: &'f Fields<'a>,
@@ -207,6 +207,6 @@ impl<'a> Iterator for EndToEnd<'a, '_> {
     type Item = Field<'a>;
 
     fn next(&mut self) -> Option<Field<'a>> {
-        self.all.find(|field| !self.fields.is_hop(field))
+        self.all.find(|field| !self.fields.is_hop_by_hop(field))
     }
 }

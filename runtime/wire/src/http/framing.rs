@@ -1,31 +1,31 @@
-//! Where a message ends, and whether the connection goes on: RFC 9112 sections 6.3 and 9.3.
+//! Determines where a message ends and whether the connection persists (RFC 9112 sections 6.3 and 9.3).
 //!
-//! The one hard thing: the fields that decide it are those that strangers repeat, list and misspell so that two readers
-//! disagree. Each is therefore taken in one form only, and a second one is a fault, not a choice; but for a length that a response
-//! repeats unchanged, which misleads nobody.
+//! Attackers repeat, list and misspell the framing headers to make two parsers disagree. Each header is therefore
+//! accepted in one form only, and a duplicate is an error. The only exception is a response that repeats the same
+//! Content-Length, which is unambiguous.
 
 use super::Version;
 use super::byte::trim;
 use super::error::ParseError;
 use super::text::tokens;
 
-/// What follows a head.
+/// How the body of a message is delimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framing {
-    /// Nothing: the next message.
+    /// There is no body.
     None,
-    /// So many bytes. A reader says [`Framing::None`] where 0 was announced; a writer can be told 0.
+    /// The body has this many bytes. Parsers return [`Framing::None`] for a length of 0, but writers accept 0.
     Length(u64),
-    /// Chunks.
+    /// The body uses the chunked transfer coding.
     Chunked,
-    /// Everything until the connection ends. Responses only.
+    /// The body extends until the connection closes. This applies only to responses.
     UntilClose,
-    /// No message any more: from here on the connection speaks another protocol (a 101, or a 2xx to CONNECT).
-    /// Responses only; the other side's bytes go the same way from then on.
+    /// The connection switches to another protocol in both directions, after a 101 or a 2xx response to CONNECT. This
+    /// applies only to responses.
     Tunnel,
 }
 
-/// What the Connection fields of a head said (RFC 9110 section 7.6.1).
+/// The options in the Connection headers of a message (RFC 9110 section 7.6.1).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Connection {
     /// `close`
@@ -34,7 +34,7 @@ pub struct Connection {
     pub keep_alive: bool,
     /// `upgrade`
     pub upgrade: bool,
-    /// Something else: names of fields that concern this connection alone.
+    /// Whether there are other options, which name hop-by-hop headers.
     pub names_others: bool,
 }
 
@@ -56,7 +56,7 @@ impl Connection {
         }
     }
 
-    /// Whether another message may follow this one: RFC 9112 section 9.3.
+    /// Returns whether another message may follow this one (RFC 9112 section 9.3).
     #[inline]
     #[must_use]
     pub fn persists(self, version: Version) -> bool {
@@ -67,9 +67,9 @@ impl Connection {
     }
 }
 
-/// What the fields that matter here said, noted as they go by.
+/// The values of the headers that the parser interprets, collected while a head is parsed.
 #[derive(Debug, Default)]
-pub(super) struct Known<'a> {
+pub(super) struct KnownHeaders<'a> {
     pub(super) connection: Connection,
     pub(super) host: Option<&'a [u8]>,
     pub(super) hosts: u16,
@@ -81,28 +81,31 @@ pub(super) struct Known<'a> {
     expects_other: bool,
 }
 
-/// Whether `name`, a token, is this one in any case. In a token no other byte than a letter becomes a letter, or the
-/// hyphen, by the bit that makes letters small.
+/// Compares the token `name` with a lowercase name, ignoring case. Setting bit 0x20 is enough, because it turns no
+/// other token character into a letter or a hyphen.
 #[inline(always)]
-fn is_name<const N: usize>(name: &[u8], small: &[u8; N]) -> bool {
+fn is_name<const N: usize>(name: &[u8], lowercase: &[u8; N]) -> bool {
     match <&[u8; N]>::try_from(name) {
-        Ok(name) => name.iter().zip(small).fold(true, |same, (byte, small)| same & (byte | 0x20 == *small)),
+        Ok(name) => name
+            .iter()
+            .zip(lowercase)
+            .fold(true, |same, (byte, lowercase)| same & (byte | 0x20 == *lowercase)),
         Err(_) => false,
     }
 }
 
-/// The transfer codings of a head, those of all its fields as one list.
+/// A summary of the transfer codings in all Transfer-Encoding headers, treated as one list.
 #[derive(Debug, Default)]
 struct Codings {
     /// Whether there was a Transfer-Encoding, even an empty one.
-    said: bool,
+    is_present: bool,
     chunked: u16,
     ends_chunked: bool,
     others: bool,
 }
 
-impl<'a> Known<'a> {
-    /// Notes a field if it is one of those. Length and first letter tell nearly all others apart at once.
+impl<'a> KnownHeaders<'a> {
+    /// Records a header if the parser interprets it. The length and first letter rule out nearly all others cheaply.
     #[inline(always)]
     pub(super) fn note(&mut self, name: &'a [u8], value: &'a [u8]) {
         let first = name.first().map_or(0, |byte| byte | 0x20);
@@ -142,7 +145,7 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// The announced length, if exactly one was announced.
+    /// Returns the Content-Length, if there is one. Fails if it is invalid or repeated.
     pub(super) fn length(&self) -> Result<Option<u64>, ParseError> {
         match (self.lengths, self.length) {
             (0, _) | (_, None) => Ok(None),
@@ -151,23 +154,23 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// Takes a length that was said several times, in several fields or as a list, for one, if each time it is the same; whether it
-    /// is. `said` has the values of all those fields. For responses alone (RFC 9112 section 6.3): in a request, a second length is
-    /// how two readers are made to disagree.
-    pub(super) fn unite_lengths(&mut self, said: impl Iterator<Item = &'a [u8]>) -> bool {
-        let mut values = said.flat_map(|value| value.split(|&byte| byte == b',')).map(trim);
+    /// Merges repeated Content-Length values, from several headers or a list, if all are equal. Returns whether they
+    /// were. Use this only for responses (RFC 9112 section 6.3), because a second length in a request is a smuggling
+    /// technique.
+    pub(super) fn merge_lengths(&mut self, headers: impl Iterator<Item = &'a [u8]>) -> bool {
+        let mut values = headers.flat_map(|value| value.split(|&byte| byte == b',')).map(trim);
         let Some(first) = values.next() else { return false };
         let length = number(first);
-        let is_one = length.is_ok() && values.all(|value| number(value) == length);
-        if is_one {
+        let all_equal = length.is_ok() && values.all(|value| number(value) == length);
+        if all_equal {
             (self.lengths, self.length) = (1, Some(first));
         }
-        is_one
+        all_equal
     }
 
-    /// What follows by the fields alone: chunks, a length (also 0), or none said.
+    /// Returns the framing that the headers declare, or `None` if they declare none.
     pub(super) fn framing(&self, version: Version) -> Result<Option<Framing>, ParseError> {
-        if !self.codings.said {
+        if !self.codings.is_present {
             return Ok(self.length()?.map(|length| match length {
                 0 => Framing::None,
                 length => Framing::Length(length),
@@ -176,11 +179,11 @@ impl<'a> Known<'a> {
         match (&self.codings, version) {
             _ if self.lengths > 0 => Err(ParseError::LengthAndCoding),
             (_, Version::Http10) => Err(ParseError::CodingInOldVersion),
-            (codings, Version::Http11) => codings.judge().map(|()| Some(Framing::Chunked)),
+            (codings, Version::Http11) => codings.validate().map(|()| Some(Framing::Chunked)),
         }
     }
 
-    /// Whether a 100 is waited for. HTTP/1.0 expects nothing (RFC 9110 section 10.1.1).
+    /// Returns whether the client expects a 100 response. Expect is ignored in HTTP/1.0 (RFC 9110 section 10.1.1).
     pub(super) fn expectation(&self, version: Version) -> Result<bool, ParseError> {
         match version {
             Version::Http10 => Ok(false),
@@ -192,16 +195,16 @@ impl<'a> Known<'a> {
 
 impl Codings {
     fn note(&mut self, value: &[u8]) {
-        self.said = true;
+        self.is_present = true;
         for coding in value.split(|&byte| byte == b',') {
-            // An empty element counts as a coding nobody knows: here, unlike in other lists, nothing is repaired.
+            // Unlike in other lists, an empty element is not skipped. It counts as an unknown coding.
             self.ends_chunked = trim(coding).eq_ignore_ascii_case(b"chunked");
             self.chunked = self.chunked.saturating_add(u16::from(self.ends_chunked));
             self.others |= !self.ends_chunked;
         }
     }
 
-    fn judge(&self) -> Result<(), ParseError> {
+    fn validate(&self) -> Result<(), ParseError> {
         match (self.ends_chunked, self.chunked, self.others) {
             (false, _, _) => Err(ParseError::CodingNotChunked),
             (true, 1, false) => Ok(()),
@@ -211,10 +214,10 @@ impl Codings {
     }
 }
 
-/// The longest length that is taken: what fits the signed 64 bits that many other programs count in.
+/// The largest accepted length. Many other programs store lengths as signed 64-bit integers.
 const LENGTH_MAX: u64 = i64::MAX as u64;
 
-/// `1*DIGIT` as a number. A list is told from a misspelling, so that the answer says what is wrong.
+/// Parses `1*DIGIT`. A list gets a different error from other invalid text, so that the response names the problem.
 fn number(value: &[u8]) -> Result<u64, ParseError> {
     if value.is_empty() || !value.iter().all(u8::is_ascii_digit) {
         let is_list = value.contains(&b',');

@@ -1,35 +1,37 @@
-//! How much a message may be around its body.
+//! Size limits for HTTP messages.
 
-/// No head has more bytes than this, whatever the limits say: places in it are counted in 16 bits.
+/// The hard limit on the size of a head in bytes, which lets offsets into it fit in 16 bits.
 pub const HEAD_CEILING: usize = 65_535;
-/// No head has more fields than this, whatever the limits say: each is noted in eight bytes.
+/// The hard limit on the number of fields in a head. Each field needs eight bytes of bookkeeping.
 pub const FIELDS_CEILING: usize = 1_024;
-/// Bytes of a method. Longer ones are none that anybody implements: 501 (RFC 9112 section 3).
+/// The maximum length of a method in bytes. A longer method gets a 501 response (RFC 9112 section 3).
 pub const METHOD_MAX: usize = 32;
 
-/// How much one message may be. The price of a greater bound is memory an unfinished head can hold.
+/// The size limits for one message. Higher limits let an incomplete head hold more memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a head from the start line to the empty line, both included, and empty lines before it; cut to
-    /// [`HEAD_CEILING`].
+    /// The maximum size of a head in bytes, including any empty lines before it and the one that ends it. It is capped
+    /// at [`HEAD_CEILING`].
     pub head_max: usize,
-    /// Fields of a head; cut to [`FIELDS_CEILING`].
+    /// The maximum number of fields in a head. It is capped at [`FIELDS_CEILING`].
     pub fields_max: usize,
-    /// Bytes of a request target.
+    /// The maximum length of a request target in bytes.
     pub target_max: usize,
-    /// Bytes of a line that gives a chunk's size, its end not counted.
+    /// The maximum length of a chunk's size line in bytes, excluding the line ending.
     pub chunk_line_max: usize,
-    /// Bytes of chunk extensions in one body: they mean nothing here and cost a look at each.
+    /// The maximum total size of the chunk extensions in one body, in bytes. They are ignored, but must still be
+    /// scanned.
     pub extensions_max: usize,
-    /// Bytes of a trailer section, its empty line included.
+    /// The maximum size of the trailer section in bytes, including its final empty line.
     pub trailers_max: usize,
-    /// Payload bytes of one body. An announced length over it is refused with the head, chunks when they pass it.
+    /// The maximum payload size of a body in bytes. A larger Content-Length is rejected with the head, and a chunked
+    /// body is rejected when it exceeds the limit.
     pub body_max: u64,
 }
 
 impl Default for Limits {
-    /// Heads of 16 KiB with 100 fields, targets of 8 KiB, chunk lines of 256 bytes, 16 KiB of extensions, trailers
-    /// of 4 KiB, and bodies without a bound: they are streamed.
+    /// Allows heads of 16 KiB with 100 fields, targets of 8 KiB, chunk lines of 256 bytes, 16 KiB of extensions and 4
+    /// KiB of trailers. Bodies are streamed and have no limit.
     fn default() -> Self {
         Limits {
             head_max: 16 * 1024,
@@ -44,7 +46,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The same, cut to the ceilings.
+    /// Caps the limits at the hard ceilings.
     pub(super) fn cut(self) -> Self {
         Limits {
             head_max: self.head_max.min(HEAD_CEILING),

@@ -1,14 +1,14 @@
-//! Field lines, a byte at a time: `name: value` and a line end, until an empty line. Heads and trailers both end so.
+//! Validates a section of `name: value` lines up to the empty line that ends it. Used for both heads and trailers.
 //!
-//! It notes nothing: it says after each byte whether the section ended there, or can never become one. So a cut
-//! changes nothing, and each byte is looked at once.
+//! It processes one byte at a time and stores no data. Each byte is examined once, and the result does not depend on
+//! how the input is fragmented.
 
 use super::byte::{is_token, is_value};
 use super::error::ParseError;
 
-/// Where in a section of field lines the next byte stands.
+/// The parser's position within a section of field lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum At {
+enum State {
     /// At the beginning of a line, `true` for the first one.
     Start(bool),
     Name,
@@ -19,46 +19,46 @@ enum At {
     LastFeed,
 }
 
-/// A section of field lines on its way.
+/// The state of parsing a section of field lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lines {
-    at: At,
+    state: State,
     fields: usize,
 }
 
 impl Lines {
     /// Before the first line.
-    pub(super) const START: Lines = Lines { at: At::Start(true), fields: 0 };
+    pub(super) const START: Lines = Lines { state: State::Start(true), fields: 0 };
 
-    /// Whether the section's last byte was the carriage return of its empty line.
+    /// Returns whether the last byte was the carriage return of the final empty line.
     pub(super) fn is_ending(&self) -> bool {
-        self.at == At::LastFeed
+        self.state == State::LastFeed
     }
 
-    /// Takes one byte; `true` if the section ends with it.
+    /// Processes one byte. Returns `true` if it ends the section.
     pub(super) fn step(&mut self, byte: u8, fields_max: usize) -> Result<bool, ParseError> {
-        self.at = match (self.at, byte) {
-            (At::Start(_), b'\r') => At::LastFeed,
-            (At::Start(true), b' ' | b'\t') => return Err(ParseError::SpaceBeforeFields),
-            (At::Start(false), b' ' | b'\t') => return Err(ParseError::Folded),
-            (At::Start(_), b':') => return Err(ParseError::NameMissing),
-            (At::Start(_) | At::Name | At::Value, b'\n') => return Err(ParseError::BareLineFeed),
-            (At::Start(_), _) if self.fields == fields_max => return Err(ParseError::TooManyFields),
-            (At::Start(_), byte) if is_token(byte) => {
+        self.state = match (self.state, byte) {
+            (State::Start(_), b'\r') => State::LastFeed,
+            (State::Start(true), b' ' | b'\t') => return Err(ParseError::SpaceBeforeFields),
+            (State::Start(false), b' ' | b'\t') => return Err(ParseError::Folded),
+            (State::Start(_), b':') => return Err(ParseError::NameMissing),
+            (State::Start(_) | State::Name | State::Value, b'\n') => return Err(ParseError::BareLineFeed),
+            (State::Start(_), _) if self.fields == fields_max => return Err(ParseError::TooManyFields),
+            (State::Start(_), byte) if is_token(byte) => {
                 self.fields += 1;
-                At::Name
+                State::Name
             }
-            (At::Name, b':') => At::Value,
-            (At::Name, b' ' | b'\t') => return Err(ParseError::SpaceBeforeColon),
-            (At::Name, b'\r') => return Err(ParseError::ColonMissing),
-            (At::Name, byte) if is_token(byte) => At::Name,
-            (At::Start(_) | At::Name, _) => return Err(ParseError::NameByte),
-            (At::Value, b'\r') => At::LineFeed,
-            (At::Value, byte) if is_value(byte) => At::Value,
-            (At::Value, _) => return Err(ParseError::ValueByte),
-            (At::LineFeed, b'\n') => At::Start(false),
-            (At::LastFeed, b'\n') => return Ok(true),
-            (At::LineFeed | At::LastFeed, _) => return Err(ParseError::BareCarriageReturn),
+            (State::Name, b':') => State::Value,
+            (State::Name, b' ' | b'\t') => return Err(ParseError::SpaceBeforeColon),
+            (State::Name, b'\r') => return Err(ParseError::ColonMissing),
+            (State::Name, byte) if is_token(byte) => State::Name,
+            (State::Start(_) | State::Name, _) => return Err(ParseError::NameByte),
+            (State::Value, b'\r') => State::LineFeed,
+            (State::Value, byte) if is_value(byte) => State::Value,
+            (State::Value, _) => return Err(ParseError::ValueByte),
+            (State::LineFeed, b'\n') => State::Start(false),
+            (State::LastFeed, b'\n') => return Ok(true),
+            (State::LineFeed | State::LastFeed, _) => return Err(ParseError::BareCarriageReturn),
         };
         Ok(false)
     }

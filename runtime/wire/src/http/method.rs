@@ -1,11 +1,11 @@
-//! Methods, and what of a request its response depends on.
+//! Request methods, and the properties of a request that affect how its response is parsed.
 
 /// A request's method: RFC 9110 section 9.3 and PATCH (RFC 5789). Case matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method<'a> {
     /// GET
     Get,
-    /// HEAD: its response has a head alone.
+    /// HEAD, whose response has no body.
     Head,
     /// POST
     Post,
@@ -26,7 +26,7 @@ pub enum Method<'a> {
 }
 
 impl<'a> Method<'a> {
-    /// The method of this name, which must be a token.
+    /// Returns the method with this name, which must be a token.
     #[inline]
     #[must_use]
     pub fn of(name: &'a str) -> Self {
@@ -44,7 +44,7 @@ impl<'a> Method<'a> {
         }
     }
 
-    /// As it is sent.
+    /// Returns the name of the method.
     #[inline]
     #[must_use]
     pub fn as_str(&self) -> &'a str {
@@ -62,28 +62,28 @@ impl<'a> Method<'a> {
         }
     }
 
-    /// Whether it asks for no change: RFC 9110 section 9.2.1.
+    /// Returns whether the method is read-only (RFC 9110 section 9.2.1).
     #[must_use]
     pub fn is_safe(&self) -> bool {
         matches!(self, Method::Get | Method::Head | Method::Options | Method::Trace)
     }
 
-    /// Whether asking twice means what asking once does, so that a request whose answer was lost may be sent again:
-    /// RFC 9110 section 9.2.2.
+    /// Returns whether repeating the request has the same effect as sending it once, so that it may be retried after a
+    /// lost response (RFC 9110 section 9.2.2).
     #[must_use]
     pub fn is_idempotent(&self) -> bool {
         self.is_safe() || matches!(self, Method::Put | Method::Delete)
     }
 }
 
-/// What was asked, as far as a response's framing depends on it. Kept for each request in flight.
+/// The kind of a request, as far as it affects the framing of the response. A client keeps one per request in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Asked {
-    /// HEAD: no body whatever the head says.
+    /// A HEAD request. The response has no body, regardless of its headers.
     Head,
-    /// CONNECT: a 2xx begins a tunnel.
+    /// A CONNECT request. A 2xx response starts a tunnel.
     Connect,
-    /// Any other method, with an Upgrade: a 101 is an answer.
+    /// Any other method with an Upgrade header. A 101 response is valid.
     Upgrade,
     /// Any other method.
     #[default]
@@ -91,7 +91,7 @@ pub enum Asked {
 }
 
 impl Asked {
-    /// Of a request with this method; `upgrade` says whether it was sent with an Upgrade.
+    /// Classifies a request. `upgrade` is whether it had an Upgrade header.
     #[must_use]
     pub fn of(method: Method<'_>, upgrade: bool) -> Self {
         match (method, upgrade) {

@@ -1,8 +1,7 @@
-//! A head on its way, a byte at a time: how far it came, and the first byte that it can not have.
+//! The strict, incremental parser for heads. It processes one byte at a time and reports the first invalid byte.
 //!
-//! This is the strict reader. The quick one beside it (`ordinary`) takes whole heads only and knows no faults; what it
-//! does not take comes here. The one hard thing is that both must take the same heads: the tests cut every head
-//! everywhere, so that each is read by both.
+//! `fast_path` handles only complete, ordinary heads and reports no errors, so everything else comes here. Both parsers
+//! must give the same result. The tests check this by splitting each head at every position.
 
 use super::byte::{is_target, is_token, is_value};
 use super::error::ParseError;
@@ -10,30 +9,30 @@ use super::limits::{Limits, METHOD_MAX};
 use super::lines::Lines;
 use crate::Outcome;
 
-/// Whose head it is.
+/// The kind of head being parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Request,
     Response,
 }
 
-/// Where in a head the next byte stands. Counts are of bytes in the same part.
+/// The parser's position within a head. The counts are the bytes read so far in that part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum At {
+enum State {
     /// Before a request line, where empty lines are allowed.
     Before,
     /// After the carriage return of an empty line before the request line.
     BeforeFeed,
     Method(usize),
     Target(usize),
-    /// In the version, with its major digit when that is there.
+    /// In the version, with its major digit once that has been read.
     Version(usize, u8),
-    /// After a request's version: the carriage return.
+    /// After a request's version, expecting a carriage return.
     RequestLineEnd,
-    /// After a response's version: the space.
+    /// After a response's version, expecting a space.
     StatusSpace,
     Status(usize),
-    /// After the status: a space, or the line's end.
+    /// After the status, expecting a space or the end of the line.
     AfterStatus,
     Reason,
     /// After the start line's carriage return.
@@ -41,18 +40,18 @@ enum At {
     Fields(Lines),
 }
 
-/// A head in pieces.
+/// The state of parsing an incomplete head.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Progress {
     role: Role,
-    at: At,
-    /// Bytes that were looked at.
+    state: State,
+    /// The number of bytes examined so far.
     seen: usize,
-    /// Where the start line begins.
+    /// The offset of the start line.
     start: usize,
 }
 
-/// What reading a head of `used` bytes came to.
+/// Converts the result of parsing a head of `used` bytes into an [`Outcome`].
 #[inline(always)]
 pub(super) fn outcome<T>(read: Result<T, ParseError>, used: usize) -> Outcome<T, ParseError> {
     match read {
@@ -62,33 +61,33 @@ pub(super) fn outcome<T>(read: Result<T, ParseError>, used: usize) -> Outcome<T,
 }
 
 impl Progress {
-    /// Before the first byte.
+    /// Creates the state for a new head.
     pub(super) const fn new(role: Role) -> Self {
-        let at = match role {
-            Role::Request => At::Before,
-            Role::Response => At::Version(0, 0),
+        let state = match role {
+            Role::Request => State::Before,
+            Role::Response => State::Version(0, 0),
         };
-        Progress { role, at, seen: 0, start: 0 }
+        Progress { role, state, seen: 0, start: 0 }
     }
 
-    /// Whether nothing was looked at.
+    /// Returns whether no byte has been examined yet.
     #[inline]
     pub(super) fn is_fresh(&self) -> bool {
         self.seen == 0
     }
 
-    /// Looks at what is new in `bytes`, which begin where they began before. `judge` is given a whole head, from the
-    /// start line's first byte to behind the empty line.
+    /// Examines the new bytes in `bytes`, which must start at the same position as in the previous call. When the head
+    /// is complete, it is passed to `validate`, from the start line through the final empty line.
     pub(super) fn advance<'a, T>(
         &mut self,
         bytes: &'a [u8],
         limits: &Limits,
-        judge: impl FnOnce(&'a [u8]) -> Result<T, ParseError>,
+        validate: impl FnOnce(&'a [u8]) -> Result<T, ParseError>,
     ) -> Outcome<T, ParseError> {
         while let Some(&byte) = bytes.get(self.seen) {
             if self.seen == limits.head_max {
-                return Outcome::Fault(match self.at {
-                    At::Target(_) => ParseError::TargetTooLong,
+                return Outcome::Fault(match self.state {
+                    State::Target(_) => ParseError::TargetTooLong,
                     _ => ParseError::HeadTooLong,
                 });
             }
@@ -97,7 +96,7 @@ impl Progress {
                 Ok(true) => {
                     let (start, end) = (self.start, self.seen + 1);
                     *self = Progress::new(self.role);
-                    return outcome(judge(&bytes[start..end]), end);
+                    return outcome(validate(&bytes[start..end]), end);
                 }
                 Err(fault) => return Outcome::Fault(fault),
             }
@@ -105,35 +104,37 @@ impl Progress {
         Outcome::Partial { need: bytes.len() + 1 }
     }
 
-    /// Takes one byte; `true` if the head ends with it.
+    /// Processes one byte. Returns `true` if it ends the head.
     fn step(&mut self, byte: u8, limits: &Limits) -> Result<bool, ParseError> {
-        self.at = match self.at {
-            At::Before | At::BeforeFeed => self.before(byte)?,
-            At::Method(count) => method(count, byte)?,
-            At::Target(count) => target(count, byte, limits.target_max)?,
-            At::Version(count, major) => self.version(count, major, byte)?,
-            At::RequestLineEnd | At::StatusSpace | At::Status(_) | At::AfterStatus | At::Reason => {
-                self.after_version(byte)?
-            }
-            At::LineFeed => match byte {
-                b'\n' => At::Fields(Lines::START),
+        self.state = match self.state {
+            State::Before | State::BeforeFeed => self.before(byte)?,
+            State::Method(count) => method(count, byte)?,
+            State::Target(count) => target(count, byte, limits.target_max)?,
+            State::Version(count, major) => self.version(count, major, byte)?,
+            State::RequestLineEnd
+            | State::StatusSpace
+            | State::Status(_)
+            | State::AfterStatus
+            | State::Reason => self.after_version(byte)?,
+            State::LineFeed => match byte {
+                b'\n' => State::Fields(Lines::START),
                 _ => return Err(ParseError::BareCarriageReturn),
             },
-            At::Fields(mut lines) => {
+            State::Fields(mut lines) => {
                 if lines.step(byte, limits.fields_max)? {
                     return Ok(true);
                 }
-                At::Fields(lines)
+                State::Fields(lines)
             }
         };
         Ok(false)
     }
 
-    fn before(&mut self, byte: u8) -> Result<At, ParseError> {
-        match (self.at, byte) {
-            (At::BeforeFeed, b'\n') => Ok(At::Before),
-            (At::BeforeFeed, _) => Err(ParseError::BareCarriageReturn),
-            (_, b'\r') => Ok(At::BeforeFeed),
+    fn before(&mut self, byte: u8) -> Result<State, ParseError> {
+        match (self.state, byte) {
+            (State::BeforeFeed, b'\n') => Ok(State::Before),
+            (State::BeforeFeed, _) => Err(ParseError::BareCarriageReturn),
+            (_, b'\r') => Ok(State::BeforeFeed),
             (_, b'\n') => Err(ParseError::BareLineFeed),
             (_, byte) => {
                 self.start = self.seen;
@@ -142,57 +143,57 @@ impl Progress {
         }
     }
 
-    fn version(&self, count: usize, major: u8, byte: u8) -> Result<At, ParseError> {
+    fn version(&self, count: usize, major: u8, byte: u8) -> Result<State, ParseError> {
         const NAME: &[u8] = b"HTTP/";
         match (count, byte) {
-            (0..5, byte) if byte == NAME[count] => Ok(At::Version(count + 1, 0)),
-            (5, b'0'..=b'9') => Ok(At::Version(6, byte)),
-            (6, b'.') => Ok(At::Version(7, major)),
+            (0..5, byte) if byte == NAME[count] => Ok(State::Version(count + 1, 0)),
+            (5, b'0'..=b'9') => Ok(State::Version(6, byte)),
+            (6, b'.') => Ok(State::Version(7, major)),
             (7, b'0' | b'1') if major == b'1' => Ok(match self.role {
-                Role::Request => At::RequestLineEnd,
-                Role::Response => At::StatusSpace,
+                Role::Request => State::RequestLineEnd,
+                Role::Response => State::StatusSpace,
             }),
             (7, b'0'..=b'9') => Err(ParseError::VersionUnknown),
             _ => Err(ParseError::VersionForm),
         }
     }
 
-    fn after_version(&self, byte: u8) -> Result<At, ParseError> {
-        match (self.at, byte) {
-            (At::RequestLineEnd | At::AfterStatus | At::Reason, b'\r') => Ok(At::LineFeed),
+    fn after_version(&self, byte: u8) -> Result<State, ParseError> {
+        match (self.state, byte) {
+            (State::RequestLineEnd | State::AfterStatus | State::Reason, b'\r') => Ok(State::LineFeed),
             (_, b'\n') => Err(ParseError::BareLineFeed),
-            (At::RequestLineEnd, _) => Err(ParseError::VersionForm),
-            (At::StatusSpace, b' ') => Ok(At::Status(0)),
-            (At::StatusSpace, _) => Err(ParseError::VersionForm),
-            (At::Status(0), b'1'..=b'9') => Ok(At::Status(1)),
-            (At::Status(1), b'0'..=b'9') => Ok(At::Status(2)),
-            (At::Status(2), b'0'..=b'9') => Ok(At::AfterStatus),
-            (At::AfterStatus, b' ') => Ok(At::Reason),
-            (At::Reason, byte) if is_value(byte) => Ok(At::Reason),
-            (At::Reason, _) => Err(ParseError::Reason),
+            (State::RequestLineEnd, _) => Err(ParseError::VersionForm),
+            (State::StatusSpace, b' ') => Ok(State::Status(0)),
+            (State::StatusSpace, _) => Err(ParseError::VersionForm),
+            (State::Status(0), b'1'..=b'9') => Ok(State::Status(1)),
+            (State::Status(1), b'0'..=b'9') => Ok(State::Status(2)),
+            (State::Status(2), b'0'..=b'9') => Ok(State::AfterStatus),
+            (State::AfterStatus, b' ') => Ok(State::Reason),
+            (State::Reason, byte) if is_value(byte) => Ok(State::Reason),
+            (State::Reason, _) => Err(ParseError::Reason),
             _ => Err(ParseError::Status),
         }
     }
 }
 
-fn method(count: usize, byte: u8) -> Result<At, ParseError> {
+fn method(count: usize, byte: u8) -> Result<State, ParseError> {
     match byte {
-        b' ' if count > 0 => Ok(At::Target(0)),
+        b' ' if count > 0 => Ok(State::Target(0)),
         b'\n' => Err(ParseError::BareLineFeed),
         byte if !is_token(byte) => Err(ParseError::Method),
         _ if count == METHOD_MAX => Err(ParseError::MethodTooLong),
-        _ => Ok(At::Method(count + 1)),
+        _ => Ok(State::Method(count + 1)),
     }
 }
 
-fn target(count: usize, byte: u8, target_max: usize) -> Result<At, ParseError> {
+fn target(count: usize, byte: u8, target_max: usize) -> Result<State, ParseError> {
     match byte {
-        b' ' if count > 0 => Ok(At::Version(0, 0)),
-        // HTTP/0.9 ended here.
+        b' ' if count > 0 => Ok(State::Version(0, 0)),
+        // A request line that ends here is HTTP/0.9.
         b'\r' if count > 0 => Err(ParseError::VersionForm),
         b'\n' => Err(ParseError::BareLineFeed),
         byte if !is_target(byte) => Err(ParseError::TargetByte),
         _ if count == target_max => Err(ParseError::TargetTooLong),
-        _ => Ok(At::Target(count + 1)),
+        _ => Ok(State::Target(count + 1)),
     }
 }

@@ -1,13 +1,13 @@
-//! The server's reader: request heads, from a line such as `GET /a?b HTTP/1.1` to the empty line.
+//! Parses request heads, from a request line such as `GET /a?b HTTP/1.1` to the empty line.
 //!
-//! Nothing is copied, and a head that came whole allocates nothing. The one hard thing is a head in pieces from one
-//! who sends a byte a second: each byte is looked at once (and once more when the head is whole), and a fault is told
-//! with the byte that makes it one.
+//! Nothing is copied, and an ordinary head that arrives whole needs no allocation. A slow client cannot cause quadratic
+//! work, because the incremental parser examines each byte once, and once more when the head is complete. A syntax
+//! error is reported as soon as the offending byte arrives.
 
 use super::error::ParseError;
 use super::fast_path::{self, RequestParts};
 use super::fields::Fields;
-use super::framing::{Framing, Known};
+use super::framing::{Framing, KnownHeaders};
 use super::limits::Limits;
 use super::method::{Asked, Method};
 use super::progress::{Progress, Role, outcome};
@@ -15,42 +15,43 @@ use super::target::{self, Target, is_host};
 use super::{Version, text};
 use crate::Outcome;
 
-/// The head of one request. What follows it is [`RequestHead::framing`], read by a [`Body`](super::Body).
+/// The head of one request. Its body is delimited by [`RequestHead::framing`] and parsed by a [`Body`](super::Body).
 #[derive(Debug, Clone)]
 pub struct RequestHead<'a> {
-    /// What is to be done.
+    /// The request method.
     pub method: Method<'a>,
-    /// With what, as it was sent: visible characters, never empty, of a form that the method takes.
+    /// The request target as it was sent. It is not empty, has only visible characters, and has a form that the method
+    /// allows.
     pub target: &'a str,
-    /// The version of the one who asks.
+    /// The client's HTTP version.
     pub version: Version,
-    /// The fields.
+    /// The header fields.
     pub fields: Fields<'a>,
-    /// What follows: nothing, a length, or chunks.
+    /// The framing of the body: none, a length, or chunked.
     pub framing: Framing,
-    /// Whether the client will ask again on this connection, if we let it (RFC 9112 section 9.3).
+    /// Whether the client allows the connection to be reused (RFC 9112 section 9.3).
     pub persistent: bool,
-    /// Whether the client waits for a 100 before it sends the body (RFC 9110 section 10.1.1). Send none if the body
-    /// has begun to arrive.
+    /// Whether the client waits for a 100 response before it sends the body (RFC 9110 section 10.1.1). Do not send one
+    /// if the body has already started to arrive.
     pub expects_continue: bool,
-    /// Whom it is for: the authority of an absolute or authority target, else Host. None or empty only where the
-    /// client said so.
+    /// The authority from the target if it has one, and otherwise the Host header. It is `None` if an HTTP/1.0 client
+    /// sent neither, and empty if the Host header was empty.
     pub host: Option<&'a str>,
-    /// To which protocols the client offers to switch, if Connection says so too and the version is 1.1 (RFC 9110
-    /// section 7.8). Nothing is switched before a 101 was sent. HTTP/2 is never one of them: that way is obsolete (RFC 9113
-    /// section 3.1), and would lead around everything that a proxy says and refuses.
+    /// The protocols in the Upgrade header, if Connection also lists `upgrade` and the version is 1.1 (RFC 9110 section
+    /// 7.8). The protocol changes only after a 101 response. An offer that includes `h2c` is ignored, because that
+    /// upgrade is obsolete (RFC 9113 section 3.1) and would bypass all of a proxy's checks.
     pub upgrade: Option<&'a [u8]>,
 }
 
 impl<'a> RequestHead<'a> {
-    /// The four forms told apart.
+    /// Returns the target, parsed into one of its four forms.
     #[must_use]
     pub fn form(&self) -> Target<'a> {
-        // The reader has refused what has no form.
+        // The parser has already rejected invalid targets.
         target::parse(self.method, self.target).unwrap_or(Target::Asterisk)
     }
 
-    /// The path, not decoded: `/` and more, or `*`. Of an authority target it is empty.
+    /// Returns the undecoded path, which starts with `/` or is `*`. It is empty for an authority-form target.
     #[inline]
     #[must_use]
     pub fn path(&self) -> &'a str {
@@ -60,7 +61,7 @@ impl<'a> RequestHead<'a> {
         }
     }
 
-    /// What follows the first `?`, not decoded.
+    /// Returns the undecoded text after the first `?`.
     #[inline]
     #[must_use]
     pub fn query(&self) -> Option<&'a str> {
@@ -70,15 +71,15 @@ impl<'a> RequestHead<'a> {
         }
     }
 
-    /// What its response's reader must know.
+    /// Returns the information about this request that is needed to parse its response.
     #[must_use]
     pub fn asked(&self) -> Asked {
         Asked::of(self.method, self.upgrade.is_some())
     }
 
-    /// From parts that are well-formed each by itself: whether they go together.
+    /// Builds a head from individually well-formed parts, checking that they are consistent.
     #[inline(always)]
-    fn judge(parts: RequestParts<'a>, limits: &Limits) -> Result<Self, ParseError> {
+    fn validate(parts: RequestParts<'a>, limits: &Limits) -> Result<Self, ParseError> {
         let RequestParts { method, target, version, fields, known } = parts;
         let method = Method::of(method);
         let host = host(&known, target::check(method, target)?, version)?;
@@ -104,14 +105,14 @@ impl<'a> RequestHead<'a> {
     }
 }
 
-/// Whom a request is for: RFC 9112 sections 3.2 and 3.3.
+/// Determines the host of a request (RFC 9112 sections 3.2 and 3.3).
 #[inline]
 fn host<'a>(
-    known: &Known<'a>,
+    known: &KnownHeaders<'a>,
     authority: Option<&'a str>,
     version: Version,
 ) -> Result<Option<&'a str>, ParseError> {
-    let said = match (known.hosts, version) {
+    let header = match (known.hosts, version) {
         (0, Version::Http10) => None,
         (0, Version::Http11) => return Err(ParseError::HostMissing),
         (1, _) => known.host,
@@ -119,13 +120,13 @@ fn host<'a>(
     };
     let check =
         |host| std::str::from_utf8(host).ok().filter(|_| is_host(host)).ok_or(ParseError::HostInvalid);
-    Ok(authority.or(said.map(check).transpose()?))
+    Ok(authority.or(header.map(check).transpose()?))
 }
 
-/// Reads request heads from the front of what a connection has received. One a connection.
+/// Parses request heads from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must bring the same bytes and more; after `Done`, the bytes after `used`, and after
-/// the body that the head announced.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
+/// that follow the head and its body.
 #[derive(Debug)]
 pub struct RequestReader {
     limits: Limits,
@@ -133,40 +134,40 @@ pub struct RequestReader {
 }
 
 impl RequestReader {
-    /// A reader at the beginning of a connection.
+    /// Creates a reader for a new connection.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         RequestReader { limits: limits.cut(), progress: Progress::new(Role::Request) }
     }
 
-    /// Whether a head has begun to arrive: the time for it runs.
+    /// Returns whether part of a head has arrived, so that the timeout for reading the head applies.
     #[inline]
     #[must_use]
     pub fn has_begun(&self) -> bool {
         !self.progress.is_fresh()
     }
 
-    /// The first request head of `bytes`, which are all bytes received and not consumed.
+    /// Parses the first request head in `bytes`, which must hold all unconsumed input.
     #[inline]
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> Outcome<RequestHead<'a>, ParseError> {
         if self.progress.is_fresh()
             && let Some((parts, used)) = fast_path::request(bytes, &self.limits)
         {
-            return outcome(RequestHead::judge(parts, &self.limits), used);
+            return outcome(RequestHead::validate(parts, &self.limits), used);
         }
         self.resume(bytes)
     }
 
-    /// Goes on where the last call stopped, or begins with what is not ordinary.
+    /// Continues an incomplete head, or starts one that the fast path did not accept.
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8]) -> Outcome<RequestHead<'a>, ParseError> {
-        let judge = |parts| RequestHead::judge(parts, &self.limits);
-        let whole = |head| split(head).ok_or(ParseError::TargetByte).and_then(judge);
+        let validate = |parts| RequestHead::validate(parts, &self.limits);
+        let whole = |head| split(head).ok_or(ParseError::TargetByte).and_then(validate);
         self.progress.advance(bytes, &self.limits, whole)
     }
 }
 
-/// The parts of a whole head that the strict reader has gone through; none where the target is not UTF-8.
+/// Splits a head that the strict parser has accepted. Returns `None` if the target is not UTF-8.
 fn split(text: &[u8]) -> Option<RequestParts<'_>> {
     let line_end = memchr::memchr(b'\r', text)?;
     let mut words = std::str::from_utf8(&text[..line_end]).ok()?.split(' ');

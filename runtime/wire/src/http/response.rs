@@ -1,13 +1,13 @@
-//! The client's reader: response heads, from a line such as `HTTP/1.1 200 OK` to the empty line.
+//! Parses response heads, from a status line such as `HTTP/1.1 200 OK` to the empty line.
 //!
-//! The one hard thing is that a response alone does not say where it ends: one must know what was asked (RFC 9112 section
-//! 6.3). So each call is told, and what has no body whatever its head says is known to have none.
+//! The framing of a response also depends on the request (RFC 9112 section 6.3). For example, a response to HEAD never
+//! has a body. Each call therefore takes the kind of request as an argument.
 
 use super::Version;
 use super::error::ParseError;
 use super::fast_path::{self, ResponseParts};
 use super::fields::Fields;
-use super::framing::{Framing, Known};
+use super::framing::{Framing, KnownHeaders};
 use super::limits::Limits;
 use super::method::Asked;
 use super::progress::{Progress, Role, outcome};
@@ -16,39 +16,40 @@ use crate::Outcome;
 /// The head of one response.
 #[derive(Debug, Clone)]
 pub struct ResponseHead<'a> {
-    /// The version of the one who answers.
+    /// The server's HTTP version.
     pub version: Version,
-    /// Three digits, 100 to 999. Over 599 it means what 500 does (RFC 9110 section 15).
+    /// The status code, from 100 to 999. Treat codes above 599 like 500 (RFC 9110 section 15).
     pub status: u16,
-    /// What stands behind the status; means nothing, may be empty.
+    /// The reason phrase, which is only informational and may be empty.
     pub reason: &'a [u8],
-    /// The fields.
+    /// The header fields.
     pub fields: Fields<'a>,
-    /// What follows.
+    /// The framing of the body.
     pub framing: Framing,
     /// Whether the connection can be used for another request when the body has been read.
     pub persistent: bool,
-    /// The Content-Length that was said, also where no body follows (a response to HEAD, a 304).
+    /// The Content-Length header, even if no body follows, as in a 304 or a response to HEAD.
     pub length: Option<u64>,
 }
 
 impl<'a> ResponseHead<'a> {
-    /// Whether it is a 1xx after which the response itself is still to come. A 101 is none: it is the end of HTTP.
+    /// Returns whether this is a 1xx response that precedes the final one. A 101 is not interim, because HTTP ends with
+    /// it.
     #[inline]
     #[must_use]
     pub fn is_interim(&self) -> bool {
         self.status < 200 && self.status != 101
     }
 
-    fn judge(parts: ResponseParts<'a>, asked: Asked, limits: &Limits) -> Result<Self, ParseError> {
+    fn validate(parts: ResponseParts<'a>, asked: Asked, limits: &Limits) -> Result<Self, ParseError> {
         let ResponseParts { version, status, reason, fields, mut known } = parts;
-        let said = match known.framing(version) {
-            Err(ParseError::LengthRepeated) if known.unite_lengths(fields.all("content-length")) => {
+        let declared = match known.framing(version) {
+            Err(ParseError::LengthRepeated) if known.merge_lengths(fields.all("content-length")) => {
                 known.framing(version)?
             }
-            said => said?,
+            declared => declared?,
         };
-        let framing = framing(&known, said, status, asked)?;
+        let framing = framing(&known, declared, status, asked)?;
         if let Framing::Length(length) = framing
             && length > limits.body_max
         {
@@ -59,17 +60,17 @@ impl<'a> ResponseHead<'a> {
             status,
             reason,
             framing,
-            persistent: known.connection.persists(version) && is_clear(framing, said, status),
+            persistent: known.connection.persists(version) && is_unambiguous(framing, declared, status),
             length: known.length()?,
             fields,
         })
     }
 }
 
-/// RFC 9112 section 6.3, in its order.
+/// Applies the rules of RFC 9112 section 6.3 in order.
 fn framing(
-    known: &Known<'_>,
-    said: Option<Framing>,
+    known: &KnownHeaders<'_>,
+    declared: Option<Framing>,
     status: u16,
     asked: Asked,
 ) -> Result<Framing, ParseError> {
@@ -78,27 +79,28 @@ fn framing(
         (101, _) => return Err(ParseError::SwitchUnasked),
         (100..=199 | 204 | 304, _) | (_, Asked::Head) => Framing::None,
         (200..=299, Asked::Connect) => Framing::Tunnel,
-        (_, Asked::Connect | Asked::Upgrade | Asked::Plain) => said.unwrap_or(Framing::UntilClose),
+        (_, Asked::Connect | Asked::Upgrade | Asked::Plain) => declared.unwrap_or(Framing::UntilClose),
     })
 }
 
-/// Whether nobody could think that the message ends elsewhere. A 1xx or 204 must not announce a body (RFC 9110
-/// section 8.6, RFC 9112 section 6.1); one that does is read without it, and the connection is not trusted any more.
-fn is_clear(framing: Framing, said: Option<Framing>, status: u16) -> bool {
+/// Returns whether the end of the message is unambiguous, so that the connection can be reused. A 1xx or 204 response
+/// must not declare a body (RFC 9110 section 8.6, RFC 9112 section 6.1). If it does, it is parsed without one and the
+/// connection is not reused.
+fn is_unambiguous(framing: Framing, declared: Option<Framing>, status: u16) -> bool {
     match framing {
         Framing::UntilClose | Framing::Tunnel => false,
         Framing::None => {
-            !matches!((status, said), (100..=199 | 204, Some(Framing::Length(_) | Framing::Chunked)))
+            !matches!((status, declared), (100..=199 | 204, Some(Framing::Length(_) | Framing::Chunked)))
         }
         Framing::Length(_) | Framing::Chunked => true,
     }
 }
 
-/// Reads response heads from the front of what a connection has received. One a connection.
+/// Parses response heads from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must bring the same bytes and more; after `Done`, the bytes after `used`, and after
-/// the body. After an interim response comes another head for the same request; how many is for the caller to
-/// bound, by time.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
+/// that follow the head and its body. An interim response is followed by another head for the same request. Their
+/// number is unlimited, so the caller should apply a timeout.
 #[derive(Debug)]
 pub struct ResponseReader {
     limits: Limits,
@@ -106,39 +108,39 @@ pub struct ResponseReader {
 }
 
 impl ResponseReader {
-    /// A reader at the beginning of a connection.
+    /// Creates a reader for a new connection.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         ResponseReader { limits: limits.cut(), progress: Progress::new(Role::Response) }
     }
 
-    /// Whether a head has begun to arrive: it is too late to send the request elsewhere unnoticed.
+    /// Returns whether part of a head has arrived, after which the request can no longer be retried transparently.
     #[inline]
     #[must_use]
     pub fn has_begun(&self) -> bool {
         !self.progress.is_fresh()
     }
 
-    /// The first response head of `bytes`, which are all bytes received and not consumed, to what was `asked`.
+    /// Parses the first response head in `bytes`, which must hold all unconsumed input. `asked` describes the request.
     #[inline]
     pub fn next<'a>(&mut self, bytes: &'a [u8], asked: Asked) -> Outcome<ResponseHead<'a>, ParseError> {
         if self.progress.is_fresh()
             && let Some((parts, used)) = fast_path::response(bytes, &self.limits)
         {
-            return outcome(ResponseHead::judge(parts, asked, &self.limits), used);
+            return outcome(ResponseHead::validate(parts, asked, &self.limits), used);
         }
         self.resume(bytes, asked)
     }
 
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8], asked: Asked) -> Outcome<ResponseHead<'a>, ParseError> {
-        let judge = |parts| ResponseHead::judge(parts, asked, &self.limits);
-        let whole = |head| split(head).ok_or(ParseError::Status).and_then(judge);
+        let validate = |parts| ResponseHead::validate(parts, asked, &self.limits);
+        let whole = |head| split(head).ok_or(ParseError::Status).and_then(validate);
         self.progress.advance(bytes, &self.limits, whole)
     }
 }
 
-/// The parts of a whole head that the strict reader has gone through. None can not be: it would not have gone through.
+/// Splits a head that the strict parser has accepted. It never returns `None` for such a head.
 fn split(text: &[u8]) -> Option<ResponseParts<'_>> {
     let line_end = memchr::memchr(b'\r', text)?;
     let (start, rest) = text[..line_end].split_first_chunk::<12>()?;

@@ -1,6 +1,7 @@
-//! What people call a status. Programs read the number alone.
+//! Reason phrases for status codes.
 
-/// The reason of a status as RFC 9110 section 15 and the registry have it; empty for others.
+/// Returns the standard reason phrase of a status (RFC 9110 section 15 and the IANA registry), or `""` if it is not
+/// listed here.
 #[must_use]
 pub const fn reason(status: u16) -> &'static str {
     match status {

@@ -8,32 +8,32 @@ use super::text;
 /// A request target. Nothing in it is decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target<'a> {
-    /// `/path?query`, what nearly everybody sends.
+    /// `/path?query`, the usual form.
     Origin {
-        /// Begins with `/`.
+        /// The path, which starts with `/`.
         path: &'a str,
-        /// What follows the first `?`.
+        /// The text after the first `?`.
         query: Option<&'a str>,
     },
-    /// `http://host/path?query`, as one sends to a proxy. Whoever serves it takes the host from here.
+    /// `http://host/path?query`, the form sent to proxies. Its host overrides the Host header.
     Absolute {
-        /// `http` or `https`, in the case in which it came.
+        /// `http` or `https`, in its original case.
         scheme: &'a str,
-        /// A host and perhaps a port.
+        /// The host and an optional port.
         authority: &'a str,
-        /// Begins with `/`, also where nothing was sent.
+        /// The path, which starts with `/`. It is `/` if the target has no path.
         path: &'a str,
-        /// What follows the first `?`.
+        /// The text after the first `?`.
         query: Option<&'a str>,
     },
-    /// `host:port`, with CONNECT alone.
+    /// `host:port`, used only with CONNECT.
     Authority(&'a str),
-    /// `*`, with OPTIONS alone.
+    /// `*`, used only with OPTIONS.
     Asterisk,
 }
 
 impl<'a> Target<'a> {
-    /// The path; `*` of an asterisk, empty of an authority.
+    /// Returns the path. It is `*` for the asterisk form and empty for the authority form.
     #[must_use]
     pub fn path(self) -> &'a str {
         match self {
@@ -43,7 +43,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// The query, where there is one.
+    /// Returns the query, if there is one.
     #[must_use]
     pub fn query(self) -> Option<&'a str> {
         match self {
@@ -52,7 +52,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// The host that it names, which goes before the field Host (RFC 9112 section 3.2.2).
+    /// Returns the authority, which takes precedence over the Host header (RFC 9112 section 3.2.2).
     #[inline]
     #[must_use]
     pub fn authority(self) -> Option<&'a str> {
@@ -63,7 +63,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A target of visible characters, sent with this method.
+/// Parses the target of a request with this method. The target must consist of visible characters.
 #[inline]
 pub(super) fn parse<'a>(method: Method<'_>, target: &'a str) -> Result<Target<'a>, ParseError> {
     match (method, target.as_bytes()) {
@@ -92,7 +92,7 @@ fn absolute(target: &str) -> Result<Target<'_>, ParseError> {
         return Err(ParseError::TargetForm);
     }
     let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    // A host is needed here (RFC 9110 section 4.2.1), and a user name is a fault (section 4.2.4): `is_host` knows none.
+    // The host is required (RFC 9110 section 4.2.1). A user name is an error (section 4.2.4), and `is_host` rejects it.
     if authority.is_empty() || authority.starts_with(':') || !is_host(authority.as_bytes()) {
         return Err(ParseError::HostInvalid);
     }
@@ -101,7 +101,7 @@ fn absolute(target: &str) -> Result<Target<'_>, ParseError> {
     Ok(Target::Absolute { scheme, authority, path, query })
 }
 
-/// The authority of a target of visible characters, if it has one, sent with this method.
+/// Validates a target like [`parse`] and returns its authority, if it has one.
 #[inline]
 pub(super) fn check<'a>(method: Method<'_>, target: &'a str) -> Result<Option<&'a str>, ParseError> {
     if !matches!(method, Method::Connect) && target.starts_with('/') {
@@ -110,19 +110,20 @@ pub(super) fn check<'a>(method: Method<'_>, target: &'a str) -> Result<Option<&'
     parse(method, target).map(Target::authority)
 }
 
-/// Whether `value` is a host and perhaps a port, as Host has it (RFC 9110 section 7.2, RFC 3986 section 3.2): a name of
-/// letters, digits, `-._~`, escapes and `!$&'()*+;=`, or an address in brackets; then perhaps `:` and up to five
-/// digits. Empty is one. A comma, which the grammar would let pass, is what two Hosts look like when somebody joined
-/// them, and is none.
+/// Returns whether `value` is a valid Host header (RFC 9110 section 7.2, RFC 3986 section 3.2).
+///
+/// The host is either an IPv6 address in brackets, or a name made of letters, digits, percent escapes and
+/// `-._~!$&'()*+;=`. It may be followed by `:` and up to five digits. An empty value is valid. A comma is rejected
+/// although the grammar allows it, because it suggests that two Host headers were joined.
 #[inline]
 #[must_use]
 pub fn is_host(value: &[u8]) -> bool {
-    let mut rest = behind_name(value);
-    while let [b'%', high, low, behind @ ..] = rest {
+    let mut rest = skip_name(value);
+    while let [b'%', high, low, after @ ..] = rest {
         if !(high.is_ascii_hexdigit() && low.is_ascii_hexdigit()) {
             return false;
         }
-        rest = behind_name(behind);
+        rest = skip_name(after);
     }
     match rest {
         [b'[', ..] if rest.len() == value.len() => is_literal(rest),
@@ -130,14 +131,14 @@ pub fn is_host(value: &[u8]) -> bool {
     }
 }
 
-/// What follows the bytes that a name may hold as they are.
+/// Skips the leading bytes that a host name may contain unescaped.
 #[inline]
-fn behind_name(value: &[u8]) -> &[u8] {
+fn skip_name(value: &[u8]) -> &[u8] {
     let name = value.iter().take_while(|&&byte| byte::is_host_name(byte)).count();
     &value[name..]
 }
 
-/// An IPv6 address in brackets, and perhaps a port.
+/// Returns whether `value` is an IPv6 address in brackets with an optional port.
 fn is_literal(value: &[u8]) -> bool {
     let Some(end) = memchr::memchr(b']', value) else { return false };
     let address = std::str::from_utf8(&value[1..end]);

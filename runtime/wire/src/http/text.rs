@@ -1,16 +1,16 @@
-//! Small readers for what stands in targets and values: paths, queries, escapes, lists.
+//! Helpers for parsing targets and header values: queries, percent escapes and lists.
 
 use super::byte::trim;
 use std::borrow::Cow;
 use std::fmt;
 
-/// What stands before the first `mark`, and what follows it.
+/// Splits `text` at the first `mark`, if there is one.
 #[inline]
 pub(super) fn cut(text: &str, mark: char) -> (&str, Option<&str>) {
-    text.split_once(mark).map_or((text, None), |(before, behind)| (before, Some(behind)))
+    text.split_once(mark).map_or((text, None), |(before, after)| (before, Some(after)))
 }
 
-/// A `%` without two hexadecimal digits behind it.
+/// A `%` is not followed by two hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BadEscape;
 
@@ -22,11 +22,11 @@ impl fmt::Display for BadEscape {
 
 impl std::error::Error for BadEscape {}
 
-/// Percent escapes as the bytes they mean (RFC 3986 section 2.1). Decode *after* splitting at `/`, `?`, `&` and `=`,
-/// never before, and once. What comes out can be any bytes, `/`, `..` and NUL too.
+/// Decodes percent escapes (RFC 3986 section 2.1). Decode only once, and only *after* splitting at `/`, `?`, `&` and
+/// `=`. The result can contain any bytes, including `/`, `..` and NUL.
 ///
 /// # Errors
-/// [`BadEscape`]: an escape that is none. Answer 400.
+/// Returns [`BadEscape`] for a malformed escape. A server should respond with 400.
 pub fn decode(text: &str) -> Result<Cow<'_, [u8]>, BadEscape> {
     let mut pieces = text.split('%').map(str::as_bytes);
     let before = pieces.next().unwrap_or_default();
@@ -43,21 +43,21 @@ pub fn decode(text: &str) -> Result<Cow<'_, [u8]>, BadEscape> {
     Ok(Cow::Owned(decoded))
 }
 
-/// The names and values of a query such as `a=1&b&c=`, not decoded; a name without `=` has none. Empty pieces are
-/// skipped. (`+` is a plus here; forms mean a space by it, and say so by their content type.)
+/// Splits a query such as `a=1&b&c=` into undecoded names and values. A name without `=` has no value, and empty parts
+/// are skipped. `+` is left unchanged, because it means a space only in form encoding.
 pub fn pairs(query: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     query.split('&').filter(|piece| !piece.is_empty()).map(|piece| cut(piece, '='))
 }
 
-/// The elements of a list value, trimmed, empty ones skipped (RFC 9110 section 5.6.1). For lists of tokens: a comma
-/// in quotes is a comma here.
+/// Splits a comma-separated header value into trimmed, non-empty elements (RFC 9110 section 5.6.1). Use it only for
+/// lists of tokens, because it also splits at commas inside quotes.
 #[inline]
 pub fn tokens(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|&byte| byte == b',').map(trim).filter(|token| !token.is_empty())
 }
 
-/// Whether a list value has this token, in any case.
+/// Returns whether a comma-separated header value contains this token, ignoring case.
 #[must_use]
 pub fn has_token(value: &[u8], token: impl AsRef<[u8]>) -> bool {
-    tokens(value).any(|there| there.eq_ignore_ascii_case(token.as_ref()))
+    tokens(value).any(|element| element.eq_ignore_ascii_case(token.as_ref()))
 }

@@ -1,12 +1,12 @@
-//! What of a trailer section is passed on. Many applications read trailers as if they were headers, so a field that decides about a
-//! message before its body must not come behind it: RFC 9110 section 6.5.1.
+//! Filters the trailers that a proxy forwards. Many applications treat trailers like headers, so fields that must be
+//! known before the body are dropped (RFC 9110 section 6.5.1).
 
 use memchr::memchr;
 
-/// Fields that say where a message ends, where it goes, who sends it, what is asked, how it is to be cached, or what its content
-/// is.
+/// The fields that are not allowed in trailers, because they control framing, routing, authentication, request
+/// handling, caching or the content format.
 const HEADERS_ONLY: [&str; 38] = [
-    // framing, and what concerns one connection
+    // framing and hop-by-hop fields
     "connection",
     "content-length",
     "http2-settings",
@@ -52,25 +52,25 @@ const HEADERS_ONLY: [&str; 38] = [
     "content-disposition",
 ];
 
-/// What proxies say of a client, in as many fields as there are proxies.
+/// The prefix of the headers in which proxies describe the client.
 const FORWARDED: &str = "x-forwarded-";
 
-/// Appends those of these whole lines that may be trailers, as they came. The lines are what [`Piece::trailers`](super::Piece)
-/// names, put together: a piece may end within one.
+/// Appends the lines that are allowed as trailers, unchanged. `lines` must hold complete lines, so first concatenate
+/// the [`Piece::trailers`](super::Piece) ranges, which can end in the middle of a line.
 pub fn pass(into: &mut Vec<u8>, lines: &[u8]) {
     for line in lines.split_inclusive(|&byte| byte == b'\n') {
-        if memchr(b':', line).is_some_and(|colon| may_trail(&line[..colon])) {
+        if memchr(b':', line).is_some_and(|colon| is_allowed_trailer(&line[..colon])) {
             into.extend_from_slice(line);
         }
     }
 }
 
-fn may_trail(name: &[u8]) -> bool {
+fn is_allowed_trailer(name: &[u8]) -> bool {
     !is_of_proxy(name) && !HEADERS_ONLY.iter().any(|header| is_read_as(name, header))
 }
 
-/// Whether a field is one in which proxies say for whom they ask: `X-Forwarded-*`, `X-Real-IP`, `Forwarded` or `Via`, in any
-/// spelling that an application may take for it.
+/// Returns whether this is a header in which proxies describe the client: `X-Forwarded-*`, `X-Real-IP`, `Forwarded` or
+/// `Via`. Case is ignored and `_` matches `-`, as it does in many applications.
 #[inline]
 #[must_use]
 pub fn is_of_proxy(name: &[u8]) -> bool {
@@ -85,7 +85,8 @@ pub fn is_of_proxy(name: &[u8]) -> bool {
     }
 }
 
-/// Whether an application may take a name for that one: in any case, and many read `_` as `-` (RFC 3875 section 4.1.18).
+/// Returns whether an application might treat `name` as `header`. Case is ignored, and many applications also treat `_`
+/// as `-` (RFC 3875 section 4.1.18).
 fn is_read_as(name: &[u8], header: &str) -> bool {
     let read = |byte: &u8| if *byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
     name.iter().map(read).eq(header.bytes())

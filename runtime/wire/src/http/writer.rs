@@ -1,7 +1,7 @@
-//! Heads as bytes, of requests and of responses, appended to what leaves in one send.
+//! Serializes request and response heads into an output buffer.
 //!
-//! The one hard thing is that a value from a stranger must not become two lines. So every name and value is looked
-//! at before it is written, and the fields that say where a message ends can be written by one method only, once.
+//! Every name and value is validated before it is written, so that untrusted input cannot inject a header. The framing
+//! headers can be written only by one method, and only once per message.
 
 use super::byte::{is_all_token, is_value};
 use super::fields::Field;
@@ -17,7 +17,7 @@ pub enum Unsayable {
     Name,
     /// The value holds a control byte (a line end, NUL), or begins or ends with white space.
     Value,
-    /// Content-Length and Transfer-Encoding are said by [`HeadWriter::framing`].
+    /// The field is Content-Length or Transfer-Encoding, which only [`HeadWriter::framing`] may write.
     Framing,
 }
 
@@ -26,28 +26,28 @@ impl fmt::Display for Unsayable {
         f.write_str(match self {
             Unsayable::Name => "a header name must be a token",
             Unsayable::Value => "a header value must not hold control bytes or begin or end with white space",
-            Unsayable::Framing => "the framing of a message is said once, by its own method",
+            Unsayable::Framing => "framing headers cannot be set as ordinary fields",
         })
     }
 }
 
 impl std::error::Error for Unsayable {}
 
-/// Appends one head. [`HeadWriter::end`] must be the last thing said.
+/// Appends one head to a buffer. Call [`HeadWriter::end`] to complete it.
 #[derive(Debug)]
-#[must_use = "a head without its end is no head"]
+#[must_use = "the head is incomplete until `end` is called"]
 pub struct HeadWriter<'o> {
     out: &'o mut Vec<u8>,
     framed: bool,
 }
 
 impl<'o> HeadWriter<'o> {
-    /// A request head, HTTP/1.1. Host is a field like others and the caller's to write. Letters of the target that are not
-    /// ASCII are escaped, as browsers do (RFC 3987 section 3.1).
+    /// Starts an HTTP/1.1 request head. The caller must write the Host header. Non-ASCII characters in the target are
+    /// percent-encoded, as browsers do (RFC 3987 section 3.1).
     ///
     /// # Errors
-    /// [`Unsayable::Value`], and nothing was appended: the target is empty or holds a space, a control byte or `#`.
-    /// [`Unsayable::Name`]: the method is not a token.
+    /// Returns [`Unsayable::Value`] if the target is empty or contains a space, a control byte or `#`, and
+    /// [`Unsayable::Name`] if the method is not a token. Nothing is appended on error.
     pub fn request(out: &'o mut Vec<u8>, method: Method<'_>, target: &str) -> Result<Self, Unsayable> {
         if !is_all_token(method.as_str().as_bytes()) {
             return Err(Unsayable::Name);
@@ -62,18 +62,18 @@ impl<'o> HeadWriter<'o> {
         Ok(HeadWriter { out, framed: false })
     }
 
-    /// A response head. An empty `reason` becomes the usual one.
+    /// Starts a response head. An empty `reason` is replaced by the standard reason phrase.
     ///
     /// # Panics
-    /// When the status is not of three digits, or the reason holds a control byte: a mistake of ours, since both a
-    /// reader and [`reason`](super::reason) give such that do not.
+    /// If the status does not have three digits or the reason contains a control byte. Values from the response parser
+    /// or from [`reason`](super::reason) are always valid.
     pub fn response(out: &'o mut Vec<u8>, version: Version, status: u16, reason: impl AsRef<[u8]>) -> Self {
-        assert!((100..1000).contains(&status), "a status of {status}");
+        assert!((100..1000).contains(&status), "invalid status {status}");
         let reason = match reason.as_ref() {
             [] => super::reason(status).as_bytes(),
             reason => reason,
         };
-        assert!(reason.iter().all(|&byte| is_value(byte)), "a reason without control bytes");
+        assert!(reason.iter().all(|&byte| is_value(byte)), "the reason contains a control byte");
         out.extend_from_slice(version.as_str().as_bytes());
         let digits = [status / 100, status / 10 % 10, status % 10].map(|digit| b'0' + digit as u8);
         out.extend_from_slice(&[b' ', digits[0], digits[1], digits[2], b' ']);
@@ -82,25 +82,24 @@ impl<'o> HeadWriter<'o> {
         HeadWriter { out, framed: false }
     }
 
-    /// A field whose name and value come from anywhere.
+    /// Writes a field whose name or value may be untrusted.
     ///
     /// # Errors
-    /// [`Unsayable`], and nothing was appended.
+    /// Returns [`Unsayable`], and appends nothing, if the field is invalid or is a framing header.
     pub fn field(&mut self, name: &str, value: impl AsRef<[u8]>) -> Result<(), Unsayable> {
         field_line(self.out, name.as_bytes(), value.as_ref())
     }
 
-    /// A field that we know: a name and a value in our own source, or a value that can hold nothing else (a number, a
-    /// date).
+    /// Writes a field that is known to be valid, such as a constant or a formatted number or date.
     ///
     /// # Panics
-    /// When it can not be said: a mistake of ours.
+    /// If [`field`](Self::field) would return an error.
     pub fn known(&mut self, name: &'static str, value: impl AsRef<[u8]>) {
         let written = self.field(name, value);
         assert!(written.is_ok(), "{name}: {written:?}");
     }
 
-    /// A field that was read, passed on. Framing is not: it is dropped here without a word.
+    /// Forwards a parsed field. Framing headers are silently dropped.
     #[inline]
     pub fn pass(&mut self, field: Field<'_>) {
         if !is_framing(field.name()) {
@@ -108,17 +107,18 @@ impl<'o> HeadWriter<'o> {
         }
     }
 
-    /// What follows the head: `Content-Length`, `Transfer-Encoding: chunked`, or nothing said. For a response to HEAD
-    /// or a 304, the length that the body would have had.
+    /// Writes `Content-Length`, `Transfer-Encoding: chunked`, or no header, depending on the framing. For a 304 or a
+    /// response to HEAD, pass the length that the body would have had.
     ///
-    /// [`Framing::None`] says nothing, which is right for requests without a body, and for 1xx, 204 and 304; for
-    /// other responses say `Length(0)`, or the client waits for the connection's end. A client of HTTP/1.0 knows no
-    /// chunks: to it a body of unknown length is [`Framing::UntilClose`], whatever version our own line names.
+    /// [`Framing::None`] writes no header, which is correct for requests without a body and for 1xx, 204 and 304
+    /// responses. Other empty responses need `Length(0)`, or the client waits for the connection to close. HTTP/1.0
+    /// clients do not support chunks, so use [`Framing::UntilClose`] for them when the length is unknown, regardless of
+    /// the version in the status line.
     ///
     /// # Panics
-    /// When it was said before: two of them are how requests are smuggled.
+    /// If it is called twice, because duplicate framing headers allow request smuggling.
     pub fn framing(&mut self, framing: Framing) {
-        assert!(!self.framed, "a message's framing is said once");
+        assert!(!self.framed, "the framing of a message was already written");
         self.framed = true;
         match framing {
             Framing::Length(length) => {
@@ -130,8 +130,8 @@ impl<'o> HeadWriter<'o> {
         }
     }
 
-    /// `Connection: close` or `Connection: keep-alive` where the other side's version would take the opposite for
-    /// granted, else nothing.
+    /// Writes `Connection: close` or `Connection: keep-alive` if `persists` differs from the default of the peer's
+    /// version.
     pub fn persistence(&mut self, version: Version, persists: bool) {
         match (version, persists) {
             (Version::Http11, true) | (Version::Http10, false) => {}
@@ -140,20 +140,20 @@ impl<'o> HeadWriter<'o> {
         }
     }
 
-    /// The empty line.
+    /// Completes the head with an empty line.
     #[inline]
     pub fn end(self) {
         self.out.extend_from_slice(b"\r\n");
     }
 }
 
-/// With `%C3%A9` in place of `é`.
+/// Percent-encodes non-ASCII bytes, so that `é` becomes `%C3%A9`.
 fn escaped(target: &str) -> String {
     let text = |byte: u8| if byte.is_ascii() { char::from(byte).into() } else { format!("%{byte:02X}") };
     target.bytes().map(text).collect()
 }
 
-/// Appends one field's line if it can be said.
+/// Validates a field and appends its line.
 pub(super) fn field_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) -> Result<(), Unsayable> {
     check_field(name, value)?;
     line(out, name, value);

@@ -1,15 +1,15 @@
-//! Why bytes can not be a request, in the words Redis sends before it closes.
+//! Protocol errors in requests.
 //!
-//! The one hard thing: client libraries and their tests compare these words, so they are Redis 7's to the byte.
+//! Client libraries and their tests compare the error text, so it matches Redis 7 byte for byte.
 
 use std::fmt;
 
-/// Why bytes can not be a request. [`ParseError::write`] gives the words Redis answers with before it closes.
+/// An invalid request. [`ParseError::write`] produces the reply that Redis sends before it closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParseError {
-    /// The number after `*` is none, or over `arguments_max`.
+    /// The number after `*` is invalid or exceeds `arguments_max`.
     MultibulkLength,
-    /// The number after `$` is none, negative, or over `bulk_max`.
+    /// The number after `$` is invalid, is negative or exceeds `bulk_max`.
     BulkLength,
     /// An argument began with this byte instead of `$`.
     NotABulk(u8),
@@ -21,11 +21,11 @@ pub enum ParseError {
     BulkCountTooBig,
     /// A quote in an inline line is not closed.
     UnbalancedQuotes,
-    /// More arguments than one who has not said who they are may send.
+    /// An unauthenticated client sent too many arguments.
     StrangerMultibulk,
-    /// A longer argument than one who has not said who they are may send.
+    /// An unauthenticated client sent an argument that is too long.
     StrangerBulk,
-    /// The request as a whole is over `request_max`. (Redis closes without a word here.)
+    /// The whole request exceeds `request_max`. Redis closes the connection without a reply in this case.
     RequestTooBig,
 }
 
@@ -33,7 +33,7 @@ impl ParseError {
     /// Appends the error reply, `-ERR Protocol error: …\r\n`, byte for byte as Redis 7 sends it.
     pub fn write(self, into: &mut Vec<u8>) {
         into.extend_from_slice(b"-ERR Protocol error: ");
-        into.extend_from_slice(self.words().as_bytes());
+        into.extend_from_slice(self.message().as_bytes());
         if let ParseError::NotABulk(byte) = self {
             let shown = if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
             into.extend_from_slice(&[shown, b'\'']);
@@ -41,7 +41,7 @@ impl ParseError {
         into.extend_from_slice(b"\r\n");
     }
 
-    fn words(self) -> &'static str {
+    fn message(self) -> &'static str {
         match self {
             ParseError::MultibulkLength => "invalid multibulk length",
             ParseError::BulkLength => "invalid bulk length",
@@ -60,7 +60,7 @@ impl ParseError {
 
 impl fmt::Display for ParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Protocol error: {}", self.words())?;
+        write!(f, "Protocol error: {}", self.message())?;
         match self {
             ParseError::NotABulk(byte) => write!(f, "{}'", char::from(*byte).escape_default()),
             _ => Ok(()),

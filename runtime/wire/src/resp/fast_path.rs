@@ -1,8 +1,8 @@
-//! Plain requests: a command of three letters, a short key and at most one short value, all there, as nearly all
-//! requests of nearly all clients are. They are read from fixed places in a handful of comparisons, so that a batch of
-//! them can be read ahead of being carried out. The one hard thing is to be no more lenient and no stricter than the
-//! [`Reader`](super::Reader): what is not plain is simply left to it, and a test holds that what is plain means the
-//! same to both.
+//! A fast parser for *plain* requests: a three-letter command, a short key and at most one short value, all received
+//! completely. Nearly all requests have this form. They are parsed at fixed offsets with a few comparisons, so a batch
+//! can be parsed ahead of its execution.
+//!
+//! Any other input is left to the [`Reader`](super::Reader). A test checks that both parsers agree on plain requests.
 
 use super::number::short_number;
 use super::request::Limits;
@@ -10,25 +10,24 @@ use super::request::Limits;
 /// A request such as `GET key` or `SET key value`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plain<'a> {
-    /// The command's name, in small letters where it is letters.
+    /// The command name, with letters in lowercase.
     pub name: [u8; 3],
     /// The first argument.
     pub key: &'a [u8],
     /// The second argument, if there is one.
     pub value: Option<&'a [u8]>,
-    /// Bytes of the input that said it.
+    /// The length of the request in the input, in bytes.
     pub used: usize,
 }
 
-/// Where the length of the first argument stands.
+/// The offset of the first argument's length.
 const LENGTH_AT: usize = 14;
 const TWO: u64 = u64::from_le_bytes(*b"*2\r\n$3\r\n");
 const THREE: u64 = u64::from_le_bytes(*b"*3\r\n$3\r\n");
 
 impl<'a> Plain<'a> {
-    /// The plain request at the front of `bytes`, where a request begins. None says nothing but that it is not plain,
-    /// or not all there.
-    // Always: read back from memory right after it was written there field by field, the answer is waited for.
+    /// Parses a plain request at the start of `bytes`. Returns `None` if the request is not plain or is incomplete.
+    // Always inlined, because returning the result through memory stalls the caller's loads on the preceding stores.
     #[inline(always)]
     #[must_use]
     pub fn read(bytes: &'a [u8], limits: &Limits) -> Option<Self> {
@@ -38,7 +37,7 @@ impl<'a> Plain<'a> {
             THREE => 3,
             _ => return None,
         };
-        // The second byte of a line's end is counted and not looked at, as everywhere.
+        // As in the other parsers, the second byte of a line ending is skipped without being checked.
         if head[13] != b'$' || words > limits.arguments_max || limits.bulk_max < 3 {
             return None;
         }
@@ -76,7 +75,7 @@ pub fn split_short<'a>(bytes: &'a [u8], limits: &Limits, words: &mut [&'a [u8]])
     (count > 0 && count <= limits.arguments_max && used <= limits.request_max).then_some((count, used))
 }
 
-/// The argument whose length stands at `at`, and where the next one begins.
+/// Parses the argument whose length starts at `at`. Returns it with the offset of the next argument.
 #[inline]
 fn argument<'a>(bytes: &'a [u8], at: usize, limits: &Limits) -> Option<(&'a [u8], usize)> {
     let (length, start) = short_number(bytes, at)?;
@@ -93,9 +92,9 @@ mod tests {
     use crate::Outcome;
     use crate::resp::Reader;
 
-    /// What is plain means the same to the reader, at every cut and with every byte changed.
+    /// Checks that both parsers agree on every prefix of each request and on every single-byte change.
     #[test]
-    fn a_plain_request_is_what_the_reader_reads() {
+    fn the_fast_path_agrees_with_the_reader() {
         let texts: [&[u8]; 5] = [
             b"*2\r\n$3\r\nGET\r\n$5\r\napple\r\n*1\r\n",
             b"*3\r\n$3\r\nset\r\n$1\r\na\r\n$12\r\nabcdefghijkl\r\n",
@@ -119,7 +118,7 @@ mod tests {
         assert!(plain > 5_000, "few were plain: {plain}");
     }
 
-    /// 1 when it was plain.
+    /// Compares the parsers on `bytes`. Returns 1 if the request is plain, and 0 otherwise.
     fn check(bytes: &[u8]) -> usize {
         for limits in [Limits::default(), Limits { bulk_max: 4, request_max: 30, ..Limits::default() }] {
             let mut words = [&[][..]; 4];
@@ -131,7 +130,7 @@ mod tests {
             }
             let Some(plain) = Plain::read(bytes, &limits) else { continue };
             let Outcome::Done { value, used } = Reader::new(limits).next(bytes) else {
-                panic!("plain, but not to the reader: {:?}", String::from_utf8_lossy(bytes));
+                panic!("the reader rejects a plain request: {:?}", String::from_utf8_lossy(bytes));
             };
             let name: Vec<u8> = value[0].iter().map(|byte| byte | 0x20).collect();
             assert_eq!((used, value.len()), (plain.used, 2 + usize::from(plain.value.is_some())));

@@ -1,15 +1,14 @@
-//! The numbers of RESP: lines such as `*3` and `$16777216`, cut anywhere and sent by anyone.
+//! Parses the number lines of RESP, such as `*3` and `$16777216`, from fragmented and untrusted input.
 //!
-//! The one hard thing is strictness. Redis takes a number only as it would write it itself: no `+5`, no `05`, no
-//! `-0`, no spaces, nothing past 64 bits. We take the same, so that a request means the same to both.
+//! Redis accepts a number only in canonical form, so it rejects `+5`, `05`, `-0`, spaces and values beyond 64 bits.
+//! This parser does the same, so that both interpret a request identically.
 
 use memchr::memchr;
 
-/// Digits that can not overflow 63 bits, so the fast loop needs no check: 10^18 < 2^63.
+/// The number of digits that cannot overflow an `i64` (10^18 < 2^63), so the fast loop needs no overflow check.
 const DIGITS_SAFE: usize = 18;
 
-/// The integer that `text` is, if it is written exactly as Redis would write it: an optional `-`, no leading
-/// zeros, no other byte, within `i64`.
+/// Parses an `i64` in the canonical form of Redis: an optional `-` followed by digits, without leading zeros.
 pub fn integer(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -26,14 +25,14 @@ pub fn integer(text: &[u8]) -> Option<i64> {
             return None;
         }
         let digit = i64::from(byte - b'0');
-        // Counting down reaches i64::MIN, which counting up can not.
+        // Accumulate a negative value, because `i64::MIN` has no positive counterpart.
         value = value.checked_mul(10)?.checked_sub(digit)?;
     }
     if negative { Some(value) } else { value.checked_neg() }
 }
 
-/// The number of at most three digits at `at`, and where the next line begins: what nearly every count and length
-/// is. None says nothing but that it is not one of these.
+/// Parses a number of at most three digits at `at`, which covers nearly all counts and lengths. Returns it with the
+/// offset of the next line, or `None` for any other input.
 #[inline]
 pub(super) fn short_number(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     let digit = |byte: u8| usize::from(byte - b'0');
@@ -47,23 +46,23 @@ pub(super) fn short_number(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     }
 }
 
-/// Why there is nothing to take from the bytes.
-pub(super) enum Lack<F> {
+/// The reason why parsing stopped without a value.
+pub(super) enum ReadError<F> {
     Partial { need: usize },
     Fault(F),
 }
 
-impl<F> From<F> for Lack<F> {
+impl<F> From<F> for ReadError<F> {
     fn from(fault: F) -> Self {
-        Lack::Fault(fault)
+        ReadError::Fault(fault)
     }
 }
 
-/// What was read, and where the next thing begins.
-pub(super) type Read<T, F> = Result<(T, usize), Lack<F>>;
+/// A parsed value and the offset that follows it.
+pub(super) type Read<T, F> = Result<(T, usize), ReadError<F>>;
 
-/// Reads the number whose first byte is at `at`, up to the `\r` and the byte after it. `faults` are those of a line that
-/// is no number and of one over `line_max`. `seen` is as in [`line()`].
+/// Parses the number line that starts at `at`, including the `\r` and the byte after it. `faults` holds the errors for
+/// an invalid number and for a line longer than `line_max`. `seen` is as in [`line()`].
 #[inline]
 pub(super) fn number_line<F>(
     bytes: &[u8],
@@ -100,9 +99,9 @@ fn number_line_slow<F>(
     Ok((integer(text).ok_or(no_number)?, next))
 }
 
-/// Reads the line at `at`, up to the `\r` and the byte after it. As in Redis, that second byte is not looked at. `seen`
-/// says up to where an earlier call has looked for the `\r` in vain; it makes a line sent byte by byte cost what it
-/// costs at once.
+/// Reads the line at `at`, including the `\r` and the byte after it. As in Redis, that second byte is not checked.
+/// `seen` records how far earlier calls have searched for the `\r`, so a line that arrives byte by byte is scanned only
+/// once.
 #[inline]
 pub(super) fn line<'a, F>(
     bytes: &'a [u8],
@@ -115,10 +114,10 @@ pub(super) fn line<'a, F>(
     let start = at.max(*seen).min(bound);
     match memchr(b'\r', &bytes[start..bound]).map(|found| start + found) {
         Some(end) if end + 1 < bytes.len() => return Ok((&bytes[at..end], end + 2)),
-        None if bytes.len() > at + line_max => return Err(Lack::Fault(too_long)),
+        None if bytes.len() > at + line_max => return Err(ReadError::Fault(too_long)),
         found => *seen = found.unwrap_or(bound),
     }
-    Err(Lack::Partial { need: bytes.len() + 1 })
+    Err(ReadError::Partial { need: bytes.len() + 1 })
 }
 
 #[cfg(test)]

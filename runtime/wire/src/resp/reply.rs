@@ -1,8 +1,7 @@
-//! What a server answers, as its client has it: every reply type of RESP2 and RESP3.
+//! The reply types of RESP2 and RESP3, as a client sees them.
 //!
-//! Nothing is built: scalars are borrowed from the bytes that brought them, and a list is the bytes of its elements,
-//! walked only if somebody asks. The one hard thing is that walking can not fail: a list is handed out only
-//! after every element in it was read once.
+//! Replies borrow from the input. A list holds the encoded bytes of its elements, which are decoded only during
+//! iteration. Iteration cannot fail, because all elements are validated before the list is returned.
 
 mod replies;
 
@@ -10,23 +9,23 @@ use crate::Outcome;
 pub use replies::Replies;
 use std::fmt;
 
-/// How much one reply may be.
+/// The size limits for one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyLimits {
-    /// Bytes of a line: a simple string, an error, a number.
+    /// The maximum length in bytes of a line, such as a simple string, an error or a number.
     pub line_max: usize,
-    /// Bytes of a bulk.
+    /// The maximum length of a bulk string in bytes.
     pub bulk_max: usize,
-    /// Elements of one list (keys and values of a map).
+    /// The maximum number of elements in a list. The keys and values of a map count separately.
     pub elements_max: usize,
-    /// Lists within lists; also bounds whoever walks them recursively.
+    /// The maximum nesting depth of lists, which also bounds the recursion of callers.
     pub depth_max: usize,
-    /// Bytes of a whole reply.
+    /// The maximum size of a whole reply in bytes.
     pub reply_max: usize,
 }
 
 impl Default for ReplyLimits {
-    /// 64 KiB a line, 512 MiB a bulk, 16 Mi elements, 32 levels, 1 GiB a reply.
+    /// Allows lines of 64 KiB, bulk strings of 512 MiB, 16 Mi elements, 32 levels and replies of 1 GiB.
     fn default() -> Self {
         ReplyLimits {
             line_max: 64 * 1024,
@@ -38,12 +37,12 @@ impl Default for ReplyLimits {
     }
 }
 
-/// Why bytes can not be a reply.
+/// An invalid reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyFault {
     /// No reply begins with this byte.
     Kind(u8),
-    /// A line's text is not what its kind demands.
+    /// The text of a line is invalid for the reply type with this prefix.
     Line(u8),
     /// A bulk or a line does not end with `\r\n`.
     End,
@@ -66,8 +65,8 @@ impl fmt::Display for ReplyFault {
             ReplyFault::Line(kind) => write!(f, "malformed text in a '{}' reply", kind.escape_ascii()),
             ReplyFault::End => f.write_str("a reply does not end with a line end"),
             ReplyFault::LineTooLong => f.write_str("a reply's line is too long"),
-            ReplyFault::BulkLength => f.write_str("a bulk reply's length is negative or too great"),
-            ReplyFault::Count => f.write_str("a list reply's count is negative or too great"),
+            ReplyFault::BulkLength => f.write_str("a bulk reply's length is negative or too large"),
+            ReplyFault::Count => f.write_str("a list reply's count is negative or too large"),
             ReplyFault::TooDeep => f.write_str("a reply is nested too deeply"),
             ReplyFault::TooBig => f.write_str("a reply is too long"),
         }
@@ -76,12 +75,12 @@ impl fmt::Display for ReplyFault {
 
 impl std::error::Error for ReplyFault {}
 
-/// One reply, borrowed from the bytes that brought it.
+/// One reply, borrowed from the input.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Reply<'a> {
     /// `+`
     Simple(&'a [u8]),
-    /// `-` or `!`: the code, a space, words.
+    /// `-` or `!`: an error code, a space and a message.
     Error(&'a [u8]),
     /// `:`
     Integer(i64),
@@ -106,13 +105,13 @@ pub enum Reply<'a> {
     Array(Many<'a>),
     /// `~`
     Set(Many<'a>),
-    /// `%`: keys and values in turn.
+    /// `%`: alternating keys and values.
     Map(Many<'a>),
-    /// `>`: nobody asked for it.
+    /// `>`: an out-of-band message.
     Push(Many<'a>),
 }
 
-/// The elements of a list, whole and well-formed, as bytes.
+/// The elements of a list, validated but still encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Many<'a> {
     pub(super) count: usize,
@@ -120,22 +119,22 @@ pub struct Many<'a> {
 }
 
 impl<'a> Many<'a> {
-    /// How many elements; for a map, keys and values both counted.
+    /// Returns the number of elements. The keys and values of a map count separately.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
+    /// Returns whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The elements' bytes as they came.
+    /// Returns the encoded elements as they were received.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The elements, one after another. Each step scans that element once more.
+    /// Iterates over the elements, parsing each one again.
     pub fn iter(&self) -> Elements<'a> {
         Elements { left: self.count, bytes: self.bytes }
     }
@@ -150,14 +149,14 @@ impl<'a> IntoIterator for Many<'a> {
     }
 }
 
-/// Walks the elements of a list.
+/// An iterator over the elements of a list.
 #[derive(Debug, Clone)]
 pub struct Elements<'a> {
     left: usize,
     bytes: &'a [u8],
 }
 
-/// The bounds were held when the list was read; they need not be held again.
+/// The limits for iteration. The real limits were already checked when the list was read.
 pub(super) const UNLIMITED: ReplyLimits = ReplyLimits {
     line_max: usize::MAX >> 1,
     bulk_max: usize::MAX >> 1,
@@ -176,7 +175,7 @@ impl<'a> Iterator for Elements<'a> {
                 self.bytes = &self.bytes[used..];
                 Some(value)
             }
-            // Not reached: a Many is made only of bytes that were read whole.
+            // Unreachable, because a `Many` holds only complete, validated elements.
             Outcome::Partial { .. } | Outcome::Fault(_) => None,
         }
     }

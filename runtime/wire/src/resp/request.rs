@@ -1,30 +1,31 @@
-//! The server's reader: requests as arrays of bulks (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`) or as inline lines.
+//! The server's parser for requests, which are arrays of bulk strings (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`) or inline
+//! commands.
 //!
-//! Arguments are ranges of the input: nothing is copied and an ordinary request allocates nothing. The one
-//! hard thing is a request in pieces. The reader keeps how far it came (which argument, how far a line end
-//! was looked for), so each byte is looked at twice at most, however finely the input is cut; what it keeps
-//! is on the heap and exists only while a request is partial, so ten thousand idle connections pay eight
-//! bytes each for it. An argument costs eight bytes of bookkeeping and at least six on the wire, and is noted
-//! when its bytes are there: an announced count allocates nothing.
+//! Arguments are ranges of the input, so nothing is copied and an ordinary request allocates nothing. For an incomplete
+//! request the reader saves its progress, so each byte is examined at most twice however the input is fragmented. That
+//! state is boxed and exists only while a request is incomplete, so it costs an idle connection eight bytes.
+//!
+//! An argument needs eight bytes of bookkeeping and at least six bytes of input. It is recorded only after it has
+//! arrived, so an announced count allocates nothing.
 
 mod inline;
 
 use super::error::ParseError;
-use super::number::{Lack, number_line, short_number};
+use super::number::{ReadError, number_line, short_number};
 use crate::{BLOB_MIN, Outcome};
 use memchr::memchr;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::ops::{Index, Range};
 
-/// Before AUTH a client may send this many arguments and no more (Redis' number).
-const STRANGER_ARGUMENTS_MAX: i64 = 10;
-/// Before AUTH an argument may have this many bytes and no more (Redis' number).
-const STRANGER_BULK_MAX: i64 = 16_384;
-/// Arguments held without an allocation: SET with all its options has seven.
+/// The maximum number of arguments before AUTH, as in Redis.
+const UNAUTHENTICATED_ARGUMENTS_MAX: i64 = 10;
+/// The maximum length of an argument before AUTH, in bytes, as in Redis.
+const UNAUTHENTICATED_BULK_MAX: i64 = 16_384;
+/// The number of arguments stored without an allocation. SET with all its options has seven.
 const SPANS_INLINE: usize = 8;
 
-/// Where an argument is, in the text of its request.
+/// The position of an argument within its request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
     start: u32,
@@ -45,23 +46,23 @@ impl Span {
 
 pub(super) type Spans = SmallVec<[Span; SPANS_INLINE]>;
 
-/// How much one request may be. The price of a greater bound is memory an unfinished request can hold.
+/// The size limits for one request. Higher limits let an incomplete request hold more memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Arguments of one request, its name included.
+    /// The maximum number of arguments, including the command name.
     pub arguments_max: usize,
-    /// Bytes of one argument.
+    /// The maximum length of an argument in bytes.
     pub bulk_max: usize,
-    /// Bytes of one line: an inline request, or the number after `*` or `$`.
+    /// The maximum length in bytes of an inline request, or of the line after `*` or `$`.
     pub inline_max: usize,
-    /// Bytes of a whole request; at most `u32::MAX`, and cut to that.
+    /// The maximum size of a whole request in bytes. It is capped at `u32::MAX`.
     pub request_max: usize,
-    /// Whether the client has yet to say who it is. A stranger may send 10 arguments of 16 KiB, as in Redis.
+    /// Whether the client is unauthenticated. As in Redis, it may then send only 10 arguments of 16 KiB each.
     pub stranger: bool,
 }
 
 impl Default for Limits {
-    /// 1,048,576 arguments, 16 MiB an argument, 64 KiB a line, 256 MiB a request, no stranger.
+    /// Allows an authenticated client 1,048,576 arguments of 16 MiB each, lines of 64 KiB and requests of 256 MiB.
     fn default() -> Self {
         Limits {
             arguments_max: 1024 * 1024,
@@ -73,9 +74,9 @@ impl Default for Limits {
     }
 }
 
-/// One request: its arguments, the command's name first.
+/// The arguments of one request, starting with the command name.
 ///
-/// It may have *no* arguments (`*0\r\n`, `*-1\r\n`, an empty line): consume it and answer nothing, as Redis does.
+/// A request can be empty (`*0\r\n`, `*-1\r\n` or an empty line). Consume it without replying, as Redis does.
 #[derive(Debug, Clone)]
 pub struct Request<'a> {
     text: Cow<'a, [u8]>,
@@ -83,32 +84,32 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// How many arguments, the command's name included.
+    /// Returns the number of arguments, including the command name.
     #[inline]
     pub fn len(&self) -> usize {
         self.spans.len()
     }
 
-    /// Whether there is nothing to answer.
+    /// Returns whether the request has no arguments, in which case it gets no reply.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
 
-    /// The argument at `index`, 0 being the command's name.
+    /// Returns the argument at `index`. The command name is at index 0.
     #[inline]
     pub fn get(&self, index: usize) -> Option<&[u8]> {
         self.spans.get(index).map(|span| &self.text[span.range()])
     }
 
-    /// All arguments from `first` on.
+    /// Iterates over the arguments, starting at index `first`.
     #[inline]
     pub fn arguments(&self, first: usize) -> Arguments<'_> {
         Arguments { text: &self.text, spans: self.spans.get(first..).unwrap_or_default().iter() }
     }
 
-    /// Where the argument at `index` is in the bytes that were read. None beyond the last, and None for a line
-    /// with quotes, whose arguments are not in the input as they were meant.
+    /// Returns the range of an argument within the input. Returns `None` if `index` is out of bounds, or for an inline
+    /// command with quotes, whose unescaped arguments are not part of the input.
     #[inline]
     pub fn range(&self, index: usize) -> Option<Range<usize>> {
         match &self.text {
@@ -117,8 +118,8 @@ impl Request<'_> {
         }
     }
 
-    /// Where the last argument is in the bytes that were read, if it has [`BLOB_MIN`] bytes or more: take the
-    /// buffer of `used` bytes and this sub-range of it is the value, uncopied.
+    /// Returns the range of the last argument within the input if it has at least [`BLOB_MIN`] bytes. The caller can
+    /// then share the buffer instead of copying the value.
     #[inline]
     pub fn blob(&self) -> Option<Range<usize>> {
         self.range(self.len().checked_sub(1)?).filter(|range| range.len() >= BLOB_MIN)
@@ -128,14 +129,14 @@ impl Request<'_> {
 impl Index<usize> for Request<'_> {
     type Output = [u8];
 
-    /// The argument at `index`. Panics beyond the last: check [`Request::len`] once, then index.
+    /// Returns the argument at `index`. Panics if `index` is not below [`Request::len`].
     #[inline]
     fn index(&self, index: usize) -> &[u8] {
         &self.text[self.spans[index].range()]
     }
 }
 
-/// The arguments of a request, one after another.
+/// An iterator over the arguments of a request.
 #[derive(Debug, Clone)]
 pub struct Arguments<'r> {
     text: &'r [u8],
@@ -157,64 +158,64 @@ impl<'r> Iterator for Arguments<'r> {
 
 impl ExactSizeIterator for Arguments<'_> {}
 
-/// Reads requests from the front of what a connection has received. One a connection.
+/// Parses requests from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must bring the same bytes and more; after `Done`, the bytes after `used`.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
+/// after `used`.
 #[derive(Debug)]
 pub struct Reader {
     limits: Limits,
     partial: Option<Box<Progress>>,
 }
 
-/// How far a request in pieces has come.
+/// The state of parsing an incomplete request.
 #[derive(Debug, Default)]
 struct Progress {
-    /// Arguments whose bytes are not all there.
+    /// The number of arguments that have not arrived completely.
     left: usize,
-    /// The length of the argument at `at`, if its `$` line was read; `at` is then its first byte.
+    /// The length of the current argument once its `$` line has been read. `at` then points to its first byte.
     length: Option<usize>,
-    /// Everything before this was understood; nothing before the `*` line was read whole.
+    /// The offset up to which the input has been parsed. It is 0 until the `*` line is complete.
     at: usize,
-    /// Up to here no line end was found.
+    /// The offset up to which the search for a line ending has failed.
     seen: usize,
     spans: Spans,
 }
 
 impl Reader {
-    /// A reader at the beginning of a connection.
+    /// Creates a reader for a new connection.
     pub fn new(limits: Limits) -> Self {
         let mut reader = Reader { limits, partial: None };
         reader.set_limits(limits);
         reader
     }
 
-    /// Changes the limits from the next request on (after AUTH, say, the client is no stranger).
+    /// Changes the limits for the following requests, for example after AUTH.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = Limits { request_max: limits.request_max.min(u32::MAX as usize), ..limits };
     }
 
-    /// Whether nothing of a request in pieces was read: what comes next begins one.
+    /// Returns whether the reader is between requests, with no incomplete request pending.
     #[inline]
     pub fn is_at_start(&self) -> bool {
         self.partial.is_none()
     }
 
-    /// The limits in force.
+    /// Returns the current limits.
     #[inline]
     pub fn limits(&self) -> Limits {
         self.limits
     }
 
-    /// After `Partial { need }`: whether what is missing is the rest of a *last* argument of [`BLOB_MIN`] bytes or
-    /// more. Then `need` is exactly the request's length, and receiving it into one buffer of that size lets
-    /// the value be taken out without a copy. (For an earlier argument that would not pay: the buffer would
-    /// have to grow, and be copied, for each further one.)
+    /// After `Partial { need }`, returns whether only the rest of a *last* argument of at least [`BLOB_MIN`] bytes is
+    /// missing. `need` is then the exact length of the request, and receiving it into one buffer of that size avoids a
+    /// copy of the value. This does not help for earlier arguments, because the buffer would have to grow again.
     pub fn blob_pending(&self) -> bool {
         let last = self.partial.as_ref().filter(|progress| progress.left == 1);
         last.is_some_and(|progress| progress.length >= Some(BLOB_MIN))
     }
 
-    /// The first request of `bytes`, which are all bytes received and not consumed.
+    /// Parses the first request in `bytes`, which must hold all unconsumed input.
     #[inline]
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> Outcome<Request<'a>, ParseError> {
         match bytes.first() {
@@ -223,15 +224,15 @@ impl Reader {
             None => return Outcome::Partial { need: 1 },
         }
         if self.partial.is_none()
-            && let Some((spans, used)) = ordinary(bytes, &self.limits)
+            && let Some((spans, used)) = parse_short(bytes, &self.limits)
         {
             return Outcome::Done { value: Request { text: Cow::Borrowed(&bytes[..used]), spans }, used };
         }
         self.resume(bytes)
     }
 
-    /// Goes on where the last call stopped, or begins with what is not ordinary. So what came with the first call
-    /// may be looked at twice, and nothing more often.
+    /// Continues an incomplete request, or starts one that the fast path did not accept. Only the bytes of the first
+    /// call can be examined twice.
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8]) -> Outcome<Request<'a>, ParseError> {
         let mut progress = self.partial.take().unwrap_or_default();
@@ -240,11 +241,11 @@ impl Reader {
                 let Progress { at, spans, .. } = *progress;
                 Outcome::Done { value: Request { text: Cow::Borrowed(&bytes[..at]), spans }, used: at }
             }
-            Err(Lack::Partial { need }) => {
+            Err(ReadError::Partial { need }) => {
                 self.partial = Some(progress);
                 Outcome::Partial { need }
             }
-            Err(Lack::Fault(fault)) => Outcome::Fault(fault),
+            Err(ReadError::Fault(fault)) => Outcome::Fault(fault),
         }
     }
 
@@ -268,11 +269,10 @@ impl Reader {
     }
 }
 
-/// A request of few short arguments, all there: nearly every request, read in one tight loop. None says only that it is
-/// not one of these. Every bound holds here too: a count or length this loop takes is either within a
-/// stranger's bounds by being short, or compared.
+/// The fast path for a complete request with a few short arguments. Returns `None` for any other input. All limits
+/// still hold: such a request is always within those for unauthenticated clients, and the others are checked.
 #[inline]
-fn ordinary(bytes: &[u8], limits: &Limits) -> Option<(Spans, usize)> {
+fn parse_short(bytes: &[u8], limits: &Limits) -> Option<(Spans, usize)> {
     let (count, mut at) = short_number(bytes, 1)?;
     let mut spans = [Span::new(0, 0); SPANS_INLINE];
     if count > limits.arguments_max {
@@ -294,9 +294,9 @@ fn ordinary(bytes: &[u8], limits: &Limits) -> Option<(Spans, usize)> {
 }
 
 impl Progress {
-    /// Takes in what can be taken in, from `at` on.
+    /// Parses as much of the input as possible, starting at `at`.
     #[inline]
-    fn advance(&mut self, bytes: &[u8], limits: &Limits) -> Result<(), Lack<ParseError>> {
+    fn advance(&mut self, bytes: &[u8], limits: &Limits) -> Result<(), ReadError<ParseError>> {
         if self.at == 0 {
             let faults = [ParseError::MultibulkLength, ParseError::MultibulkCountTooBig];
             let (value, next) = number_line(bytes, 1, &mut self.seen, limits.inline_max, faults)?;
@@ -307,11 +307,11 @@ impl Progress {
                 Some(length) => length,
                 None => self.bulk_line(bytes, limits)?,
             };
-            // As in Redis, the two bytes that end an argument are counted and not looked at.
+            // As in Redis, the two bytes after an argument are skipped without being checked.
             let end = self.at + length;
             if end + 2 > bytes.len() {
                 self.length = Some(length);
-                return Err(Lack::Partial { need: end + 2 });
+                return Err(ReadError::Partial { need: end + 2 });
             }
             self.spans.push(Span::new(self.at, end));
             (self.at, self.left, self.length) = (end + 2, self.left - 1, None);
@@ -319,33 +319,33 @@ impl Progress {
         Ok(())
     }
 
-    /// Reads the `$` line at `at` and moves `at` behind it; the length, within every bound.
+    /// Parses the `$` line at `at`, advances past it, and returns the length after checking it against the limits.
     #[inline]
-    fn bulk_line(&mut self, bytes: &[u8], limits: &Limits) -> Result<usize, Lack<ParseError>> {
+    fn bulk_line(&mut self, bytes: &[u8], limits: &Limits) -> Result<usize, ReadError<ParseError>> {
         match bytes.get(self.at) {
             Some(b'$') => {}
-            Some(&byte) => return Err(Lack::Fault(ParseError::NotABulk(byte))),
-            None => return Err(Lack::Partial { need: self.at + 1 }),
+            Some(&byte) => return Err(ReadError::Fault(ParseError::NotABulk(byte))),
+            None => return Err(ReadError::Partial { need: self.at + 1 }),
         }
         let faults = [ParseError::BulkLength, ParseError::BulkCountTooBig];
         let (value, next) = number_line(bytes, self.at + 1, &mut self.seen, limits.inline_max, faults)?;
         let length = length(value, limits)?;
         if next + length + 2 > limits.request_max {
-            return Err(Lack::Fault(ParseError::RequestTooBig));
+            return Err(ReadError::Fault(ParseError::RequestTooBig));
         }
         self.at = next;
         Ok(length)
     }
 }
 
-/// How many arguments follow: none for zero and below, as in Redis.
+/// Validates the argument count. As in Redis, a negative count means no arguments.
 #[inline]
 fn count(value: i64, limits: &Limits) -> Result<usize, ParseError> {
     let count = usize::try_from(value.max(0)).map_err(|_| ParseError::MultibulkLength)?;
     if count > limits.arguments_max {
         return Err(ParseError::MultibulkLength);
     }
-    if limits.stranger && value > STRANGER_ARGUMENTS_MAX {
+    if limits.stranger && value > UNAUTHENTICATED_ARGUMENTS_MAX {
         return Err(ParseError::StrangerMultibulk);
     }
     Ok(count)
@@ -357,7 +357,7 @@ fn length(value: i64, limits: &Limits) -> Result<usize, ParseError> {
     if length > limits.bulk_max {
         return Err(ParseError::BulkLength);
     }
-    if limits.stranger && value > STRANGER_BULK_MAX {
+    if limits.stranger && value > UNAUTHENTICATED_BULK_MAX {
         return Err(ParseError::StrangerBulk);
     }
     Ok(length)

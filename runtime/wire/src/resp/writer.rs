@@ -1,14 +1,14 @@
-//! The server's replies and the client's requests, appended to bytes that leave in one send.
+//! Serializes replies and requests into an output buffer.
 //!
-//! The one hard thing is that one reply has two forms: what RESP2 can not say (maps, doubles, a null of its own)
-//! is said to it the way Redis says it, so that callers write the meaning once and never ask for the version.
+//! For RESP2 clients, the types that exist only in RESP3 (such as maps, doubles and null) are converted as Redis
+//! converts them, so callers do not need to check the version.
 
 use super::Version;
 
-/// Bytes of the longest header: a kind, 20 digits, a line end.
+/// The length of the longest header: a type byte, 20 digits and a line ending.
 const HEADER_MAX: usize = 23;
 
-/// Appends replies in one protocol version. Borrowed for as long as a batch of replies is written.
+/// Appends replies in one protocol version to a borrowed buffer.
 #[derive(Debug)]
 pub struct Writer<'o> {
     out: &'o mut Vec<u8>,
@@ -16,37 +16,37 @@ pub struct Writer<'o> {
 }
 
 impl<'o> Writer<'o> {
-    /// Replies appended to `out`, for a client that speaks `version`.
+    /// Creates a writer that appends to `out`, for a client that uses `version`.
     #[inline]
     pub fn new(out: &'o mut Vec<u8>, version: Version) -> Self {
         Writer { out, version }
     }
 
-    /// The version that is written.
+    /// Returns the protocol version.
     #[inline]
     pub fn version(&self) -> Version {
         self.version
     }
 
-    /// `+OK`.
+    /// Writes `+OK`.
     #[inline]
     pub fn ok(&mut self) {
         self.raw(b"+OK\r\n");
     }
 
-    /// A simple string; line ends in it become spaces.
+    /// Writes a simple string, replacing line endings with spaces.
     #[inline]
     pub fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
 
-    /// An error: `text` begins with its code (`ERR …`, `WRONGTYPE …`). It may quote what the client sent: line
-    /// ends in it become spaces.
+    /// Writes an error. `text` starts with the error code (`ERR …`, `WRONGTYPE …`). Line endings are replaced with
+    /// spaces, so it may safely quote client input.
     pub fn error(&mut self, text: impl AsRef<[u8]>) {
         self.line(b'-', text.as_ref());
     }
 
-    /// An integer.
+    /// Writes an integer.
     #[inline]
     pub fn integer(&mut self, value: i64) {
         match usize::try_from(value) {
@@ -55,7 +55,7 @@ impl<'o> Writer<'o> {
         }
     }
 
-    /// Bytes of any kind.
+    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len() + HEADER_MAX + 2);
@@ -64,38 +64,38 @@ impl<'o> Writer<'o> {
         self.bulk_end();
     }
 
-    /// Says that `length` bytes follow, which the caller sends by other means (a blob), and then
-    /// [`Writer::bulk_end`].
+    /// Writes the header of a bulk string whose `length` bytes the caller sends separately, for example as a blob. Call
+    /// [`Writer::bulk_end`] afterwards.
     #[inline]
     pub fn bulk_header(&mut self, length: usize) {
         self.count(b'$', length);
     }
 
-    /// What must follow the bytes announced by [`Writer::bulk_header`].
+    /// Ends a bulk string started with [`Writer::bulk_header`].
     #[inline]
     pub fn bulk_end(&mut self) {
         self.raw(b"\r\n");
     }
 
-    /// No value: `$-1` or `_`.
+    /// Writes a null value: `$-1` in RESP2, `_` in RESP3.
     #[inline]
     pub fn null(&mut self) {
         self.raw(self.either(b"$-1\r\n", b"_\r\n"));
     }
 
-    /// No list: `*-1` or `_`.
+    /// Writes a null array: `*-1` in RESP2, `_` in RESP3.
     #[inline]
     pub fn null_array(&mut self) {
         self.raw(self.either(b"*-1\r\n", b"_\r\n"));
     }
 
-    /// A list: `count` replies follow.
+    /// Starts an array of `count` replies.
     #[inline]
     pub fn array(&mut self, count: usize) {
         self.count(b'*', count);
     }
 
-    /// A map: `pairs` keys, each before its value, follow. In RESP2 a list of twice as many.
+    /// Starts a map of `pairs` keys, each followed by its value. RESP2 gets an array of twice that length.
     #[inline]
     pub fn map(&mut self, pairs: usize) {
         match self.version {
@@ -104,19 +104,19 @@ impl<'o> Writer<'o> {
         }
     }
 
-    /// A set: `count` replies follow. In RESP2 a list.
+    /// Starts a set of `count` replies. RESP2 gets an array.
     #[inline]
     pub fn set(&mut self, count: usize) {
         self.count(self.either(b"*", b"~")[0], count);
     }
 
-    /// A message nobody asked for: `count` replies follow. In RESP2 a list.
+    /// Starts a push message of `count` replies. RESP2 gets an array.
     #[inline]
     pub fn push(&mut self, count: usize) {
         self.count(self.either(b"*", b">")[0], count);
     }
 
-    /// A number with a fraction: in RESP2 a bulk. The shortest text that reads back as the same number.
+    /// Writes a double in the shortest form that parses back to the same value. RESP2 gets a bulk string.
     pub fn double(&mut self, value: f64) {
         let text = double_text(value);
         match self.version {
@@ -125,7 +125,7 @@ impl<'o> Writer<'o> {
         }
     }
 
-    /// True or false: in RESP2 1 or 0.
+    /// Writes a boolean. RESP2 gets the integer 1 or 0.
     #[inline]
     pub fn boolean(&mut self, value: bool) {
         self.raw(match value {
@@ -134,7 +134,7 @@ impl<'o> Writer<'o> {
         });
     }
 
-    /// An integer of any length, as decimal text: in RESP2 a bulk.
+    /// Writes a decimal integer of any length. RESP2 gets a bulk string.
     pub fn big_number(&mut self, digits: &str) {
         match self.version {
             Version::Two => self.bulk(digits.as_bytes()),
@@ -142,7 +142,7 @@ impl<'o> Writer<'o> {
         }
     }
 
-    /// Text for people, `format` being `txt` or `mkd`: in RESP2 a bulk without the format.
+    /// Writes a verbatim string, whose `format` is `txt` or `mkd`. RESP2 gets a bulk string without the format.
     pub fn verbatim(&mut self, format: [u8; 3], text: &[u8]) {
         match self.version {
             Version::Two => self.bulk(text),
@@ -186,7 +186,7 @@ impl<'o> Writer<'o> {
     }
 }
 
-/// Appends one request as an array of bulks, the command's name first.
+/// Appends a request as an array of bulk strings, starting with the command name.
 pub fn write_request(into: &mut Vec<u8>, arguments: &[&[u8]]) {
     let bytes: usize = arguments.iter().map(|argument| argument.len() + HEADER_MAX + 2).sum();
     into.reserve(HEADER_MAX + bytes);
@@ -198,7 +198,7 @@ pub fn write_request(into: &mut Vec<u8>, arguments: &[&[u8]]) {
     }
 }
 
-/// `kind`, the count, a line end: in one piece for the small counts nearly all of them are.
+/// Writes a type byte, a count and a line ending, with a fast path for counts below 100.
 #[inline]
 fn write_count(out: &mut Vec<u8>, kind: u8, count: usize) {
     match count {
@@ -221,7 +221,8 @@ fn write_header(out: &mut Vec<u8>, kind: u8, digits: &str) {
     out.extend_from_slice(&header[..end + 2]);
 }
 
-/// As Redis shows doubles: `inf`, `-inf`, `nan`; no exponent where the text stays short.
+/// Formats a double as Redis does: `inf`, `-inf` and `nan` for special values, and an exponent only for very large or
+/// very small numbers.
 fn double_text(value: f64) -> String {
     let size = value.abs();
     if value.is_nan() {

@@ -1,4 +1,4 @@
-//! Every kind of reader, and the corpus it starts from.
+//! The readers under test and their corpora of valid input.
 
 use crate::pieces::{Reader, text};
 use machine::{Rng, Seed};
@@ -6,7 +6,7 @@ use std::path::Path;
 use wire::http::{Asked, Limits};
 use wire::{frame, link, resp};
 
-/// A kind of reader and where its corpus is.
+/// A kind of reader and the directory of its corpus.
 pub(crate) struct Kind {
     pub(crate) folder: &'static str,
     pub(crate) open: fn() -> Reader,
@@ -41,17 +41,17 @@ pub(crate) fn reply() -> Reader {
     Box::new(move |bytes| text(reader.next(bytes).map(|reply| tree(&reply))))
 }
 
-/// A request's arguments, escaped, separated by `|`.
+/// Formats a request's arguments, escaped and separated by `|`.
 pub(crate) fn shown(request: &resp::Request<'_>) -> String {
     let arguments: Vec<String> = request.arguments(0).map(|bytes| bytes.escape_ascii().to_string()).collect();
     arguments.join("|")
 }
 
-/// A reply as text, lists walked to the end.
+/// Formats a reply, including all nested elements.
 pub(crate) fn tree(reply: &resp::Reply<'_>) -> String {
     let list = |name: &str, many: &resp::Many<'_>| {
         let elements: Vec<String> = many.iter().map(|element| tree(&element)).collect();
-        assert_eq!(elements.len(), many.len(), "a list walks to its end");
+        assert_eq!(elements.len(), many.len(), "iteration yields every element");
         format!("{name}[{}]", elements.join(" "))
     };
     match reply {
@@ -73,7 +73,7 @@ pub(crate) fn tree(reply: &resp::Reply<'_>) -> String {
     }
 }
 
-/// The files of a corpus folder with their names.
+/// Returns the names and contents of the files in a corpus directory.
 pub(crate) fn files(folder: &str) -> Vec<(String, Vec<u8>)> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(folder);
     let mut files: Vec<(String, Vec<u8>)> = std::fs::read_dir(&path)
@@ -86,7 +86,7 @@ pub(crate) fn files(folder: &str) -> Vec<(String, Vec<u8>)> {
     files
 }
 
-/// Draws, the same again from the same seed.
+/// A seeded random number generator.
 pub(crate) struct Random(Rng);
 
 impl Random {

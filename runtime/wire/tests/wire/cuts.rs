@@ -1,10 +1,10 @@
-//! A cut is never a fault and never changes what is read; bytes of any kind never panic.
+//! Fragmenting the input never causes an error or changes the result, and no input causes a panic.
 
 use crate::corpus::{KINDS, Kind, Random, files};
 use crate::pieces::{check_cut, check_cuts, drive};
 use wire::{Outcome, resp};
 
-/// Inputs a reader refuses, with the folder of its kind.
+/// Invalid inputs, each with the corpus directory of its reader.
 const REFUSED: [(&str, &[u8]); 25] = [
     ("request", b"*2\r\n$3\r\nGET\r\nx"),
     ("request", b"*2\r\n$3\r\nGET\r\n$x\r\n"),
@@ -75,8 +75,8 @@ fn every_cut_gives_the_same_fault() {
 #[test]
 fn bytes_of_any_kind_never_panic_and_cuts_agree() {
     const INPUTS: usize = 100_000;
-    /// Bytes readers branch on, so that noise comes further than the first byte.
-    const TELLING: &[u8] = b"*$:+-_#,(!=~%>|\r\n\r\n\r\n0123456789 \"'\\xGETRWLK\0\0\0";
+    /// The bytes that readers branch on, so that random input gets past the first byte.
+    const SIGNIFICANT: &[u8] = b"*$:+-_#,(!=~%>|\r\n\r\n\r\n0123456789 \"'\\xGETRWLK\0\0\0";
     let mut random = Random::new(0x5eed);
     let corpus: Vec<Vec<Vec<u8>>> =
         KINDS.iter().map(|kind| files(kind.folder).into_iter().map(|(_, bytes)| bytes).collect()).collect();
@@ -90,11 +90,11 @@ fn bytes_of_any_kind_never_panic_and_cuts_agree() {
         for _ in 0..random.below(12) {
             let byte = match random.below(4) {
                 0 => random.below(256) as u8,
-                _ => random.pick(TELLING),
+                _ => random.pick(SIGNIFICANT),
             };
             let at = random.below(bytes.len() + 1);
             match bytes.get_mut(at) {
-                Some(there) if random.below(2) == 0 => *there = byte,
+                Some(existing) if random.below(2) == 0 => *existing = byte,
                 _ => bytes.insert(at, byte),
             }
         }
@@ -106,8 +106,8 @@ fn bytes_of_any_kind_never_panic_and_cuts_agree() {
 }
 
 #[test]
-fn a_reader_told_other_bytes_than_before_does_not_panic() {
-    // A mistake of the caller: what is read then means nothing, but nobody reads past the end.
+fn a_reader_does_not_panic_if_earlier_input_changes() {
+    // This misuses the API. The results are meaningless, but the readers must stay within bounds.
     let mut random = Random::new(7);
     let seeds = ["request", "reply"].map(files);
     let mut messages = 0;

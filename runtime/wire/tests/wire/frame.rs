@@ -11,7 +11,7 @@ fn check(text: &str, expected: Request<'_>) {
 }
 
 #[test]
-fn texts_ask_what_the_contract_says() {
+fn requests_parse_as_specified() {
     check("put k v", Request::Put { key: b"k", value: b"v" });
     check("put k a value  with spaces ", Request::Put { key: b"k", value: b"a value  with spaces " });
     check("put k ", Request::Put { key: b"k", value: b"" });
@@ -27,7 +27,7 @@ fn texts_ask_what_the_contract_says() {
 }
 
 #[test]
-fn replies_say_what_their_text_can_tell() {
+fn replies_round_trip() {
     let check = |text: &str, reply: Reply<'_>| {
         let mut bytes = Vec::new();
         frame::write_reply(&mut bytes, reply);

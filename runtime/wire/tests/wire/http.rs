@@ -1,4 +1,4 @@
-//! HTTP at both ends: what is taken, what is refused, and that both cost the same however they are cut.
+//! Tests which HTTP messages are accepted and refused, and that fragmentation does not change the result.
 
 mod accepted;
 mod body;

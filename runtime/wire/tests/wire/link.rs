@@ -1,4 +1,4 @@
-//! What nodes say to each other before and around their messages.
+//! Tests of the handshake and message framing between nodes.
 
 use crate::corpus::{KEYED, OURS};
 use wire::Outcome;
@@ -18,7 +18,7 @@ fn a_hello_is_read_back() {
 }
 
 #[test]
-fn a_hello_may_tell_the_number_of_its_link() {
+fn a_hello_may_carry_a_link_number() {
     for hello in [OURS, KEYED] {
         for number in [None, Some(0), Some(u64::MAX - 7)] {
             let mut bytes = Vec::new();
@@ -34,7 +34,7 @@ fn a_hello_may_tell_the_number_of_its_link() {
 }
 
 #[test]
-fn a_proof_is_good_for_one_end_of_one_link_alone() {
+fn a_proof_is_valid_only_for_one_end_of_one_link() {
     let key = Key::new(b"sixteen bytes or more\n").expect("long enough");
     let dialler = Hello { node: 4, core: 1, challenge: Some([1; 32]), ..OURS };
     let acceptor = Hello { node: 5, core: 0, challenge: Some([2; 32]), ..OURS };
@@ -55,29 +55,25 @@ fn a_proof_is_good_for_one_end_of_one_link_alone() {
     let other = Key::new(b"sixteen bytes or mere").expect("long enough");
     assert!(!other.is_proved(End::Dialler, &dialler, &acceptor, &proof));
     let spaced = Key::new(b"  sixteen bytes or more").expect("long enough");
-    assert_eq!(
-        spaced.proof(End::Dialler, &dialler, &acceptor),
-        proof,
-        "white space around a key is none of it"
-    );
+    assert_eq!(spaced.proof(End::Dialler, &dialler, &acceptor), proof, "white space around a key is ignored");
     assert!(Key::new(b" fifteen bytes! \n").is_none());
     assert_eq!(format!("{key:?}"), "Key(…)");
 }
 
 #[test]
-fn who_can_not_go_on_says_why() {
+fn refusals_explain_the_mismatch() {
     let check = |bytes: &[u8], expected: &str| match link::read_hello(bytes, &OURS) {
         Outcome::Fault(refusal) => assert_eq!(refusal.to_string(), expected),
         other => panic!("{} gave {other:?}", bytes.escape_ascii()),
     };
-    let stranger = "what connected to the link port is not a node: check the address it was given";
+    let stranger = "the peer on the link port is not a node: check the address it was given";
     check(b"GET / HTTP/1.1", stranger);
     check(b"RWX", stranger);
     let newer = "the other node speaks version 4 and this one 3: upgrade this node first";
     check(b"RWLK\x00\x04\0\0\0\0\x03dht", newer);
     let other = "a node of system 'waves' connected to system 'dht': check its list of nodes";
     check(b"RWLK\x00\x03\0\0\0\0\x05waves", other);
-    let name = "a node said a malformed system name in its hello";
+    let name = "a node sent a malformed system name in its hello";
     check(b"RWLK\x00\x03\0\0\0\0\x03d\nt", name);
     check(b"RWLK\x00\x03\0\0\0\0\x00", name);
     check(b"RWLK\x00\x03\0\0\0\0\x21", name);

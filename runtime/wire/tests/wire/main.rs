@@ -1,4 +1,4 @@
-//! Every reader and writer of the crate, as tables through one `check(input, expected)` each, and cut everywhere.
+//! Table-driven tests of every reader and writer in the crate, with input split at every position.
 
 mod corpus;
 mod cuts;

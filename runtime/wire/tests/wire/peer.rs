@@ -1,4 +1,4 @@
-//! Messages of cores, written into a batch and read in place.
+//! Tests of messages between cores, which are written into a batch and read in place.
 
 use rkyv::{Archive, Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -23,41 +23,41 @@ fn corpus() -> Vec<Probe> {
     ]
 }
 
-fn back(archived: &ArchivedProbe) -> Probe {
+fn deserialize_probe(archived: &ArchivedProbe) -> Probe {
     rkyv::deserialize::<Probe, rkyv::rancor::Failure>(archived).expect("a checked archive")
 }
 
 fn written() -> Batch {
     let mut batch = Batch::new();
-    for (index, said) in corpus().iter().enumerate() {
-        said.write(&mut batch, index % 2 == 1);
+    for (index, message) in corpus().iter().enumerate() {
+        message.write(&mut batch, index % 2 == 1);
     }
     batch
 }
 
 #[test]
-fn messages_are_heard_as_they_were_said_and_in_order() {
+fn messages_round_trip_in_order() {
     let mut batch = written();
     for _ in 0..2 {
-        let heard: Vec<(Probe, bool)> = batch
+        let received: Vec<(Probe, bool)> = batch
             .heard::<Probe>()
-            .map(|heard| heard.map(|(said, blob)| (back(said), blob)))
+            .map(|result| result.map(|(message, blob)| (deserialize_probe(message), blob)))
             .collect::<Result<_, _>>()
             .expect("a batch of our own");
         let expected: Vec<(Probe, bool)> =
-            corpus().into_iter().enumerate().map(|(index, said)| (said, index % 2 == 1)).collect();
-        assert_eq!(heard, expected);
+            corpus().into_iter().enumerate().map(|(index, message)| (message, index % 2 == 1)).collect();
+        assert_eq!(received, expected);
         assert_eq!((batch.count(), batch.is_empty(), batch.len() % ALIGN), (expected.len(), false, 0));
-        // An emptied batch keeps its memory and serves again.
+        // A cleared batch keeps its allocation and can be reused.
         let capacity = batch.capacity();
         batch.clear();
         assert_eq!((batch.count(), batch.len(), batch.capacity()), (0, 0, capacity));
-        corpus().iter().enumerate().for_each(|(index, said)| said.write(&mut batch, index % 2 == 1));
+        corpus().iter().enumerate().for_each(|(index, message)| message.write(&mut batch, index % 2 == 1));
     }
 }
 
 #[test]
-fn archives_are_aligned_wherever_they_stand() {
+fn all_archives_are_aligned() {
     let batch = written();
     for envelope in batch.envelopes() {
         assert_eq!(envelope.archive.as_ptr() as usize % ALIGN, 0);
@@ -65,11 +65,11 @@ fn archives_are_aligned_wherever_they_stand() {
 }
 
 #[test]
-fn what_a_link_brought_is_carried_and_heard() {
+fn carry_realigns_archives_from_a_link() {
     let batch = written();
     let mut carried = Batch::with_capacity(batch.len());
     for envelope in batch.envelopes() {
-        // At an odd address, as a stream would have it.
+        // Put the archive at an odd address, as a stream might.
         let stream = [b"x", envelope.archive].concat();
         carried.carry(&stream[1..], envelope.blob);
     }
@@ -85,11 +85,11 @@ fn archives_at_odd_addresses_are_faults_not_panics() {
     let mut shifted = Batch::new();
     shifted.carry(&[&[0; 1], envelope.archive].concat(), false);
     let shifted = shifted.envelopes().next().expect("a message");
-    assert_eq!(Probe::access(&shifted.archive[1..]).map(back), Err(ParseError::Archive));
+    assert_eq!(Probe::access(&shifted.archive[1..]).map(deserialize_probe), Err(ParseError::Archive));
 }
 
 #[test]
-fn bytes_that_are_no_batch_are_faults() {
+fn malformed_batches_are_rejected() {
     let batch = written();
     let whole: Vec<_> = peer::envelopes(batch.bytes()).collect::<Result<_, _>>().expect("our own bytes");
     assert!(batch.envelopes().eq(whole.iter().copied()));
@@ -119,10 +119,10 @@ fn damaged_archives_are_checked_before_they_are_read() {
                 damaged[at] ^= bit;
                 let mut carried = Batch::new();
                 carried.carry(&damaged, false);
-                for heard in carried.heard::<Probe>() {
-                    match heard {
-                        // Another message than was said, but a message: all of it can be read.
-                        Ok((said, _)) => drop(format!("{:?}", back(said))),
+                for result in carried.heard::<Probe>() {
+                    match result {
+                        // The damage produced a different but valid message, which must be fully readable.
+                        Ok((message, _)) => drop(format!("{:?}", deserialize_probe(message))),
                         Err(fault) => {
                             assert_eq!(fault, ParseError::Archive);
                             refused += 1;

@@ -1,15 +1,15 @@
-//! Readers as told-and-answered text, and bytes that are brought to them in pieces.
+//! A common interface for all readers, and helpers that feed them fragmented input.
 //!
-//! It stands alone, so that fuzzers can take this file in with `#[path]`.
+//! This file is self-contained, so that fuzzers can include it with `#[path]`.
 #![allow(dead_code, reason = "fuzzers use some of it")]
 
 use std::fmt::Debug;
 use wire::Outcome;
 
-/// One reader at the beginning of a connection: told all unconsumed bytes, answers in debug text.
+/// The reader for one connection. It takes all unconsumed bytes and returns its results as debug text.
 pub(crate) type Reader = Box<dyn FnMut(&[u8]) -> Outcome<String, String>>;
 
-/// What a reader answers, as debug text.
+/// Converts a reader's outcome to debug text.
 pub(crate) fn text<T: Debug, F: Debug>(outcome: Outcome<T, F>) -> Outcome<String, String> {
     match outcome {
         Outcome::Done { value, used } => Outcome::Done { value: format!("{value:?}"), used },
@@ -18,28 +18,28 @@ pub(crate) fn text<T: Debug, F: Debug>(outcome: Outcome<T, F>) -> Outcome<String
     }
 }
 
-/// What a reader said when bytes came in pieces: its messages, then a fault if there was one.
+/// The messages that a reader returned, followed by its error if there was one.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ReadOutcome {
     pub(crate) messages: Vec<String>,
     pub(crate) fault: Option<String>,
-    /// Bytes at the end that belong to no whole message.
+    /// The number of trailing bytes that do not form a complete message.
     pub(crate) rest: usize,
 }
 
-/// Brings `bytes` to a fresh reader in the pieces that end at `ends`, and then whole. With `patient`, the reader
-/// is asked again only when the bytes it said it needs are there.
+/// Feeds `bytes` to a new reader in pieces that end at the offsets in `ends`, followed by the rest. With `patient`, the
+/// reader is called again only when the number of bytes it asked for has arrived.
 pub(crate) fn drive(reader: &mut Reader, bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
-    let mut said = ReadOutcome { messages: Vec::new(), fault: None, rest: 0 };
+    let mut result = ReadOutcome { messages: Vec::new(), fault: None, rest: 0 };
     let (mut consumed, mut needed) = (0, 0);
     for end in ends.iter().copied().chain([bytes.len()]) {
-        // A copy, so that reading past what came would be caught by whoever watches memory.
+        // Copy the input, so that a memory checker would catch reads past its end.
         let arrived = bytes[..end].to_vec();
         while consumed < end && (!patient || end - consumed >= needed) {
             match reader(&arrived[consumed..]) {
                 Outcome::Done { value, used } => {
                     assert!(used > 0 && used <= end - consumed, "used {used} of {}", end - consumed);
-                    said.messages.push(value);
+                    result.messages.push(value);
                     (consumed, needed) = (consumed + used, 0);
                 }
                 Outcome::Partial { need } => {
@@ -48,21 +48,21 @@ pub(crate) fn drive(reader: &mut Reader, bytes: &[u8], ends: &[usize], patient: 
                     break;
                 }
                 Outcome::Fault(fault) => {
-                    said.fault = Some(fault);
-                    return said;
+                    result.fault = Some(fault);
+                    return result;
                 }
             }
         }
     }
-    said.rest = bytes.len() - consumed;
-    said
+    result.rest = bytes.len() - consumed;
+    result
 }
 
-/// Inputs of up to this many bytes are cut at every place; longer ones at some.
+/// Inputs shorter than this are split at every position, and longer ones at a sample of positions.
 const CUT_EVERYWHERE: usize = 400;
 
-/// What is read, which is the same however `length` bytes are cut: in two, in three if they are few, into single bytes;
-/// impatient and patient.
+/// Checks that the result is the same when the input is split in two, in three if it is short, and into single bytes,
+/// both with and without `patient`. Returns that result.
 pub(crate) fn check_cuts(
     name: &str,
     length: usize,
@@ -83,8 +83,8 @@ pub(crate) fn check_cuts(
     whole
 }
 
-/// What is read, which is the same in two pieces. The bytes themselves say where to cut, so that the corpora of fuzzers
-/// stay what was sent.
+/// Checks that the result is the same when the input is split in two, and returns it. The split position is derived
+/// from the bytes, so that a fuzzer's corpus needs no extra data.
 pub(crate) fn check_cut(open: impl Fn() -> Reader, bytes: &[u8]) -> ReadOutcome {
     let cut = bytes.iter().map(|&byte| usize::from(byte)).sum::<usize>() % (bytes.len() + 1);
     let whole = drive(&mut open(), bytes, &[], false);

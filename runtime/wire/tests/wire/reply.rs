@@ -1,4 +1,4 @@
-//! What a Redis server answers, as its client reads it.
+//! Tests of parsing RESP replies.
 
 use crate::corpus::{files, reply, tree};
 use crate::pieces::drive;
@@ -38,7 +38,7 @@ fn every_type_of_both_versions_is_read() {
 }
 
 #[test]
-fn attributes_are_dropped_wherever_they_stand() {
+fn attributes_are_dropped_at_any_position() {
     check("|1\r\n+a\r\n+b\r\n:5\r\n", ":5");
     check("|0\r\n:5\r\n", ":5");
     check("|1\r\n+a\r\n%1\r\n+x\r\n+y\r\n*1\r\n:1\r\n", "array[:1]");
@@ -47,7 +47,7 @@ fn attributes_are_dropped_wherever_they_stand() {
 }
 
 #[test]
-fn what_no_server_says_is_a_fault() {
+fn invalid_replies_are_rejected() {
     let limits = ReplyLimits { line_max: 20, bulk_max: 100, elements_max: 10, depth_max: 3, reply_max: 200 };
     let check = |input: &str, expected: ReplyFault| {
         let outcome = Replies::new(limits).next(input.as_bytes());
@@ -80,7 +80,7 @@ fn what_no_server_says_is_a_fault() {
 
 #[test]
 fn one_reader_reads_many_replies() {
-    // All of the corpus in a row through one reader: nothing of a reply may leak into the next.
+    // Pass the whole corpus through one reader, to check that no state leaks from one reply into the next.
     let mut all = Vec::new();
     let mut expected = Vec::new();
     for (_, bytes) in files("reply") {

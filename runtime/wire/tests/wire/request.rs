@@ -1,10 +1,11 @@
-//! What a Redis client asks, and the words it gets when it can not be read.
+//! Tests of parsing RESP requests, and of the error replies for invalid ones.
 
 use crate::corpus::shown;
 use wire::resp::{Limits, ParseError, Reader, write_request};
 use wire::{BLOB_MIN, Outcome};
 
-/// What the requests in `input` are (arguments by `|`), then `…need` if it ends within one, or the fault's reply.
+/// Describes each request in `input` as its arguments joined by `|`. Incomplete input ends the list with `…need`, and
+/// invalid input ends it with the error reply.
 fn read(limits: Limits, input: &[u8]) -> Vec<String> {
     let (mut reader, mut at, mut all) = (Reader::new(limits), 0, Vec::new());
     while at < input.len() {
@@ -41,7 +42,7 @@ fn arrays_of_bulks_are_requests() {
 }
 
 #[test]
-fn a_partial_request_says_what_it_needs() {
+fn a_partial_request_reports_the_length_it_needs() {
     check("*", &["…2"]);
     check("*2", &["…3"]);
     check("*2\r", &["…4"]);
@@ -65,7 +66,7 @@ fn inline_lines_are_cut_and_unquoted_as_in_redis() {
 }
 
 #[test]
-fn faults_are_told_in_the_words_of_redis() {
+fn errors_match_the_text_of_redis() {
     let check = |input: &str, words: &str| {
         let expected = format!(
             "-ERR Protocol error: {}\\r\\n",
@@ -92,7 +93,7 @@ fn faults_are_told_in_the_words_of_redis() {
 }
 
 #[test]
-fn a_stranger_may_send_little() {
+fn unauthenticated_clients_have_lower_limits() {
     let limits = Limits { stranger: true, ..Limits::default() };
     let check = |input: &str, expected: &str| {
         assert_eq!(read(limits, input.as_bytes()).last().map(String::as_str), Some(expected), "{input:?}");
@@ -139,7 +140,7 @@ fn short_requests_keep_to_the_limits_too() {
 fn fault<T: std::fmt::Debug>(outcome: Outcome<T, ParseError>) -> ParseError {
     match outcome {
         Outcome::Fault(fault) => fault,
-        other => panic!("no fault but {other:?}"),
+        other => panic!("expected an error, got {other:?}"),
     }
 }
 
@@ -159,7 +160,7 @@ fn a_long_last_argument_can_be_taken_uncopied() {
     };
     check(&[b"SET", b"k", &[b'v'; BLOB_MIN]], true);
     check(&[b"SET", b"k", &[b'v'; BLOB_MIN - 1]], false);
-    // A long argument that is not the last gets no buffer of its own, even when it is what is missing.
+    // Only the last argument gets its own buffer, even if an earlier long one is incomplete.
     let mut input = Vec::new();
     write_request(&mut input, &[b"MSET", b"k", &[b'v'; BLOB_MIN], b"l", b"w"]);
     let mut reader = Reader::new(Limits::default());
@@ -182,7 +183,7 @@ fn arguments_are_ranges_of_the_input() {
 
 #[test]
 fn a_million_arguments_in_small_pieces_are_read_once() {
-    // Were each call to begin anew, these would be 10^11 steps: the test would not end.
+    // If each call started from the beginning, this would take 10^11 steps and the test would time out.
     const COUNT: usize = 1_000_000;
     let mut input = format!("*{COUNT}\r\n").into_bytes();
     (0..COUNT).for_each(|_| input.extend_from_slice(b"$1\r\nx\r\n"));

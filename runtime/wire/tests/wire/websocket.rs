@@ -1,8 +1,8 @@
-//! WebSocket frames: each rule of RFC 6455 that a client can break or keep, and every cut.
+//! Tests of valid and invalid WebSocket frames under RFC 6455, with input split at every position.
 
 use wire::websocket::{Incoming, Reason, Socket, accept};
 
-/// A frame as a client sends it: masked.
+/// Builds a masked frame, as a client sends it.
 fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mask = [0x37, 0xfa, 0x21, 0x3d];
     let mut bytes = vec![first];
@@ -22,14 +22,14 @@ fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// What was heard, in words, and what was answered.
+/// Returns descriptions of the received events and the bytes sent in reply.
 fn read(pieces: &[&[u8]]) -> (Vec<String>, Vec<u8>) {
     let mut socket = Socket::server(1000);
-    let (mut words, mut output) = (Vec::new(), Vec::new());
+    let (mut events, mut output) = (Vec::new(), Vec::new());
     for piece in pieces {
         let mut input = *piece;
-        while let Some(heard) = socket.take(&mut input, &mut output) {
-            words.push(match heard {
+        while let Some(incoming) = socket.take(&mut input, &mut output) {
+            events.push(match incoming {
                 Incoming::Text(text) => format!("text {}", &*text),
                 Incoming::Binary(data) => format!("binary {:?}", &*data),
                 Incoming::Pong => "pong".to_owned(),
@@ -38,10 +38,10 @@ fn read(pieces: &[&[u8]]) -> (Vec<String>, Vec<u8>) {
         }
         assert!(input.is_empty(), "all is read");
     }
-    (words, output)
+    (events, output)
 }
 
-/// Heard so and answered so, however the bytes are cut.
+/// Checks the events and the reply for every way of splitting the input in two, and byte by byte.
 #[track_caller]
 fn check(input: &[u8], expected: &[&str], answer: &[u8]) {
     let whole = read(&[input]);
@@ -78,7 +78,7 @@ fn messages_come_whole_however_they_are_cut() {
 }
 
 #[test]
-fn pings_are_answered_and_pongs_told() {
+fn pings_are_answered_and_pongs_reported() {
     check(&frame(0x89, b"are you there"), &[], b"\x8a\x0dare you there");
     check(&frame(0x8a, b""), &["pong"], b"");
 }
@@ -90,7 +90,7 @@ fn a_close_is_answered_with_the_same_code() {
 }
 
 #[test]
-fn who_breaks_a_rule_is_told_which() {
+fn protocol_violations_close_with_the_matching_code() {
     let close = |code: u16| [&[0x88, 2][..], &code.to_be_bytes()].concat();
     // Not masked (section 5.1).
     check(&[0x81, 2, b'h', b'i'], &["over"], &close(1002));
@@ -100,12 +100,12 @@ fn who_breaks_a_rule_is_told_which() {
     // A control frame that is a fragment, or too long (5.5).
     check(&frame(0x09, b"x"), &["over"], &close(1002));
     check(&frame(0x89, &[0; 126]), &["over"], &close(1002));
-    // A continuation of nothing, a message within a message (5.4).
+    // A continuation without a first fragment, and a new message inside a fragmented one (5.4).
     check(&frame(0x80, b"x"), &["over"], &close(1002));
     check(&[frame(0x01, b"x"), frame(0x81, b"y")].concat(), &["over"], &close(1002));
-    // Text that is none (8.1).
+    // Invalid UTF-8 in a text message (8.1).
     check(&frame(0x81, &[0xff]), &["over"], &close(1007));
-    // Too long, by one frame or by all, as soon as it is announced (10.4).
+    // An oversized frame or fragmented message. A frame is refused as soon as its length is announced (10.4).
     check(&frame(0x82, &[0; 1001])[..8], &["over"], &close(1009));
     check(&[frame(0x02, &[0; 999]), frame(0x80, &[0; 2])].concat(), &["over"], &close(1009));
     let endless = [&[0x82, 0xff][..], &[0xff; 8][..], &[0; 4][..]].concat();
@@ -113,7 +113,7 @@ fn who_breaks_a_rule_is_told_which() {
 }
 
 #[test]
-fn nothing_is_heard_or_said_after_the_end() {
+fn nothing_is_received_or_sent_after_closing() {
     let mut socket = Socket::server(100);
     let mut output = Vec::new();
     let bytes = [frame(0x88, &[0x03, 0xe8]), frame(0x81, b"more")].concat();
@@ -125,7 +125,7 @@ fn nothing_is_heard_or_said_after_the_end() {
 }
 
 #[test]
-fn what_is_said_is_not_masked_and_a_close_of_ours_waits_for_theirs() {
+fn server_frames_are_unmasked_and_close_waits_for_the_peer() {
     let mut socket = Socket::server(100);
     let mut output = Vec::new();
     assert!(socket.text("hi", &mut output));
@@ -134,7 +134,7 @@ fn what_is_said_is_not_masked_and_a_close_of_ours_waits_for_theirs() {
     socket.close(Reason::Away, &mut output);
     assert_eq!(output, [0x81, 2, b'h', b'i', 0x82, 1, 7, 0x89, 0, 0x88, 2, 0x03, 0xe9]);
     assert!(!socket.text("more", &mut output));
-    // What they had said before they heard of it still comes.
+    // Messages that the peer sent before it received the close frame are still delivered.
     let bytes = [frame(0x81, b"late"), frame(0x88, &[0x03, 0xe9])].concat();
     let mut input = &bytes[..];
     assert!(matches!(socket.take(&mut input, &mut output), Some(Incoming::Text(text)) if &*text == "late"));

@@ -1,4 +1,4 @@
-//! Replies as both versions say them, and the way back through the client's reader.
+//! Tests of writing replies in RESP2 and RESP3, and of parsing them back.
 
 use crate::corpus::tree;
 use wire::Outcome;

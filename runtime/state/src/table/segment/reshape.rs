@@ -10,9 +10,9 @@ const VISIT_WORK: usize = 4;
 /// The position of a relocation within a segment.
 #[derive(Debug, Default)]
 pub(in crate::table) struct SegmentCursor {
-    /// The next place among the larges.
+    /// The index of the next large entry.
     place: usize,
-    /// The position within the object at that place.
+    /// The position within the object at that index.
     part: u64,
 }
 
@@ -23,8 +23,8 @@ impl SegmentCursor {
 }
 
 impl Segment {
-    /// Moves every entry whose hash has the bit after the shared ones into `upper`, and the others together. Both
-    /// then share that bit. Returns how many entries moved.
+    /// Splits the segment on the next bit of the hash. Entries with that bit set move to `upper`, and the rest are
+    /// compacted into `self`. Returns how many entries moved.
     pub(in crate::table) fn split_into(&mut self, upper: &mut Self, hash_of: impl Fn(&[u8]) -> u32) -> usize {
         let bit = 1u32 << (31 - self.depth);
         let Self { next, walk_at, listings, prefix, .. } = *self;
@@ -34,7 +34,7 @@ impl Segment {
         upper.prefix = prefix | bit;
         for at in 0..whole.len() {
             let half = if hash_of(whole.key(at)) & bit == 0 { &mut *self } else { &mut *upper };
-            whole.hand_over(at, half);
+            whole.move_entry(at, half);
         }
         whole.len()
     }
@@ -46,7 +46,7 @@ impl Segment {
             core::mem::swap(self, &mut sibling);
         }
         for at in 0..sibling.len() {
-            sibling.hand_over(at, self);
+            sibling.move_entry(at, self);
         }
         self.depth -= 1;
         self.prefix &= sibling.prefix;
@@ -62,10 +62,10 @@ impl Segment {
         if cursor.is_at_start() {
             relocator.charge(VISIT_WORK);
             self.chunks.relocate(relocator);
-            self.larges.iter_mut().for_each(|larges| larges.relocate_places(relocator));
+            self.large_entries.iter_mut().for_each(|large_entries| large_entries.relocate_places(relocator));
         }
-        let Some(larges) = &mut self.larges else { return true };
-        for place in larges.places_from(cursor.place) {
+        let Some(large_entries) = &mut self.large_entries else { return true };
+        for place in large_entries.places_from(cursor.place) {
             if let Some(part) = place.as_mut().and_then(|large| large.relocate(cursor.part, relocator)) {
                 cursor.part = part;
                 return false;
@@ -78,22 +78,22 @@ impl Segment {
         true
     }
 
-    /// Gives the entry at a place to another segment, where there must be room. It must not be used here any more.
-    fn hand_over(&mut self, at: usize, to: &mut Self) {
+    /// Moves the entry at a position to another segment, which must have room. The old position must not be used again.
+    fn move_entry(&mut self, at: usize, to: &mut Self) {
         let bytes = self.chunks.at(self.offset(at));
         let record = Record::at(bytes);
         let (size, outside) = (record.size(), record.outside());
         let place = to.len();
-        to.note_expiring(place, record.expires());
+        to.set_expiring(place, record.expires());
         let offset = to.chunks.take(size);
         to.set_tag(place, self.tag_at(at));
         to.set_offset(place, offset);
         to.len += 1;
-        let there = to.chunks.at_mut(offset);
-        there[..size].copy_from_slice(&bytes[..size]);
+        let destination = to.chunks.at_mut(offset);
+        destination[..size].copy_from_slice(&bytes[..size]);
         if let Some(outside) = outside {
             let large = self.take_large(outside);
-            record::set_outside(there, to.larges.get_or_insert_default().put(large));
+            record::set_outside(destination, to.large_entries.get_or_insert_default().put(large));
         }
     }
 }

@@ -1,45 +1,45 @@
-//! The client's reader: finds where a reply ends, nested within a bound, cut anywhere.
+//! The client's parser, which finds the end of a possibly nested reply in fragmented input.
 //!
-//! The one hard thing is a list in pieces: the reader keeps where it stands and how many elements are missing on
-//! each level, so each element is looked at once however the input is cut, and nothing is allocated for a count
-//! that was merely announced. Attributes (`|`) are read and dropped. Strings and lists of unknown length (`$?`,
-//! `*?`), which no Redis sends, are faults.
+//! For an incomplete list, it remembers its position and the number of missing elements at each level. Each element is
+//! therefore scanned once, and an announced count allocates nothing. Attributes (`|`) are parsed and dropped. Streamed
+//! strings and lists (`$?`, `*?`), which Redis never sends, are errors.
 
 use super::{Many, Reply, ReplyFault, ReplyLimits, UNLIMITED};
 use crate::Outcome;
-use crate::resp::number::{self, Lack, number_line};
+use crate::resp::number::{self, ReadError, number_line};
 use smallvec::SmallVec;
 
-/// Reads replies from the front of what a connection has received. One a connection.
+/// Parses replies from a connection's input. Each connection needs its own reader.
 ///
-/// After `Partial`, the next call must bring the same bytes and more; after `Done`, the bytes after `used`.
+/// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
+/// after `used`.
 #[derive(Debug)]
 pub struct Replies {
     limits: ReplyLimits,
     scan: Scan,
 }
 
-/// How far the end of a reply was looked for.
+/// The progress of the search for the end of a reply.
 #[derive(Debug, Default)]
 struct Scan {
-    /// Everything before this was understood.
+    /// The offset up to which the input has been parsed.
     at: usize,
-    /// Up to here no line end was found.
+    /// The offset up to which the search for a line ending has failed.
     seen: usize,
-    /// Where the reply itself begins, behind its attributes.
+    /// The offset of the reply itself, after any attributes.
     head: usize,
-    /// Elements missing on each level within the reply, the innermost last.
+    /// The number of missing elements at each nesting level, innermost last.
     levels: SmallVec<[Level; 4]>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Level {
     left: usize,
-    /// Attributes stand before an element and are none.
+    /// Whether this level is an attribute, which precedes an element and does not count as one.
     attribute: bool,
 }
 
-/// One thing read: a scalar or the head of a list.
+/// A scalar or the header of a list.
 enum Piece<'a> {
     Leaf(Reply<'a>),
     List { kind: u8, elements: usize },
@@ -48,18 +48,18 @@ enum Piece<'a> {
 type Read<T> = number::Read<T, ReplyFault>;
 
 impl Replies {
-    /// A reader at the beginning of a connection.
+    /// Creates a reader for a new connection.
     pub fn new(limits: ReplyLimits) -> Self {
         Replies { limits, scan: Scan::default() }
     }
 
-    /// The first reply of `bytes`, which are all bytes received and not consumed.
+    /// Parses the first reply in `bytes`, which must hold all unconsumed input.
     #[inline]
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> Outcome<Reply<'a>, ReplyFault> {
         match self.read(bytes) {
             Ok((value, used)) => Outcome::Done { value, used },
-            Err(Lack::Partial { need }) => Outcome::Partial { need },
-            Err(Lack::Fault(fault)) => Outcome::Fault(fault),
+            Err(ReadError::Partial { need }) => Outcome::Partial { need },
+            Err(ReadError::Fault(fault)) => Outcome::Fault(fault),
         }
     }
 
@@ -75,13 +75,13 @@ impl Replies {
         self.scan.run(bytes, &self.limits)?;
         let scan = std::mem::take(&mut self.scan);
         self.scan.levels = scan.levels;
-        Ok((whole(&bytes[scan.head..scan.at]), scan.at))
+        Ok((decode_complete(&bytes[scan.head..scan.at]), scan.at))
     }
 }
 
 impl Scan {
-    /// Goes on until the reply's end.
-    fn run(&mut self, bytes: &[u8], limits: &ReplyLimits) -> Result<(), Lack<ReplyFault>> {
+    /// Continues scanning until the end of the reply.
+    fn run(&mut self, bytes: &[u8], limits: &ReplyLimits) -> Result<(), ReadError<ReplyFault>> {
         loop {
             let (piece, next) = Source { bytes, seen: &mut self.seen, limits }.piece(self.at)?;
             let (elements, attribute) = match piece {
@@ -97,7 +97,7 @@ impl Scan {
             self.at = next;
             if elements > 0 {
                 if self.levels.len() >= limits.depth_max {
-                    return Err(Lack::Fault(ReplyFault::TooDeep));
+                    return Err(ReadError::Fault(ReplyFault::TooDeep));
                 }
                 self.levels.push(Level { left: elements, attribute });
             }
@@ -107,8 +107,8 @@ impl Scan {
         }
     }
 
-    /// Leaves the levels that are complete. Whether the reply is: what ended last is no attribute, and nothing
-    /// is around it. `attribute` says what ended if no level did.
+    /// Pops the completed levels and returns whether the reply is complete. It is complete if no level is left and the
+    /// last item to end was not an attribute. `attribute` describes that item if no level ends.
     fn close_levels(&mut self, mut attribute: bool) -> bool {
         while let Some(level) = self.levels.last()
             && level.left == 0
@@ -120,8 +120,8 @@ impl Scan {
     }
 }
 
-/// The reply that a whole one's bytes are.
-fn whole(bytes: &[u8]) -> Reply<'_> {
+/// Decodes a complete reply that has already been validated.
+fn decode_complete(bytes: &[u8]) -> Reply<'_> {
     match (Source { bytes, seen: &mut 0, limits: &UNLIMITED }).piece(0) {
         Ok((Piece::Leaf(reply), _)) => reply,
         Ok((Piece::List { kind, elements }, next)) => {
@@ -133,12 +133,12 @@ fn whole(bytes: &[u8]) -> Reply<'_> {
                 _ => Reply::Array(many),
             }
         }
-        // Not reached: these bytes were read a moment ago.
+        // Unreachable, because these bytes were just validated.
         Err(_) => Reply::Null,
     }
 }
 
-/// What the text of a one-line reply means.
+/// Decodes the text of a single-line reply.
 fn scalar(kind: u8, text: &[u8]) -> Option<Reply<'_>> {
     match (kind, text) {
         (b'+', _) => Some(Reply::Simple(text)),
@@ -156,7 +156,7 @@ fn scalar(kind: u8, text: &[u8]) -> Option<Reply<'_>> {
     }
 }
 
-/// What pieces are read from.
+/// The input and limits for parsing pieces.
 struct Source<'a, 's> {
     bytes: &'a [u8],
     seen: &'s mut usize,
@@ -164,11 +164,11 @@ struct Source<'a, 's> {
 }
 
 impl<'a> Source<'a, '_> {
-    /// Reads the scalar or the head of a list at `at`, and where the next one begins.
+    /// Parses the scalar or list header at `at`, and returns it with the offset of the next piece.
     #[inline]
     fn piece(&mut self, at: usize) -> Read<Piece<'a>> {
         let Some(&kind) = self.bytes.get(at) else {
-            return Err(Lack::Partial { need: at + 1 });
+            return Err(ReadError::Partial { need: at + 1 });
         };
         match kind {
             b'$' | b'!' | b'=' => self.bulk(kind, at + 1),
@@ -182,7 +182,7 @@ impl<'a> Source<'a, '_> {
                 let reply = scalar(kind, text).ok_or(ReplyFault::Line(kind))?;
                 Ok((Piece::Leaf(reply), next))
             }
-            other => Err(Lack::Fault(ReplyFault::Kind(other))),
+            other => Err(ReadError::Fault(ReplyFault::Kind(other))),
         }
     }
 
@@ -194,18 +194,18 @@ impl<'a> Source<'a, '_> {
         let length = usize::try_from(length).ok().filter(|length| *length <= self.limits.bulk_max);
         let next = start + length.ok_or(ReplyFault::BulkLength)? + 2;
         if next > self.limits.reply_max {
-            return Err(Lack::Fault(ReplyFault::TooBig));
+            return Err(ReadError::Fault(ReplyFault::TooBig));
         }
         let text = match self.bytes.get(start..next) {
             Some([text @ .., b'\r', b'\n']) => text,
-            Some(_) => return Err(Lack::Fault(ReplyFault::End)),
-            None => return Err(Lack::Partial { need: next }),
+            Some(_) => return Err(ReadError::Fault(ReplyFault::End)),
+            None => return Err(ReadError::Partial { need: next }),
         };
         let reply = match (kind, text.split_at_checked(3)) {
             (b'$', _) => Reply::Bulk(text),
             (b'!', _) => Reply::Error(text),
             (_, Some((format, [b':', text @ ..]))) => Reply::Verbatim { format, text },
-            _ => return Err(Lack::Fault(ReplyFault::Line(kind))),
+            _ => return Err(ReadError::Fault(ReplyFault::Line(kind))),
         };
         Ok((Piece::Leaf(reply), next))
     }
@@ -237,7 +237,7 @@ impl<'a> Source<'a, '_> {
         Ok((text, next))
     }
 
-    /// A line that ends before `next` ends with `\n`, and within the reply's bound.
+    /// Checks that the line before `next` ends with `\n` and does not exceed `reply_max`.
     #[inline]
     fn check_end(&self, next: usize) -> Result<(), ReplyFault> {
         match self.bytes[next - 1] {

@@ -1,13 +1,13 @@
-//! Inline commands: a line a person types into `telnet` or `nc`, with Redis' rules of quoting.
+//! Parses inline commands, as typed into `telnet` or `nc`, with the quoting rules of Redis.
 //!
-//! The one hard thing: escapes make an argument shorter than its text, so it can not be a slice of the input. A
-//! line without quotes (nearly all of them) is cut in place; only one with quotes is written out anew.
+//! A line without quotes is split in place. A line with quotes is copied, because unescaped arguments are not slices of
+//! the input.
 
 use super::{Span, Spans};
 use crate::resp::ParseError;
 use std::borrow::Cow;
 
-/// Cuts a line (without its line end) into arguments. Spans are offsets into the text that comes back.
+/// Splits a line, without its line ending, into arguments. The spans are offsets into the returned text.
 pub(super) fn split(line: &[u8]) -> Result<(Cow<'_, [u8]>, Spans), ParseError> {
     if memchr::memchr2(b'"', b'\'', line).is_none() {
         return Ok((Cow::Borrowed(line), split_plain(line)));
@@ -35,7 +35,7 @@ fn split_plain(line: &[u8]) -> Spans {
     spans
 }
 
-/// One argument from the front of `rest` into `text`; what is left.
+/// Appends the first argument of `rest` to `text` and returns the remaining input.
 fn argument<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], ParseError> {
     loop {
         match rest {
@@ -50,8 +50,8 @@ fn argument<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], Pars
     }
 }
 
-/// What stands up to the closing quote, with the escapes that are known within such. It ends its argument: only space or
-/// the line's end may follow.
+/// Unescapes a quoted string into `text` and returns the remaining input. The closing quote ends the argument, so it
+/// must be followed by whitespace or the end of the line.
 fn quoted<'a>(quote: u8, mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], ParseError> {
     loop {
         let (byte, tail) = match (quote, rest) {
@@ -90,12 +90,12 @@ fn skip_space(text: &[u8]) -> &[u8] {
     &text[spaces..]
 }
 
-/// What C calls a space.
+/// Matches `isspace` in C.
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r')
 }
 
-/// What ends a word outside quotes: fewer than what separates words, as in Redis.
+/// Returns whether a byte ends an unquoted word. As in Redis, this is a subset of the bytes skipped between words.
 fn ends_word(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
 }

@@ -1,31 +1,31 @@
-//! Requests that are taken though they look odd, and what is found in them.
+//! Unusual requests that must be accepted, and the values parsed from them.
 
 use super::session::{request_session, shown_request};
 use crate::pieces::{ReadOutcome, check_cuts, drive};
 use wire::Outcome;
 use wire::http::{Limits, RequestReader, Target};
 
-/// What the requests in `input`, which have no bodies, are, each as a line.
+/// Checks the descriptions of the requests in `input`, which must have no bodies.
 fn check(input: &[u8], expected: &[&str]) {
     let name = input.escape_ascii().to_string();
     let read = check_cuts(&name, input.len(), |ends, patient| {
         drive(&mut request_session(Limits::default()), input, ends, patient)
     });
-    let messages = expected.iter().map(|told| format!("{told} body= trailers=")).collect();
+    let messages = expected.iter().map(|description| format!("{description} body= trailers=")).collect();
     assert_eq!(read, ReadOutcome { messages, fault: None, rest: 0 }, "{name}");
 }
 
-/// Whether that is said of a POST of that version with these fields besides Host.
-fn tells(version: &str, fields: &str, what: &str) -> bool {
+/// Parses a POST with this version and these extra fields, and returns whether its description contains `text`.
+fn description_contains(version: &str, fields: &str, text: &str) -> bool {
     let input = format!("POST / HTTP/{version}\r\nHost: x\r\n{fields}\r\n\r\n");
     match RequestReader::new(Limits::default()).next(input.as_bytes()) {
-        Outcome::Done { value, .. } => shown_request(&value).contains(what),
+        Outcome::Done { value, .. } => shown_request(&value).contains(text),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn an_ordinary_request_is_found_out() {
+fn an_ordinary_request_is_parsed() {
     check(
         b"GET /a/b?c=d HTTP/1.1\r\nHost: x:80\r\nAccept: */*\r\n\r\n",
         &[
@@ -36,13 +36,16 @@ fn an_ordinary_request_is_found_out() {
 
 #[test]
 fn empty_lines_before_a_request_are_skipped() {
-    let told = "GET / HTTP/1.1 host=x None path=/ query=None persists [Host=x;]";
-    check(b"\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n", &[told]);
-    check(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n", &[told, told]);
+    let description = "GET / HTTP/1.1 host=x None path=/ query=None persists [Host=x;]";
+    check(b"\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n", &[description]);
+    check(
+        b"GET / HTTP/1.1\r\nHost: x\r\n\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n",
+        &[description, description],
+    );
 }
 
 #[test]
-fn white_space_around_a_value_is_not_the_value() {
+fn white_space_around_a_value_is_trimmed() {
     check(
         b"GET / HTTP/1.1\r\nhOST:x\r\nA: \t b \t \r\nB:\r\nC:  \r\nD: a  b\r\n\r\n",
         &["GET / HTTP/1.1 host=x None path=/ query=None persists [hOST=x;A=b;B=;C=;D=a  b;]"],
@@ -71,8 +74,9 @@ fn values_may_hold_bytes_over_ascii_and_tabs() {
 fn hosts_may_be_empty_and_odd() {
     for host in ["", "x", "a_b", "a.b.", "1.2.3.4:5", "[::1]", "[fe80::1]:80", "x:", "a%41", "a;b=c", ":80"] {
         let input = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        let told = format!("GET / HTTP/1.1 host={host} None path=/ query=None persists [Host={host};]");
-        check(input.as_bytes(), &[&told]);
+        let description =
+            format!("GET / HTTP/1.1 host={host} None path=/ query=None persists [Host={host};]");
+        check(input.as_bytes(), &[&description]);
     }
 }
 
@@ -101,7 +105,7 @@ fn targets_have_four_forms() {
 }
 
 #[test]
-fn a_target_is_told_by_its_form() {
+fn form_classifies_targets() {
     let mut reader = RequestReader::new(Limits::default());
     let mut form = |target: &'static str, method: &str| {
         let input = format!("{method} {target} HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -118,14 +122,14 @@ fn a_target_is_told_by_its_form() {
 }
 
 #[test]
-fn connections_persist_by_version_and_word() {
-    let check_words = |version: &str, connection: &str, told: &str| {
+fn persistence_depends_on_version_and_connection_header() {
+    let check_words = |version: &str, connection: &str, description: &str| {
         let input = format!("GET / HTTP/{version}\r\nHost: x\r\nConnection: {connection}\r\n\r\n");
         let connection = connection.as_bytes().escape_ascii();
-        let told = format!(
-            "GET / HTTP/{version} host=x None path=/ query=None {told} [Host=x;Connection={connection};]"
+        let description = format!(
+            "GET / HTTP/{version} host=x None path=/ query=None {description} [Host=x;Connection={connection};]"
         );
-        check(input.as_bytes(), &[&told]);
+        check(input.as_bytes(), &[&description]);
     };
     check_words("1.1", "keep-alive", "persists");
     check_words("1.1", "CLOSE", "ends");
@@ -143,12 +147,16 @@ fn connections_persist_by_version_and_word() {
 #[test]
 fn an_upgrade_is_offered_only_if_connection_says_so() {
     let is_offered = |version, connection: &str| {
-        tells(version, &format!("Upgrade: a/1, b\r\nConnection: {connection}"), " upgrade=a/1, b [")
+        description_contains(
+            version,
+            &format!("Upgrade: a/1, b\r\nConnection: {connection}"),
+            " upgrade=a/1, b [",
+        )
     };
     assert!(is_offered("1.1", "Upgrade") && is_offered("1.1", "keep-alive, upgrade"));
     assert!(!is_offered("1.1", "keep-alive") && !is_offered("1.0", "upgrade"));
-    // What `curl --http2` sends.
-    assert!(!tells(
+    // `curl --http2` sends these headers.
+    assert!(!description_contains(
         "1.1",
         "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AA",
         " upgrade="
@@ -156,7 +164,7 @@ fn an_upgrade_is_offered_only_if_connection_says_so() {
 }
 
 #[test]
-fn lengths_and_codings_are_taken_in_one_form() {
+fn valid_lengths_and_codings_are_accepted() {
     for (fields, framing) in [
         ("A: b", "None"),
         ("Content-Length: 0", "None"),
@@ -167,13 +175,17 @@ fn lengths_and_codings_are_taken_in_one_form() {
         ("TRANSFER-ENCODING: \t CHUNKED \t", "Chunked"),
         ("Content_Length: 5\r\nTransfer_Encoding: chunked", "None"),
     ] {
-        assert!(tells("1.1", fields, &format!(" host=x {framing} path=")), "{fields}: {framing}");
+        assert!(
+            description_contains("1.1", fields, &format!(" host=x {framing} path=")),
+            "{fields}: {framing}"
+        );
     }
 }
 
 #[test]
-fn an_expectation_is_of_one_kind_and_not_in_the_old_version() {
-    let expects = |version, expect: &str| tells(version, &format!("Expect: {expect}"), " expects [");
+fn expect_100_continue_applies_only_to_http_1_1() {
+    let expects =
+        |version, expect: &str| description_contains(version, &format!("Expect: {expect}"), " expects [");
     assert!(expects("1.1", "100-continue") && expects("1.1", "100-CONTINUE") && !expects("1.1", ""));
     assert!(!expects("1.0", "100-continue") && !expects("1.0", "anything"));
 }

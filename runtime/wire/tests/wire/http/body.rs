@@ -2,7 +2,7 @@
 
 use wire::http::{Body, Framing, Limits, ParseError};
 
-/// Payload and trailers of a body brought in pieces of `size` bytes, and how many bytes it used.
+/// Parses a body in pieces of `size` bytes. Returns the payload, the trailers, the bytes consumed and the result.
 fn read(
     framing: Framing,
     limits: Limits,
@@ -13,12 +13,12 @@ fn read(
         (Body::new(framing, limits), 0, Vec::new(), Vec::new());
     for end in (0..bytes.len()).step_by(size).skip(1).chain([bytes.len()]) {
         while used < end && !body.is_done() {
-            let there = &bytes[used..end];
-            match body.next(there) {
+            let input = &bytes[used..end];
+            match body.next(input) {
                 Ok(piece) => {
-                    assert!(piece.used > 0, "a body uses what it is brought");
-                    payload.extend_from_slice(&there[piece.payload]);
-                    trailers.extend_from_slice(&there[piece.trailers]);
+                    assert!(piece.used > 0, "every call consumes input");
+                    payload.extend_from_slice(&input[piece.payload]);
+                    trailers.extend_from_slice(&input[piece.trailers]);
                     used += piece.used;
                 }
                 Err(fault) => return (payload, trailers, used, Err(fault)),
@@ -68,7 +68,7 @@ fn one_call_finds_one_payload_and_the_framing_around_it() {
 }
 
 #[test]
-fn a_body_over_its_bound_is_refused_before_it_comes() {
+fn an_oversized_body_is_refused_early() {
     let limits = Limits { body_max: 3, ..Limits::default() };
     assert_eq!(read(Framing::Chunked, limits, b"3\r\nabc\r\n0\r\n\r\n", 99).3, Ok(()));
     assert_eq!(read(Framing::Chunked, limits, b"4\r\n", 99).3, Err(ParseError::BodyTooLong));
@@ -79,7 +79,7 @@ fn a_body_over_its_bound_is_refused_before_it_comes() {
 }
 
 #[test]
-fn an_end_within_a_body_is_told() {
+fn a_truncated_body_is_an_error() {
     let all = b"3;a\r\nabc\r\n0\r\nA: b\r\n\r\n";
     for end in 0..all.len() {
         assert_eq!(
@@ -93,7 +93,7 @@ fn an_end_within_a_body_is_told() {
 
 #[test]
 fn a_body_of_many_small_chunks_costs_no_more_than_its_bytes() {
-    // Counted in calls: one for each chunk, and none that uses nothing.
+    // The cost is measured in calls. There must be exactly one per chunk.
     let chunks = 10_000;
     let bytes = [b"1\r\na\r\n".repeat(chunks), b"0\r\n\r\n".to_vec()].concat();
     let (mut body, mut used, mut calls) = (Body::new(Framing::Chunked, Limits::default()), 0, 0);

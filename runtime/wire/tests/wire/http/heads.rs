@@ -1,4 +1,4 @@
-//! Responses and what was asked, fields that are passed on, and the small readers of targets and values.
+//! Tests of response framing, forwarded fields, and the helpers for targets and values.
 
 use super::session::shown_response;
 use std::borrow::Cow;
@@ -22,7 +22,7 @@ fn check(asked: Asked, input: &str, expected: &str) {
 }
 
 #[test]
-fn where_a_response_ends_depends_on_what_was_asked() {
+fn response_framing_depends_on_the_request() {
     let length = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n";
     check(Asked::Plain, length, "HTTP/1.1 200 OK Length(5) persists length=5 [Content-Length=5;]");
     check(Asked::Head, length, "HTTP/1.1 200 OK None persists length=5 [Content-Length=5;]");
@@ -58,7 +58,7 @@ fn some_responses_never_have_a_body() {
         let unchanged = "HTTP/1.1 304 \r\nContent-Length: 9\r\n\r\n";
         check(asked, unchanged, "HTTP/1.1 304  None persists length=9 [Content-Length=9;]");
     }
-    // One that announces a body all the same may be followed by it: the connection is not used again.
+    // A body may follow a response that declares one anyway, so the connection is not reused.
     let announced = "HTTP/1.1 204 \r\nContent-Length: 9\r\n\r\n";
     check(Asked::Plain, announced, "HTTP/1.1 204  None ends length=9 [Content-Length=9;]");
     let zero = "HTTP/1.1 204 \r\nContent-Length: 0\r\n\r\n";
@@ -68,7 +68,7 @@ fn some_responses_never_have_a_body() {
 }
 
 #[test]
-fn a_switch_is_an_answer_to_an_upgrade() {
+fn a_101_response_to_an_upgrade_starts_a_tunnel() {
     let switch = "HTTP/1.1 101 \r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
     check(Asked::Upgrade, switch, "HTTP/1.1 101  Tunnel ends [Connection=Upgrade;Upgrade=websocket;]");
 }
@@ -94,7 +94,7 @@ fn a_length_over_the_bound_is_refused_with_the_head() {
 }
 
 #[test]
-fn fields_of_one_connection_are_not_passed_on() {
+fn hop_by_hop_fields_are_not_forwarded() {
     let bytes = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: keep-alive, X-Mine, host\r\nKeep-Alive: 5\r\n\
         TE: trailers\r\nx-mine: a\r\nX-Mine-Too: b\r\nUpgrade: c\r\nProxy-Connection: d\r\nContent-Length: 1\r\n\
         Proxy-Authorization: e\r\nCookie: f\r\nConnection: x-other\r\nX-Other: g\r\nTrailer: h\r\n\r\n";
@@ -106,7 +106,7 @@ fn fields_of_one_connection_are_not_passed_on() {
     assert_eq!(names, ["Host", "X-Mine-Too", "Cookie", "Trailer"]);
     assert!(head.fields.connection().names_others && head.fields.connection().keep_alive);
     assert_eq!(head.fields.all("connection").count(), 2);
-    assert_eq!(head.asked(), Asked::Plain, "an Upgrade that Connection does not name is none");
+    assert_eq!(head.asked(), Asked::Plain, "an Upgrade that Connection does not list is ignored");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn queries_and_lists_are_split() {
 }
 
 #[test]
-fn hosts_are_told_from_what_is_none() {
+fn is_host_accepts_only_valid_hosts() {
     for host in ["x", "", "x:1", "[::]", "[::ffff:1.2.3.4]:65535", "EXAMPLE.org", "%aB"] {
         assert!(is_host(host.as_bytes()), "{host}");
     }
@@ -149,9 +149,9 @@ fn hosts_are_told_from_what_is_none() {
 }
 
 #[test]
-fn methods_say_what_may_be_repeated() {
+fn methods_are_classified_as_safe_or_idempotent() {
     let names = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "get"];
-    let told: String = names
+    let classes: String = names
         .map(|name| {
             let method = Method::of(name);
             assert_eq!(method.as_str(), name);
@@ -163,7 +163,7 @@ fn methods_say_what_may_be_repeated() {
         })
         .into_iter()
         .collect();
-    assert_eq!(told, "ss-ii-ss--");
+    assert_eq!(classes, "ss-ii-ss--");
     assert_eq!(Asked::of(Method::Head, true), Asked::Head);
     assert_eq!(Asked::of(Method::Post, true), Asked::Upgrade);
 }
@@ -183,7 +183,7 @@ fn dates_have_one_form() {
 }
 
 #[test]
-fn moments_are_written_as_rfc_3339_has_them() {
+fn timestamps_follow_rfc_3339() {
     assert_eq!(timestamp(0), "1970-01-01T00:00:00.000Z");
     assert_eq!(timestamp(951_868_799_999), "2000-02-29T23:59:59.999Z");
     assert_eq!(timestamp(1_797_573_055_097), "2026-12-18T05:50:55.097Z");

@@ -1,4 +1,4 @@
-//! What the writers say the readers understand: messages drawn from seeds, written, cut and read.
+//! Round-trip tests: random messages are written, split into pieces and parsed again.
 
 use super::session::{request_session, response_session};
 use crate::corpus::Random;
@@ -7,9 +7,9 @@ use wire::http::{Asked, Framing, HeadWriter, Limits, Method, Version, chunk};
 
 const SEEDS: u64 = 3_000;
 
-/// Fields in `head`, and what they are when they are read.
+/// Writes random fields to `head` and returns their expected description.
 fn fields(random: &mut Random, head: &mut HeadWriter<'_>) -> String {
-    let mut told = String::new();
+    let mut description = String::new();
     for _ in 0..random.below(40) {
         let name =
             random.pick(&["A", "x-long-name-of-a-field", "!#$%&'*+-.^_`|~", "Accept", "Hosts", "Cookie"]);
@@ -18,13 +18,13 @@ fn fields(random: &mut Random, head: &mut HeadWriter<'_>) -> String {
             _ => random.bytes(30),
         };
         if head.field(name, &value).is_ok() {
-            told += &format!("{}={};", name.as_bytes().escape_ascii(), value.escape_ascii());
+            description += &format!("{}={};", name.as_bytes().escape_ascii(), value.escape_ascii());
         }
     }
-    told
+    description
 }
 
-/// A body of this framing behind the head, and its payload as text.
+/// Appends a body with this framing and returns its expected description.
 fn body(random: &mut Random, framing: Framing, out: &mut Vec<u8>, payload: &[u8]) -> String {
     match framing {
         Framing::Chunked => {
@@ -41,7 +41,7 @@ fn body(random: &mut Random, framing: Framing, out: &mut Vec<u8>, payload: &[u8]
             match random.below(2) {
                 0 => out.extend_from_slice(chunk::LAST),
                 _ => {
-                    chunk::write_last(out, &[("T", b"u")]).expect("sayable");
+                    chunk::write_last(out, &[("T", b"u")]).expect("the input is valid");
                     return format!(" body={} trailers=T: u\\r\\n", payload.escape_ascii());
                 }
             }
@@ -58,7 +58,7 @@ fn framing(random: &mut Random, payload: &[u8]) -> Framing {
     }
 }
 
-/// Brought in two pieces, `bytes` are this message and nothing else.
+/// Checks that `bytes`, split at `cut`, parse as exactly the expected message.
 fn check(seed: u64, mut session: Reader, bytes: &[u8], cut: usize, expected: String) {
     let expected = ReadOutcome { messages: vec![expected], fault: None, rest: 0 };
     assert_eq!(drive(&mut session, bytes, &[cut], false), expected, "seed {seed}");
@@ -74,18 +74,18 @@ fn requests_that_are_written_are_read() {
         let payload = random.bytes(300);
         let framing = framing(&mut random, &payload);
         chunked += usize::from(framing == Framing::Chunked);
-        let mut head = HeadWriter::request(&mut out, Method::of(method), target).expect("sayable");
+        let mut head = HeadWriter::request(&mut out, Method::of(method), target).expect("the input is valid");
         head.known("Host", "x:1");
-        let told = fields(&mut random, &mut head);
+        let description = fields(&mut random, &mut head);
         head.framing(framing);
         head.end();
-        let said = match framing {
+        let framing_field = match framing {
             Framing::Chunked => "Transfer-Encoding=chunked;".to_owned(),
             _ => format!("Content-Length={};", payload.len()),
         };
         let found = if framing == Framing::Length(0) { Framing::None } else { framing };
         let expected = format!(
-            "{method} {target} HTTP/1.1 host=x:1 {found:?} path={target} query=None persists [Host=x:1;{told}{said}]"
+            "{method} {target} HTTP/1.1 host=x:1 {found:?} path={target} query=None persists [Host=x:1;{description}{framing_field}]"
         );
         let expected = expected + &body(&mut random, framing, &mut out, &payload);
         let cut = random.below(out.len() + 1);
@@ -108,11 +108,11 @@ fn responses_that_are_written_are_read() {
         };
         let persists = random.below(2) == 0;
         let mut head = HeadWriter::response(&mut out, version, status, reason);
-        let told = fields(&mut random, &mut head);
+        let description = fields(&mut random, &mut head);
         head.framing(framing);
         head.persistence(version, persists);
         head.end();
-        let (length, said) = match framing {
+        let (length, framing_field) = match framing {
             Framing::Chunked => (String::new(), "Transfer-Encoding=chunked;".to_owned()),
             _ => (format!(" length={}", payload.len()), format!("Content-Length={};", payload.len())),
         };
@@ -124,8 +124,9 @@ fn responses_that_are_written_are_read() {
         let (version, reason) = (version.as_str(), reason.as_bytes().escape_ascii());
         let ends = if persists { "persists" } else { "ends" };
         let found = if framing == Framing::Length(0) { Framing::None } else { framing };
-        let expected =
-            format!("{version} {status} {reason} {found:?} {ends}{length} [{told}{said}{connection}]");
+        let expected = format!(
+            "{version} {status} {reason} {found:?} {ends}{length} [{description}{framing_field}{connection}]"
+        );
         let expected = expected + &body(&mut random, framing, &mut out, &payload);
         let cut = random.below(out.len() + 1);
         check(seed, response_session(Limits::default(), Asked::Upgrade), &out, cut, expected);

@@ -1,4 +1,4 @@
-//! The tables of refusals: every row gets its status and names its section, whole and cut everywhere.
+//! Checks that each row of the refusal tables yields its status and RFC section, however the input is split.
 
 use super::rows::{Row, rows};
 use super::session::{request_session, response_session, shown_fault};
@@ -14,7 +14,7 @@ fn read_requests(bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     drive(&mut request_session(Limits::default()), bytes, ends, patient)
 }
 
-/// Responses to what the first column of a row says, behind which the connection may end.
+/// Parses responses to the kind of request in a row's first column. With the suffix `end`, the connection then closes.
 fn read_responses(asked: &str, bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     let (asked, end) = asked.split_once(' ').unwrap_or((asked, ""));
     let asked = match asked {
@@ -22,7 +22,7 @@ fn read_responses(asked: &str, bytes: &[u8], ends: &[usize], patient: bool) -> R
         "head" => Asked::Head,
         "connect" => Asked::Connect,
         "upgrade" => Asked::Upgrade,
-        other => panic!("{other} is asked"),
+        other => panic!("unknown request kind {other}"),
     };
     let mut session = response_session(Limits::default(), asked);
     let mut read = drive(&mut session, bytes, ends, patient);
@@ -64,7 +64,7 @@ fn every_fault_is_in_a_table() {
     let responses =
         rows(RESPONSES).into_iter().map(|row| read_responses(&row.columns[0], &row.bytes, &[], false));
     let seen: BTreeSet<String> = requests.chain(responses).filter_map(|read| read.fault).collect();
-    // A bound on bodies is off by default: it has a test of its own.
+    // The body limit is off by default and has its own test.
     let unseen = ParseError::ALL.into_iter().filter(|fault| !seen.contains(&shown_fault(*fault)));
     assert_eq!(unseen.collect::<Vec<_>>(), [ParseError::BodyTooLong]);
 }

@@ -1,20 +1,20 @@
-//! The tables of `corpus/http`: rows of columns between bars, the last one being bytes with escapes.
+//! Parses the tables in `corpus/http`. Columns are separated by `|`, and the last one holds escaped bytes.
 //!
-//! It stands alone, so that a test that says the same rows to a real process through a socket can take this file in
-//! with `#[path]`, and the tables with `include_str!`.
+//! This file is self-contained, so that tests which send the same rows to a real process can include it with `#[path]`
+//! and the tables with `include_str!`.
 
-/// A row: its columns, and the bytes of the last one.
+/// One row of a table.
 pub(crate) struct Row {
-    /// All columns but the bytes.
+    /// All columns except the last.
     pub(crate) columns: Vec<String>,
-    /// The bytes.
+    /// The unescaped bytes of the last column.
     pub(crate) bytes: Vec<u8>,
 }
 
-/// The rows of a table's text, which is ours: a row that can not be read is a panic.
+/// Parses the rows of a table. Panics on a malformed row.
 pub(crate) fn rows(text: &str) -> Vec<Row> {
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.map(|line| row(line).unwrap_or_else(|| panic!("no row: {line}"))).collect()
+    lines.map(|line| row(line).unwrap_or_else(|| panic!("malformed row: {line}"))).collect()
 }
 
 fn row(line: &str) -> Option<Row> {
@@ -25,11 +25,11 @@ fn row(line: &str) -> Option<Row> {
     rest.is_empty().then_some(Row { columns, bytes })
 }
 
-/// The bytes up to the end, or inside a repetition up to its closing brace.
+/// Unescapes bytes up to the end of the input, or up to the closing brace if `inside` a repetition.
 fn unescaped(rest: &mut &[u8], inside: bool) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
-    while let [first, behind @ ..] = *rest {
-        *rest = behind;
+    while let [first, tail @ ..] = *rest {
+        *rest = tail;
         match first {
             b'}' if inside => return Some(bytes),
             b'\\' => bytes.extend(escape(rest)?),
@@ -40,8 +40,8 @@ fn unescaped(rest: &mut &[u8], inside: bool) -> Option<Vec<u8>> {
 }
 
 fn escape(rest: &mut &[u8]) -> Option<Vec<u8>> {
-    let (kind, behind) = rest.split_first()?;
-    *rest = behind;
+    let (kind, tail) = rest.split_first()?;
+    *rest = tail;
     Some(match kind {
         b'r' => vec![b'\r'],
         b'n' => vec![b'\n'],
@@ -49,8 +49,8 @@ fn escape(rest: &mut &[u8]) -> Option<Vec<u8>> {
         b'0' => vec![0],
         b'\\' => vec![b'\\'],
         b'x' => {
-            let (digits, behind) = rest.split_first_chunk::<2>()?;
-            *rest = behind;
+            let (digits, tail) = rest.split_first_chunk::<2>()?;
+            *rest = tail;
             vec![u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?]
         }
         b'{' => {

@@ -1,6 +1,6 @@
-//! A whole message, head and body, as one thing that is told all unconsumed bytes: what the cuts are tried on.
+//! Combines the head and body parsers into one reader of whole messages, for the fragmentation tests.
 //!
-//! With `pieces` it stands alone, so that fuzzers can take this file in with `#[path]`.
+//! This file depends only on `pieces`, so that fuzzers can include both with `#[path]`.
 #![allow(dead_code, reason = "fuzzers use some of it")]
 
 use crate::pieces::Reader;
@@ -11,7 +11,7 @@ use wire::http::{
     ResponseReader,
 };
 
-/// A head as text: everything a reader found in it.
+/// Formats everything that was parsed from a request head.
 pub(crate) fn shown_request(head: &RequestHead<'_>) -> String {
     let mut text = format!("{} {} {}", head.method.as_str(), head.target, head.version.as_str());
     let host = head.host.unwrap_or("-");
@@ -26,7 +26,7 @@ pub(crate) fn shown_request(head: &RequestHead<'_>) -> String {
     text + &shown_fields(&head.fields)
 }
 
-/// The same of a response.
+/// Formats everything that was parsed from a response head.
 pub(crate) fn shown_response(head: &ResponseHead<'_>) -> String {
     let reason = head.reason.escape_ascii();
     let mut text = format!("{} {} {reason} {:?}", head.version.as_str(), head.status, head.framing);
@@ -49,66 +49,67 @@ fn shown_fields(fields: &Fields<'_>) -> String {
     text + "]"
 }
 
-/// A fault as text: the status of its answer, the section that it breaks, and its name.
+/// Formats an error as its status, RFC section and name.
 pub(crate) fn shown_fault(fault: ParseError) -> String {
     let (rfc, section) = fault.section();
     format!("{} {rfc} {section} {fault:?}", fault.status())
 }
 
-/// A body on its way, with what it was made of.
-struct Course {
-    told: String,
+/// A message whose body is still being parsed.
+struct PendingMessage {
+    description: String,
     body: Body,
-    /// Bytes of the message that were used.
+    /// The number of bytes of the message consumed so far.
     used: usize,
     payload: Vec<u8>,
     trailers: Vec<u8>,
 }
 
-impl Course {
-    /// Takes what is there, until the body is over or more is needed. Where nothing is, the connection has ended.
+impl PendingMessage {
+    /// Parses the available input and returns whether the body is complete. Empty input means that the connection
+    /// closed.
     fn advance(&mut self, bytes: &[u8]) -> Result<bool, ParseError> {
         if bytes.is_empty() {
             self.body.end()?;
         }
         while !self.body.is_done() && self.used < bytes.len() {
-            let there = &bytes[self.used..];
-            let piece = self.body.next(there)?;
+            let input = &bytes[self.used..];
+            let piece = self.body.next(input)?;
             assert!(piece.used > 0 && piece.payload.end <= piece.used && piece.trailers.end <= piece.used);
-            self.payload.extend_from_slice(&there[piece.payload]);
-            self.trailers.extend_from_slice(&there[piece.trailers]);
+            self.payload.extend_from_slice(&input[piece.payload]);
+            self.trailers.extend_from_slice(&input[piece.trailers]);
             self.used += piece.used;
         }
         Ok(self.body.is_done())
     }
 }
 
-/// Whole messages, from the server's reader or the client's.
+/// Creates a reader of whole messages from a request or response head parser.
 pub(crate) fn session(
     limits: Limits,
     mut head: impl FnMut(&[u8]) -> Outcome<(String, Framing), ParseError> + 'static,
 ) -> Reader {
-    let mut on_its_way: Option<Course> = None;
+    let mut pending: Option<PendingMessage> = None;
     Box::new(move |bytes| {
-        let mut course = match on_its_way.take() {
-            Some(course) => course,
+        let mut message = match pending.take() {
+            Some(message) => message,
             None => match head(bytes) {
-                Outcome::Done { value: (told, framing), used } => {
+                Outcome::Done { value: (description, framing), used } => {
                     let body = Body::new(framing, limits);
-                    Course { told, body, used, payload: Vec::new(), trailers: Vec::new() }
+                    PendingMessage { description, body, used, payload: Vec::new(), trailers: Vec::new() }
                 }
                 Outcome::Partial { need } => return Outcome::Partial { need },
                 Outcome::Fault(fault) => return Outcome::Fault(shown_fault(fault)),
             },
         };
-        match course.advance(bytes) {
+        match message.advance(bytes) {
             Ok(true) => {
-                let (payload, trailers) = (course.payload.escape_ascii(), course.trailers.escape_ascii());
-                let value = format!("{} body={payload} trailers={trailers}", course.told);
-                Outcome::Done { value, used: course.used }
+                let (payload, trailers) = (message.payload.escape_ascii(), message.trailers.escape_ascii());
+                let value = format!("{} body={payload} trailers={trailers}", message.description);
+                Outcome::Done { value, used: message.used }
             }
             Ok(false) => {
-                on_its_way = Some(course);
+                pending = Some(message);
                 Outcome::Partial { need: bytes.len() + 1 }
             }
             Err(fault) => Outcome::Fault(shown_fault(fault)),
@@ -116,13 +117,13 @@ pub(crate) fn session(
     })
 }
 
-/// Requests with their bodies.
+/// Creates a reader of requests with their bodies.
 pub(crate) fn request_session(limits: Limits) -> Reader {
     let mut reader = RequestReader::new(limits);
     session(limits, move |bytes| reader.next(bytes).map(|head| (shown_request(&head), head.framing)))
 }
 
-/// Responses with their bodies, each to what was asked.
+/// Creates a reader of responses with their bodies. Every response answers a request of the kind `asked`.
 pub(crate) fn response_session(limits: Limits, asked: Asked) -> Reader {
     let mut reader = ResponseReader::new(limits);
     session(limits, move |bytes| reader.next(bytes, asked).map(|head| (shown_response(&head), head.framing)))

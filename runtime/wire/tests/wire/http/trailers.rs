@@ -3,7 +3,7 @@
 use wire::http::trailers;
 
 #[test]
-fn what_decides_about_a_message_does_not_come_behind_it() {
+fn header_only_fields_are_dropped_from_trailers() {
     for (lines, expected) in [
         ("", ""),
         ("Digest: a\r\nServer-Timing:b\r\n", "Digest: a\r\nServer-Timing:b\r\n"),

@@ -1,4 +1,4 @@
-//! Heads and chunks as bytes, and what can not be said.
+//! Tests of writing heads and chunks, and of rejecting invalid fields.
 
 use wire::Outcome;
 use wire::http::{Framing, HeadWriter, Limits, Method, RequestReader, Unsayable, Version, chunk};
@@ -6,9 +6,9 @@ use wire::http::{Framing, HeadWriter, Limits, Method, RequestReader, Unsayable, 
 #[test]
 fn a_request_is_written_as_it_is_read() {
     let mut out = Vec::new();
-    let mut head = HeadWriter::request(&mut out, Method::Post, "/a?b").expect("sayable");
+    let mut head = HeadWriter::request(&mut out, Method::Post, "/a?b").expect("the input is valid");
     head.known("Host", "x");
-    head.field("X-Any", b"caf\xc3\xa9").expect("sayable");
+    head.field("X-Any", b"caf\xc3\xa9").expect("the input is valid");
     head.framing(Framing::Length(3));
     head.persistence(Version::Http11, false);
     head.end();
@@ -43,7 +43,7 @@ fn a_response_is_written_with_its_reason_or_the_usual_one() {
 }
 
 #[test]
-fn a_value_can_not_become_a_line() {
+fn a_field_cannot_inject_a_line() {
     let mut out = Vec::new();
     let mut head = HeadWriter::response(&mut out, Version::Http11, 200, "");
     for value in ["a\r\nSet-Cookie: b", "a\n", "\r", "a\0", "\x7f", "\x1b[0m", " a", "a ", "\ta", "a\t"] {
@@ -60,7 +60,7 @@ fn a_value_can_not_become_a_line() {
 }
 
 #[test]
-fn a_target_can_not_become_a_line() {
+fn a_target_cannot_inject_a_line() {
     let mut out = Vec::new();
     for target in ["", "/ HTTP/1.1\r\nA: b", "/a b", "/a\n", "/#", "/\x7f"] {
         let written = HeadWriter::request(&mut out, Method::Get, target).map(|_| ());
@@ -74,13 +74,13 @@ fn a_target_can_not_become_a_line() {
 #[test]
 fn a_target_is_ascii() {
     let mut out = Vec::new();
-    HeadWriter::request(&mut out, Method::Get, "/caf\u{e9}?a=%20").expect("sayable").end();
+    HeadWriter::request(&mut out, Method::Get, "/caf\u{e9}?a=%20").expect("the input is valid").end();
     assert_eq!(out, b"GET /caf%C3%A9?a=%20 HTTP/1.1\r\n\r\n");
 }
 
 #[test]
-#[should_panic(expected = "a message's framing is said once")]
-fn framing_can_not_be_said_twice() {
+#[should_panic(expected = "the framing of a message was already written")]
+fn framing_cannot_be_written_twice() {
     let mut out = Vec::new();
     let mut head = HeadWriter::response(&mut out, Version::Http11, 200, "");
     head.framing(Framing::Length(1));
@@ -88,13 +88,13 @@ fn framing_can_not_be_said_twice() {
 }
 
 #[test]
-fn a_field_that_was_read_is_passed_on_but_for_framing() {
+fn parsed_fields_are_forwarded_except_for_framing() {
     let bytes = b"GET / HTTP/1.1\r\nHost: x\r\nA:  \xff b \r\nContent-Length: 0\r\n\r\n";
     let Outcome::Done { value: read, .. } = RequestReader::new(Limits::default()).next(bytes) else {
         panic!("a request")
     };
     let mut out = Vec::new();
-    let mut head = HeadWriter::request(&mut out, read.method, read.target).expect("sayable");
+    let mut head = HeadWriter::request(&mut out, read.method, read.target).expect("the input is valid");
     read.fields.iter().for_each(|field| head.pass(field));
     head.end();
     assert_eq!(out, b"GET / HTTP/1.1\r\nHost: x\r\nA: \xff b\r\n\r\n");
@@ -114,7 +114,7 @@ fn chunks_are_written_around_their_payload() {
 }
 
 #[test]
-fn trailers_say_nothing_of_framing() {
+fn invalid_trailers_are_rejected() {
     let mut out = Vec::new();
     assert_eq!(chunk::write_last(&mut out, &[("A", b"b"), ("C", b"")]), Ok(()));
     assert_eq!(out, b"0\r\nA: b\r\nC: \r\n\r\n");
