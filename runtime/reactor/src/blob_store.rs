@@ -1,4 +1,5 @@
-//! The blob store of a core. Writing some hundred megabytes takes a second, so a thread does it, started by the first request.
+//! The blob store of a core. Writing a few hundred megabytes takes about a second, so the work runs on a separate
+//! thread, which the first request starts.
 
 mod files;
 
@@ -15,7 +16,7 @@ use std::thread::JoinHandle;
 pub(crate) struct BlobStore {
     data: Option<PathBuf>,
     core: CoreId,
-    /// What comes of a request reaches the core as a command.
+    /// Used to send the result of each request to the core as a command.
     cores: Arc<CoreHandles>,
     thread: Option<(flume::Sender<BlobRequest>, JoinHandle<()>)>,
 }
@@ -57,7 +58,7 @@ impl BlobStore {
 }
 
 impl Drop for BlobStore {
-    /// Nothing is written once the data directory may be another program's.
+    /// Joins the thread, so that nothing is written after another process may have taken over the data directory.
     fn drop(&mut self) {
         if let Some((sender, thread)) = self.thread.take() {
             drop(sender);

@@ -1,10 +1,12 @@
-//! Links to the other nodes of a cluster. Each core dials every other node once and sends what it has for that node over this one
-//! connection, so messages arrive in order; the node that accepted passes each message to the core it is for. What is lost with a
-//! link is lost; the service is told, and the link is dialled again, with growing pauses.
+//! Links to the other nodes of a cluster.
 //!
-//! A network that is cut does not say so. So links that have something on the way are checked each second ([`liveness`]), and
-//! the kernel probes when nothing was sent. And what a link brought may be read after what came over the one that replaced it, on
-//! another core: so links are numbered ([`link_order`]).
+//! Each core dials every other node once and sends all its messages for that node over this connection, so they arrive
+//! in order. The accepting node forwards each message to its destination core. Messages in flight are lost when a link
+//! fails. The service is notified, and the link is redialled with exponential backoff.
+//!
+//! A network partition produces no error. Links with data in flight are therefore checked every second ([`liveness`]),
+//! and idle links use TCP keep-alive. Messages from a failed link may also be read after those from its replacement, if
+//! different cores accepted the two links. Links are numbered to detect this ([`link_order`]).
 
 mod connect;
 mod handshake;
@@ -20,19 +22,19 @@ use std::time::Duration;
 use wire::cluster_auth::Key;
 use wire::link::Hello;
 
-/// The same sentence about the same node is not repeated within this time.
+/// The minimum interval between identical warnings about the same node.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// The other nodes, the same on every core of this one.
+/// The cluster configuration, which is the same on every core of this node.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// Where links to this node are accepted.
+    /// The address on which this node accepts links.
     pub at: SocketAddr,
     /// The version of the messages between nodes of this system.
     pub version: u16,
-    /// Every other node and where it accepts links. A node may be listed with several addresses, which are all tried.
+    /// The other nodes and their link addresses. A node may be listed with several addresses, which are all tried.
     pub nodes: Vec<(NodeId, SocketAddr)>,
-    /// What a node must know to be one of ours; without it, whoever reaches the port is believed.
+    /// The shared key that authenticates nodes. Without a key, any remote host that can reach the port is trusted.
     pub key: Option<Key>,
 }
 
@@ -43,7 +45,7 @@ pub(crate) struct Links {
     listener: Option<ListenerId>,
     dialled: Vec<DialledLink>,
     roles: BTreeMap<ConnId, Role>,
-    /// The last warning about a node, and when it was; about all that are not known together.
+    /// The last warning about each node, and its time. All unidentified nodes share the key `None`.
     warnings: BTreeMap<Option<NodeId>, (String, Instant)>,
     pub(crate) order: LinkOrder,
     /// Whether the timer for [`liveness`] is set.
@@ -55,28 +57,28 @@ struct DialledLink {
     addresses: Vec<SocketAddr>,
     conn: Option<ConnId>,
     is_up: bool,
-    /// Whether the next handshake has a number, which the first release refuses.
+    /// Whether the next handshake includes a link number. Nodes of the first release refuse such handshakes.
     is_numbered: bool,
     failures: u32,
     redial_at: Option<Instant>,
-    /// Checks in a row at which something was on the way and nothing had been acknowledged.
+    /// The number of consecutive checks that found data in flight and no recent acknowledgement.
     silent_checks: u32,
 }
 
 enum Role {
-    /// Dialled here: its index among `dialled`.
+    /// Dialled by this core. Holds the link's index in `dialled`.
     Dialled(usize, Handshake),
-    /// Accepted, and the other node is not yet known.
+    /// Accepted from a node that has not been identified yet.
     Accepting(Handshake),
-    /// Accepted from that core of another node; its number, if it has one.
+    /// Accepted from the given core of another node, with the link's number if it has one.
     Accepted(Peer, Option<u64>),
 }
 
 struct Handshake {
     ours: Hello<'static>,
-    /// The link's number, where we dialled.
+    /// The link's number, if this core dialled it.
     number: Option<u64>,
-    /// The other end and its link's number, when it has still to prove who it is.
+    /// The peer's hello and link number, kept until its proof of the key arrives.
     theirs: Option<(Hello<'static>, Option<u64>)>,
 }
 
@@ -112,9 +114,9 @@ impl Links {
         self.config.as_ref().and_then(|config| config.key.as_ref())
     }
 
-    /// Warns the operator why there is no link, once and then once a minute: it is tried again and again.
+    /// Logs why a link was refused. Links are retried continually, so the same warning is logged at most once a minute.
     fn warn_refused(&mut self, now: Instant, node: Option<NodeId>, sentence: &str) {
-        // What strangers send is theirs to choose, so it does not make a sentence new.
+        // An unidentified peer can influence the text, so a different text does not bypass the rate limit.
         let is_repeated = self
             .warnings
             .get(&node)

@@ -1,4 +1,4 @@
-//! What a program configures before it calls [`run`](crate::run()).
+//! The configuration that a program passes to [`run`](crate::run()).
 
 use crate::cluster::ClusterConfig;
 use crate::hot_upgrade::UpgradeHandover;
@@ -12,75 +12,78 @@ use machine::{Metrics, NodeId};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What is to run, and how. [`RuntimeConfig::new`] gives defaults that work on a bare machine.
+/// The settings of the runtime and its service. [`RuntimeConfig::new`] provides defaults that need no setup of the
+/// host.
 pub struct RuntimeConfig<C> {
     /// The name of the system, as it is written to files and links.
     pub name: &'static str,
     /// The configuration of the service, the same on every core.
     pub config: C,
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// Kernel numbers of the cores to run on, one thread for each; empty: [`default_cores`](crate::default_cores).
+    /// The kernel's numbers of the CPUs to run on, one thread each. If empty, [`default_cores`](crate::default_cores)
+    /// is used.
     pub cores: Vec<usize>,
-    /// Whether each thread is pinned on its core. A program that has little to do leaves to the kernel where it runs.
+    /// Whether each thread is pinned to its CPU. A mostly idle program can leave placement to the kernel.
     pub pinned: bool,
-    /// Where all random numbers come from; drawn from the system by default.
+    /// The seed of all random numbers. By default it comes from the operating system.
     pub seed: u64,
     /// Ports reserved before start.
     pub listen: ListenAddresses,
-    /// The data directory; without one, a service that appends a record gets `DiskFailed`.
+    /// The data directory. Without one, a service that appends a record gets `DiskFailed`.
     pub data: Option<PathBuf>,
     /// The version of the records that the service appends.
     pub log_version: u32,
-    /// How logs are written.
+    /// Options for the write-ahead logs.
     pub wal_options: WalOptions,
     /// Which logs a core recovers at the start.
     pub recovery: RecoveryScope,
     /// Starts child processes; forked before any thread.
     pub supervisor: Option<ProcessSupervisor>,
-    /// What is taken over from the program before this one.
+    /// The state and sockets inherited from the previous process in a hot upgrade.
     pub handover: Option<UpgradeHandover>,
-    /// Whether SIGUSR2 starts another process of this program, which takes over. What a service does not export is
-    /// lost then; so it is for those that implement `on_upgrade`.
+    /// Whether SIGUSR2 starts a new process of this program that takes over. State that the service does not export is
+    /// lost, so enable this only for services that implement `on_upgrade`.
     pub hot_upgrade: bool,
-    /// Reads the configuration again, at SIGHUP and when a service asks for it. None: SIGHUP ends the program, as ever.
+    /// Reloads the configuration on SIGHUP or at a service's request. If `None`, SIGHUP terminates the program.
     pub reload: Option<ReloadFn<C>>,
     /// The other nodes, for a system that runs on several.
     pub cluster: Option<ClusterConfig>,
-    /// Bounds.
+    /// Limits on the buffers and queues of each core.
     pub limits: Limits,
-    /// Whether input on dialled connections has the kernel's time of receipt; it costs each receive some 100 ns.
+    /// Whether input on dialled connections carries the kernel's receive timestamp. This costs about 100 ns per
+    /// receive.
     pub rx_timestamps: bool,
     /// How long a shutdown may take.
     pub shutdown_timeout: Duration,
-    /// How long this process may go on for its clients after another has taken over, where that is not `shutdown_timeout`. A signal
-    /// to end makes it as short as any shutdown from then on; `on_shutdown` does not come again.
+    /// How long this process may keep serving its clients after a hot upgrade. Defaults to `shutdown_timeout`. A
+    /// termination signal limits the remaining time to `shutdown_timeout`, but does not call `on_shutdown` again.
     pub upgrade_timeout: Option<Duration>,
-    /// Whether it is an error when a service has not completed its shutdown by then. Otherwise it is cut off, as one that waits
-    /// for its clients may be.
+    /// Whether it is an error if a service has not completed its shutdown by the deadline. If false, the service is
+    /// simply stopped, which suits services that wait for their clients to disconnect.
     pub must_complete: bool,
-    /// How long a core that has nothing to do spins before it sleeps.
+    /// How long an idle core spins before it sleeps.
     pub spin: Duration,
-    /// How long an event or a step of a turn may take before it is counted as a stall, and warned of.
+    /// An event or a step of a turn that takes longer than this is counted as a stall and causes a warning.
     pub stall_threshold: Duration,
-    /// Where warnings go; standard error by default.
+    /// Receives warnings. The default prints them to standard error.
     pub warn: fn(&str),
-    /// Called when every core has started, with what it requested at its start done.
+    /// Called once every core has started and the requests that its service made at startup have completed.
     pub on_ready: Box<dyn FnOnce() + Send>,
-    /// Collects the metrics of the cores, once they run: clone it before.
+    /// Collects metrics from the running cores. Clone it before calling `run`.
     pub metrics: MetricsCollector,
-    /// Called with the metrics of every core, each period, on the main thread. For what is on show all the time; it
-    /// wakes every core each period.
+    /// A period and a function that the main thread calls at that period with every core's metrics. It is meant for
+    /// continuous displays, and wakes every core each time.
     pub metrics_hook: Option<(Duration, MetricsHook)>,
 }
 
-/// Over it other clients of a core have waited long enough for somebody to look.
+/// Beyond this, a core's other clients have been delayed enough to warrant investigation.
 const STALL_THRESHOLD: Duration = Duration::from_millis(10);
 
-/// Reads the configuration again, on the main thread.
+/// Reloads the configuration. It runs on the main thread.
 ///
 /// # Errors
-/// A sentence that says what is wrong with it; nothing changes then.
+/// Returns a description of the problem. The current configuration then stays in effect.
 pub type ReloadFn<C> = Box<dyn FnMut() -> Result<C, ExitError> + Send>;
 
 /// Receives the metrics of every core.
@@ -91,7 +94,7 @@ impl<C> RuntimeConfig<C> {
     #[must_use]
     pub fn new(name: &'static str, config: C) -> Self {
         let mut seed = [0; 8];
-        // SAFETY: fills eight bytes of ours. Without entropy the seed stays 0, which is a seed like any other.
+        // SAFETY: `seed` is valid for its length. If the call fails, the seed stays 0, which is a valid seed.
         unsafe { libc::getrandom(seed.as_mut_ptr().cast(), seed.len(), 0) };
         Self {
             name,
@@ -125,35 +128,37 @@ impl<C> RuntimeConfig<C> {
     }
 }
 
-/// Bounds of what one core holds. Each has an effect when it is reached, named here.
+/// Limits on the resources of one core. Each field describes what happens when its limit is reached.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes that may wait to be sent on a connection; over it the connection ends, `BufferLimit`.
+    /// The maximum unsent bytes on a connection. Exceeding it ends the connection with `BufferLimit`.
     pub output_max: usize,
-    /// Over it `writable_bytes` is 0, and a service with much to write waits for `on_writable`.
+    /// The high-water mark for unsent bytes. Above it `writable_bytes` is 0, and a service with more to write should
+    /// wait for `on_writable`.
     pub output_high: usize,
-    /// Under it `on_writable` follows.
+    /// The low-water mark for unsent bytes. `on_writable` is called when the backlog falls below it.
     pub output_low: usize,
-    /// Bytes that may arrive and stay unused on a connection; over it the connection ends, `BufferLimit`. A large
-    /// value that a service asked for by `require` does not count.
+    /// The maximum unconsumed input bytes on a connection. Exceeding it ends the connection with `BufferLimit`. A large
+    /// value that the service requested with `require` does not count.
     pub input_max: usize,
-    /// Bytes of messages that may wait for a core; over it this core takes nothing more from sockets.
+    /// The high-water mark, in bytes, for messages queued for another core. Above it this core stops reading from
+    /// sockets.
     pub lane_high: usize,
-    /// Under it, it does again.
+    /// The low-water mark for those messages. Below it this core resumes reading.
     pub lane_low: usize,
-    /// Bytes that may wait to be sent to another node; over it the link is cut.
+    /// The maximum unsent bytes on a link to another node. Exceeding it closes the link.
     pub link_max: usize,
-    /// The longest messages of another node; a longer one cuts the link.
+    /// The maximum sizes of messages from other nodes. A larger message closes the link.
     pub link: wire::link::Limits,
-    /// How long the other side of a connection that the service has closed may take nothing of what waits. Over it the
-    /// connection is reset; a client that takes something, however slowly, gets everything.
+    /// After the service closes a connection, how long the peer may go without reading any of the remaining output. The
+    /// connection is then reset. A client that keeps reading, however slowly, receives everything.
     pub flush: Duration,
-    /// Silence after which an accepted connection is probed (TCP keep-alive); a client that answers nothing for as long
-    /// again is gone. At least a second; zero: no probes.
+    /// The idle time after which an accepted connection is probed with TCP keep-alive. A client that does not answer
+    /// for the same time again is disconnected. The minimum is one second, and zero disables the probes.
     pub keepalive: Duration,
-    /// Buffers that receives pick from (a power of two). While all are in use, sockets wait.
+    /// The number of receive buffers, a power of two. While all are in use, sockets are not read.
     pub buffers: u16,
-    /// Bytes of each.
+    /// The size of each receive buffer in bytes.
     pub buffer_bytes: usize,
 }
 

@@ -1,7 +1,7 @@
-//! The connections of a core: sockets that were accepted or dialled, and the pipes of child processes.
+//! The connections of a core: accepted and dialled sockets, and the pipes of child processes.
 //!
-//! The service forgets a connection when it closes it, the kernel only when its last request completes. Until then its slot in
-//! the table stays taken, so that nothing a request points at is freed.
+//! The service is finished with a connection when it closes it, but the kernel may still have requests in flight. The
+//! connection keeps its table slot until the last one completes, so that no memory referenced by a request is freed.
 
 mod backpressure;
 mod closing;
@@ -26,7 +26,7 @@ use rx_timestamps::RxTimestamps;
 pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
-/// Empty buffers kept for the next outputs, and how large one may be to be kept.
+/// The maximum number and size of empty output buffers that are kept for reuse.
 const SPARE_BUFFERS_MAX: usize = 256;
 const SPARE_BUFFER_BYTES_MAX: usize = 64 * 1024;
 
@@ -35,17 +35,17 @@ pub(crate) struct Connections {
     table: Slab<Connection>,
     /// Connect requests that the kernel has not completed.
     attempts: Slab<dial::Attempt>,
-    /// Those to be flushed at the end of the turn.
+    /// Connections to flush at the end of the turn.
     pub(crate) dirty: Vec<ConnId>,
-    /// Those whose receive ended for want of buffers.
+    /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
-    /// The time that sends which are being made are noted with, and their results.
+    /// The timestamp of the current batch of sends. `send_results` collects the batch's results.
     flushed_at: Instant,
     send_results: Vec<(Tag, i32)>,
     spare_buffers: Vec<Vec<u8>>,
-    /// Where the configuration asks for times of receipt.
+    /// Present if the configuration enables receive timestamps.
     rx_timestamps: Option<RxTimestamps>,
-    /// When the kernel had the bytes at hand, where it tells.
+    /// The kernel's receive timestamp for the bytes being delivered, if available.
     received_at: Option<Instant>,
 }
 
@@ -67,7 +67,7 @@ impl Connections {
         self.table.keys().into_iter().map(ConnId)
     }
 
-    /// Those that the service has not closed.
+    /// Returns the service's connections that it has not closed.
     pub(crate) fn of_service(&self) -> Vec<ConnId> {
         let known = self.table.iter().filter(|(_, conn)| conn.owner == Owner::Service && conn.is_known());
         known.map(|(key, _)| ConnId(key)).collect()
@@ -82,7 +82,7 @@ impl Connections {
         self.table.get_mut(id.0).filter(|conn| conn.is_usable())
     }
 
-    /// Who receives its events, while they may still use it.
+    /// Returns the connection's owner, if the connection is still usable.
     pub(crate) fn owner(&self, id: ConnId) -> Option<Owner> {
         self.table.get(id.0).filter(|conn| conn.is_usable()).map(|conn| conn.owner)
     }
@@ -99,7 +99,7 @@ impl Connections {
         self.table.get(id.0).map_or(0, |conn| conn.output.waiting())
     }
 
-    /// How many more of the `most` may wait to be sent; 0 for a connection that is gone.
+    /// Returns how many more bytes can be queued before `most` are unsent, or 0 if the connection has ended.
     pub(crate) fn writable_bytes(&self, id: ConnId, most: usize) -> usize {
         let conn = self.table.get(id.0).filter(|conn| conn.is_usable());
         conn.map_or(0, |conn| most.saturating_sub(conn.output.waiting()))
@@ -120,19 +120,19 @@ impl Connections {
         }
     }
 
-    /// Whether something waits to be sent that the kernel may still take.
+    /// Whether any connection that can still send has unsent output.
     pub(crate) fn has_unsent(&self) -> bool {
         self.table.iter().any(|(_, conn)| conn.can_send() && conn.output.waiting() > 0)
     }
 
-    /// Whether a connection that the service has closed still waits for the other side to take everything.
+    /// Whether any connection that the service has closed has output that its peer has not acknowledged.
     pub(crate) fn has_undelivered(&self) -> bool {
         self.table.iter().any(|(_, conn)| {
             matches!(conn.state, State::Flushing(_) | State::Lingering(_)) && !conn.progress().is_delivered
         })
     }
 
-    /// Keeps an empty buffer for an output to grow in.
+    /// Keeps an empty buffer for reuse by later output.
     fn keep_buffer(&mut self, buffer: Vec<u8>) {
         let capacity = buffer.capacity();
         if self.spare_buffers.len() < SPARE_BUFFERS_MAX && (1..=SPARE_BUFFER_BYTES_MAX).contains(&capacity) {

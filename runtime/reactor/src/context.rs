@@ -1,5 +1,5 @@
-//! What a core has besides its service: the runtime's [`Context`]. Most requests are only noted here; the
-//! [turn](crate::turn) carries them out in its own order.
+//! The runtime's implementation of [`Context`], which holds all state of a core except its service. Most requests are
+//! only recorded here, and the [turn](crate::turn) executes them later in its own order.
 
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
@@ -26,14 +26,14 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr};
 
-/// A core without its service. `M` is what the service's cores send to each other.
+/// The state of a core without its service. `M` is the type of the messages between cores.
 pub(crate) struct CoreContext<M> {
     pub(crate) shard: ShardInfo,
     pub(crate) seed: Seed,
     pub(crate) limits: Limits,
-    /// As read for the batch of events at hand.
+    /// The clocks, read once for the current batch of events.
     pub(crate) now: Now,
-    // Before the connections and the log: the ring must end before what its requests point at.
+    // Declared before the connections and the log, so that the ring is dropped before the memory that its requests use.
     pub(crate) ring: Ring,
     /// Events other than messages, timers and bytes, which the next step of the turn delivers.
     pub(crate) pending: VecDeque<PendingEvent>,
@@ -58,7 +58,7 @@ pub(crate) struct CoreContext<M> {
 #[derive(Debug)]
 pub(crate) enum PendingEvent {
     Opened(ConnId, Opened),
-    /// The service resumed a connection: what arrived meanwhile is to be delivered.
+    /// The service resumed a connection, so its buffered input must be delivered.
     Resumed(ConnId),
     Writable(ConnId),
     Closed(ConnId, DisconnectReason),
@@ -72,7 +72,7 @@ pub(crate) enum PendingEvent {
 }
 
 impl PendingEvent {
-    /// What its time counts for; none where another event counts it.
+    /// The event kind under which handling time is recorded, or `None` if it is recorded elsewhere.
     pub(crate) const fn event(&self) -> Option<Event> {
         match self {
             Self::Opened(..) => Some(Event::Open),
@@ -88,7 +88,7 @@ impl PendingEvent {
     }
 }
 
-/// Calls a service with one event, and then tells it how long that took.
+/// Delivers one event to the service, and then reports to the service how long it took.
 #[inline]
 pub(crate) fn deliver<S: Service>(
     service: &mut S,
@@ -100,7 +100,7 @@ pub(crate) fn deliver<S: Service>(
     report_timing(service, cx, event, 1);
 }
 
-/// Tells a service how long so many events took that have just ended.
+/// Reports to the service how long the last `count` events took.
 #[inline]
 pub(crate) fn report_timing<S: Service>(
     service: &mut S,

@@ -1,4 +1,4 @@
-//! The cores of a program: on which processors they run, their threads, and how they send each other messages, sleep and wake.
+//! Core threads: choosing their CPUs, starting them, passing messages between them, and sleeping and waking.
 
 pub(crate) mod barrier;
 pub mod cgroup;

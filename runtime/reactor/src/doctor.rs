@@ -1,6 +1,7 @@
-//! What this machine must allow before a program can run, checked one by one, each with the command that fixes it. It exists because
-//! "operation not permitted" from deep inside an io_uring helps nobody, and one error number has several causes: EPERM is a sysctl
-//! or a container's filter.
+//! Checks that the machine meets the runtime's requirements, and suggests a command that fixes each problem.
+//!
+//! A bare "operation not permitted" from io_uring is of little help, and one error number can have several causes. For
+//! example, EPERM can come from a sysctl or from a container's seccomp filter.
 
 mod core_setup;
 
@@ -15,28 +16,28 @@ use std::io;
 /// The oldest kernel with everything that the runtime uses: multishot receive (6.0), DEFER_TASKRUN (6.1).
 pub const KERNEL_MIN: (u32, u32) = (6, 1);
 
-/// The least limit on locked memory with which an executor starts, in bytes.
+/// The lowest locked memory limit, in bytes, with which an executor starts.
 pub const MEMLOCK_A_CORE: u64 = 512 * 1024;
 
-/// What a program needs.
+/// The resources that a program needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Needs {
-    /// Cores to run on.
+    /// The number of cores.
     pub cores: usize,
-    /// Descriptors to be open at once.
+    /// The number of file descriptors that may be open at once.
     pub open_files: u64,
 }
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What was checked, in a word or two.
+    /// A short name for the check.
     pub name: &'static str,
-    /// Whether it is enough.
+    /// Whether the check passed.
     pub ok: bool,
-    /// What was found, in words.
+    /// A description of the result.
     pub found: String,
-    /// Where it is not enough: the command that fixes it, or what to do where no command helps.
+    /// For a failed check, the command that fixes it, or advice if there is no such command.
     pub mend: Option<String>,
 }
 
@@ -46,14 +47,16 @@ impl Finding {
     }
 }
 
-/// Checks the kernel, io_uring, locked memory, open files and cores. So many cores are really set up, all at once, and let go. That
-/// takes some milliseconds a core, and a second more where there is no room for all.
+/// Checks the kernel, io_uring, locked memory, open files and cores.
+///
+/// The required cores are actually set up, all at once, and then released. This takes a few milliseconds per core, plus
+/// a second if locked memory runs out.
 #[must_use]
 pub fn examine(needs: &Needs) -> Vec<Finding> {
     examine_with_children(needs, 0)
 }
 
-/// The same for a program that starts others of one core each, so many at once.
+/// Like [`examine`], for a program that also runs up to `children` single-core child processes at once.
 #[must_use]
 pub fn examine_with_children(needs: &Needs, children: usize) -> Vec<Finding> {
     let mut facts = Facts::gather();
@@ -63,11 +66,11 @@ pub fn examine_with_children(needs: &Needs, children: usize) -> Vec<Finding> {
     judge(needs, &facts)
 }
 
-/// Checks what can be known before a start. Whether there is room for all cores the start itself finds out, and reports in the same
-/// words.
+/// Runs the checks that do not need to set up cores. Startup itself detects a shortage of locked memory, and reports it
+/// in the same form.
 ///
 /// # Errors
-/// Status 3, with the first finding that is not enough and the command that fixes it.
+/// Returns exit status 3 with the first failed check and the command that fixes it.
 pub fn require(needs: &Needs) -> Result<(), ExitError> {
     let findings = judge(needs, &Facts::gather());
     findings.into_iter().find(|finding| !finding.ok).map_or(Ok(()), |finding| Err(finding.into()))
@@ -80,18 +83,17 @@ impl From<Finding> for ExitError {
     }
 }
 
-/// Why a start could not set up all its cores, in the words of [`examine`].
+/// Converts a failed core setup into an error, worded as [`examine`] would report it.
 pub(crate) fn refused(setup: CoreSetup) -> ExitError {
     let findings =
         judge(&Needs { cores: 0, open_files: 0 }, &Facts { setup: Some(setup), ..Facts::gather() });
-    findings.into_iter().find(|finding| !finding.ok).expect("there was no room").into()
+    findings.into_iter().find(|finding| !finding.ok).expect("the core setup failed").into()
 }
 
-/// Lets this process have as many descriptors as the system allows it; gives how many those are. Child processes get the limit as it
-/// was.
+/// Raises the soft limit on open files to the hard limit, and returns it. Child processes keep the original limit.
 ///
 /// # Errors
-/// As setrlimit(2); the limit is then as before.
+/// Returns the error of setrlimit(2). The limit is then unchanged.
 pub fn raise_open_files() -> io::Result<u64> {
     let mut limit = limit_of(libc::RLIMIT_NOFILE)?;
     limit.rlim_cur = limit.rlim_max;
@@ -100,11 +102,11 @@ pub fn raise_open_files() -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
-/// Lets this process lock as much memory as it may. The executors look at the soft limit alone, also where a
-/// capability lets the process lock more.
+/// Raises the soft limit on locked memory as far as possible. Executors check only the soft limit, even if a capability
+/// allows the process to lock more.
 ///
 /// # Errors
-/// As setrlimit(2); the limit is then as before.
+/// Returns the error of setrlimit(2). The limit is then unchanged.
 pub fn raise_locked_memory() -> io::Result<()> {
     let hard = limit_of(libc::RLIMIT_MEMLOCK)?.rlim_max;
     // Only with CAP_SYS_RESOURCE can the hard limit be raised.
@@ -120,21 +122,21 @@ pub fn raise_locked_memory() -> io::Result<()> {
 
 #[derive(Clone, Debug)]
 struct Facts {
-    /// As uname(2) has it.
+    /// The kernel release, as reported by uname(2).
     release: String,
-    /// The error with which a ring could not be made.
+    /// The result of creating a ring, with the error number if it failed.
     ring: Result<(), i32>,
-    /// kernel.io_uring_disabled, where this kernel has it.
+    /// The value of `kernel.io_uring_disabled`, if the kernel has that sysctl.
     ring_disabled: Option<u32>,
-    /// The soft limit on locked memory; none where there is none.
+    /// The soft limit on locked memory, or `None` if it is unlimited.
     memlock: Option<u64>,
-    /// None where it was not tried.
+    /// `None` if no core setup was attempted.
     setup: Option<CoreSetup>,
     /// The hard limit on descriptors.
     open_files: u64,
-    /// fs.nr_open: the most that the hard limit can be set to.
+    /// The value of `fs.nr_open`, which caps the hard limit.
     open_files_most: Option<u64>,
-    /// The processors this process may run on.
+    /// The CPUs that this process may run on.
     cores: Vec<usize>,
 }
 
@@ -173,7 +175,7 @@ fn boot_newer() -> String {
 
 fn judge_ring(facts: &Facts) -> Finding {
     let (found, mend) = match facts.ring {
-        // Without memory for one more a ring is still allowed.
+        // ENOMEM means that io_uring is allowed but locked memory is exhausted, which a separate check reports.
         Ok(()) | Err(libc::ENOMEM) => ("allowed".to_owned(), None),
         Err(libc::EPERM) if facts.ring_disabled.is_some_and(|disabled| disabled > 0) => (
             format!("forbidden by kernel.io_uring_disabled = {}", facts.ring_disabled.unwrap_or_default()),
@@ -260,7 +262,7 @@ mod tests {
         }
     }
 
-    /// The one finding that is not enough: its name, and parts of what was found and of the command.
+    /// Asserts that only the check `name` fails, and that its description and fix contain the given fragments.
     fn check(facts: &Facts, name: &str, found: &str, mend: &str) {
         let bad: Vec<_> = judge(&NEEDS, facts).into_iter().filter(|finding| !finding.ok).collect();
         assert_eq!(bad.len(), 1, "{bad:?}");

@@ -1,5 +1,5 @@
-//! Folders and files of the data directory: for one program at a time, and for their owner alone, as what a program stores belongs
-//! to its clients, and other users of the machine are none of them.
+//! Permissions and locking for the data directory. Only one process may use it at a time. Only its owner may access it,
+//! because it holds clients' data.
 
 use std::fs::{self, DirBuilder, DirEntry, OpenOptions, Permissions, TryLockError};
 use std::io;
@@ -7,24 +7,24 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long a lock is tried that may be free soon: a program that was killed holds it until the kernel has ended it, and a process
-/// that was forked just then until it runs its own program.
+/// How long to retry a lock that may be released soon. A killed process holds its lock until the kernel has finished
+/// terminating it, and a newly forked process holds it until it calls `exec`.
 const LOCK_RETRY_FOR: Duration = Duration::from_secs(1);
 const LOCK_RETRY_EVERY: Duration = Duration::from_millis(10);
 
-/// What others may do with a folder or a file.
+/// The permission bits for the group and for other users.
 const FOR_OTHERS: u32 = 0o077;
-/// Folders that many users write to, such as /tmp, have this bit.
+/// The sticky bit, which marks shared directories such as /tmp.
 const STICKY: u32 = 0o1000;
 
-/// What the names of our files in a data folder begin with.
+/// The name prefixes of the files that Ringwise creates in a data directory.
 const OURS: [&str; 8] = ["core-", "era-", "node-", "log-", "cluster.key", "members", "crashed-", "blobs"];
 
-/// Makes a folder, and those above it, for the owner alone. One that is there is closed to others, except for a folder that all
-/// users share, or that holds other things as well.
+/// Creates a directory and its missing parents, accessible only to their owner. An existing directory is made private
+/// too, unless it is shared (like /tmp) or contains unrelated files.
 ///
 /// # Errors
-/// When it cannot be made.
+/// Fails if the directory cannot be created.
 pub fn create_private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     if entries(path).all(|entry| is_ours(&entry)) {
@@ -33,14 +33,14 @@ pub fn create_private_folder(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// How to open a file that is made for the owner alone.
+/// Returns options that create a file that only its owner can access.
 pub(crate) fn private_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.mode(0o600);
     options
 }
 
-/// Closes the files of a folder to others, which an earlier release had left open.
+/// Makes our files in `folder` private. An earlier release created them readable by others.
 pub(crate) fn close_files(folder: &Path) {
     entries(folder).filter(is_ours).for_each(|entry| close_to_others(&entry.path()));
 }
@@ -54,18 +54,18 @@ fn is_ours(entry: &DirEntry) -> bool {
     OURS.iter().any(|begin| name.as_encoded_bytes().starts_with(begin.as_bytes()))
 }
 
-/// What belongs to somebody else stays as it is.
+/// Removes the permissions of the group and others. Files of other users are left unchanged.
 fn close_to_others(path: &Path) {
     let Ok(found) = fs::symlink_metadata(path) else { return };
     let mode = found.mode() & 0o7777;
-    // SAFETY: geteuid has no conditions.
+    // SAFETY: `geteuid` has no preconditions.
     let is_own = found.uid() == unsafe { libc::geteuid() };
     if is_own && !found.is_symlink() && mode & STICKY == 0 && mode & FOR_OTHERS != 0 {
         let _ = fs::set_permissions(path, Permissions::from_mode(mode & !FOR_OTHERS));
     }
 }
 
-/// Tries to take a lock, for a moment while somebody has it; gives the last outcome.
+/// Tries to take a lock, and retries briefly while it is held elsewhere. Returns the last result.
 pub(crate) fn retry_lock(attempt: impl Fn() -> Result<(), TryLockError>) -> Result<(), TryLockError> {
     let until = Instant::now() + LOCK_RETRY_FOR;
     loop {
@@ -112,7 +112,7 @@ mod tests {
         close_files(&folder);
         private_file().write(true).create(true).truncate(true).open(&new).unwrap();
         assert_eq!((mode(&folder), mode(&old), mode(&new)), (0o700, 0o600, 0o600));
-        assert_eq!(mode(&shared), 0o1777, "it is everybody's");
+        assert_eq!(mode(&shared), 0o1777, "a shared directory is left unchanged");
         fs::remove_dir_all(&shared).unwrap();
     }
 }

@@ -1,9 +1,11 @@
-//! Hot upgrade: another process of the same program takes the place of this one, and clients and children notice nothing. Clients'
-//! connections wait in sockets that both have, and children belong to both until the old process is gone.
+//! Hot upgrade: a new process of the same program replaces the running one without disturbing clients or child
+//! processes. Both processes share the listening sockets, in which new connections queue, and both own the children
+//! until the old process exits.
 //!
-//! The old process starts the new one ([`child`]) and sends it over one socket ([`protocol`]) what it has; here is the new
-//! process's side. Either can be killed between any two messages. So nothing is given away: sockets are duplicated, children get
-//! a second owner, and the old process goes on as before until the new one reports that it serves.
+//! The old process starts the new one ([`child`]) and sends it its resources and state over a socket ([`protocol`]).
+//! This file is the new process's side. Either process may be killed between any two messages, so the old process gives
+//! nothing up. Sockets are duplicated, children get a second owner, and the old process keeps serving until the new one
+//! reports that it is serving.
 
 pub(crate) mod child;
 mod protocol;
@@ -18,7 +20,7 @@ use protocol::{HandoverSocket, Message, VARIABLE};
 use std::io;
 use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
 
-/// What a program takes over from the one before it, received first thing in `main`.
+/// The resources that a process inherits from its predecessor in a hot upgrade. Receive them at the start of `main`.
 #[derive(Debug)]
 pub struct UpgradeHandover {
     socket: HandoverSocket,
@@ -27,19 +29,19 @@ pub struct UpgradeHandover {
 }
 
 impl UpgradeHandover {
-    /// What this process was started to take over, on so many cores; none when it was not started for that. Call it
-    /// before there is a thread.
+    /// Receives the previous process's resources, for a program that will run on `cores` cores. Returns `None` if this
+    /// process was not started by a hot upgrade. Call this before spawning any thread.
     ///
     /// # Errors
-    /// Status 3 when the program before this one ended, or does not hand over after all.
+    /// Returns exit status 3 if the previous process exited or aborted the handover.
     pub fn take(cores: usize) -> Result<Option<Self>, ExitError> {
         let Some(named) = std::env::var_os(VARIABLE) else { return Ok(None) };
-        // SAFETY: nothing else reads the environment: the caller has no other thread.
+        // SAFETY: the caller has no other thread that could read the environment.
         unsafe { std::env::remove_var(VARIABLE) };
         let fd = named.to_str().and_then(|text| text.parse::<RawFd>().ok()).filter(|fd| *fd > 2);
         let wrong = || ExitError::misuse(format!("{VARIABLE} names no socket of a program that hands over"));
         let fd = fd.filter(|fd| is_open(*fd)).ok_or_else(wrong)?;
-        // SAFETY: whoever started us left it open for us alone, under this number.
+        // SAFETY: the parent process left this descriptor open for us, and nothing else owns it.
         let mut socket = HandoverSocket::new(unsafe { OwnedFd::from_raw_fd(fd) });
         let gone = |error: io::Error| {
             ExitError::machine(format!("the program that was to hand over to this one does not: {error}"))
@@ -68,17 +70,17 @@ impl UpgradeHandover {
         }
     }
 
-    /// The addresses that the program before this one listens at.
+    /// Takes the addresses on which the previous process listens.
     pub fn listen_addresses(&mut self) -> ListenAddresses {
         ListenAddresses::of_earlier_program(std::mem::take(&mut self.addresses))
     }
 
-    /// Its supervisor, where it had one.
+    /// Takes the previous process's supervisor, if it had one.
     pub fn supervisor(&mut self) -> Option<ProcessSupervisor> {
         self.supervisor.take().map(ProcessSupervisor::of_earlier_program)
     }
 
-    /// Waits for the state that the cores of the program before this one export, by core.
+    /// Waits for the state that each core of the previous process exports.
     pub(crate) fn receive_state(&mut self) -> Result<Vec<(CoreId, Vec<u8>)>, ExitError> {
         let gone = |error: io::Error| {
             ExitError::machine(format!("the program before this one ended while it handed over: {error}"))
@@ -99,13 +101,13 @@ impl UpgradeHandover {
         }
     }
 
-    /// Reports that this program serves. If the other is gone already, that is as well.
+    /// Reports that this process is serving. It does not matter if the previous process has already exited.
     pub(crate) fn report_serving(self) {
         let _ = self.socket.send(&Message::Serving, None);
     }
 }
 
 fn is_open(fd: RawFd) -> bool {
-    // SAFETY: fcntl only reads the flags of a number that may name nothing.
+    // SAFETY: `F_GETFD` only reads flags, and fails harmlessly for an invalid descriptor.
     unsafe { libc::fcntl(fd, libc::F_GETFD) >= 0 }
 }

@@ -1,10 +1,10 @@
 //! The io_uring of a core.
 //!
-//! One thread submits, and the kernel does deferred work only when this core asks for it. Receives are multishot and pick a
-//! buffer from a pool when bytes arrive, so ten thousand idle connections hold none.
+//! Only one thread submits, and the kernel runs deferred work only when that thread asks for it. Receives are multishot
+//! and take a buffer from a pool when data arrives, so idle connections hold no buffers.
 //!
-//! A request that the kernel still holds may complete at any later moment. So its [`Tag`] tells the connection it was for from
-//! a later one in the same slot, and whatever it writes to must live until then.
+//! An outstanding request may complete at any later time. Its [`Tag`] therefore distinguishes its connection from a
+//! later one in the same slot, and any memory that it uses must stay valid until it completes.
 
 mod buffers;
 mod request;
@@ -19,38 +19,42 @@ use std::io;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-/// Submission entries, 64 bytes each: more are asked for in one turn by submitting in between.
+/// The number of submission entries, 64 bytes each. If a turn needs more, the queue is submitted early.
 const SUBMISSIONS: u32 = 256;
-/// Completion entries, 16 bytes each. However many connections there are, few complete at once, as this core asks for
-/// deferred work bit by bit; what finds no room all the same the kernel keeps on a list of its own (IORING_FEAT_NODROP).
+/// The number of completion entries, 16 bytes each. Few requests complete at once, regardless of the number of
+/// connections, because deferred work runs in small batches. The kernel keeps any overflow on its own list
+/// (IORING_FEAT_NODROP).
 const COMPLETIONS: u32 = 2048;
-/// What the kernel counts as locked for them, in bytes: whole pages, and some words of its own.
+/// The locked memory, in bytes, that the kernel charges for both queues and their headers, in whole pages.
 pub(crate) const LOCKED_BYTES: u64 = (SUBMISSIONS as u64 * 64).next_multiple_of(4096)
     + (COMPLETIONS as u64 * 16 + SUBMISSIONS as u64 * 4 + 512).next_multiple_of(4096);
 const BUFFER_GROUP: u16 = 0;
-/// Completions taken between two readings of the clock and two flushes.
+/// The maximum number of completions that are handled before the clock is read and output is flushed again.
 pub(crate) const COMPLETIONS_MAX: usize = 256;
-/// Completions that are enough to begin with: more would keep messages from other cores waiting.
+/// Stop asking for completions once this many are ready. More would delay messages from other cores.
 const COMPLETIONS_ENOUGH: usize = 64;
-/// Pieces of deferred work that the kernel does in one call (Linux, io_uring.c, IO_LOCAL_TW_DEFAULT_MAX).
+/// The number of deferred work items that the kernel runs per call (Linux, io_uring.c, IO_LOCAL_TW_DEFAULT_MAX).
 const WORK_PER_CALL: usize = 20;
-/// Bytes after which a multishot receive ends and is asked for again. They are what a paused connection may have to keep: in one call
-/// Linux 6 fills 32 buffers for it, and Linux 7.3 twenty times as many.
+/// A multishot receive ends after this many bytes and is then resubmitted. This bounds the input that a paused
+/// connection has to buffer. Without a bound, one call fills 32 buffers on Linux 6, and twenty times as many on Linux
+/// 7.3.
 const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
-/// Where a submission entry has that bound (linux/io_uring.h, `optlen`). The crate has no name for it.
+/// The offset of that bound in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does not expose
+/// it.
 const RECEIVE_BOUND_OFFSET: usize = 44;
-/// Calls in which queued sends must be made, a millisecond apart: their bytes must stay in place until then.
+/// The maximum number of calls, up to a millisecond apart, for completing a batch of sends. The sends' buffers must
+/// stay valid until then.
 const SEND_CALLS_MAX: u32 = 5_000;
-/// Run deferred work, and flush what the completion queue had no room for (linux/io_uring.h, IORING_ENTER_GETEVENTS).
+/// Runs deferred work and flushes overflowed completions (linux/io_uring.h, IORING_ENTER_GETEVENTS).
 const ENTER_GETEVENTS: u32 = 1;
 
 pub(crate) struct Ring {
     uring: IoUring,
     /// Calls of io_uring_enter, for the metrics.
     pub(crate) enters: u64,
-    /// What completed besides sends while they were made.
+    /// Other completions that were taken while waiting for a batch of sends.
     aside: VecDeque<Completion>,
-    /// 0 where the kernel takes none: before Linux 6.17.
+    /// The byte limit of a multishot receive, or 0 if the kernel does not support it (before Linux 6.17).
     receive_bound: u32,
 }
 
@@ -69,27 +73,28 @@ impl Ring {
         Ok(ring)
     }
 
-    /// Tries it without a descriptor: a kernel that does not know the bound refuses the request before it looks for one.
+    /// Probes for support with an invalid descriptor. A kernel without support rejects the request before it checks the
+    /// descriptor, so EBADF means that the bound is supported.
     fn takes_receive_bound(&mut self) -> io::Result<bool> {
         self.receive(-1, Tag::new(Op::Receive, 0, 0));
         self.uring.submit_and_wait(1)?;
         Ok(self.uring.completion().next().is_some_and(|entry| entry.result() == -libc::EBADF))
     }
 
-    /// Queues a request; submits what is queued when there is no more room. Whatever `entry` points at must stay valid until
-    /// its completion.
+    /// Queues a request, and submits the queue first if it is full. Any memory that `entry` points to must stay valid
+    /// until the request completes.
     #[inline]
     fn push(&mut self, entry: squeue::Entry, tag: Tag) {
         let entry = entry.user_data(tag.to_bits());
         loop {
-            // SAFETY: the callers of the methods below keep buffers and addresses alive until the completion: those of a
-            // connection live in its slot, which is not freed while a request is outstanding; provided buffers and the
-            // log's live as long as the ring.
+            // SAFETY: callers keep buffers and addresses alive until the request completes. A connection's buffers live
+            // in its slot, which is not freed while a request is outstanding. Provided buffers and the log's buffers
+            // outlive the ring.
             if unsafe { self.uring.submission().push(&entry) }.is_ok() {
                 return;
             }
             self.enters += 1;
-            // EBUSY and EAGAIN ask for completions to be taken first, EINTR for another try.
+            // Retry after any error. EBUSY and EAGAIN mean that completions are pending, and EINTR means a signal.
             let _ = self.uring.submit();
         }
     }
@@ -100,12 +105,12 @@ impl Ring {
 
     pub(crate) fn receive(&mut self, fd: RawFd, tag: Tag) {
         let mut entry = opcode::RecvMulti::new(types::Fd(fd), BUFFER_GROUP).build();
-        // SAFETY: an entry is the kernel's 64 bytes (`repr(C)`), and has an aligned number of this size there.
+        // SAFETY: an entry is the kernel's 64-byte `repr(C)` struct, which has an aligned `u32` at this offset.
         unsafe { (&raw mut entry).byte_add(RECEIVE_BOUND_OFFSET).cast::<u32>().write(self.receive_bound) };
         self.push(entry, tag);
     }
 
-    /// The same with the kernel's time of receipt; `template` is read before this core's next turn.
+    /// Like `receive`, but with receive timestamps. The kernel reads `template` before this core's next turn.
     pub(crate) fn receive_timestamped(&mut self, fd: RawFd, template: *const libc::msghdr, tag: Tag) {
         self.push(opcode::RecvMsgMulti::new(types::Fd(fd), template, BUFFER_GROUP).build(), tag);
     }
@@ -116,12 +121,12 @@ impl Ring {
         self.push(opcode::Recv::new(types::Fd(fd), into, len).build(), tag);
     }
 
-    /// Completes once, at once where an event is there already.
+    /// Submits a one-shot poll. It completes immediately if an event is already pending.
     pub(crate) fn poll_once(&mut self, fd: RawFd, events: i16, tag: Tag) {
         self.push(opcode::PollAdd::new(types::Fd(fd), u32::from(events as u16)).build(), tag);
     }
 
-    /// Completes for the events that are there already, and then each time that something changes.
+    /// Submits a multishot poll. It completes for events that are already pending, and then after each change.
     pub(crate) fn poll_changes(&mut self, fd: RawFd, events: i16, tag: Tag) {
         self.push(opcode::PollAdd::new(types::Fd(fd), u32::from(events as u16)).multi(true).build(), tag);
     }
@@ -136,29 +141,30 @@ impl Ring {
         self.push(opcode::Read::new(types::Fd(fd), into.cast(), 8).build(), tag);
     }
 
-    /// Writes to a file; the bytes must live until the completion. `is_synced`: they are durable by then.
+    /// Writes to a file. `bytes` must stay valid until the completion. If `is_synced` is set, the data is durable by
+    /// then.
     pub(crate) fn write_at(&mut self, fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag) {
-        let len = u32::try_from(bytes.len()).expect("a write has its bound");
+        let len = u32::try_from(bytes.len()).expect("a write is smaller than 4 GiB");
         let flags = if is_synced { libc::RWF_DSYNC } else { 0 };
         let write = opcode::Write::new(types::Fd(fd), bytes.as_ptr(), len).offset(offset).rw_flags(flags);
         self.push(write.build(), tag);
     }
 
-    /// Syncs a file; `is_data`: only what is needed to read its bytes again.
+    /// Submits an `fsync`, or an `fdatasync` if `is_data` is set.
     pub(crate) fn sync(&mut self, fd: RawFd, is_data: bool, tag: Tag) {
         let flags = if is_data { types::FsyncFlags::DATASYNC } else { types::FsyncFlags::empty() };
         self.push(opcode::Fsync::new(types::Fd(fd)).flags(flags).build(), tag);
     }
 
-    /// Queues a send of what the kernel takes at once. The bytes must live until [`make_sends`](Self::make_sends) has returned.
+    /// Queues a non-blocking send. `bytes` must stay valid until [`submit_sends`](Self::submit_sends) returns.
     pub(crate) fn send(&mut self, fd: RawFd, bytes: &[u8], tag: Tag) {
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         self.push(opcode::Send::new(types::Fd(fd), bytes.as_ptr(), len).flags(flags).build(), tag);
     }
 
-    /// Makes the `count` sends that were queued, in one call, and puts their results to `results`. A send that does not wait
-    /// is made, or not, within the call that submits it; so nothing of it is outstanding afterwards.
+    /// Submits the `count` queued sends and appends their results to `results`. A non-blocking send succeeds or fails
+    /// within the call that submits it, so none is outstanding afterwards.
     pub(crate) fn make_sends(&mut self, count: usize, results: &mut Vec<(Tag, i32)>) {
         let mut flags = 0;
         for _ in 0..SEND_CALLS_MAX {
@@ -177,7 +183,8 @@ impl Ring {
                     None => {}
                 }
             }
-            // More than the queue has room for comes with the next call. Where nothing comes, memory is short.
+            // The next call flushes completions that overflowed the queue. If none arrive, the kernel is short of
+            // memory.
             if flags == ENTER_GETEVENTS && !has_completions {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -194,14 +201,15 @@ impl Ring {
         self.push(opcode::AsyncCancel::new(target.to_bits()).build(), tag);
     }
 
-    /// Submits what is queued, runs the deferred work, and waits for a completion at most `wait` (none: not at all). Goes on
-    /// while there is more deferred work than the kernel does in one call, until there are [`COMPLETIONS_ENOUGH`]: clients
-    /// that are answered together need one wake-up.
+    /// Submits queued requests, runs deferred work, and waits up to `wait` for a completion. `None` does not wait.
+    ///
+    /// If there is more deferred work than the kernel runs in one call, this repeats until [`COMPLETIONS_ENOUGH`]
+    /// completions are ready. Larger batches let several replies share one wake-up of the client.
     pub(crate) fn enter(&mut self, wait: Option<Duration>) {
         self.enter_for(1, wait);
     }
 
-    /// The same, but it waits for the whole time unless [`COMPLETIONS_ENOUGH`] are ready before.
+    /// Like `enter`, but waits for the full duration unless [`COMPLETIONS_ENOUGH`] completions are ready earlier.
     pub(crate) fn collect(&mut self, wait: Duration) {
         self.enter_for(COMPLETIONS_ENOUGH, Some(wait));
     }
@@ -213,15 +221,16 @@ impl Ring {
                 self.enters += 1;
                 let timeout = Timespec::new().sec(wait.as_secs()).nsec(wait.subsec_nanos());
                 let args = SubmitArgs::new().timespec(&timeout);
-                // After every error the next turn tries again: ETIME (nothing came), EINTR (a signal), EBUSY (take
-                // completions first), EAGAIN (memory is short).
+                // Errors are ignored because the next turn retries: ETIME (timeout), EINTR (signal), EBUSY (completions
+                // must be taken first) and EAGAIN (low memory).
                 let _ = self.uring.submitter().submit_with_args(completions, &args);
             }
             None => self.submit(ENTER_GETEVENTS),
         }
         loop {
             let after = self.uring.completion().len();
-            // Work that brings more than one completion is bulk, of which more would only have to be kept.
+            // Work items that yield several completions are bulk transfers. Fetching more of those would only fill
+            // buffers.
             if after != before + WORK_PER_CALL || after >= COMPLETIONS_ENOUGH {
                 return;
             }
@@ -230,11 +239,11 @@ impl Ring {
         }
     }
 
-    /// Submits what is queued, and does not wait.
+    /// Submits queued requests without waiting.
     fn submit(&mut self, flags: u32) {
         self.enters += 1;
         let count = self.uring.submission().len() as u32;
-        // SAFETY: no argument is passed, so no pointer is read. An error leaves what is queued to the next try.
+        // SAFETY: no pointer argument is passed. After an error, the requests stay queued for the next call.
         let _ = unsafe { self.uring.submitter().enter::<libc::sigset_t>(count, 0, flags, None) };
     }
 
@@ -244,23 +253,23 @@ impl Ring {
         into.extend(self.uring.completion().take(most - first).filter_map(|entry| completion(&entry)));
     }
 
-    /// Whether no completion waits to be taken.
+    /// Whether no completions are ready.
     pub(crate) fn is_quiet(&mut self) -> bool {
         self.aside.is_empty() && self.uring.completion().is_empty()
     }
 
-    /// Whether so many completions wait that no more are worth a call.
+    /// Whether enough completions are ready that another system call is not worthwhile.
     pub(crate) fn has_enough(&mut self) -> bool {
         self.aside.len() + self.uring.completion().len() >= COMPLETIONS_ENOUGH
     }
 
-    /// Whether this user may lock so many bytes more just now; an error of ENOMEM when not.
+    /// Checks that this user can currently lock `bytes` more bytes. Fails with ENOMEM otherwise.
     pub(crate) fn may_lock(&self, bytes: usize) -> io::Result<()> {
-        // Shared memory is in small pages, of which only those asked for count.
+        // Shared mappings use small pages, so only the requested size is charged.
         let at = map(bytes, libc::MAP_SHARED)?;
         let buffer = libc::iovec { iov_base: at.cast(), iov_len: bytes };
         let submitter = self.uring.submitter();
-        // SAFETY: mapped with that length, registered only within this call, and no request names it.
+        // SAFETY: the mapping has this length, is registered only during this call, and is not used by any request.
         unsafe {
             let outcome = submitter.register_buffers(&[buffer]).and_then(|()| submitter.unregister_buffers());
             libc::munmap(at.cast(), bytes);
@@ -328,7 +337,7 @@ mod tests {
         let count = 2 * COMPLETIONS as usize;
         for index in 0..count {
             ring.send(near.as_raw_fd(), b"x", Tag::new(Op::Send, index as u32, 1));
-            // Else the other end would have no room.
+            // Drain the other end so that its buffer does not fill up.
             if index % 100 == 0 {
                 ring.submit(0);
                 let _ = far.read(&mut [0; 100]).unwrap();

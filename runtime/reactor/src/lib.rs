@@ -1,9 +1,11 @@
-//! Runs a [`Service`](machine::Service) on real cores: [`run()`] starts it on every core of a [`RuntimeConfig`], does what it requests,
-//! and gives it back when all cores are done. This is the only crate that knows glommio, io_uring, sockets, threads and files.
+//! Runs a [`Service`](machine::Service) on real cores. [`run()`] starts an instance on every core of a
+//! [`RuntimeConfig`], executes its requests, and returns the instances when all cores have finished. This is the only
+//! crate that uses glommio, io_uring, sockets, threads and files.
 //!
-//! Each core is a thread with an io_uring of its own, and repeats one [turn]: due timers, messages of other cores, completions; then
-//! what the service requested meanwhile. Everything is generic over the service; on the path of a request nothing is dynamic,
-//! locked, or shared between cores but the counters of their [channels](cores::channels).
+//! Each core is a thread with its own io_uring that repeats a [turn]. A turn handles due timers, messages from other
+//! cores and completions, and then executes the requests that the service made. All code is generic over the service.
+//! The request path has no dynamic dispatch or locks, and cores share only the counters of their
+//! [channels](cores::channels).
 
 mod blob_store;
 mod cluster;

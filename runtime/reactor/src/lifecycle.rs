@@ -1,4 +1,5 @@
-//! Start, reload, upgrade and shutdown. The main thread waits for signals and for what cores report, and sends them commands.
+//! Startup, reload, upgrade and shutdown. The main thread waits for signals and for reports from the cores, and sends
+//! commands to the cores.
 
 pub(crate) mod commands;
 mod core_commands;
@@ -9,7 +10,7 @@ pub(crate) mod signals;
 
 use machine::Instant;
 
-/// How far one core is, and what its service has requested of the main thread.
+/// The lifecycle state of one core, and its service's pending requests to the main thread.
 #[derive(Default)]
 pub(crate) struct CoreLifecycle {
     phase: Phase,
@@ -25,7 +26,7 @@ pub(crate) struct CoreLifecycle {
 enum Phase {
     #[default]
     Running,
-    /// Told to accept nothing more, which the kernel may still do.
+    /// The core has cancelled its accept requests, but the kernel may still complete some.
     StoppingAccept,
     NotAccepting,
     ShuttingDown(Shutdown),
@@ -34,7 +35,7 @@ enum Phase {
 struct Shutdown {
     by: Instant,
     began_at: Instant,
-    /// When it is checked next whether everything that was written is delivered.
+    /// When to check next whether all output has been delivered.
     check_at: Instant,
 }
 
@@ -53,7 +54,7 @@ enum Exit {
     No,
     /// This turn is the last.
     Stopping,
-    /// Connections are left with a FIN, not a reset.
+    /// The core is closing its remaining connections, with a FIN instead of a reset.
     Ending,
 }
 
@@ -68,17 +69,17 @@ impl CoreLifecycle {
         matches!(self.phase, Phase::ShuttingDown(_))
     }
 
-    /// Whether the turns are over.
+    /// Whether the core should stop running turns.
     pub(crate) fn is_stopping(&self) -> bool {
         self.exit != Exit::No
     }
 
-    /// Whether the core itself ends, and with it all connections.
+    /// Whether the core is exiting and closing all its connections.
     pub(crate) fn is_ending(&self) -> bool {
         self.exit == Exit::Ending
     }
 
-    /// Whether nobody is left to serve a new connection.
+    /// Whether the service can no longer handle a new connection.
     pub(crate) fn is_finished(&self) -> bool {
         self.work != Work::Unfinished || self.is_ending()
     }

@@ -1,5 +1,5 @@
-//! Listeners. Each core has a listening socket of its own for an address that cores share, and each accepted connection goes to
-//! the core that holds fewest.
+//! Listeners. Each core has its own listening socket for a shared address. Accepted connections are passed to the core
+//! with the fewest connections.
 
 mod accept;
 pub(crate) mod addresses;
@@ -16,16 +16,16 @@ use std::sync::Arc;
 pub(crate) struct Listeners {
     addresses: ListenAddresses,
     all: Vec<Listener>,
-    /// Those that stopped accepting for want of descriptors.
+    /// Listeners that stopped accepting because descriptors or memory ran out.
     stalled: Vec<u32>,
-    /// Accepts that the kernel has not ended.
+    /// The number of accept requests in flight.
     pub(crate) accepting: usize,
 }
 
 struct Listener {
-    /// As the service knows it; a second socket of one address has an entry of its own and the same id.
+    /// The ID that the service sees. If an address has several sockets, each has its own entry with the same ID.
     id: ListenerId,
-    /// None when it could not listen, or no longer does.
+    /// `None` if listening failed or has stopped.
     fd: Option<OwnedFd>,
     at: Option<SocketAddr>,
     shared_by: Arc<SharedBy>,

@@ -1,4 +1,5 @@
-//! Blobs on disk: `blobs/KEY` in the data directory holds the bytes, then their CRC-32, least byte first.
+//! Blob files. `blobs/KEY` in the data directory holds the blob's bytes followed by their CRC-32 in little-endian
+//! order.
 
 use crate::files::{create_private_folder, private_file};
 use machine::{Blob, BlobError, BlobEvent, BlobKey, BlobRequest, CoreId};
@@ -9,12 +10,12 @@ use std::path::PathBuf;
 pub(super) struct BlobFiles {
     data: PathBuf,
     folder: PathBuf,
-    /// Where this core writes. The file gets its name when it is whole.
+    /// This core's temporary file. It is renamed to the blob's key once it is complete.
     draft: PathBuf,
 }
 
 impl BlobFiles {
-    /// Removes what an earlier process left half written.
+    /// Opens the store and removes any temporary file that an earlier process left behind.
     pub(super) fn open(data: PathBuf, core: CoreId) -> Self {
         let folder = data.join("blobs");
         let draft = folder.join(format!("core-{}.draft", core.0));
@@ -25,7 +26,7 @@ impl BlobFiles {
     pub(super) fn carry_out(&self, request: BlobRequest) -> Option<BlobEvent> {
         match request {
             BlobRequest::Store(key, blob) => {
-                // On a full disk the draft would take the last room from the log.
+                // On a full disk, a leftover temporary file would use space that the write-ahead log needs.
                 let stored = self.store(key, &blob).inspect_err(|_| drop(fs::remove_file(&self.draft)));
                 Some(BlobEvent::Stored(key, stored.map_err(io_error)))
             }

@@ -1,4 +1,4 @@
-//! Dialling links, again and again, and accepting them.
+//! Dialling, redialling and accepting links.
 
 use super::{Role, link_order};
 use crate::connections::Owner;
@@ -9,15 +9,15 @@ use machine::{ConnId, DisconnectReason, LinkEvent, ListenerId, Listening, Messag
 use socket2::{SockRef, TcpKeepalive};
 use std::time::Duration;
 
-/// The first and the longest wait before a link is dialled again; it doubles in between.
+/// The initial and the maximum delay before a link is redialled. The delay doubles after each failure.
 const REDIAL_FIRST: Duration = Duration::from_millis(20);
 const REDIAL_MAX: Duration = Duration::from_secs(1);
-/// How long a dial may take. The kernel tries after 0, 1 and 3 seconds, so what is cut is tried twice.
+/// The dial timeout. The kernel sends a SYN after 0, 1 and 3 seconds, so this allows two attempts.
 const DIAL_MAX: Duration = Duration::from_secs(2);
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
-/// Unanswered probes of the kernel, a second apart, after which an idle link is given up.
+/// An idle link is closed after this many unanswered keep-alive probes, which are sent a second apart.
 const KEEPALIVE_PROBES: u32 = 3;
-/// Accepted links whose node is not yet known; one more ends at once.
+/// The maximum number of accepted links that have not completed their handshake. Further links are closed immediately.
 const UNKNOWN_MAX: usize = 256;
 
 impl<M: Message> CoreContext<M> {
@@ -29,12 +29,12 @@ impl<M: Message> CoreContext<M> {
         }
     }
 
-    /// Whether a connection came in at the listener for links.
+    /// Whether the connection was accepted by the cluster listener.
     pub(crate) fn is_link(&self, opened: &Opened) -> bool {
         matches!(opened, Opened::Accepted { listener, .. } if Some(*listener) == self.links.listener)
     }
 
-    /// Whether this is the listener for links, which is no affair of the service.
+    /// Whether `listener` is the cluster listener, whose events are not delivered to the service.
     pub(crate) fn is_link_listener(&self, listener: ListenerId, event: &Listening) -> bool {
         if Some(listener) != self.links.listener {
             return false;
@@ -73,14 +73,14 @@ impl<M: Message> CoreContext<M> {
         self.send_hello(id);
     }
 
-    /// Bounds how long the handshake may take, and how long the other end may be silent after it.
+    /// Sets the handshake timeout and enables TCP keep-alive.
     fn limit_silence(&mut self, id: ConnId) {
         self.runtime_timers.set(RuntimeTimer::Connection(id), self.now.at + HANDSHAKE_MAX);
         let Some(socket) = self.connections.socket(id) else { return };
         let second = Duration::from_secs(1);
         let keepalive =
             TcpKeepalive::new().with_time(second).with_interval(second).with_retries(KEEPALIVE_PROBES);
-        // A kernel that does not know it only waits longer.
+        // If keep-alive is unsupported, a dead peer merely takes longer to detect.
         let _ = SockRef::from(&socket).set_tcp_keepalive(&keepalive);
     }
 
@@ -103,7 +103,7 @@ impl<M: Message> CoreContext<M> {
         let link = &mut self.links.dialled[index];
         link.conn = None;
         let wait = REDIAL_FIRST.saturating_mul(1 << link.failures.min(10)).min(REDIAL_MAX);
-        // What was refused will be refused again until somebody does something.
+        // A refused link will keep being refused until the operator intervenes.
         let wait = if reason == DisconnectReason::Untrusted { REDIAL_MAX } else { wait };
         link.failures += 1;
         link.redial_at = Some(self.now.at + wait);

@@ -1,5 +1,6 @@
-//! The handshake of a link: each end tells which node of which system it is, and where the cluster has a key, proves that it knows it
-//! before anything else is read. See [`wire::cluster_auth`] for the messages and why they are enough.
+//! The link handshake. Each end sends its system name and node ID. If the cluster has a key, each end then proves that
+//! it knows the key before anything else is read. See [`wire::cluster_auth`] for the messages and why they are
+//! sufficient.
 
 use super::{Handshake, Role};
 use crate::context::CoreContext;
@@ -14,9 +15,10 @@ impl<M: Message> CoreContext<M> {
     pub(super) fn new_handshake(&self, number: Option<u64>) -> Handshake {
         let challenge = self.links.key().map(|_| {
             let mut challenge = [0; CHALLENGE];
-            // SAFETY: fills 32 bytes of ours. The entropy pool is ready long before this, so it fills all of them.
+            // SAFETY: the buffer is valid for `CHALLENGE` bytes. The entropy pool was initialised long ago, so the call
+            // fills it completely.
             let filled = unsafe { libc::getrandom(challenge.as_mut_ptr().cast(), CHALLENGE, 0) };
-            assert_eq!(filled, CHALLENGE as isize, "no challenge may be known beforehand");
+            assert_eq!(filled, CHALLENGE as isize, "the challenge must be completely random");
             challenge
         });
         let (node, core) = (self.shard.node.0, self.shard.core.0);
@@ -25,7 +27,8 @@ impl<M: Message> CoreContext<M> {
         Handshake { ours: Hello { system, version, node, core, challenge }, number, theirs: None }
     }
 
-    /// We dialled: reads the acceptor's hello and, with a key, its proof; then sends ours, and the link is up.
+    /// Handles the dialling side: reads the acceptor's hello and, if there is a key, verifies its proof and sends ours.
+    /// The link is then up. Returns the number of bytes consumed.
     pub(super) fn read_acceptor(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Dialled(index, handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (index, ours) = (*index, handshake.ours);
@@ -59,7 +62,8 @@ impl<M: Message> CoreContext<M> {
         Ok(consumed)
     }
 
-    /// They dialled: reads the dialler's hello and answers it; with a key, then reads its proof.
+    /// Handles the accepting side: reads and answers the dialler's hello and, if there is a key, then verifies its
+    /// proof. Returns the number of bytes consumed.
     pub(super) fn read_dialler(&mut self, id: ConnId, bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let Some(Role::Accepting(handshake)) = self.links.roles.get(&id) else { return Ok(0) };
         let (ours, known) = (handshake.ours, handshake.theirs);
@@ -78,7 +82,8 @@ impl<M: Message> CoreContext<M> {
                 if !matches!(refusal, Refusal::Keyless | Refusal::Keyed) {
                     return Err(reason);
                 }
-                // A node without a key, or the only one with one, learns it from our hello and warns its operator.
+                // Only one of the two nodes has a key. Send our hello so that the peer can detect this and warn its
+                // operator.
                 self.send_hello(id);
                 self.links.roles.remove(&id);
                 self.close_gracefully(id);
@@ -94,7 +99,7 @@ impl<M: Message> CoreContext<M> {
             return Err(self.refuse(None, sentence));
         }
         if theirs.version < ours.version {
-            // Our hello tells it that it is too old, and it ends the link.
+            // The peer sees from our hello that its version is too old, and closes the link.
             let sentence = format!(
                 "node {} speaks version {} and this one {}: upgrade that node, too",
                 theirs.node, theirs.version, ours.version

@@ -1,33 +1,34 @@
-//! The order of links. The core that dials numbers its links upwards; the core that a message is for drops what an older link
-//! brings once a newer one has brought something, so that what was lost with a link stays lost.
+//! Ordering of successive links. The dialling core gives its links increasing numbers. Once the destination core has
+//! received a message over a newer link, it drops messages from older links, so they cannot arrive out of order.
 //!
-//! Numbers begin with the clock, so that those of a process are above those of the one before it. Where a clock was set
-//! back in between, the newer link would be taken for the older: so the newest one is forgotten when it is silent.
+//! Numbers are derived from the wall clock, so a restarted process uses higher numbers than its predecessor. If the
+//! clock was set back in between, the new link would look like an old one. The newest number is therefore forgotten
+//! once its link has been silent for a while.
 
 use machine::{DisconnectReason, Instant, Peer, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long after the newest link's last message an older one is still refused. Cores of one process are rarely this far
-/// apart in what they have read.
+/// How long older links are still ignored after the newest link's last message. The cores of one process rarely lag
+/// this far behind each other.
 const REMEMBERED: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct LinkOrder {
-    /// The last number given to a link of ours.
+    /// The number of the last link that this core dialled.
     given: u64,
-    /// The newest link that has brought a message to this core, and when it last did, by the core that dialled it.
+    /// For each remote core, the number of the newest link that delivered a message and the time of its last message.
     newest: BTreeMap<Peer, (u64, Instant)>,
 }
 
 impl LinkOrder {
-    /// A number for a new link of ours.
+    /// Returns the number for a new outgoing link.
     pub(super) fn next(&mut self, now: WallTime) -> u64 {
         self.given = now.micros().max(self.given + 1);
         self.given
     }
 
-    /// Whether what this link brought comes after something of a newer one.
+    /// Whether a newer link from the same peer has recently delivered a message. If not, records `link` as the newest.
     pub(crate) fn is_outdated(&mut self, from: Peer, link: u64, now: Instant) -> bool {
         let newest = self.newest.entry(from).or_insert((link, now));
         if link < newest.0 && now.since(newest.1) < REMEMBERED {
@@ -38,8 +39,9 @@ impl LinkOrder {
     }
 }
 
-/// Whether the next handshake has a number, after a link that was up or was not. A node that hangs up at one may be of the
-/// first release, which refuses it: then it is tried without, and after that with one again.
+/// Whether the next handshake should include a link number. A node that closes the connection during a numbered
+/// handshake may be running the first release, which refuses numbers. In that case attempts alternate between both
+/// forms.
 pub(super) fn is_next_numbered(was_numbered: bool, was_up: bool, ended: DisconnectReason) -> bool {
     was_up || !was_numbered || !matches!(ended, DisconnectReason::Reset | DisconnectReason::Closed)
 }

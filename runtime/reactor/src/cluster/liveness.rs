@@ -1,6 +1,8 @@
-//! Links whose other end is gone without a word. The kernel's own time-out for what was sent (TCP_USER_TIMEOUT) also
-//! ends a link to a living node whose cores read nothing for that long, because it counts from when the window closed.
-//! So while something is on the way, it is checked each second when the other end last acknowledged anything.
+//! Detects links whose peer has disappeared without closing the connection.
+//!
+//! `TCP_USER_TIMEOUT` is unsuitable, because it also counts the time that the peer's window is closed. It would end a
+//! link to a live node whose cores are temporarily not reading. Instead, while data is in flight, we check every second
+//! when the peer last sent an acknowledgement.
 
 use crate::connections::tcp_info;
 use crate::context::CoreContext;
@@ -10,14 +12,15 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Silent checks in a row that end a link. Longer than a machine that swaps, shorter than people wait.
+/// A link is closed after this many consecutive silent checks. This is long enough to tolerate a machine that is
+/// swapping, and shorter than users are willing to wait.
 const SILENT_MAX: u32 = 3;
-/// The same while the other end's window is closed: it lives as long as it answers the kernel's probes, and these come
-/// at growing distances.
+/// Replaces `SILENT_MAX` while the peer's window is closed. The peer is alive as long as it answers the kernel's window
+/// probes, which are sent at increasing intervals.
 const SILENT_CLOSED_MAX: u32 = 30;
 
 impl<M> CoreContext<M> {
-    /// Something is on its way over a link.
+    /// Starts the periodic check if it is not running. Called when data is queued on a link.
     pub(super) fn watch_links(&mut self) {
         if !self.links.is_watched {
             self.links.is_watched = true;
@@ -25,7 +28,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Gives up links that are silent, and checks again as long as something is on its way.
+    /// Closes silent links, and schedules another check if data is still in flight.
     pub(crate) fn check_links(&mut self) {
         let mut silent = Vec::new();
         let mut is_on_its_way = false;
@@ -34,11 +37,11 @@ impl<M> CoreContext<M> {
             let Some(socket) = self.connections.socket(id) else { continue };
             let unacknowledged = info_if_unacknowledged(socket);
             is_on_its_way |= self.connections.unsent_bytes(id) > 0 || unacknowledged.is_some();
-            // Since the other end last acknowledged anything, bytes or probes.
+            // The time since the peer last acknowledged data or a probe.
             let silent_ms = unacknowledged.as_ref().map_or(0, |info| info.tcpi_last_ack_recv);
             let is_silent = Duration::from_millis(silent_ms.into()) > CHECK_EVERY;
             link.silent_checks = if is_silent { link.silent_checks + 1 } else { 0 };
-            // All that was sent has arrived, and the other end has no room for the rest.
+            // Everything sent has been acknowledged, but the peer's window has no room for the rest.
             let is_closed = unacknowledged.is_some_and(|info| info.tcpi_unacked == 0);
             if link.silent_checks >= if is_closed { SILENT_CLOSED_MAX } else { SILENT_MAX } {
                 silent.push(id);
@@ -54,10 +57,10 @@ impl<M> CoreContext<M> {
     }
 }
 
-/// What the kernel knows of a connection, if the other end has not acknowledged everything.
+/// Returns the socket's `TCP_INFO` if its send queue is not empty.
 fn info_if_unacknowledged(socket: BorrowedFd<'_>) -> Option<libc::tcp_info> {
     let mut bytes = 0i32;
-    // SAFETY: writes one int of ours.
+    // SAFETY: the kernel writes one `int` to `bytes`.
     let asked = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
     if asked == 0 && bytes != 0 { tcp_info(socket.as_raw_fd()) } else { None }
 }

@@ -10,7 +10,7 @@ use wire::Outcome;
 use wire::link;
 
 impl<M: Message> CoreContext<M> {
-    /// Reads what a link brought; gives what is left of it.
+    /// Processes input from a link and returns the unconsumed remainder.
     pub(crate) fn receive_from_node(&mut self, id: ConnId, mut input: InputBuffer) -> InputBuffer {
         loop {
             let Some(role) = self.links.roles.get(&id) else { return input };
@@ -37,7 +37,7 @@ impl<M: Message> CoreContext<M> {
         }
     }
 
-    /// Passes whole messages to the cores they are for; gives the bytes consumed.
+    /// Forwards complete messages to their destination cores. Returns the number of bytes consumed.
     fn relay_messages(&mut self, from: (Peer, Option<u64>), bytes: &[u8]) -> Result<usize, DisconnectReason> {
         let limits = self.limits.link;
         let mut consumed = 0;
@@ -58,7 +58,7 @@ impl<M: Message> CoreContext<M> {
             }
         }
         for (to, (batch, blobs)) in by_core {
-            // From here on it is trusted like what this process wrote.
+            // Validate the messages here, because the destination core trusts them like local messages.
             if batch.heard::<M>().any(|message| message.is_err()) {
                 return Err(DisconnectReason::Broken);
             }

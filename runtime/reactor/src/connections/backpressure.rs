@@ -1,11 +1,12 @@
-//! Back-pressure. Output waits until the kernel has room for it; input is not read while the service has paused the
-//! connection, and for no connection while too much waits for another core or for the disk.
+//! Backpressure. Output is queued until the kernel has room for it. A connection is not read while the service has
+//! paused it, and no connection is read while too much data is queued for another core or for the disk.
 //!
-//! The hard case is a client that has closed its half and goes on reading. io_uring adds POLLRDHUP to whatever is polled for
-//! (Linux, io_uring/poll.c, IO_POLL_UNMASK), so after its FIN a poll that completes once completes at once, over and over. A
-//! multishot poll completes once for each change.
+//! A client that half-closes its connection and keeps reading needs care. io_uring adds POLLRDHUP to every poll (see
+//! IO_POLL_UNMASK in Linux's io_uring/poll.c), so after the client's FIN every one-shot poll completes immediately. We
+//! then switch to a multishot poll, which completes once per change.
 //!
-//! Connections that are not read, paused or after the other side's FIN, are polled too: nothing else tells that they are gone.
+//! Connections that are not being read, because they are paused or have received a FIN, are also polled. Otherwise
+//! their failure would go unnoticed.
 
 use super::connection::{Delivery, Kind, SendRoom};
 use super::socket::disconnect_reason;
@@ -15,11 +16,11 @@ use crate::io_uring::Op;
 use crate::turn::Core;
 use machine::{ConnId, DisconnectReason, Service};
 
-/// The result of a poll that completed although nothing that was waited for has happened.
+/// The result of a poll that completed only because the peer has half-closed the connection.
 const HALF_CLOSED: i32 = libc::POLLRDHUP as i32;
 
 impl<M> CoreContext<M> {
-    /// The kernel has no room for more of a connection's bytes: polls until it has.
+    /// Polls until the connection is writable. Called when the kernel's send buffer is full.
     pub(super) fn wait_for_send_room(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         if std::mem::replace(&mut conn.send_room, SendRoom::Full) == SendRoom::Free {
@@ -27,7 +28,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// That poll completed; `more` follows of a multishot one.
+    /// Handles a completion of the writability poll. `more` is true if a multishot poll remains active.
     pub(crate) fn polled_send_room(&mut self, id: ConnId, result: i32, more: bool) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let is_dead = conn.is_dead();
@@ -71,7 +72,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// That poll completed; `more` may follow.
+    /// Handles a completion of the hang-up poll. `more` is true if the poll remains active.
     pub(crate) fn polled_hangup(&mut self, id: ConnId, result: i32, more: bool) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         conn.is_hangup_polled = more;
@@ -90,17 +91,17 @@ impl<M> CoreContext<M> {
 }
 
 impl<S: Service> Core<S> {
-    /// Whether so much waits for another core or the disk that nothing more is taken from sockets. What they bring stays in
-    /// buffers, which the kernel then lacks.
+    /// Whether input must be held back because too much data is queued for another core or the disk. Held input stays
+    /// in the receive buffers, so the kernel stops receiving when they run out.
     pub(crate) fn must_hold_input(&mut self) -> bool {
         self.cx.channels.is_full() || self.cx.storage.is_full()
     }
 
-    /// Delivers what arrived on a connection while it was paused.
+    /// Delivers the input that arrived while a connection was paused.
     pub(crate) fn deliver_resumed(&mut self, id: ConnId) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         match conn.delivery {
-            // It was paused and resumed once more since, and an earlier event has done this.
+            // The connection was paused and resumed again, and an earlier event has already delivered the input.
             Delivery::Running => return,
             Delivery::Resuming => conn.delivery = Delivery::Running,
             Delivery::Paused => {}

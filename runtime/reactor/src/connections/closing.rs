@@ -1,8 +1,9 @@
-//! The end of connections. One that the service has closed is flushed as long as the other side takes something; then comes
-//! the FIN, and what still arrives is dropped until the other side has everything. [`Closing`] decides; here the kernel is asked.
+//! Closing connections. After the service closes a connection, its output is flushed for as long as the peer keeps
+//! reading. Then the FIN is sent, and further input is discarded until the peer has acknowledged everything.
+//! [`Closing`] makes the decisions, and this module makes the system calls.
 //!
-//! The kernel takes a hundred kilobytes and more beyond what the other side makes room for, and a close with a reset, or the
-//! end of a container, destroys them. So nothing counts as delivered before it is acknowledged.
+//! The kernel buffers a hundred kilobytes or more beyond the peer's window. A reset, or the exit of a container,
+//! destroys that data. Output therefore counts as delivered only once it is acknowledged.
 
 use super::connection::{Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
 use super::input_buffer::UnconsumedInput;
@@ -17,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl<M> CoreContext<M> {
-    /// The service is done with it; what waits is still sent.
+    /// Closes a connection after sending its queued output.
     pub(crate) fn close_gracefully(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         match conn.state {
@@ -34,17 +35,18 @@ impl<M> CoreContext<M> {
         self.mark_dirty(id);
     }
 
-    /// Everything that waited is with the kernel.
+    /// Continues a graceful close once all output has been passed to the kernel.
     pub(super) fn linger(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let (State::Flushing(closing) | State::Lingering(closing)) = conn.state else { return };
-        // The FIN goes first, also to a client that has sent its own: without it the close would be a reset, which destroys
-        // what was not read yet.
+        // Send the FIN first, even if the client has sent its own. Otherwise the close would send a reset, which
+        // destroys data that the client has not read yet.
         if conn.kind == Kind::Socket && conn.write_half != WriteHalf::Closed {
             conn.write_half = WriteHalf::Closed;
             shut_down_write(conn.raw());
         }
-        // After the FIN of both the kernel sends the rest, unless this program is about to end with its network.
+        // Once both sides have sent a FIN, the kernel can deliver the rest by itself. That does not hold during
+        // shutdown, because the network namespace may disappear with the process.
         let is_left_to_kernel = conn.read_half != ReadHalf::Open && !self.lifecycle.is_shutting_down();
         if conn.kind == Kind::Pipe || is_left_to_kernel {
             return self.kill(id);
@@ -53,7 +55,7 @@ impl<M> CoreContext<M> {
         self.update_receive(id);
     }
 
-    /// Bytes came on a connection that its owner may have closed.
+    /// Discards `count` bytes of input if the connection is closing.
     pub(super) fn drop_input(&mut self, id: ConnId, count: usize) {
         if let Some(conn) = self.connections.table.get_mut(id.0)
             && let State::Flushing(closing) | State::Lingering(closing) = &mut conn.state
@@ -63,7 +65,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// A connection's deadline is due: of a dial or a link's handshake, or for a look at it while it closes.
+    /// Handles a connection's timer: a dial timeout, a link's handshake timeout, or a progress check during a close.
     pub(crate) fn connection_timer_due(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let progress = conn.progress();
@@ -89,7 +91,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// The connection is gone; its owner will be told why.
+    /// Marks the connection as failed and queues an event that gives its owner the reason.
     pub(crate) fn disconnect(&mut self, id: ConnId, reason: DisconnectReason) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         match conn.state {
@@ -104,7 +106,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// The owner of a connection that is gone, to be told; none if it has closed it since.
+    /// Ends a disconnected connection and returns the owner to notify, or `None` if the owner has already closed it.
     pub(crate) fn take_disconnected(&mut self, id: ConnId) -> Option<Owner> {
         let owner = self.connections.table.get(id.0).filter(|conn| conn.is_known())?.owner;
         self.kill(id);
@@ -122,7 +124,8 @@ impl<M> CoreContext<M> {
         self.end(id, Ending::GivenUp);
     }
 
-    /// Ends it, by a reset unless the other side has everything. Its slot is free when the kernel has completed every request.
+    /// Ends a connection, with a reset unless the close is orderly. Its slot is freed once the kernel has completed all
+    /// its requests.
     fn end(&mut self, id: ConnId, how: Ending) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         if conn.is_dead() {
@@ -134,7 +137,7 @@ impl<M> CoreContext<M> {
             && conn.kind == Kind::Socket
             && !is_orderly
         {
-            // A reset instead of a FIN: nobody waits for what is not sent, no TIME_WAIT is left behind.
+            // Send a reset instead of a FIN. This discards unsent data and leaves no socket in TIME_WAIT.
             let _ = socket2::SockRef::from(fd).set_linger(Some(Duration::ZERO));
         }
         conn.state = State::Dead;

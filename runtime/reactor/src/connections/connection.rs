@@ -1,4 +1,4 @@
-//! One connection: the states it can be in, and which requests the kernel still holds for it.
+//! The state of one connection, including the requests that the kernel still holds for it.
 
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
@@ -8,7 +8,7 @@ use machine::id::Key;
 use machine::{Closing, Instant, Progress};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
-/// Who receives its events.
+/// The recipient of a connection's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     Service,
@@ -18,31 +18,31 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Socket,
-    /// A standard stream of a child: polled, then read or written.
+    /// A standard stream of a child process. It is polled first, and then read or written.
     Pipe,
 }
 
 pub(super) enum State {
     Connecting,
     Open,
-    /// It is gone, and the event that tells its owner is queued.
+    /// The connection has ended, and the event that notifies its owner is queued.
     Disconnected,
-    /// The service has closed it: what waits is sent, then the FIN.
+    /// The service has closed the connection. Queued output is being sent, and the FIN follows.
     Flushing(Closing),
-    /// The FIN is sent; what still arrives is dropped for a while.
+    /// The FIN has been sent. Further input is discarded for a limited time.
     Lingering(Closing),
-    /// Over: its slot only waits for the kernel to complete the last request.
+    /// The connection is finished. Its slot is kept until the kernel completes the last request.
     Dead,
 }
 
-/// What the kernel was asked to bring.
+/// The receive request that is in flight.
 pub(super) enum Receive {
     Nothing,
-    /// Whatever arrives, in provided buffers; of a pipe, only that it can be read.
+    /// A receive into provided buffers, or a readability poll for a pipe.
     Anything,
-    /// The same, and it was asked to end.
+    /// An `Anything` request that is being cancelled.
     Cancelled,
-    /// The rest of a large value. The kernel writes to this buffer, so it is nobody else's until the completion.
+    /// A receive of the rest of a large value. The kernel owns the buffer until the request completes.
     Large(Vec<u8>),
 }
 
@@ -50,24 +50,24 @@ pub(super) enum Receive {
 pub(super) enum Delivery {
     Running,
     Paused,
-    /// No longer paused, and the event that delivers what arrived meanwhile is queued.
+    /// The connection has been resumed, and the event that delivers its buffered input is queued.
     Resuming,
 }
 
-/// How far the other side has closed its half.
+/// Whether the peer has closed its sending side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadHalf {
     Open,
-    /// Its FIN came. The owner is told once everything before it is delivered.
+    /// The peer's FIN has arrived. The owner is notified after all earlier input has been delivered.
     Closed,
     Reported,
 }
 
-/// How far this side has closed its half.
+/// Whether we have closed our sending side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteHalf {
     Open,
-    /// The FIN follows what waits.
+    /// The FIN will be sent after the queued output.
     Closing,
     Closed,
 }
@@ -75,9 +75,9 @@ pub(super) enum WriteHalf {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendRoom {
     Free,
-    /// There is room, and a poll from when there was none goes on.
+    /// The socket is writable, and an earlier multishot poll is still active.
     FreeAndPolled,
-    /// There is none, and a poll will tell when there is.
+    /// The send buffer is full, and a poll is waiting for space.
     Full,
 }
 
@@ -94,11 +94,11 @@ pub(super) struct Connection {
     pub(super) send_room: SendRoom,
     pub(super) input: UnconsumedInput,
     pub(super) output: OutputBuffer,
-    /// It is on the list of those to be flushed.
+    /// Whether the connection is on the list of connections to flush.
     pub(super) is_dirty: bool,
-    /// So much waited that the service is told when there is room again.
+    /// Whether the output has passed the high-water mark, so that the service must be notified when it drains.
     pub(super) is_over_high: bool,
-    /// A poll for errors is outstanding, as it was not read.
+    /// Whether a poll for errors is in flight. It is needed while the connection is not being read.
     pub(super) is_hangup_polled: bool,
     pub(super) has_rx_timestamps: bool,
     pub(super) sent_at: Option<Instant>,
@@ -143,7 +143,7 @@ impl Connection {
         matches!(self.state, State::Connecting | State::Open)
     }
 
-    /// Whether its owner has neither closed it nor been told of its end.
+    /// Whether the owner has neither closed the connection nor been notified of its end.
     pub(super) fn is_known(&self) -> bool {
         matches!(self.state, State::Connecting | State::Open | State::Disconnected)
     }
@@ -162,7 +162,7 @@ impl Connection {
     pub(super) fn wants_input(&self) -> bool {
         match self.state {
             State::Open => self.delivery != Delivery::Paused && self.read_half == ReadHalf::Open,
-            // It is dropped, but a client that sends everything before it reads must be able to.
+            // The input is discarded, but a client that sends everything before it reads must not be blocked.
             State::Flushing(_) | State::Lingering(_) => {
                 self.kind == Kind::Socket && self.read_half == ReadHalf::Open
             }
@@ -174,7 +174,7 @@ impl Connection {
         matches!(self.state, State::Open | State::Flushing(_))
     }
 
-    /// Whether nothing follows from all of its output being sent.
+    /// Whether draining the output needs no follow-up, such as a FIN or a call of `on_writable`.
     pub(super) fn is_plainly_open(&self) -> bool {
         matches!(self.state, State::Open) && self.write_half == WriteHalf::Open && !self.is_over_high
     }
@@ -192,7 +192,7 @@ impl Connection {
                 taken: info.tcpi_bytes_acked,
                 unread,
             },
-            // What a pipe or a socket of this machine has taken is with the reader.
+            // Bytes written to a pipe or a Unix socket count as delivered.
             (Kind::Socket | Kind::Pipe, _) => {
                 Progress { is_delivered: is_sent, taken: self.sent_bytes, unread }
             }
@@ -200,5 +200,5 @@ impl Connection {
     }
 }
 
-/// The state of a TCP connection that is over, whoever ended it (Linux, net/tcp_states.h).
+/// The TCP state of a connection that either side has ended (Linux, net/tcp_states.h).
 const TCP_CLOSE: u8 = 7;

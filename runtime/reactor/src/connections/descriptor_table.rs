@@ -1,5 +1,5 @@
-//! The kernel's table of this process's descriptors. It doubles when it is full, and where there are several threads, the one that
-//! opens the next then waits for an RCU grace period: 10 to 60 ms (measured), in which its core answers nobody.
+//! Grows the kernel's file descriptor table in advance. The table doubles when it is full. In a multithreaded process,
+//! the thread that triggers this waits for an RCU grace period (10 to 60 ms, measured), which stalls its core.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -7,10 +7,10 @@ use std::os::fd::AsRawFd as _;
 /// Enough for a proxy with ten thousand clients. Each takes 8 bytes of the kernel's memory.
 const RESERVED: libc::c_long = 32_768;
 
-/// Has it grow now, before there are cores. Where that fails, it grows when it must.
+/// Grows the table. Call this before the core threads start. If it fails, the table grows on demand.
 pub(crate) fn reserve() {
     let Ok(any) = File::open("/") else { return };
-    // SAFETY: plain system calls with numbers. The copy gets a number that is free, and nobody else learns it.
+    // SAFETY: these calls take only integers. The duplicate gets an unused descriptor, which no other code sees.
     unsafe {
         let last = libc::sysconf(libc::_SC_OPEN_MAX).min(RESERVED) - 1;
         let copy = libc::fcntl(any.as_raw_fd(), libc::F_DUPFD_CLOEXEC, last as libc::c_int);

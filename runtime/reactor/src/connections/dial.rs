@@ -1,7 +1,7 @@
-//! Making connections, taking in those that were made elsewhere, and looking up names.
+//! Dialling, registering connections that were opened elsewhere, and resolving host names.
 //!
-//! A dial to a name can have several attempts in flight, each with its own socket. The first one that succeeds gives its socket
-//! to the connection, and the others are cancelled.
+//! A dial to a host name can have several attempts in flight, each with its own socket. The connection takes the socket
+//! of the first attempt that succeeds, and the others are cancelled.
 
 use super::connection::{Connection, Delivery, Kind, Owner, State};
 use super::socket::{disconnect_reason, new_client_socket};
@@ -37,7 +37,7 @@ impl<M> CoreContext<M> {
         id
     }
 
-    /// Takes in the pipe to a child's standard input, from which nothing ever comes.
+    /// Registers the write-only pipe to a child's standard input.
     pub(crate) fn add_input_pipe(&mut self, fd: OwnedFd, opened: Opened) {
         let id = self.add_connection(fd, Kind::Pipe, opened);
         if let Some(conn) = self.connections.table.get_mut(id.0) {
@@ -89,7 +89,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Looks a name up on a thread of its own, as the library call blocks. What is found comes as a command.
+    /// Resolves a host name on a new thread, because the library call blocks. The result arrives as a core command.
     fn start_lookup(&self, requester: Requester, host: Box<str>, port: u16) -> io::Result<()> {
         let (cores, core) = (self.channels.handles().clone(), self.shard.core);
         let look_up = move || {
@@ -143,7 +143,7 @@ impl<M> CoreContext<M> {
         self.ring.connect(fd, address, length, attempt_tag(key));
     }
 
-    /// The kernel has completed the attempt with this index.
+    /// Handles the completion of the connect attempt with this index.
     pub(crate) fn attempt_completed(&mut self, index: u32, result: i32) {
         let key = self.connections.attempts.key_at(index).expect("an attempt lives until it completes");
         let attempt = self.connections.attempts.remove(key).expect("it was just found");

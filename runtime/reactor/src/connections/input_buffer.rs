@@ -1,12 +1,12 @@
-//! What has arrived on a connection and was not consumed.
+//! Buffers for input that has arrived on a connection but has not been consumed.
 
 use machine::blob::BLOB_MIN;
 
-/// A large value gets a buffer of its own when this part of it, or so many bytes, have arrived.
+/// A large value gets its own buffer once `1 / LARGE_PART` of it, or `LARGE_AT` bytes, have arrived.
 const LARGE_PART: usize = 8;
 const LARGE_AT: usize = 256 * 1024;
 
-/// Unconsumed bytes. Taking from the front moves nothing until half is taken.
+/// Unconsumed bytes. The remainder is moved to the front only after half of the buffer has been consumed.
 #[derive(Default)]
 pub(crate) struct InputBuffer {
     bytes: Vec<u8>,
@@ -43,15 +43,15 @@ impl InputBuffer {
     }
 }
 
-/// All unconsumed input of a connection, and for how much of it the service waits.
+/// All unconsumed input of a connection, and the amount that the service is waiting for.
 #[derive(Default)]
 pub(super) struct UnconsumedInput {
-    /// What arrived behind `large`, where there is one.
+    /// The input that follows `large`, or all input if there is no large value.
     pub(super) rest: InputBuffer,
     /// The beginning of a value that the service [requires](machine::Input::require) whole, with room for all of it.
     pub(super) large: Option<Vec<u8>>,
     pub(super) required: usize,
-    /// Some of it has never been delivered.
+    /// Whether some of the input has never been delivered.
     pub(super) has_news: bool,
 }
 
@@ -83,20 +83,20 @@ impl UnconsumedInput {
         self.allocate_large();
     }
 
-    /// Nothing is delivered before there are so many bytes.
+    /// Delays delivery until `count` bytes are available.
     pub(super) fn require(&mut self, count: usize) {
         self.required = count;
         self.allocate_large();
     }
 
-    /// The buffer of a large value of which something is missing, to be received into.
+    /// Takes the buffer of an incomplete large value, so that the kernel can receive directly into it.
     pub(super) fn take_incomplete(&mut self) -> Option<Vec<u8>> {
         let required = self.required;
         self.large.take_if(|large| large.len() < required)
     }
 
-    /// Only once a part of the value has arrived: a few bytes that announce many must not cost the memory of many (a first
-    /// touch may cost a huge page).
+    /// Allocates the buffer for a large value once part of the value has arrived. A short header that announces a large
+    /// value must not cost that much memory, and even the first write can fault in a huge page.
     fn allocate_large(&mut self) {
         let (required, here) = (self.required, self.rest.len());
         let has_arrived = here >= LARGE_AT.min(required / LARGE_PART);

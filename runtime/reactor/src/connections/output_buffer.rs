@@ -1,15 +1,15 @@
-//! What waits to be sent on a connection: runs of copied bytes with blobs in between.
+//! The unsent output of a connection: runs of copied bytes interleaved with blobs.
 
 use machine::Blob;
 use std::collections::VecDeque;
 
 #[derive(Default)]
 pub(super) struct OutputBuffer {
-    /// Before `tail`, in order.
+    /// The output that precedes `tail`, in order.
     chunks: VecDeque<Chunk>,
     /// Copied bytes after all chunks.
     tail: Vec<u8>,
-    /// Bytes of the first chunk (of the tail, when there is none) that were sent.
+    /// The number of bytes already sent from the first chunk, or from `tail` if there are no chunks.
     sent: usize,
     waiting: usize,
 }
@@ -28,7 +28,7 @@ impl Chunk {
     }
 }
 
-/// Slices given to one call of the kernel.
+/// The maximum number of slices passed to one system call.
 pub(super) const SLICES_MAX: usize = 64;
 
 impl OutputBuffer {
@@ -44,7 +44,7 @@ impl OutputBuffer {
         self.tail = buffer;
     }
 
-    /// Everything was sent: gives the buffer that the last of it was in.
+    /// Marks all output as sent and returns the emptied tail buffer for reuse.
     pub(super) fn complete(&mut self) -> Vec<u8> {
         debug_assert!(self.chunks.is_empty());
         (self.waiting, self.sent) = (0, 0);
@@ -69,12 +69,12 @@ impl OutputBuffer {
         self.chunks.push_back(Chunk::Blob(blob));
     }
 
-    /// Everything that waits, where it is in one piece: the common case.
+    /// Returns all unsent output if it is contiguous, which is the common case.
     pub(super) fn single(&self) -> Option<&[u8]> {
         self.chunks.is_empty().then(|| &self.tail[self.sent..])
     }
 
-    /// What one call can be given, in order.
+    /// Fills `into` with the next unsent slices and returns their number.
     pub(super) fn slices<'a>(&'a self, into: &mut [&'a [u8]; SLICES_MAX]) -> usize {
         let parts = self.chunks.iter().map(Chunk::bytes).chain(std::iter::once(&self.tail[..]));
         let mut count = 0;
@@ -102,7 +102,7 @@ impl OutputBuffer {
             self.tail.clear();
             self.sent = 0;
         } else if self.sent >= self.tail.len() / 2 {
-            // On a connection where something always waits, what was sent must not stay for good.
+            // Compact the buffer, or it would grow forever on a connection that never drains completely.
             self.tail.drain(..self.sent);
             self.sent = 0;
         }

@@ -1,7 +1,7 @@
-//! Which user runs the other side of a connection from this machine: the kernel knows the user of every socket.
+//! Finds the user who owns the other end of a local connection. The kernel records the owner of every socket.
 //!
-//! A client may send a request and be gone before we look: the kernel calls such sockets root's. They have no inode any more, by
-//! which they are told from root's own.
+//! A client may send a request and close its socket before the lookup. The kernel reports such sockets as owned by
+//! root. Unlike root's real sockets, they have no inode.
 
 use machine::User;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
@@ -13,9 +13,9 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 /// Linux, linux/sock_diag.h.
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-/// The header, and behind it family, protocol, states and addresses (linux/inet_diag.h, `inet_diag_req_v2`).
+/// The size of a request: the netlink header plus `inet_diag_req_v2` (linux/inet_diag.h).
 const REQUEST: usize = size_of::<libc::nlmsghdr>() + 56;
-/// Where the answer has the state, and the user with the inode behind it (`inet_diag_msg`).
+/// The offsets of the state and the user ID in the reply (`inet_diag_msg`). The inode follows the user ID.
 const STATE_AT: usize = size_of::<libc::nlmsghdr>() + 1;
 const USER_AT: usize = size_of::<libc::nlmsghdr>() + 64;
 const LISTENING: u8 = 10;
@@ -23,7 +23,7 @@ const LISTENING: u8 = 10;
 pub(super) fn user_of(socket: BorrowedFd<'_>) -> User {
     let socket = SockRef::from(&socket);
     let own = socket.local_addr().ok().and_then(|own| own.as_socket());
-    // One end on loopback means both are here: a client may connect from any address of its machine.
+    // If either end is on loopback, both are local. A local client may connect from any address of the machine.
     let is_here = |peer: SocketAddr| {
         [Some(peer), own].into_iter().flatten().any(|at| at.ip().to_canonical().is_loopback())
     };
@@ -33,7 +33,7 @@ pub(super) fn user_of(socket: BorrowedFd<'_>) -> User {
         Some(None) => user_of_unix(&socket),
         None => None,
     };
-    // SAFETY: it has no conditions.
+    // SAFETY: `geteuid` has no preconditions.
     let own = unsafe { libc::geteuid() };
     if found.is_some_and(|user| user == own || user == 0) { User::Own } else { User::Other }
 }
@@ -41,7 +41,7 @@ pub(super) fn user_of(socket: BorrowedFd<'_>) -> User {
 fn user_of_unix(socket: &Socket) -> Option<u32> {
     let mut about = libc::ucred { pid: 0, uid: 0, gid: 0 };
     let mut size = size_of::<libc::ucred>() as libc::socklen_t;
-    // SAFETY: the kernel writes at most `size` bytes to a value of ours of that size.
+    // SAFETY: the kernel writes at most `size` bytes to `about`, which has that size.
     let result = unsafe {
         let into = (&raw mut about).cast();
         libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_PEERCRED, into, &raw mut size)
@@ -49,11 +49,11 @@ fn user_of_unix(socket: &Socket) -> Option<u32> {
     (result == 0).then_some(about.uid)
 }
 
-/// The user of the socket at `at` that is connected to `to`, both on this machine.
+/// Returns the owner of the local socket at `at` that is connected to `to`.
 fn user_at(at: SocketAddr, to: SocketAddr) -> Option<u32> {
     let at = SocketAddr::new(at.ip().to_canonical(), at.port());
     let to = SocketAddr::new(to.ip().to_canonical(), to.port());
-    // A small kernel may lack the diagnostic socket, and gives the same error for a connection that is gone.
+    // A minimal kernel may lack socket diagnostics, and then returns the same error as for a closed connection.
     ask_kernel(at, to).ok().flatten().or_else(|| find_in_table(at, to))
 }
 
@@ -77,7 +77,7 @@ fn ask_kernel(at: SocketAddr, to: SocketAddr) -> io::Result<Option<u32>> {
         }
         request.extend(bytes);
     }
-    // Any interface; no cookie is known.
+    // Match any interface and any cookie.
     request.extend([0; 4]);
     request.extend([u8::MAX; 8]);
     let protocol = Protocol::from(libc::NETLINK_SOCK_DIAG);
@@ -107,7 +107,8 @@ fn find_in_table(at: SocketAddr, to: SocketAddr) -> Option<u32> {
     })
 }
 
-/// An address as that table has it: words of this machine's byte order. One of IPv4 ends one of IPv6 that means the same.
+/// Formats an address as in `/proc/net/tcp`: hexadecimal words in native byte order. An IPv4 address is a suffix of its
+/// IPv4-mapped IPv6 form.
 fn to_table_form(ip: IpAddr) -> String {
     let bytes = match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),
@@ -124,7 +125,7 @@ mod tests {
 
     #[test]
     fn the_kernel_knows_who_connected_and_a_client_that_is_gone_is_nobody() {
-        // SAFETY: it has no conditions.
+        // SAFETY: `geteuid` has no preconditions.
         let own = Some(unsafe { libc::geteuid() });
         for (listen, connect) in [("127.0.0.1:0", "127.0.0.1"), ("[::1]:0", "::1"), ("[::]:0", "127.0.0.1")] {
             let listener = TcpListener::bind(listen).expect("a free port");
@@ -140,9 +141,9 @@ mod tests {
             assert_eq!(ask_kernel(at, to).ok().flatten().or(own), own, "{connect}");
             assert_eq!(user_of(server.as_fd()), User::Own, "{connect}");
             client.shutdown(Shutdown::Write).expect("it is connected");
-            assert_eq!(user_of(server.as_fd()), User::Own, "it still listens");
+            assert_eq!(user_of(server.as_fd()), User::Own, "the client is only half-closed");
             drop(client);
-            assert_eq!(user_of(server.as_fd()), User::Other, "nobody is there");
+            assert_eq!(user_of(server.as_fd()), User::Other, "the client has closed its socket");
         }
         let (one, _other) = std::os::unix::net::UnixStream::pair().expect("a pair");
         assert_eq!(user_of(one.as_fd()), User::Own);

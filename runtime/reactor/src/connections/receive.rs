@@ -1,4 +1,4 @@
-//! Receiving: what the kernel is asked to bring, and its way to the service.
+//! Receiving: submitting receive requests to the kernel and delivering the input to the service.
 
 use super::connection::{Delivery, Kind, Owner, ReadHalf, Receive, State};
 use super::input_buffer::InputBuffer;
@@ -11,13 +11,13 @@ use machine::{Blob, ConnId, DisconnectReason, Event, Input, Instant, Service};
 use std::io;
 
 enum Arrived {
-    /// In a provided buffer, from there on, so many.
+    /// A provided buffer's ID, and the offset and length of the data in it.
     InBuffer(u16, usize, usize),
     InPipeBuffer(usize),
 }
 
 impl<M> CoreContext<M> {
-    /// Brings what the kernel is asked to receive in line with what the connection wants.
+    /// Starts or cancels the receive request, depending on whether the connection wants input.
     pub(crate) fn update_receive(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let fd = conn.raw();
@@ -40,7 +40,7 @@ impl<M> CoreContext<M> {
                     self.ring.receive(fd, tag(op, id));
                 }
             }
-            // What is asked for fills small buffers; the rest of a large value is to come to its own.
+            // The multishot receive uses small shared buffers. It is cancelled when a large value has its own buffer.
             (Receive::Anything, true) if conn.input.large.is_none() || conn.kind == Kind::Pipe => {}
             (Receive::Anything, _) => {
                 conn.receive = Receive::Cancelled;
@@ -56,12 +56,12 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// When the kernel had the bytes at hand, or else when they were found.
+    /// Returns the kernel's receive timestamp, or else the time at which the completion was taken.
     fn received_at(&self) -> Instant {
         self.connections.received_at.unwrap_or(self.now.at)
     }
 
-    /// A receive has ended, or brought something and goes on.
+    /// Releases a dead connection after a receive completion, or starts a new receive if the previous one has ended.
     fn after_receive(&mut self, id: ConnId, has_ended: bool) {
         if self.connections.table.get(id.0).is_none_or(super::Connection::is_dead) {
             self.release(id);
@@ -72,7 +72,7 @@ impl<M> CoreContext<M> {
 }
 
 impl<S: Service> Core<S> {
-    /// A receive to provided buffers completed, or a part of it.
+    /// Handles one completion of a multishot receive into provided buffers.
     pub(crate) fn received(&mut self, id: ConnId, completion: Completion) {
         let Completion { mut result, buffer, more, .. } = completion;
         let connections = &mut self.cx.connections;
@@ -108,14 +108,14 @@ impl<S: Service> Core<S> {
     pub(crate) fn received_large(&mut self, id: ConnId, result: i32) {
         let conn = self.cx.connections.table.get_mut(id.0).expect("looked up by the caller");
         let Receive::Large(mut large) = std::mem::replace(&mut conn.receive, Receive::Nothing) else {
-            unreachable!("it was asked for with a buffer");
+            unreachable!("a large receive always has a buffer");
         };
         let count = usize::try_from(result).unwrap_or(0);
         let len = large.len() + count;
-        assert!(len <= large.capacity(), "the kernel was told how much fits");
-        // SAFETY: the kernel wrote `count` bytes from the old length on.
+        assert!(len <= large.capacity(), "the kernel wrote past the end of the buffer");
+        // SAFETY: the kernel initialised `count` bytes after the old length.
         unsafe { large.set_len(len) };
-        // Of a connection that was closed meanwhile nobody waits for the rest.
+        // Drop the value if the connection was closed in the meantime.
         if conn.is_usable() {
             conn.input.large = Some(large);
         }
@@ -134,7 +134,7 @@ impl<S: Service> Core<S> {
         conn.receive = Receive::Nothing;
         if result >= 0 && conn.wants_input() {
             let bytes = &mut self.pipe_buffer;
-            // SAFETY: reads into a buffer of ours of that length.
+            // SAFETY: `bytes` is valid for writes of its length.
             let count = unsafe { libc::read(conn.raw(), bytes.as_mut_ptr().cast(), bytes.len()) };
             match count {
                 0 => self.cx.disconnect(id, DisconnectReason::Closed),
@@ -150,7 +150,7 @@ impl<S: Service> Core<S> {
         self.cx.after_receive(id, true);
     }
 
-    /// The other side's FIN, an interruption, or an error.
+    /// Handles a receive that returned no data: the peer's FIN, an interruption or an error.
     fn received_no_bytes(&mut self, id: ConnId, result: i32) {
         match -result {
             0 => self.read_closed(id),
@@ -171,7 +171,7 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Reports that the other side has closed its half, once everything it sent is delivered.
+    /// Reports the peer's FIN once all its earlier input has been delivered.
     pub(super) fn report_read_closed(&mut self, id: ConnId) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         let has_undelivered = match conn.delivery {
@@ -187,14 +187,14 @@ impl<S: Service> Core<S> {
             Owner::Service => {
                 self.service.on_read_closed(id, &mut self.cx);
                 self.cx.disconnect_if_both_closed(id);
-                // A client that waits for an answer now can be gone before it.
+                // The client may disappear while it waits for its response.
                 self.cx.poll_hangup(id);
             }
             Owner::Cluster => self.cx.link_ended(id, DisconnectReason::Closed),
         }
     }
 
-    /// Bytes have arrived: delivered at once where nothing waits before them.
+    /// Handles new input. It is delivered without copying if no earlier input is buffered.
     fn arrived(&mut self, id: ConnId, arrived: Arrived) {
         let bytes = match arrived {
             Arrived::InBuffer(buffer, from, len) => &self.buffers.bytes(buffer, from + len)[from..],
@@ -227,7 +227,7 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Delivers what was kept, if it is as much as the service waits for.
+    /// Delivers the buffered input if there is as much as the service requires.
     pub(super) fn deliver_kept(&mut self, id: ConnId) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         if conn.delivery == Delivery::Paused || !conn.input.is_enough() {
@@ -257,12 +257,12 @@ impl<S: Service> Core<S> {
             self.cx.update_receive(id);
         }
         if has_more_behind {
-            // What came behind a large value was never delivered, and perhaps nothing more will come to deliver it with.
+            // Deliver the input that follows the large value now, because no further input may arrive to trigger it.
             self.deliver_kept(id);
         }
     }
 
-    /// Delivers a value that has a buffer of its own; gives how many bytes the service waits for next.
+    /// Delivers a value that has its own buffer. Returns the number of bytes that the service requires next.
     fn deliver_large(&mut self, id: ConnId, large: &Blob, sent_at: Option<Instant>) -> usize {
         let input = Input::held(large, self.cx.received_at(), sent_at);
         let (consumed, required) = deliver_input(&mut self.service, &mut self.cx, id, input);
@@ -276,7 +276,7 @@ impl<S: Service> Core<S> {
         required
     }
 
-    /// The same for bytes that were kept as they came.
+    /// Delivers ordinary buffered input. Returns the number of bytes that the service requires next.
     fn deliver_rest(&mut self, id: ConnId, mut kept: InputBuffer, sent_at: Option<Instant>) -> usize {
         let input = Input::lent(kept.bytes(), self.cx.received_at(), sent_at);
         let (consumed, required) = deliver_input(&mut self.service, &mut self.cx, id, input);
@@ -288,7 +288,7 @@ impl<S: Service> Core<S> {
     }
 }
 
-/// Gives how many bytes the service has consumed, and for how many it waits.
+/// Calls `on_bytes`. Returns the number of bytes that the service consumed and the number that it requires next.
 #[inline]
 fn deliver_input<S: Service>(
     service: &mut S,

@@ -1,10 +1,10 @@
-//! When the kernel had what a receive brought. A clock read after the completion tells when this core came to look, and a busy
-//! core comes late; who measures wants the difference.
+//! Kernel receive timestamps. Reading the clock after a completion only shows when the core noticed the data, which can
+//! be much later on a busy core. Latency measurements need the actual arrival time.
 //!
-//! TCP tells the time only in a control message, for which a plain receive of an io_uring has no room. So where a configuration
-//! asks for times, dialled connections are received from with multishot recvmsg, whose buffers begin with a header and that
-//! control message. The kernel's time is of the wall clock, which may jump: it is turned into a distance from the moment of
-//! reading, and what cannot be is taken for no delay.
+//! TCP provides the timestamp only in a control message, which a plain io_uring receive cannot return. When timestamps
+//! are enabled, dialled connections therefore use multishot `recvmsg`, whose buffers start with a header and the
+//! control message. The timestamp comes from the wall clock, which can jump. It is converted to a delay before the
+//! current time, and an implausible delay is treated as zero.
 
 use super::socket::enable_option;
 use ::io_uring::types::RecvMsgOut;
@@ -12,12 +12,12 @@ use machine::{Instant, Now};
 use std::io;
 use std::os::fd::RawFd;
 
-/// Room for one control message with a timespec: a header of 16 bytes, and 16.
+/// Space for one control message: a 16-byte header and a 16-byte `timespec`.
 const CONTROL_BYTES: usize = 32;
-/// A longer delay than this is a wall clock that jumped.
+/// A longer delay is assumed to be a jump of the wall clock.
 const DELAY_MAX_MICROS: u64 = 60_000_000;
 
-/// The message header that receives are asked with: no name, room for the control message.
+/// The `msghdr` template for receives. It has no address field and has space for the control message.
 pub(super) struct RxTimestamps(Box<libc::msghdr>);
 
 impl RxTimestamps {
@@ -36,8 +36,8 @@ impl RxTimestamps {
         &raw const *self.0
     }
 
-    /// Reads a buffer that was received with this header, at `now`: where its payload begins, how long that is, and when the
-    /// kernel had the last of it, where it says so. An empty payload is the end of the stream.
+    /// Parses a buffer that was received with this header. Returns the payload's offset and length, and the arrival
+    /// time of its last byte if the kernel reported it. An empty payload marks the end of the stream.
     pub(super) fn parse(&self, bytes: &[u8], now: Now) -> (usize, usize, Option<Instant>) {
         let Ok(out) = RecvMsgOut::parse(bytes, &self.0) else { return (0, 0, None) };
         let payload = out.payload_data();
@@ -47,17 +47,17 @@ impl RxTimestamps {
     }
 }
 
-/// The wall clock's microseconds in a control message of a time.
+/// Parses a timestamp control message into wall-clock microseconds.
 fn wall_micros(control: &[u8]) -> Option<u64> {
-    let word = |at: usize| Some(i64::from_ne_bytes(control.get(at..at + 8)?.try_into().ok()?));
-    let half = |at: usize| Some(i32::from_ne_bytes(control.get(at..at + 4)?.try_into().ok()?));
-    let (level, kind) = (half(8)?, half(12)?);
-    let (seconds, nanos) = (word(16)?, word(24)?);
+    let read_i64 = |at: usize| Some(i64::from_ne_bytes(control.get(at..at + 8)?.try_into().ok()?));
+    let read_i32 = |at: usize| Some(i32::from_ne_bytes(control.get(at..at + 4)?.try_into().ok()?));
+    let (level, kind) = (read_i32(8)?, read_i32(12)?);
+    let (seconds, nanos) = (read_i64(16)?, read_i64(24)?);
     let is_time = level == libc::SOL_SOCKET && kind == libc::SCM_TIMESTAMPNS && seconds > 0 && nanos >= 0;
     is_time.then(|| seconds as u64 * 1_000_000 + nanos as u64 / 1000)
 }
 
-/// The instant of a moment of the wall clock not long before `now`.
+/// Converts a recent wall-clock time to a monotonic instant.
 fn instant_of(wall: u64, now: Now) -> Option<Instant> {
     let delay = now.wall.micros().saturating_sub(wall);
     let at = now.at.nanos().checked_sub(delay * 1000)?;

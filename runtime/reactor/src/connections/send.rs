@@ -1,4 +1,4 @@
-//! Sending: writes are gathered on each connection, and flushed at the end of the turn.
+//! Sending. Writes are buffered per connection and flushed at the end of the turn.
 
 use super::connection::{Connection, Kind, Owner, SendRoom, State, WriteHalf};
 use super::output_buffer::{OutputBuffer, SLICES_MAX};
@@ -11,10 +11,10 @@ use machine::{Blob, ConnId, DisconnectReason};
 use std::io;
 use std::os::fd::RawFd;
 
-/// Where receives bring times, so many connections are sent to in one call, and the clock is read once for them: a
-/// send takes microseconds, and who measures wants to know when.
+/// The batch size when receive timestamps are enabled. The clock is read once per batch, and each send takes
+/// microseconds, so small batches keep send times accurate.
 const SENDS_PER_CLOCK_READING: usize = 8;
-/// Where they do not, one call sends to so many.
+/// The number of connections that one system call sends to when timestamps are disabled.
 const SENDS_PER_CALL: usize = 1024;
 
 impl<M> CoreContext<M> {
@@ -33,7 +33,7 @@ impl<M> CoreContext<M> {
         self.queue(id, |output, _| output.push_blob(blob));
     }
 
-    /// Queues something, whoever owns the connection.
+    /// Queues output on a connection of either owner.
     #[inline]
     fn queue(&mut self, id: ConnId, push: impl FnOnce(&mut OutputBuffer, &mut Vec<Vec<u8>>)) {
         let connections = &mut self.connections;
@@ -49,7 +49,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Sends the FIN after what waits.
+    /// Sends the FIN after the queued output.
     pub(crate) fn close_write_half(&mut self, id: ConnId) {
         let Some(conn) = self.connections.usable(id) else { return };
         if conn.write_half == WriteHalf::Open {
@@ -58,7 +58,7 @@ impl<M> CoreContext<M> {
         self.mark_dirty(id);
     }
 
-    /// Puts a connection on the list of those to be flushed at the end of the turn.
+    /// Schedules a connection to be flushed at the end of the turn.
     pub(super) fn mark_dirty(&mut self, id: ConnId) {
         if let Some(conn) = self.connections.table.get_mut(id.0)
             && !conn.is_dirty
@@ -87,13 +87,14 @@ impl<M> CoreContext<M> {
             }
         }
         self.connections.send_results = results;
-        // The list keeps its memory; what was marked meanwhile waits for the next turn.
+        // Reuse the list's allocation. Connections marked during the flush wait for the next turn.
         dirty.clear();
         std::mem::swap(&mut dirty, &mut self.connections.dirty);
         self.connections.dirty.append(&mut dirty);
     }
 
-    /// Sends what waits on one, or queues it, where it is in one piece and others are sent to as well. Whether it was queued.
+    /// Sends one connection's output. If the output is contiguous and other connections are in the batch, the send is
+    /// queued on the ring instead, and this returns true.
     fn flush_one(&mut self, id: ConnId, with_others: bool) -> bool {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return false };
         conn.is_dirty = false;
@@ -120,7 +121,7 @@ impl<M> CoreContext<M> {
     #[inline]
     fn complete_send(&mut self, tag: Tag, result: i32) {
         let key = self.connections.table.key_at(tag.index);
-        let id = ConnId(key.expect("nobody ends a connection while sends are made"));
+        let id = ConnId(key.expect("no connection is removed during a batch of sends"));
         let conn = self.connections.table.get_mut(id.0).expect("it was just looked up");
         let offered = conn.output.waiting();
         if result as usize == offered && conn.is_plainly_open() {
@@ -135,7 +136,7 @@ impl<M> CoreContext<M> {
         self.after_send(id, offered, result);
     }
 
-    /// The kernel was offered so many bytes, and this is what came of it.
+    /// Handles the result of trying to send `offered` bytes.
     fn after_send(&mut self, id: ConnId, offered: usize, result: io::Result<usize>) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         match result {
@@ -157,7 +158,7 @@ impl<M> CoreContext<M> {
         self.after_flush(id);
     }
 
-    /// What follows from there being less to send: `on_writable`, a FIN, the end.
+    /// Takes the steps that wait for output to drain: calling `on_writable`, sending the FIN, or finishing a close.
     fn after_flush(&mut self, id: ConnId) {
         let low = self.limits.output_low;
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
@@ -189,7 +190,7 @@ impl<M> CoreContext<M> {
     }
 }
 
-/// Gives the kernel what waits, as much as one call may hold: how much that is, and the result.
+/// Sends as much output as fits in one system call. Returns the number of bytes offered and the call's result.
 fn send_now(conn: &Connection) -> (usize, io::Result<usize>) {
     if let Some(bytes) = conn.output.single() {
         return (bytes.len(), send_slices(conn.raw(), conn.kind, &[bytes]));
@@ -200,7 +201,7 @@ fn send_now(conn: &Connection) -> (usize, io::Result<usize>) {
     (offered, send_slices(conn.raw(), conn.kind, &slices[..count]))
 }
 
-/// Sends in one call that does not wait.
+/// Sends the slices with one non-blocking system call.
 fn send_slices(fd: RawFd, kind: Kind, slices: &[&[u8]]) -> io::Result<usize> {
     let result = match (kind, slices) {
         (Kind::Socket, [bytes]) => {
@@ -219,7 +220,8 @@ fn send_slices(fd: RawFd, kind: Kind, slices: &[&[u8]]) -> io::Result<usize> {
         }
         (Kind::Pipe, _) => {
             let parts = to_iovecs(slices);
-            // SAFETY: as above; our end of a pipe does not block, and SIGPIPE is ignored since the start.
+            // SAFETY: the parts point at slices that are valid for the call. The pipe is non-blocking, and SIGPIPE is
+            // ignored.
             unsafe { libc::writev(fd, parts.as_ptr(), slices.len() as libc::c_int) }
         }
     };

@@ -1,4 +1,4 @@
-//! Sockets as the kernel has them: options, what it knows of a TCP connection, and what its errors mean.
+//! Socket helpers: options, `TCP_INFO`, and the mapping of errors to disconnect reasons.
 
 use machine::DisconnectReason;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
@@ -6,12 +6,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
-/// Bytes that the kernel takes of a connection beyond what its peer makes room for. Its own measure grows to megabytes,
-/// and room is told only when a third of that is free: a peer that reads slowly would look like one that takes nothing,
-/// and each would cost the megabytes (Linux, Documentation/networking/ip-sysctl, tcp_notsent_lowat).
+/// The maximum number of bytes that the kernel buffers beyond the peer's window (see `tcp_notsent_lowat` in Linux's
+/// Documentation/networking/ip-sysctl). By default the buffer grows to megabytes, and the socket becomes writable only
+/// when a third of it is free. A slow reader would then look stalled, and would cost those megabytes.
 pub(crate) const UNSENT_MAX: u32 = 128 << 10;
 
-/// A socket to dial with. Blocking, as the ring wants it: a non-blocking one would make it answer EAGAIN.
+/// Creates a socket for dialling. It is blocking, because io_uring would return EAGAIN for a non-blocking socket.
 pub(super) fn new_client_socket(to: &SockAddr, from: Option<SocketAddr>) -> io::Result<Socket> {
     let is_ip = to.domain() != Domain::UNIX;
     let socket = Socket::new(to.domain(), Type::STREAM, is_ip.then_some(Protocol::TCP))?;
@@ -20,7 +20,7 @@ pub(super) fn new_client_socket(to: &SockAddr, from: Option<SocketAddr>) -> io::
         socket.set_tcp_notsent_lowat(UNSENT_MAX)?;
     }
     if let Some(from) = from {
-        // The port is picked at connect, where the destination counts: 28,000 a destination, not in all.
+        // Defer the choice of port to `connect`, so that the limit of about 28,000 ports applies per destination.
         enable_option(socket.as_raw_fd(), libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT)?;
         socket.bind(&from.into())?;
     }
@@ -30,17 +30,17 @@ pub(super) fn new_client_socket(to: &SockAddr, from: Option<SocketAddr>) -> io::
 pub(super) fn enable_option(fd: RawFd, level: libc::c_int, name: libc::c_int) -> io::Result<()> {
     let on: libc::c_int = 1;
     let size = size_of::<libc::c_int>() as libc::socklen_t;
-    // SAFETY: the option's value is an int of ours, and its size is passed.
+    // SAFETY: the pointer and `size` describe the local `on`.
     let result = unsafe { libc::setsockopt(fd, level, name, (&raw const on).cast(), size) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// What the kernel knows of a TCP connection (tcp(7)); none for other sockets.
+/// Returns the socket's `TCP_INFO` (see tcp(7)), or `None` if it is not a TCP socket.
 pub(crate) fn tcp_info(fd: RawFd) -> Option<libc::tcp_info> {
-    // SAFETY: numbers alone, for which all zeros are valid; an older kernel fills the first part.
+    // SAFETY: the struct contains only integers, so all zeros is valid. An older kernel fills only a prefix.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut size = size_of::<libc::tcp_info>() as libc::socklen_t;
-    // SAFETY: the kernel writes at most `size` bytes to a value of ours of that size.
+    // SAFETY: the kernel writes at most `size` bytes to `info`, which has that size.
     let result = unsafe {
         libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut size)
     };

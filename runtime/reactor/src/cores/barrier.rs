@@ -1,16 +1,16 @@
-//! Where cores wait for each other while they start. Unlike the standard library's barrier it lets everybody go when
-//! one of them will never come.
+//! A barrier at which cores wait for each other during startup. Unlike the standard library's barrier, it can be
+//! aborted when a core will never arrive.
 
 use crate::lifecycle::fatal::ExitError;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// A barrier for a number of cores, passed once.
+/// A single-use barrier for a fixed number of cores.
 pub(crate) struct Barrier {
     cores: usize,
     state: Mutex<State>,
     changed: Condvar,
-    /// As in `state`, to be read without the lock.
+    /// Mirrors `state.given_up`, so that it can be read without the lock.
     is_given_up: AtomicBool,
 }
 
@@ -29,7 +29,7 @@ impl Barrier {
     /// Waits until every core has arrived.
     ///
     /// # Errors
-    /// Why they never will.
+    /// Returns the reason if the barrier was aborted.
     pub(crate) fn wait(&self) -> Result<(), ExitError> {
         let mut state = self.state();
         state.arrived += 1;
@@ -40,8 +40,8 @@ impl Barrier {
         state.given_up.clone().map_or(Ok(()), Err)
     }
 
-    /// Not every core will arrive: nobody waits any longer. Gives the first reason, which all cores get; none when all had
-    /// arrived before.
+    /// Aborts the barrier and releases all waiters. Returns the reason of the first abort, which every core receives,
+    /// or `None` if all cores had already arrived.
     pub(crate) fn give_up(&self, why: ExitError) -> Option<ExitError> {
         let mut state = self.state();
         if state.arrived == self.cores {
@@ -52,7 +52,7 @@ impl Barrier {
         Some(state.given_up.get_or_insert(why).clone())
     }
 
-    /// Whether what a core does before it arrives is in vain.
+    /// Whether the barrier was aborted, in which case cores can skip their remaining startup work.
     pub(crate) fn is_given_up(&self) -> bool {
         self.is_given_up.load(Ordering::Relaxed)
     }

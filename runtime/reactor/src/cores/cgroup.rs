@@ -1,39 +1,40 @@
-//! The processors and the memory that a container may use, read from its control groups.
+//! Reads a container's CPU and memory limits from its control groups.
 //!
-//! There are two versions of these files, side by side on some machines, and a limit may be set in any folder from a process's
-//! own up to the root. The path in /proc is as the machine sees it: inside a container most of those folders are missing, and
-//! the root is the container's own.
+//! Some machines use cgroup v1 and v2 side by side, and a limit may be set in any directory from the process's own up
+//! to the root. The path in /proc is the host's. Inside a container most of its directories are missing, and the root
+//! directory is the container's own group.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-/// The limits of a process's control groups. None where there is no limit.
+/// The limits of a process's control groups. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ContainerLimits {
-    /// Processor time, in processors.
+    /// The CPU quota, as a number of CPUs.
     pub processors: Option<f64>,
-    /// Memory, in bytes.
+    /// The memory limit in bytes.
     pub memory: Option<u64>,
 }
 
 impl ContainerLimits {
-    /// Those of this process.
+    /// Reads the limits of this process.
     #[must_use]
     pub fn of_this_process() -> Self {
         Self::read(Path::new("/"))
     }
 
-    /// The same from the files under `root`, which has folders `proc` and `sys`.
+    /// Reads the limits from the `proc` and `sys` directories under `root`.
     #[must_use]
     pub fn read(root: &Path) -> Self {
         let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
         let mounts = root.join("sys/fs/cgroup");
         let mut limits = Self::default();
-        // Each line is NUMBER:CONTROLLERS:PATH; the second version has no controllers there.
+        // Each line is NUMBER:CONTROLLERS:PATH. The list of controllers is empty for cgroup v2.
         for line in groups.lines() {
             let mut parts = line.splitn(3, ':').skip(1);
             let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-            // Some list them in another order here than in the folder's name; there is a link for each alone.
+            // The order of controllers may differ from the directory's name, so prefer the link for the single
+            // controller.
             let mount = |one: &str| {
                 let alone = mounts.join(one);
                 if alone.exists() { alone } else { mounts.join(controllers) }
@@ -54,7 +55,7 @@ impl ContainerLimits {
         limits
     }
 
-    /// How many of `allowed` processors that is worth: rounded up, and at least one.
+    /// Returns how many of `allowed` CPUs the quota covers, rounded up to at least one.
     #[must_use]
     pub fn whole_processors(&self, allowed: usize) -> usize {
         self.processors.map_or(allowed, |quota| allowed.min((quota.ceil() as usize).max(1)))
@@ -66,9 +67,9 @@ impl ContainerLimits {
     }
 }
 
-/// The least that a folder allows, from the mount down to `path`. Folders that are not there allow everything.
+/// Returns the lowest limit of any directory from `mount` down to `path`. Missing directories impose no limit.
 fn least<T: PartialOrd>(mount: &Path, path: &str, allowed: impl Fn(&Path) -> Option<T>) -> Option<T> {
-    // Dots lead to a group outside of what this container sees.
+    // Skip `..` components, which lead to groups that are not visible in this container.
     let names = Path::new(path).components().filter(|part| matches!(part, Component::Normal(_)));
     let path: PathBuf = names.collect();
     let found = path.ancestors().filter_map(|folder| allowed(&mount.join(folder)));
@@ -82,13 +83,13 @@ fn cpu_quota_v2(folder: &Path) -> Option<f64> {
     share(words.next()?.ok()?, words.next()?.ok()?)
 }
 
-/// The first version has a file for each, and a quota of -1 for none.
+/// cgroup v1 has separate files for the quota and the period. A quota of -1 means unlimited.
 fn cpu_quota_v1(folder: &Path) -> Option<f64> {
     let quota = number::<f64>(folder, "cpu.cfs_quota_us")?;
     share(quota, number(folder, "cpu.cfs_period_us")?)
 }
 
-/// A number near the greatest stands for none.
+/// A value near the maximum means unlimited.
 fn memory_limit_v1(folder: &Path) -> Option<u64> {
     number(folder, "memory.limit_in_bytes").filter(|bytes| *bytes < 1 << 60)
 }
@@ -97,7 +98,7 @@ fn share(quota: f64, period: f64) -> Option<f64> {
     (quota > 0.0 && period > 0.0).then(|| quota / period)
 }
 
-/// None also for `max`.
+/// Parses a file that contains one number. Returns `None` for `max`.
 fn number<T: std::str::FromStr>(folder: &Path, file: &str) -> Option<T> {
     fs::read_to_string(folder.join(file)).ok()?.trim().parse().ok()
 }
@@ -106,7 +107,7 @@ fn number<T: std::str::FromStr>(folder: &Path, file: &str) -> Option<T> {
 mod tests {
     use super::*;
 
-    /// What is found where `proc/self/cgroup` holds `groups`, and `sys/fs/cgroup` these files.
+    /// Checks the limits that are read when `proc/self/cgroup` contains `groups` and `sys/fs/cgroup` contains `files`.
     #[track_caller]
     fn check(groups: &str, files: &[(&str, &str)], processors: Option<f64>, memory: Option<u64>) {
         let line = std::panic::Location::caller().line();

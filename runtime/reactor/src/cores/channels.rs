@@ -1,11 +1,11 @@
-//! Channels between the cores of a process. What a core sends to another in a turn is gathered in one batch, which crosses by
-//! moving through the other's channel; the other core polls that in its turn.
+//! Channels between the cores of a process. The messages that one core sends to another during a turn are collected in
+//! one batch. The batch is moved through the receiver's channel, which the receiver polls in each turn.
 //!
-//! Sending cannot fail and yet memory is bounded: the bytes that wait for each core are counted, and while any count is over
-//! `lane_high` this core takes nothing more from sockets.
+//! Sending cannot fail, but memory is still bounded. The bytes queued for each core are counted, and a core stops
+//! reading from sockets while any count exceeds `lane_high`.
 //!
-//! For causal delivery, the deliveries of one turn are published together: a core that receives one of them early waits until the
-//! sender has queued the last one.
+//! For causal delivery, the deliveries of one turn are published together: a core that receives one of them early waits
+//! until the sender has queued the last one.
 
 use super::wakeup::Wakeup;
 use crate::lifecycle::commands::CoreCommand;
@@ -18,38 +18,38 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Messages that cross to a core in one piece.
+/// A batch of messages for one core.
 pub(crate) struct CoreDelivery {
     pub(crate) from: Peer,
-    /// The number of the link that brought them from another node, if it has one.
+    /// The number of the cluster link over which the messages arrived, if any.
     pub(crate) link: Option<u64>,
     /// Forwarded calls, which are delivered before the messages.
     pub(crate) calls: Vec<ForwardedCall>,
     pub(crate) batch: Batch,
-    /// Those of the messages that carry one, in order.
+    /// The blobs attached to the messages, in order.
     pub(crate) blobs: Vec<Blob>,
     /// Parcels in order, each with the number of messages that precede it.
     pub(crate) parcels: Vec<(usize, Parcel)>,
     /// The sender's publication that includes this delivery, or 0 if it needs none.
     publication: u64,
-    /// What was counted as waiting for it.
+    /// The amount that was added to the receiver's `queued_bytes`.
     bytes: usize,
     pub(crate) sent_at: Instant,
 }
 
-/// What other cores see of a core. The values are on cache lines of their own.
+/// The state of a core that other cores can access. It is aligned so that cores do not share cache lines.
 #[repr(align(128))]
 pub(crate) struct SharedState {
     pub(crate) wakeup: Wakeup,
-    /// Bytes on their way to this core.
+    /// The bytes queued for this core.
     queued_bytes: AtomicUsize,
     /// The number of this core's latest complete publication.
     published: AtomicU64,
-    /// Connections it holds, for the distribution of accepted ones.
+    /// The number of connections on this core, which is used to balance accepted connections.
     pub(crate) connections: AtomicUsize,
 }
 
-/// What it takes to reach every core, from any thread.
+/// Handles through which any thread can reach every core.
 pub(crate) struct CoreHandles(Vec<CoreHandle>);
 
 struct CoreHandle {
@@ -58,17 +58,17 @@ struct CoreHandle {
     commands: Sender<CoreCommand>,
 }
 
-/// The ends of a core's channels at which it receives.
+/// The receiving ends of a core's channels.
 pub(crate) struct Inbox {
     pub(crate) deliveries: Receiver<CoreDelivery>,
     pub(crate) commands: Receiver<CoreCommand>,
 }
 
 impl CoreHandles {
-    /// For so many cores, with the inbox of each.
+    /// Creates the handles and an inbox for each of `cores` cores.
     ///
     /// # Errors
-    /// When there is no descriptor left.
+    /// Fails if an eventfd cannot be created.
     pub(crate) fn new(cores: usize) -> io::Result<(Arc<Self>, Vec<Inbox>)> {
         let (mut handles, mut inboxes) = (Vec::with_capacity(cores), Vec::with_capacity(cores));
         for _ in 0..cores {
@@ -96,7 +96,7 @@ impl CoreHandles {
 
     pub(crate) fn command(&self, core: CoreId, command: CoreCommand) {
         let handle = &self.0[core.index()];
-        // A core that is gone needs no commands.
+        // The send fails only if the core has exited.
         let _ = handle.commands.send(command);
         handle.state.wakeup.wake();
     }
@@ -112,7 +112,7 @@ pub(crate) struct CoreChannels {
     touched: Vec<CoreId>,
     high: usize,
     low: usize,
-    /// Over the high mark for some core, and not under the low one since.
+    /// Set when a queue exceeds the high-water mark, and cleared when no queue exceeds the low-water mark.
     is_full: bool,
     /// Messages sent and sleeping cores woken, for the metrics.
     pub(crate) messages: u64,
@@ -140,7 +140,7 @@ impl Outgoing {
 }
 
 impl CoreChannels {
-    /// Over `high` bytes for any core this one is full, until all have fewer than `low`.
+    /// `high` and `low` are the water marks, in bytes, for [`is_full`](Self::is_full).
     pub(crate) fn new(
         core: CoreId,
         cores: Arc<CoreHandles>,
@@ -199,13 +199,14 @@ impl CoreChannels {
         self.messages += 1;
     }
 
-    /// Bytes that can be sent to that core before too many wait.
+    /// Returns how many more bytes can be sent to `to` before its queue reaches the high-water mark.
     pub(crate) fn free_bytes(&self, to: CoreId) -> usize {
         let queued = self.cores.state(to).queued_bytes.load(Ordering::Relaxed);
         self.high.saturating_sub(queued + self.outgoing[to.index()].bytes())
     }
 
-    /// Sends what this turn has gathered, in one piece to each core. With `is_causal` all pieces are published together.
+    /// Sends this turn's messages as one delivery per core. If `is_causal` is set, the deliveries are published
+    /// together.
     pub(crate) fn flush(&mut self, is_causal: bool) {
         if self.touched.is_empty() {
             return;
@@ -231,7 +232,7 @@ impl CoreChannels {
         self.touched = touched;
     }
 
-    /// Sends what a core of another node sent to one of ours, at once.
+    /// Immediately forwards messages from another node to a local core.
     pub(crate) fn relay(
         &mut self,
         (from, link): (Peer, Option<u64>),
@@ -258,7 +259,7 @@ impl CoreChannels {
     fn enqueue(&self, to: CoreId, delivery: CoreDelivery) {
         let handle = &self.cores.0[to.index()];
         handle.state.queued_bytes.fetch_add(delivery.bytes, Ordering::Relaxed);
-        // The channel is unbounded by design (see above) and only closes when its core has ended.
+        // The channel is unbounded (see the module comment), so the send fails only if the core has exited.
         let _ = handle.deliveries.send(delivery);
     }
 
@@ -284,7 +285,7 @@ impl CoreChannels {
         self.arriving.len()
     }
 
-    /// Its messages were read to the end.
+    /// Subtracts a fully processed delivery from this core's queued bytes.
     pub(crate) fn received(&mut self, delivery: &CoreDelivery) {
         self.own_state().queued_bytes.fetch_sub(delivery.bytes, Ordering::Relaxed);
     }
@@ -293,7 +294,7 @@ impl CoreChannels {
         self.arriving.is_empty()
     }
 
-    /// Whether too much waits for some core to take more from sockets.
+    /// Whether some core's queue is so long that this core must stop reading from sockets.
     pub(crate) fn is_full(&mut self) -> bool {
         let mark = if self.is_full { self.low } else { self.high };
         let queued = |handle: &CoreHandle| handle.state.queued_bytes.load(Ordering::Relaxed);

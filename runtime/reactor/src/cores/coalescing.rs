@@ -1,9 +1,9 @@
-//! Coalescing of wake-ups, as a network card does it with interrupts.
+//! Coalesces wake-ups, as a network card coalesces interrupts.
 //!
-//! A core that is woken for each request spends more on sleeping and waking than on the request. When many clients send at a high
-//! rate, it therefore sleeps for a fixed short time, during which neither input nor other cores wake it. That time is a third
-//! of the time that the clients themselves take between a reply and their next request. A few clients, or a low rate, are never
-//! delayed.
+//! A core that is woken for each request spends more time on sleeping and waking than on the request. When many clients
+//! send at a high rate, the core therefore sleeps for a short fixed time, during which neither input nor other cores
+//! wake it. The delay is a third of the time that clients take between a reply and their next request. There is no
+//! delay with few clients or at a low rate.
 
 use machine::Instant;
 use std::time::Duration;

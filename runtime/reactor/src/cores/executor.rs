@@ -1,10 +1,9 @@
-//! What each core has before it begins: a thread with an executor, an io_uring, and buffers to receive into. All cores get
-//! theirs, or none begins.
+//! Sets up each core's thread, executor, io_uring and receive buffers. No core starts unless all of them can be set up.
 //!
-//! The difficulty is locked memory. Linux 6.14 to 7.2 counts every page of a ring as locked by its user, in all
-//! programs together, and most systems allow 8 MiB. It gives them back only some 50 ms after a ring has ended. So rings
-//! are as small as their work allows, what an executor registers and nobody here uses is given back at once, programs of a
-//! user take turns in this, and one that is refused tries again for a while.
+//! Locked memory is the scarce resource. Linux 6.14 to 7.2 charges every page of a ring to the user's locked memory,
+//! summed over all processes, and most systems allow 8 MiB. The pages are released only about 50 ms after a ring is
+//! closed. We therefore keep rings as small as possible, unregister the executor's unused buffers immediately, let only
+//! one process per user set up cores at a time, and retry for a while if the limit is reached.
 
 use super::pinning::pin_this_thread;
 use crate::config::Limits;
@@ -19,32 +18,32 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Submission entries of each of an executor's three rings: as many as fit in the one page that the fewest would take as well.
+/// The submission entries of each of an executor's three rings. This many fit in one page, the minimum allocation.
 const EXECUTOR_ENTRIES: usize = 64;
-/// What an executor registers for files; it takes no less.
+/// The buffer memory that an executor registers for file I/O. This is the minimum that it accepts.
 const EXECUTOR_FILE_MEMORY: usize = 64 * 1024;
-/// What a core has locked in the end, in bytes: for its executor, its own ring, and 16 for each of the buffers that it has by
-/// default.
+/// The bytes that a running core keeps locked: the executor's rings, the core's own ring, and 16 bytes for each of the
+/// default 1,024 receive buffers.
 pub(crate) const LOCKED_PER_CORE: u64 = EXECUTOR_LOCKED as u64 + LOCKED_BYTES + 1024 * 16;
 /// A long preempt timer: with a short one an executor can park while a task is runnable (measured).
 const PREEMPT: Duration = Duration::from_secs(10);
 
-/// What an executor's rings have locked: two pages each.
+/// The memory locked by an executor's three rings, at two pages each.
 const EXECUTOR_LOCKED: usize = 3 * 2 * 4096;
-/// Before its first ring in a process it makes one more, to see what the kernel can. If that one found no memory, the executor
-/// would take it for a missing feature for good.
+/// The first executor of a process creates an extra ring to probe the kernel's features. If that fails for lack of
+/// memory, the executor permanently treats the features as missing.
 const EXECUTOR_LOCKED_AT_FIRST: usize = EXECUTOR_LOCKED + 2 * 4096;
 
-/// How long it is tried to lock memory that another program may be giving back.
+/// How long to retry locking memory, which another process may be about to release.
 const RETRY_FOR: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_millis(5);
-/// How long other programs are waited for.
+/// How long to wait for another process to release the setup lock.
 const SETUP_LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 const SETUP_LOCK_RETRY_EVERY: Duration = Duration::from_millis(1);
 
-/// What a core's thread owns before its service starts.
+/// The resources that a core's thread acquires before its service starts.
 pub(crate) struct Executor {
-    // In the order in which they end: the ring before what it receives into.
+    // Fields are dropped in order, and the ring must be dropped before its buffers.
     pub(crate) ring: Ring,
     pub(crate) buffers: ReceiveBuffers,
     pub(crate) local: LocalExecutor,
@@ -53,7 +52,7 @@ pub(crate) struct Executor {
 /// Why a core cannot be set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Its user may lock no more memory.
+    /// The user's limit on locked memory has been reached.
     LockedMemory,
     Other(String),
 }
@@ -77,9 +76,10 @@ impl From<GlommioError<()>> for Refusal {
 }
 
 impl Executor {
-    /// Makes one for the thread that calls, pinned on `core` where one is given.
+    /// Creates the resources for the calling thread, and pins the thread to `core` if one is given.
     pub(crate) fn new(core: Option<usize>, limits: &Limits) -> Result<Self, Refusal> {
-        // First, so that all its memory is near. An executor would do it too, but reads the topology of the whole machine.
+        // Pin first, so that all memory is allocated on the local NUMA node. The executor could pin the thread, but it
+        // would read the whole machine's topology.
         core.map_or(Ok(()), pin_this_thread).map_err(Refusal::Other)?;
         let until = Instant::now() + RETRY_FOR;
         let ring = retry(until, || Ok(Ring::new()?))?;
@@ -92,7 +92,7 @@ impl Executor {
     }
 }
 
-/// Tries until there is memory, or the time is up.
+/// Retries `attempt` while it fails for lack of locked memory, until the deadline.
 fn retry<T>(until: Instant, attempt: impl Fn() -> Result<T, Refusal>) -> Result<T, Refusal> {
     loop {
         match attempt() {
@@ -102,7 +102,8 @@ fn retry<T>(until: Instant, attempt: impl Fn() -> Result<T, Refusal>) -> Result<
     }
 }
 
-/// One thread at a time: the executor's descriptors are those that are new.
+/// Creates a glommio executor. Only one thread may call this at a time, because the executor's descriptors are
+/// identified by comparing the open descriptors before and after.
 fn local_executor() -> Result<LocalExecutor, Refusal> {
     let before = open_descriptors();
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
@@ -114,22 +115,22 @@ fn local_executor() -> Result<LocalExecutor, Refusal> {
     Ok(executor)
 }
 
-/// The memory for files is registered with each of an executor's rings, and counted each time: 192 KiB, and where the
-/// allocator's memory is in huge pages, whole ones. Nobody here reads files by an executor.
+/// Unregisters an executor's file buffers, which we never use. They are charged once for each of its rings: 192 KiB in
+/// total, or whole huge pages if the allocator uses them.
 fn unregister_buffers(fd: RawFd) {
     const UNREGISTER_BUFFERS: libc::c_uint = 1;
-    // SAFETY: numbers alone. What is no ring, or has nothing registered, gives an error and stays as it is.
+    // SAFETY: no memory is passed. If `fd` is not a ring or has no registered buffers, the call fails without effect.
     unsafe { libc::syscall(libc::SYS_io_uring_register, fd, UNREGISTER_BUFFERS, std::ptr::null::<u8>(), 0) };
 }
 
-/// Empty without /proc: then more stays locked than need be.
+/// Returns an empty set if /proc is unavailable. The only effect is that more memory stays locked.
 fn open_descriptors() -> BTreeSet<RawFd> {
     let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// Held while cores are set up: by one thread of this process, and by one program of this user. For a moment each core locks
-/// three times as much as in the end, and sixty programs that start at once would have no room for that.
+/// Serialises core setup among the threads of this process and the processes of this user. Each core briefly locks
+/// three times its final amount of memory, so sixty processes that started at once would exceed the limit.
 struct SetupLock {
     _process: MutexGuard<'static, ()>,
     _user: Option<UnixListener>,
@@ -139,9 +140,9 @@ impl SetupLock {
     fn wait() -> Self {
         static PROCESS: Mutex<()> = Mutex::new(());
         let process = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
-        // SAFETY: takes nothing, gives a number, never fails.
+        // SAFETY: `geteuid` has no preconditions.
         let user = unsafe { libc::geteuid() };
-        // A name that one socket has at a time, and that is free again when its program is killed.
+        // Only one socket can bind an abstract name, and the name is released if its process is killed.
         let name = SocketAddr::from_abstract_name(format!("ringwise-core-of-{user}"));
         let until = Instant::now() + SETUP_LOCK_WAIT_MAX;
         let user = name.ok().and_then(|name| {
@@ -158,7 +159,7 @@ impl SetupLock {
     }
 }
 
-/// Threads that have an [`Executor`] each, and wait for their work.
+/// Threads that each have an [`Executor`] and are waiting to be started.
 pub(crate) struct CoreThreads<Work, Outcome> {
     waiting: Vec<(flume::Sender<Work>, JoinHandle<Option<Outcome>>)>,
 }
@@ -168,7 +169,8 @@ where
     Work: FnOnce(Executor) -> Outcome + Send + 'static,
     Outcome: Send + 'static,
 {
-    /// A thread for each of `cores`, `NAME-0` and on, pinned or not; and where not all could be had, why.
+    /// Spawns a thread for each of `cores`, named `NAME-0`, `NAME-1` and so on. Stops at the first failure and returns
+    /// its reason along with the threads created so far.
     pub(crate) fn new(name: &str, cores: &[usize], pinned: bool, limits: Limits) -> (Self, Option<Refusal>) {
         let mut threads = Self { waiting: Vec::new() };
         let _lock = SetupLock::wait();
@@ -201,12 +203,12 @@ where
         self.waiting.len()
     }
 
-    /// Gives each its work, in order.
+    /// Sends each thread its work, in order.
     pub(crate) fn start(mut self, work: impl IntoIterator<Item = Work>) -> Vec<JoinHandle<Option<Outcome>>> {
         let threads = std::mem::take(&mut self.waiting).into_iter().zip(work);
         threads
             .map(|((start, thread), work)| {
-                // It waits for nothing else.
+                // The thread is blocked on this channel, so the send succeeds.
                 let _ = start.send(work);
                 thread
             })
@@ -215,7 +217,7 @@ where
 }
 
 impl<Work, Outcome> Drop for CoreThreads<Work, Outcome> {
-    /// Those without work end.
+    /// Stops and joins the threads that were never started.
     fn drop(&mut self) {
         for (start, thread) in self.waiting.drain(..) {
             drop(start);

@@ -1,5 +1,5 @@
-//! On which CPUs a program runs, and whether its threads are pinned on them: those that were named, else all that it may run
-//! on, but no more than the processor quota of its container is worth.
+//! Chooses the CPUs to run on and whether to pin threads to them. If none are configured, all allowed CPUs are used, up
+//! to the container's CPU quota.
 
 use super::cgroup::ContainerLimits;
 use crate::config::RuntimeConfig;
@@ -15,14 +15,14 @@ pub fn allowed_cores() -> Vec<usize> {
     cores
 }
 
-/// Those that a program runs on where none are named. Under a quota it has no processors of its own: then only their number
-/// counts, and the kernel chooses.
+/// Returns the cores that are used when none are configured. Under a CPU quota only their number matters, because the
+/// threads are not pinned.
 #[must_use]
 pub fn default_cores() -> Vec<usize> {
     within_quota(allowed_cores(), &ContainerLimits::of_this_process())
 }
 
-/// On how many cores a program runs that names these.
+/// Returns the number of cores that a program uses when it is configured with `named`, which may be empty.
 #[must_use]
 pub fn core_count(named: &[usize]) -> usize {
     if named.is_empty() { default_cores().len() } else { named.len() }
@@ -33,10 +33,10 @@ pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
     is_pinned.then_some(()).ok_or_else(|| format!("no thread may be pinned on core {core}"))
 }
 
-/// Lets a thread that a core has started run wherever the main thread may. Where that fails it shares the core's processor.
+/// Gives a thread spawned by a core the main thread's CPU affinity. If that fails, the thread shares the core's CPU.
 pub(crate) fn unpin_this_thread() {
     let size = size_of::<libc::cpu_set_t>();
-    // SAFETY: a set of zeroes is an empty one, and both calls are given its size.
+    // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and both calls are given its size.
     unsafe {
         let mut allowed: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(libc::getpid(), size, &raw mut allowed) == 0 {
@@ -45,13 +45,13 @@ pub(crate) fn unpin_this_thread() {
     }
 }
 
-/// When this thread wakes, or one that it starts from now on, it lets who runs on its processor go on (SCHED_BATCH). Its share of the
-/// time stays. Where the kernel refuses, nothing changes.
+/// Switches this thread, and threads that it spawns later, to `SCHED_BATCH`. They then do not preempt a running thread
+/// when they wake, but keep their share of CPU time. Does nothing if the kernel refuses.
 pub fn wake_without_preempting() {
-    // SAFETY: parameters of zeroes are those of this policy, and the kernel only reads them.
+    // SAFETY: an all-zero `sched_param` is valid for this policy, and the kernel only reads it.
     unsafe {
         let parameters: libc::sched_param = std::mem::zeroed();
-        // A policy that the operator has chosen stays.
+        // Keep any policy that the operator has chosen.
         if libc::sched_getscheduler(0) == libc::SCHED_OTHER {
             libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const parameters);
         }
@@ -63,23 +63,23 @@ fn within_quota(mut allowed: Vec<usize>, limits: &ContainerLimits) -> Vec<usize>
     allowed
 }
 
-/// Whether a quota is worth less than the processors there are. Threads for which no core was named are not pinned then:
-/// other containers of this machine would choose the same ones.
+/// Whether the CPU quota covers fewer CPUs than are allowed. Threads are then pinned only if cores are configured
+/// explicitly, because other containers on the machine would choose the same CPUs.
 #[must_use]
 pub fn has_cpu_quota() -> bool {
     default_cores().len() < allowed_cores().len()
 }
 
 impl<C> RuntimeConfig<C> {
-    /// Runs on one core: of those that were named, or else of all allowed, the one at this number, counted round. So programs
-    /// of one core share the machine.
+    /// Configures a single core: the one at index `number`, modulo the length, in `named`, or in the allowed cores if
+    /// `named` is empty. This spreads single-core programs over the machine.
     pub fn use_one_core(&mut self, named: &[usize], number: usize) {
         let cores = if named.is_empty() { allowed_cores() } else { named.to_vec() };
         self.cores = cores.get(number % cores.len().max(1)).copied().into_iter().collect();
         self.pinned &= !named.is_empty() || !has_cpu_quota();
     }
 
-    /// The cores to run on, and whether threads are pinned on them.
+    /// Returns the cores to run on, and whether to pin threads to them.
     pub(crate) fn chosen_cores(&self) -> Result<(Vec<usize>, bool), ExitError> {
         if self.cores.is_empty() {
             return Ok((default_cores(), self.pinned && !has_cpu_quota()));

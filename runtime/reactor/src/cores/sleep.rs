@@ -1,12 +1,12 @@
-//! The loop around the turn, and sleep.
+//! The loop that runs turns and sleeps between them.
 //!
-//! A core that has nothing to do blocks in its own ring, in one call, until something completes there or is due; other
-//! cores write an eventfd that this ring reads. Nothing else may be slept in: an eventfd that one ring's completion
-//! writes and another ring waits for is seen only after an RCU grace period when the completion itself came from
-//! within a write to an eventfd (measured: 16 to 30 ms).
+//! An idle core blocks in a single call on its own ring until a request completes or a timer is due. Other cores wake
+//! it by writing an eventfd that the ring reads. The core must not sleep in any other ring. That would need a second
+//! eventfd to signal this ring's completions, and if such a completion is itself caused by an eventfd write, the kernel
+//! defers the signal by an RCU grace period (16 to 30 ms, measured).
 //!
-//! The executor runs this one task, so it can be left alone for long. Yielding to it has a trap: glommio may park while
-//! a task is runnable (measured), so a timer of ours is outstanding whenever this task yields.
+//! The glommio executor runs only this task, so the task rarely needs to yield. glommio may park even though a task is
+//! runnable (measured), so the task always yields by waiting for a timer.
 
 use crate::timers::clock;
 use crate::turn::Core;
@@ -14,15 +14,16 @@ use glommio::timer::Timer;
 use machine::Service;
 use std::time::Duration;
 
-/// The longest sleep: what a lost wake-up could cost at most, at one a second for each idle core.
+/// The longest sleep. It bounds the cost of a lost wake-up, and makes an idle core wake once a second.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// How long a core sleeps that holds input back: what that waits for is another core, which does not wake this one for it.
+/// The longest sleep while input is held back. The core is then waiting for another core to drain its queue, which does
+/// not cause a wake-up.
 const SLEEP_WITH_HELD_INPUT: Duration = Duration::from_micros(50);
-/// How often the executor has a turn, for timers and wakes of its own. It has no other task; who gives it one that
-/// must run sooner lowers this, at some 50 µs each time during which sockets wait.
+/// How often the task yields so that the executor can handle its own timers and wake-ups. Lower this if you add another
+/// task that must run sooner. Each yield delays sockets by about 50 µs.
 const EXECUTOR_EVERY: Duration = Duration::from_secs(10);
 
-/// Runs turns until the core is told to stop. A core that has nothing to do spins for `spin` before it sleeps.
+/// Runs turns until the core is stopped. An idle core spins for `spin` before it sleeps.
 pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration) {
     let mut busy_at = clock::instant();
     let mut yielded_at = busy_at;
@@ -39,7 +40,7 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration) {
             busy_at = now;
         }
         if now.since(yielded_at) > EXECUTOR_EVERY {
-            // A timer brings this task back, not the yield.
+            // Wait for a timer, because a plain yield might park the executor.
             Timer::new(Duration::from_micros(1)).await;
             yielded_at = clock::instant();
         }
@@ -68,11 +69,11 @@ fn sleep<S: Service>(core: &mut Core<S>) {
     let most = if core.held.is_empty() { SLEEP_MAX } else { SLEEP_WITH_HELD_INPUT };
     let span = core.next_timer().map_or(most, |due| due.min(most));
     if span.is_zero() {
-        // Not without the ring: a service that sets a timer which is always due must not keep sockets waiting.
+        // Still enter the ring, so that a timer that is always due cannot starve the sockets.
         return core.enter_ring();
     }
     core.cx.channels.own_state().wakeup.sleep();
-    // Looked at after the flag was raised: whoever sends later sees the flag and wakes this core.
+    // Check again after setting the flag. Any later sender sees the flag and wakes this core.
     if core.is_quiet() {
         core.cx.counters.sleeps += 1;
         core.cx.ring.enter(Some(span));

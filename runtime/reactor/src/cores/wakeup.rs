@@ -1,5 +1,5 @@
-//! Waking a core that sleeps in its io_uring. A core that is about to sleep raises a flag and checks its channels once more; a sender
-//! that sees the flag writes the core's eventfd.
+//! Wakes a core that is sleeping in its io_uring. Before it sleeps, a core sets a flag and checks its channels once
+//! more. A sender that sees the flag writes to the core's eventfd.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
@@ -12,7 +12,7 @@ pub(crate) struct Wakeup {
 
 impl Wakeup {
     pub(super) fn new() -> io::Result<Self> {
-        // SAFETY: a new descriptor, checked, owned from here on.
+        // SAFETY: the descriptor is new, is checked for errors, and has no other owner.
         let eventfd = unsafe {
             let fd = libc::eventfd(0, libc::EFD_CLOEXEC);
             if fd < 0 {
@@ -23,12 +23,12 @@ impl Wakeup {
         Ok(Self { is_asleep: AtomicBool::new(false), eventfd })
     }
 
-    /// What the core's ring reads to be woken.
+    /// The eventfd that the core's ring reads.
     pub(crate) fn fd(&self) -> RawFd {
         self.eventfd.as_raw_fd()
     }
 
-    /// Wakes the core if it sleeps; whether it did. Whatever it is to see must have been sent before.
+    /// Wakes the core if it is asleep, and returns whether it was. Send the message before calling this.
     pub(super) fn wake(&self) -> bool {
         // Pairs with the fence in `sleep`: either we see the flag, or the core sees what we sent.
         fence(Ordering::SeqCst);
@@ -36,7 +36,8 @@ impl Wakeup {
             return false;
         }
         let one = 1u64.to_ne_bytes();
-        // SAFETY: eight bytes of our own to a descriptor of our own. It cannot be full: it is read each time.
+        // SAFETY: `one` is valid for its length, and we own the descriptor. The counter cannot overflow, because the
+        // core reads it after each wake-up.
         unsafe { libc::write(self.fd(), one.as_ptr().cast(), one.len()) };
         true
     }

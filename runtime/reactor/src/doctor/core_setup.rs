@@ -1,11 +1,11 @@
-//! Whether there is room for all cores at once: they are set up and let go. The memory that a user locks is counted in ways that
-//! change from kernel to kernel, and over all programs of the user, so it cannot be calculated.
+//! Checks that all cores can run at once by setting them up and releasing them. The answer cannot be calculated,
+//! because the accounting of locked memory varies between kernels and covers all of the user's processes.
 
 use super::{Finding, MEMLOCK_A_CORE};
 use crate::config::Limits;
 use crate::cores::executor::{CoreThreads, Executor, LOCKED_PER_CORE, Refusal};
 
-/// Bytes that most systems let a user lock.
+/// The default limit on locked memory on most systems, in bytes.
 const LOCKED_USUALLY: u64 = 8 << 20;
 
 const TRIED_MAX: usize = 1024;
@@ -19,14 +19,14 @@ pub(crate) struct CoreSetup {
 
 impl CoreSetup {
     pub(super) fn attempt(wanted: usize) -> Self {
-        // Receive buffers are memory like any other, of which there is enough.
+        // Receive buffers are not locked memory, so tiny ones are enough for this check.
         let limits = Limits { buffer_bytes: 64, ..Limits::default() };
         let cores = vec![0; wanted.min(TRIED_MAX)];
         let (threads, refusal) = CoreThreads::<fn(Executor), ()>::new("doctor", &cores, false, limits);
         Self { wanted, made: threads.len(), refusal }
     }
 
-    /// The finding; `limit` is the soft one on locked memory, where there is one.
+    /// Converts the result to a finding. `limit` is the soft limit on locked memory, if there is one.
     pub(super) fn judge(&self, limit: Option<u64>) -> Finding {
         let Self { wanted, made, refusal } = self;
         let (found, mend) = match (refusal, limit) {

@@ -1,5 +1,6 @@
-//! The old process's side of a hot upgrade: it starts the new process, sends it what there is, and follows how far it has come. On a
-//! thread of its own, because the other takes its time, and the main thread has signals to handle.
+//! The old process's side of a hot upgrade. It starts the new process, sends it resources and state, and tracks its
+//! progress. This runs on a separate thread, because the new process may be slow and the main thread must handle
+//! signals.
 
 use super::protocol::{HandoverSocket, Message, PROTOCOL, VARIABLE};
 use crate::lifecycle::fatal::ExitError;
@@ -14,25 +15,25 @@ use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// How long the other may take from having the state to serving. What changes meanwhile is lost to it.
+/// How long the new process may take to start serving after it receives the state. It misses any changes in between.
 const SERVING_MAX: Duration = Duration::from_secs(30);
-/// Between two checks whether it is still there.
+/// The interval between checks that the new process is still alive.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// How long one that has closed its socket may take to end.
+/// How long to wait for the new process to exit after it has closed its socket.
 const EXIT_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// It waits for the state that cores export.
+    /// The new process is waiting for the cores' exported state.
     Ready,
-    /// It serves: we may go.
+    /// The new process is serving, so this one can shut down.
     Serving,
     Failed(String),
 }
 
 type States = Vec<(CoreId, Vec<u8>)>;
 
-/// The new process, as the main thread knows it.
+/// The main thread's handle to the new process.
 pub(crate) struct UpgradeChild {
     pub(crate) progress: Receiver<Progress>,
     states: Sender<States>,
@@ -40,10 +41,10 @@ pub(crate) struct UpgradeChild {
 }
 
 impl UpgradeChild {
-    /// Starts it by the command line of this process.
+    /// Starts the new process with this process's command line.
     ///
     /// # Errors
-    /// What the kernel refuses; then nothing has changed.
+    /// Fails if the kernel refuses a socket, process or thread. The running service is unaffected.
     pub(crate) fn start(
         addresses: &ListenAddresses,
         supervisor: Option<&ProcessSupervisor>,
@@ -60,7 +61,7 @@ impl UpgradeChild {
         let hand_over = move || {
             let mut handover = Handover { socket, child };
             let sent = handover.send_resources(&addresses, supervisor.as_ref());
-            // While it is held the supervisor takes this program for alive.
+            // The supervisor considers this process alive for as long as this handle exists.
             drop((addresses, supervisor));
             let outcome = sent.and_then(|()| {
                 let _ = report.send(Progress::Ready);
@@ -70,18 +71,19 @@ impl UpgradeChild {
                 Ok(()) => Progress::Serving,
                 Err(error) => Progress::Failed(handover.give_up(&error)),
             });
-            // If it ends before us it must be waited for, or it stays as a zombie.
+            // Reap the child if it exits before we do, so that it does not remain a zombie.
             let _ = handover.child.wait();
         };
         std::thread::Builder::new().name("upgrade".into()).spawn(hand_over).map_err(cannot)?;
         Ok(Self { progress, states, process })
     }
 
-    /// This program ends, and the other has not come to serve: it ends too.
+    /// Kills the new process unless it is already serving or has failed. Called when this process exits.
     pub(crate) fn abandon(self) {
         let is_over = self.progress.try_iter().any(|progress| progress != Progress::Ready);
         if !is_over {
-            // SAFETY: kill takes numbers. It is our child, which its thread does not reap before it has reported.
+            // SAFETY: `kill` takes only integers. The PID is still our child's, because it is reaped only after the
+            // final report.
             unsafe { libc::kill(self.process.cast_signed(), libc::SIGKILL) };
         }
     }
@@ -99,7 +101,7 @@ fn spawn(theirs: &HandoverSocket) -> io::Result<Child> {
         Command::new(program).args(arguments).env(VARIABLE, inherited.as_raw_fd().to_string()).spawn()
     };
     match start(&program) {
-        // It may have been started by a name that this directory or PATH no longer knows.
+        // The original name may no longer resolve from the current directory or PATH.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let own = std::env::current_exe()?;
             let text = own.to_string_lossy();
@@ -109,11 +111,13 @@ fn spawn(theirs: &HandoverSocket) -> io::Result<Child> {
     }
 }
 
-/// A duplicate that the next program keeps. Nobody else starts programs from here: that is the supervisor's work.
+/// Duplicates `socket` so that it survives `exec`. It cannot leak to other children, because the supervisor starts
+/// those.
 fn inheritable(socket: &OwnedFd) -> io::Result<OwnedFd> {
-    // SAFETY: duplicates a descriptor of ours; without close-on-exec, over the standard streams.
+    // SAFETY: `socket` is a valid descriptor. The duplicate has no close-on-exec flag and is above the standard
+    // streams.
     let fd = check(unsafe { libc::fcntl(socket.as_raw_fd(), libc::F_DUPFD, 3) })?;
-    // SAFETY: it was just made and belongs to nobody else.
+    // SAFETY: the descriptor is new and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
@@ -158,7 +162,7 @@ impl Handover {
     }
 
     fn send_states(&mut self, exported: &Receiver<States>) -> io::Result<()> {
-        // Cores take their time, and meanwhile the other may end.
+        // The new process may exit while the cores are exporting their state.
         let states = loop {
             match exported.recv_timeout(CHECK_EVERY) {
                 Ok(states) => break states,
@@ -183,9 +187,10 @@ impl Handover {
         }
     }
 
-    /// Ends the other process: it must be gone before the failure is reported, as it may own what is ours again. Gives the reason.
+    /// Kills and reaps the new process, and returns the reason for the failure. The process must be gone before the
+    /// failure is reported, because it may share resources that this process continues to use.
     fn give_up(&mut self, error: &io::Error) -> String {
-        // If it ended by itself its status tells more than the end of its socket.
+        // If the process exited by itself, its exit status is more informative than the socket's EOF.
         let until = Instant::now() + EXIT_MAX;
         let mut ended = self.child.try_wait().ok().flatten();
         while ended.is_none() && error.kind() == io::ErrorKind::UnexpectedEof && Instant::now() < until {

@@ -1,4 +1,4 @@
-//! The messages between an old and a new process of a program, over a socket that the new one inherits.
+//! The messages of a hot upgrade. The old and the new process exchange them over a socket that the new one inherits.
 
 use crate::supervisor::packet_socket::{self, Packet};
 use machine::CoreId;
@@ -7,39 +7,44 @@ use std::net::SocketAddr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::time::Duration;
 
-/// The version of these messages and of those to a supervisor. A program of another version is refused, and the old one
-/// serves on.
+/// The version of the hot upgrade and supervisor protocols. A new process with a different version is refused, and the
+/// old one keeps serving.
 pub const PROTOCOL: u32 = 1;
 
-/// The environment variable that names the new program's end of the socket.
+/// The environment variable that holds the descriptor number of the new process's end of the socket.
 pub(super) const VARIABLE: &str = "RINGWISE_HANDOVER";
 
-/// Bytes of a packet. What is longer goes in several.
+/// The maximum packet size in bytes. Longer state is split over several packets.
 const PACKET_MAX: usize = 64 * 1024;
-/// Bytes of a state in one packet.
+/// The maximum number of state bytes in one packet.
 const PART_MAX: usize = PACKET_MAX - 16;
 
-/// In this order: `Hello`; every `ListenAddress` with its `ListenSocket`s, `Supervisor` with its `SupervisorSocket`s, and
-/// `EndOfResources`; `Ready`; every `State` and `EndOfState`; `Serving`.
+/// The messages are sent in this order:
+///
+/// 1. `Hello`.
+/// 2. Each `ListenAddress` with its `ListenSocket`s, `Supervisor` with its `SupervisorSocket`s, and `EndOfResources`.
+/// 3. `Ready`.
+/// 4. Each `State`, and `EndOfState`.
+/// 5. `Serving`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Message {
-    /// New: its version of the protocol, and on how many cores it will run.
+    /// From the new process: its protocol version and number of cores.
     Hello(u32, u16),
-    /// Old: an address as it was asked for and as it was found.
+    /// From the old process: a listen address as configured and as bound.
     ListenAddress(SocketAddr, SocketAddr),
-    /// Old: a socket of the last address, beside the message.
+    /// From the old process: carries the descriptor of a socket for the preceding address.
     ListenSocket,
-    /// Old: the supervisor's process, and the generation of the new program's children.
+    /// From the old process: the supervisor's PID, and the generation number for the new process's children.
     Supervisor(i32, u16),
-    /// Old: a socket to the supervisor, beside the message.
+    /// From the old process: carries the descriptor of a socket to the supervisor.
     SupervisorSocket,
     EndOfResources,
-    /// New: it can serve as soon as it has the state.
+    /// From the new process: it can serve as soon as it has the state.
     Ready,
-    /// Old: a part of the state that a core exports, and whether it is the last.
+    /// From the old process: a core's number, whether this is the last part of that core's state, and the part.
     State(u16, bool, Vec<u8>),
     EndOfState,
-    /// New: it serves.
+    /// From the new process: it is serving.
     Serving,
 }
 
@@ -91,7 +96,7 @@ impl Message {
     }
 }
 
-/// One end of the socket. Waits for the other.
+/// One end of the handover socket. Its operations block.
 #[derive(Debug)]
 pub(super) struct HandoverSocket {
     pub(super) socket: OwnedFd,
@@ -108,7 +113,7 @@ impl HandoverSocket {
         Self { socket, buffer: vec![0; PACKET_MAX] }
     }
 
-    /// Sends a message, with a descriptor beside it where there is one; waits for room.
+    /// Sends a message and an optional descriptor, blocking until there is room.
     pub(super) fn send(&self, message: &Message, descriptor: Option<OwnedFd>) -> io::Result<()> {
         let descriptors: Vec<OwnedFd> = descriptor.into_iter().collect();
         loop {
@@ -120,7 +125,7 @@ impl HandoverSocket {
         }
     }
 
-    /// Sends what a core exports, in as many messages as it takes.
+    /// Sends a core's exported state, split over as many messages as needed.
     pub(super) fn send_state(&self, core: CoreId, state: &[u8]) -> io::Result<()> {
         let mut parts = state.chunks(PART_MAX).peekable();
         if parts.peek().is_none() {
@@ -132,7 +137,7 @@ impl HandoverSocket {
         Ok(())
     }
 
-    /// The next message and the descriptor beside it. An error when there will be none, or it is none that is known.
+    /// Receives the next message and its descriptor, if any. Fails on EOF or an unknown message.
     pub(super) fn receive(&mut self) -> io::Result<(Message, Option<OwnedFd>)> {
         loop {
             match packet_socket::receive(&self.socket, &mut self.buffer) {
@@ -148,7 +153,7 @@ impl HandoverSocket {
         }
     }
 
-    /// Waits so long at most; whether there is a message, or the other end is gone.
+    /// Waits up to `wait` for a message or EOF, and returns whether one is available.
     pub(super) fn is_readable(&self, wait: Duration) -> io::Result<bool> {
         self.poll(libc::POLLIN, i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)).map(|count| count > 0)
     }

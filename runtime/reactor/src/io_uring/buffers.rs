@@ -1,12 +1,12 @@
-//! The memory that receives pick from, shared with the kernel.
+//! The pool of receive buffers, which is shared with the kernel.
 
 use super::{BUFFER_GROUP, Ring};
 use ::io_uring::types::BufRingEntry;
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The buffers that receives pick from. The kernel takes one when bytes arrive and names it in the completion;
-/// [`give_back`](Self::give_back) returns it.
+/// The provided buffers for receives. The kernel takes a buffer when data arrives and reports its ID in the completion.
+/// [`give_back`](Self::give_back) returns it to the pool.
 pub(crate) struct ReceiveBuffers {
     entries: *mut BufRingEntry,
     bytes: *mut u8,
@@ -16,9 +16,9 @@ pub(crate) struct ReceiveBuffers {
 }
 
 impl ReceiveBuffers {
-    /// `count` (a power of two, at most 32,768) buffers of `size` bytes each.
+    /// Allocates `count` buffers of `size` bytes each. `count` must be a power of two and at most 32,768.
     pub(crate) fn new(count: u16, size: usize) -> io::Result<Self> {
-        assert!(count.is_power_of_two(), "the kernel wants a power of two");
+        assert!(count.is_power_of_two(), "the number of buffers must be a power of two");
         let entries = map(count as usize * size_of::<BufRingEntry>(), libc::MAP_PRIVATE)?;
         let bytes = map(count as usize * size, libc::MAP_PRIVATE)?;
         let mut buffers = Self { entries: entries.cast(), bytes, count, size, tail: 0 };
@@ -29,14 +29,14 @@ impl ReceiveBuffers {
 
     pub(crate) fn register(&self, ring: &Ring) -> io::Result<()> {
         let submitter = ring.uring.submitter();
-        // SAFETY: the entries are mapped with room for `count`, and live until this is dropped, which is after the
-        // ring's end (see `Executor` and `Core`).
+        // SAFETY: the mapping holds `count` entries and lives until `self` is dropped, which happens after the ring is
+        // dropped (see `Executor` and `Core`).
         unsafe { submitter.register_buf_ring_with_flags(self.entries as u64, self.count, BUFFER_GROUP, 0) }
     }
 
-    /// The first `len` bytes of a buffer that a completion brought.
+    /// Returns the first `len` bytes of a buffer that a completion reported.
     pub(crate) fn bytes(&self, buffer: u16, len: usize) -> &[u8] {
-        assert!(buffer < self.count && len <= self.size, "the kernel fills a buffer of ours");
+        assert!(buffer < self.count && len <= self.size, "buffer ID or length out of range");
         // SAFETY: within the mapping by the assertion; the kernel does not write to a buffer between its
         // completion and its return by `give_back`, which needs `&mut self`.
         unsafe { std::slice::from_raw_parts(self.bytes.add(buffer as usize * self.size), len) }
@@ -44,7 +44,7 @@ impl ReceiveBuffers {
 
     /// Returns a buffer; the kernel sees it with the next [`publish`](Self::publish).
     pub(crate) fn give_back(&mut self, buffer: u16) {
-        assert!(buffer < self.count, "a buffer of ours");
+        assert!(buffer < self.count, "buffer ID out of range");
         let slot = self.tail & (self.count - 1);
         // SAFETY: `slot` is within the mapped entries; the kernel reads an entry only once the tail passed it.
         unsafe {
@@ -65,7 +65,7 @@ impl ReceiveBuffers {
 
 impl Drop for ReceiveBuffers {
     fn drop(&mut self) {
-        // SAFETY: both were mapped with these lengths, and nobody holds a slice: that would borrow self.
+        // SAFETY: both regions were mapped with these lengths. No slice of them exists, because it would borrow `self`.
         unsafe {
             libc::munmap(self.entries.cast(), self.count as usize * size_of::<BufRingEntry>());
             libc::munmap(self.bytes.cast(), self.count as usize * self.size);

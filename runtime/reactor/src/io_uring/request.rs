@@ -1,33 +1,33 @@
-//! What identifies a request to the kernel, and its completion.
+//! Tags that identify io_uring requests, and the completions that carry them.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Op {
-    /// The eventfd by which others wake this core was written.
+    /// Reads the eventfd that other threads write to wake this core.
     Wake = 1,
     Accept,
-    /// Bytes in a provided buffer.
+    /// Receives into a provided buffer.
     Receive,
-    /// Bytes in a buffer of the connection's own.
+    /// Receives into the connection's own buffer.
     ReceiveLarge,
-    /// A pipe can be read.
+    /// Polls a pipe for readability.
     Readable,
-    /// A connection can be written again.
+    /// Polls a connection for writability.
     Writable,
     Connect,
-    /// A cancel was carried out; nobody waits for it.
+    /// Cancels another request. Its completion is ignored.
     Cancel,
     Disk,
-    /// The supervisor's socket can be read or written.
+    /// Polls the supervisor's socket.
     Supervisor,
-    /// A connection that is not read has an error.
+    /// Polls for errors on a connection that is not being read.
     Hangup,
     Send,
 }
 
 impl Op {
     fn from_bits(bits: u8) -> Option<Self> {
-        // A table, as this is asked for each completion.
+        // This runs for every completion, so it uses a lookup table.
         const ALL: [Op; 12] = [
             Op::Wake,
             Op::Accept,
@@ -46,13 +46,13 @@ impl Op {
     }
 }
 
-/// What a request was for, and whose it was.
+/// Identifies a request's operation and owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tag {
     pub(crate) op: Op,
-    /// Of a connection its slot in the table, of others what tells them apart.
+    /// The connection's table slot, or another index whose meaning depends on `op`.
     pub(crate) index: u32,
-    /// The low 24 bits of the slot's generation: a slot is used again.
+    /// The low 24 bits of the slot's generation, which distinguish successive users of the slot.
     pub(crate) generation: u32,
 }
 
@@ -74,11 +74,11 @@ impl Tag {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Completion {
     pub(crate) tag: Tag,
-    /// Not negative: what the call returned. Negative: the error number, negated.
+    /// The call's return value, or the negated error number.
     pub(crate) result: i32,
-    /// The provided buffer it came in, to be given back.
+    /// The provided buffer that holds the data. It must be returned to the pool.
     pub(crate) buffer: Option<u16>,
-    /// Whether the request goes on.
+    /// Whether the request remains active and will complete again.
     pub(crate) more: bool,
 }
 

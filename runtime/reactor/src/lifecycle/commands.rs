@@ -1,4 +1,4 @@
-//! What reaches a core from outside of all cores, and what a core reports there.
+//! The commands that a core receives, and the reports that it sends to the main thread.
 
 use super::fatal::ExitError;
 use flume::Sender;
@@ -10,32 +10,32 @@ use std::sync::Arc;
 
 pub(crate) enum CoreCommand {
     CollectMetrics(MetricsRecipient),
-    /// The metrics of a core, for this core's collection of that number.
+    /// Another core's metrics, for the collection with this number.
     CollectedMetrics(u64, CoreId, Metrics),
-    /// Accept nothing more, and report when nothing that was accepted is on its way.
+    /// Stop accepting, and report when no accept request is in flight.
     StopAccepting,
-    /// Finish by then.
+    /// Shut down by this deadline.
     ShutDown(Instant),
-    /// The shutdown at hand is over by then.
+    /// Move the deadline of the current shutdown forward.
     ShortenShutdown(Instant),
-    /// The configuration was read again: take the next one from this core's channel.
+    /// The configuration was reloaded. The new value is in this core's configuration channel.
     Reload,
     ReloadFailed(Arc<str>),
-    /// Another process is to take over: report what it needs to know.
+    /// A hot upgrade has begun. Export the service's state.
     Upgrade,
-    /// It did not come to serve.
+    /// The new process failed before it started serving.
     UpgradeAborted,
-    /// Every core is finished: end.
+    /// Stop running turns and exit.
     Stop,
-    /// A name was looked up.
+    /// The result of a host name lookup.
     Resolved(Requester, io::Result<Vec<SocketAddr>>),
-    /// A request of the blob store was carried out.
+    /// The result of a blob store request.
     BlobStore(BlobEvent),
-    /// Another core accepted this for us, at an address we share.
+    /// A connection that another core accepted on a shared address and passed to this core.
     Accepted(SocketAddr, OwnedFd),
 }
 
-/// For whom a name is looked up.
+/// The recipient of a lookup's result.
 #[derive(Clone, Copy)]
 pub(crate) enum Requester {
     /// A connection that is dialled, with its local address, if any, and its deadline.
@@ -46,28 +46,28 @@ pub(crate) enum Requester {
 
 #[derive(Clone)]
 pub(crate) enum MetricsRecipient {
-    /// A thread, which waits.
+    /// A thread that is waiting on this channel.
     Thread(Sender<(CoreId, Metrics)>),
-    /// A core, for its collection of that number.
+    /// A core, with the number of its collection.
     Core(CoreId, u64),
 }
 
 pub(crate) enum CoreReport {
-    /// It has started, and so have all listeners it asked for.
+    /// The core has started, and so have all the listeners that its service requested.
     Started,
     NotAccepting,
-    /// Its service is done, and everything that was written is delivered.
+    /// The service has finished, and all its output has been delivered.
     ShutdownComplete,
-    /// It was to shut down and was stopped before its service was done.
+    /// The core was stopped before its service completed the shutdown.
     Unfinished(CoreId),
-    /// What a process that takes over must know of it.
+    /// The core's state for the new process of a hot upgrade.
     ExportedState(CoreId, Vec<u8>),
     ReloadRequested,
     Failed(ExitError),
     Ended,
 }
 
-/// Reports the end of a core's thread, also by a panic.
+/// Reports that a core's thread has ended, even if it panicked.
 pub(crate) struct EndReport(pub(crate) Sender<CoreReport>);
 
 impl Drop for EndReport {

@@ -1,4 +1,4 @@
-//! A core's side: it carries out commands of the main thread, and reports to it.
+//! The core's side of the lifecycle: it executes the main thread's commands and sends it reports.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::ExitError;
@@ -8,7 +8,7 @@ use crate::turn::Core;
 use machine::{Event, Metrics, Service};
 
 impl<S: Service> Core<S> {
-    /// Reports what is new to the main thread.
+    /// Sends any pending reports to the main thread.
     pub(crate) fn report(&mut self) {
         let lifecycle = &mut self.cx.lifecycle;
         if let Some(state) = lifecycle.exported_state.take() {
@@ -35,7 +35,7 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Carries out the commands that are there. Whether there were any.
+    /// Executes all queued commands. Returns whether there were any.
     pub(crate) fn handle_commands(&mut self) -> bool {
         let mut busy = false;
         while let Ok(command) = self.commands.try_recv() {
@@ -99,7 +99,7 @@ impl<S: Service> Core<S> {
     fn stop(&mut self) {
         let lifecycle = &mut self.cx.lifecycle;
         lifecycle.exit = Exit::Stopping;
-        // A core that was busy until now has not even reported that it accepts nothing more.
+        // `StoppingAccept` counts too, because a busy core may be stopped before it has reported `NotAccepting`.
         let was_to_finish = matches!(lifecycle.phase, Phase::StoppingAccept | Phase::ShuttingDown(_));
         if was_to_finish && lifecycle.work == Work::Unfinished {
             let _ = self.reports.send(CoreReport::Unfinished(self.cx.shard.core));

@@ -1,6 +1,7 @@
-//! How a program ends when it cannot go on: one sentence for the operator and an exit status of its own, or, for a bug, what to
-//! report and 101. A panic in any thread ends the whole process: a core that is gone while the others go on answering is worse than
-//! no process at all.
+//! Fatal errors. An operational error prints one sentence for the operator and exits with a specific status. A bug
+//! prints the details to report and exits with 101.
+//!
+//! A panic in any thread ends the whole process, because running with a dead core is worse than not running at all.
 
 use core::fmt;
 use machine::CoreId;
@@ -8,42 +9,42 @@ use std::panic::PanicHookInfo;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Exit status for a wrong command line or configuration.
+/// The exit status for an invalid command line or configuration.
 pub const STATUS_MISUSE: u8 = 2;
-/// Exit status for a machine that lacks something; `doctor` tells what.
+/// The exit status when the machine does not meet a requirement. `doctor` reports which one.
 pub const STATUS_MACHINE: u8 = 3;
-/// Exit status for an address that somebody else listens on.
+/// The exit status when a listen address is already in use.
 pub const STATUS_TAKEN: u8 = 4;
-/// Exit status for stored data that cannot be read or is not ours.
+/// The exit status when stored data is unreadable or belongs to another system.
 pub const STATUS_UNREADABLE: u8 = 5;
-/// Exit status for a service that had not completed its shutdown when its time was over.
+/// The exit status when a service did not complete its shutdown in time.
 pub const STATUS_UNFINISHED: u8 = 6;
-/// Exit status for a bug of ours, as Rust itself has it for a panic.
+/// The exit status for a bug. Rust uses the same status for a panic.
 pub const STATUS_BUG: u8 = 101;
 
-/// Why a program cannot start or go on. The operator can act on it: the sentence says how.
+/// The reason why a program cannot start or continue, worded so that the operator can act on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExitError {
     /// The exit status: one of the `STATUS_` constants.
     pub status: u8,
-    /// One sentence, without the program's name and without a full stop needed.
+    /// One sentence, without the program's name. It needs no final full stop.
     pub sentence: String,
 }
 
 impl ExitError {
-    /// Wrong use: exit status 2.
+    /// An invalid command line or configuration: exit status 2.
     #[must_use]
     pub fn misuse(sentence: impl Into<String>) -> Self {
         Self { status: STATUS_MISUSE, sentence: sentence.into() }
     }
 
-    /// The machine cannot: exit status 3.
+    /// The machine does not meet a requirement: exit status 3.
     #[must_use]
     pub fn machine(sentence: impl Into<String>) -> Self {
         Self { status: STATUS_MACHINE, sentence: sentence.into() }
     }
 
-    /// The port is taken: exit status 4.
+    /// The address is in use: exit status 4.
     #[must_use]
     pub fn taken(sentence: impl Into<String>) -> Self {
         Self { status: STATUS_TAKEN, sentence: sentence.into() }
@@ -79,16 +80,16 @@ pub use ExitError as Fatal;
 
 static NAME: OnceLock<&'static str> = OnceLock::new();
 
-/// Gives messages the program's name and makes a panic in any thread end the whole process with status 101, after
-/// it has written what to report. Call it once, first in `main`; a second call changes nothing.
+/// Sets the program name for messages, and installs a panic hook that prints a bug report and exits with status 101.
+/// Call this at the start of `main`. Later calls have no effect.
 pub fn install(name: &'static str) {
     if NAME.set(name).is_err() {
         return;
     }
     std::panic::set_hook(Box::new(|panic| {
         eprintln!("{}", report(panic));
-        // SAFETY: _exit takes a plain number and does not return. Not `process::exit`: handlers that run then may
-        // wait for the very thread that panicked, or for a lock it holds.
+        // SAFETY: `_exit` has no preconditions. `process::exit` would run exit handlers, which might wait for the
+        // panicking thread or for a lock that it holds.
         unsafe { libc::_exit(i32::from(STATUS_BUG)) }
     }));
 }
@@ -108,7 +109,7 @@ fn name() -> String {
     file.to_string_lossy().into_owned()
 }
 
-/// What a user who finds a bug should send: what, where, which build, and how to get the stack.
+/// Formats a bug report with the panic message, its location, the version, and the backtrace or how to get one.
 fn report(panic: &PanicHookInfo<'_>) -> String {
     let what = panic.payload_as_str().unwrap_or("no message");
     let place = panic.location().map_or_else(|| "an unknown place".to_owned(), ToString::to_string);
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    /// Runs `helper` of this test binary as a process of its own.
+    /// Runs the `helper` test in a separate process.
     fn run_helper(what: &str) -> (Option<i32>, String) {
         let output = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "lifecycle::fatal::tests::helper", "--nocapture", "--test-threads=1"])

@@ -1,6 +1,7 @@
-//! The main thread while cores run: it waits for signals and for what cores report, and tells cores to reload, to hand over to
-//! another process, and to shut down. The first signal to end shuts down, the second ends at once. The end after an upgrade may take
-//! longer than others, and then the first signal makes it an ordinary one.
+//! The main thread's loop. It waits for signals and reports, and commands the cores to reload, upgrade and shut down.
+//!
+//! The first termination signal starts a shutdown, and the second exits immediately. The shutdown after a hot upgrade
+//! may have a longer timeout. In that case the first signal shortens it to the normal timeout.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
@@ -17,8 +18,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// So long before the time for a shutdown is over cores must have finished. Half of it later those that have not are stopped,
-/// so that the program ends in time.
+/// Cores must finish this long before the shutdown timeout. Cores that are still running halfway through this period
+/// are stopped, so that the process exits in time.
 const GRACE: Duration = Duration::from_millis(200);
 
 enum Event {
@@ -34,9 +35,9 @@ pub(crate) struct MainThread<'a, C> {
     pub(crate) cores: &'a CoreHandles,
     pub(crate) reports: Receiver<CoreReport>,
     pub(crate) signals: Receiver<i32>,
-    /// Where cores read what was stored, and wait for each other.
+    /// Coordinates the cores while they recover their logs.
     pub(crate) generations: Option<&'a Generations>,
-    /// To each core.
+    /// A channel to each core for reloaded configurations.
     pub(crate) configs: Vec<Sender<C>>,
     /// The cores get these when all of them have started.
     pub(crate) early_connections: Vec<EarlyConnection>,
@@ -47,7 +48,7 @@ struct State {
     started: usize,
     not_accepting: usize,
     complete: usize,
-    /// When the shutdown is over at the latest; none before it has begun.
+    /// The shutdown deadline, or `None` if no shutdown has begun.
     ends_at: Option<Instant>,
     failure: Option<ExitError>,
     upgrade: Upgrade,
@@ -57,14 +58,14 @@ struct State {
 struct Upgrade {
     child: Option<UpgradeChild>,
     exported: Vec<(CoreId, Vec<u8>)>,
-    /// Cores were told to export their state.
+    /// Whether the cores have been asked to export their state.
     has_begun: bool,
-    /// The other process serves.
+    /// Whether the new process is serving.
     is_done: bool,
 }
 
 impl<C: Clone> MainThread<'_, C> {
-    /// Works until every core has ended. True when another process has taken over.
+    /// Runs until every core has exited. Returns true if another process has taken over.
     pub(crate) fn run(mut self) -> Result<bool, ExitError> {
         let mut state = State::default();
         let mut hook_at = self.config.metrics_hook.as_ref().map(|(period, _)| Instant::now() + *period);
@@ -82,7 +83,7 @@ impl<C: Clone> MainThread<'_, C> {
                 && *at <= now
             {
                 show(&collect(self.cores));
-                // Kept to its grid; a period that was missed is not made up for.
+                // Keep to the original schedule, and skip any missed periods.
                 while *at <= now {
                     *at += *period;
                 }
@@ -108,7 +109,7 @@ impl<C: Clone> MainThread<'_, C> {
         let mut selector = flume::Selector::new()
             .recv(&self.signals, |signal| signal.map_or(Event::Nothing, Event::Signal))
             .recv(&self.reports, |report| report.map_or(Event::AllEnded, Event::Report));
-        // Its channel is closed after the last progress.
+        // The channel is closed after the final progress report.
         if let Some(child) = upgrade.child.as_ref().filter(|_| !upgrade.is_done) {
             selector =
                 selector.recv(&child.progress, |progress| progress.map_or(Event::Nothing, Event::Upgrade));
@@ -119,7 +120,7 @@ impl<C: Clone> MainThread<'_, C> {
         }
     }
 
-    /// Breaks when cores are to be stopped.
+    /// Returns `Break` when the cores must be stopped.
     fn handle(&mut self, event: Event, state: &mut State) -> ControlFlow<()> {
         match event {
             Event::Signal(signal) => self.handle_signal(signal, state),
@@ -141,7 +142,7 @@ impl<C: Clone> MainThread<'_, C> {
             }
             libc::SIGUSR2 => self.start_upgrade(&mut state.upgrade),
             _ if state.ends_at.is_some() => state.ends_at = state.ends_at.map(|at| self.end_sooner(at)),
-            // There is nothing to finish, and reading what was stored may take long.
+            // During recovery there is no work to finish, and recovery may take a long time, so abort it.
             _ if self.give_up_start("it was told to end") => {
                 state.ends_at = Some(Instant::now());
                 return ControlFlow::Break(());
@@ -170,7 +171,7 @@ impl<C: Clone> MainThread<'_, C> {
                 }
             }
             CoreReport::ShutdownComplete => state.complete += 1,
-            CoreReport::Unfinished(_) => unreachable!("no core was told to stop"),
+            CoreReport::Unfinished(_) => unreachable!("no core has been stopped yet"),
             CoreReport::ReloadRequested => self.reload(),
             CoreReport::ExportedState(core, exported) => {
                 let upgrade = &mut state.upgrade;
@@ -185,7 +186,7 @@ impl<C: Clone> MainThread<'_, C> {
                 state.failure = Some(failure);
                 return ControlFlow::Break(());
             }
-            // The thread tells why, when it is waited for.
+            // The error is returned when the thread is joined.
             CoreReport::Ended => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
@@ -224,7 +225,7 @@ impl<C: Clone> MainThread<'_, C> {
         }
     }
 
-    /// Cores that have not all read what was stored need not go on. False when they have.
+    /// Aborts log recovery. Returns false if it has already finished on all cores, or if there are no logs.
     fn give_up_start(&self, why: &str) -> bool {
         self.generations.is_some_and(|generations| generations.give_up(why))
     }
@@ -233,8 +234,8 @@ impl<C: Clone> MainThread<'_, C> {
         (0..self.cores.len()).for_each(|core| self.cores.command(CoreId(core as u16), command()));
     }
 
-    /// The first half of a shutdown. Only when no core accepts any more they are told to finish, or one that has nothing left to
-    /// do would be gone when another passes on a connection that it had just accepted. Gives when all is over at the latest.
+    /// Starts the first phase of a shutdown and returns the deadline. Cores are asked to finish only after all of them
+    /// have stopped accepting. Otherwise an idle core could exit just before another core passes it a new connection.
     fn stop_accepting(&self, timeout: Duration) -> Instant {
         self.command_all(|| CoreCommand::StopAccepting);
         self.end_within(timeout)
@@ -249,14 +250,14 @@ impl<C: Clone> MainThread<'_, C> {
         self.command_all(|| CoreCommand::ShutDown(by));
     }
 
-    /// When cores must have finished, by their clock, for all to be over then.
+    /// Returns the cores' deadline, on their clock, for a shutdown that must be over at `ends_at`.
     fn finish_by(&self, ends_at: Instant) -> machine::Instant {
         let left = ends_at.saturating_duration_since(Instant::now());
         clock::instant() + left.saturating_sub(self.grace() / 2)
     }
 
-    /// A signal during the end: what is left of the time, if that is more than any shutdown has, becomes as much. Otherwise the
-    /// process ends at once.
+    /// Handles a termination signal during a shutdown. If more than `shutdown_timeout` remains, the deadline is
+    /// shortened to that. Otherwise the process exits immediately.
     fn end_sooner(&self, ends_at: Instant) -> Instant {
         let sooner = self.end_within(self.config.shutdown_timeout);
         if ends_at <= sooner {
@@ -276,7 +277,7 @@ impl<C: Clone> MainThread<'_, C> {
         match reload() {
             Ok(config) => {
                 for to in &self.configs {
-                    // A core that is gone needs no configuration.
+                    // The send fails only if the core has exited.
                     let _ = to.send(config.clone());
                 }
                 self.command_all(|| CoreCommand::Reload);
@@ -299,8 +300,8 @@ impl<C: Clone> MainThread<'_, C> {
         }
     }
 
-    /// Waits until no core is left; gives those whose service was not done. A core that does not react must not outlive signals
-    /// to end: the second ends the process, or the first where a core has failed.
+    /// Waits for all cores to exit, and returns those whose service had not finished. An unresponsive core must not
+    /// block termination, so the second signal exits the process, or the first signal if a core has failed.
     fn wait_for_cores(&self, failure: Option<&ExitError>, mut was_signalled: bool) -> Vec<CoreId> {
         let mut unfinished = Vec::new();
         loop {

@@ -1,5 +1,5 @@
-//! The end of a core: one that shuts down ends only when the other sides have everything that was written to them. And after its
-//! last turn nothing that was written is lost for want of a moment, and nothing is freed that the kernel still uses.
+//! Shutdown of a core. The core first waits until its peers have acknowledged all output. After its last turn, it gives
+//! remaining output and log records a bounded time to be written, and waits for the kernel to release its buffers.
 
 use super::{Exit, Phase};
 use crate::context::CoreContext;
@@ -8,20 +8,20 @@ use crate::turn::Core;
 use machine::Service;
 use std::time::Duration;
 
-/// Between two checks, at least: each asks the kernel about many connections.
+/// The minimum interval between delivery checks, each of which queries the kernel about many connections.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
-/// A shutdown that has lasted for long is checked less often: by such a part of its time it may end later than it could.
+/// The interval grows to the elapsed shutdown time divided by this, so a shutdown ends at most that fraction late.
 const CHECK_PART: u32 = 8;
-/// How long a core that was told to stop goes on sending, but not beyond the end of a shutdown: a client that reads nothing
-/// holds up nobody.
+/// How long a stopped core keeps sending, within the shutdown deadline. A client that does not read cannot delay the
+/// exit any further.
 const SEND_MAX: Duration = Duration::from_millis(500);
-/// The same for records.
+/// How long a stopped core waits for log records to become durable.
 const SYNC_MAX: Duration = Duration::from_secs(5);
-/// How long the kernel may take to complete what was cancelled.
+/// How long to wait for cancelled requests to complete.
 const CANCEL_MAX: Duration = Duration::from_millis(500);
 
 impl<M> CoreContext<M> {
-    /// Whether nothing waits to be delivered. Only a shutdown waits for that.
+    /// Whether all output has been delivered. Always true outside a shutdown.
     pub(super) fn is_everything_delivered(&mut self) -> bool {
         let Phase::ShuttingDown(shutdown) = &mut self.lifecycle.phase else { return true };
         if self.now.at < shutdown.check_at {
@@ -38,8 +38,7 @@ impl<M> CoreContext<M> {
 }
 
 impl<S: Service> Core<S> {
-    /// Sends what was written and stores what was appended, within bounds. Then every connection ends, and so does every
-    /// request for it.
+    /// Flushes output and log records within their time limits, then ends every connection and cancels its requests.
     pub(crate) fn flush_on_exit(&mut self) {
         let (mut send_until, sync_until) = (clock::instant() + SEND_MAX, clock::instant() + SYNC_MAX);
         if let Phase::ShuttingDown(shutdown) = &self.cx.lifecycle.phase {

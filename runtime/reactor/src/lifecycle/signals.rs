@@ -1,23 +1,25 @@
-//! Signals: blocked for every thread, and read by one of their own.
+//! Signal handling. Signals are blocked in every thread, and a dedicated thread waits for them.
 
 use super::fatal::ExitError;
 use flume::Receiver;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// SIGTERM and SIGINT, and for programs that handle them SIGHUP and SIGUSR2. The first [`run`](crate::run()) of a process starts
-/// the thread that reads them, and all later ones share it: with one for each, a signal would go to any of them, also to one
-/// whose run is over.
+/// Receives SIGTERM and SIGINT, and SIGHUP and SIGUSR2 if the program handles them. The first [`run`](crate::run())
+/// starts the signal thread, and later runs share it. With one thread per run, a signal could go to a run that has
+/// ended.
 static ARRIVED: Mutex<Option<Receiver<i32>>> = Mutex::new(None);
 static IS_SHUTDOWN_REQUESTED: AtomicBool = AtomicBool::new(false);
 
-/// Whether SIGTERM or SIGINT came since the first run of this process: a program that runs several ends with the one at hand.
+/// Whether SIGTERM or SIGINT has arrived since this process's first run. A program that performs several runs should
+/// stop after the current one.
 #[must_use]
 pub fn shutdown_requested() -> bool {
     IS_SHUTDOWN_REQUESTED.load(Ordering::Relaxed)
 }
 
-/// Blocks signals for this thread and all it starts, and ignores SIGPIPE. Which they are is the first caller's choice.
+/// Blocks the handled signals in this thread and its future threads, and ignores SIGPIPE. The first call determines
+/// which signals are handled.
 pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i32>, ExitError> {
     let mut shared = ARRIVED.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(arrived) = &*shared {
@@ -42,7 +44,7 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
     let (sender, arrived) = flume::unbounded();
     let wait = move || {
         let mut signal = 0;
-        // SAFETY: waits for the set above; the number is written to a word of ours.
+        // SAFETY: `set` is initialised, and `signal` is valid for writes.
         while unsafe { libc::sigwait(&raw const set, &raw mut signal) } == 0 {
             let is_shutdown = matches!(signal, libc::SIGTERM | libc::SIGINT);
             IS_SHUTDOWN_REQUESTED.fetch_or(is_shutdown, Ordering::Relaxed);
@@ -57,11 +59,11 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
     Ok(arrived)
 }
 
-/// Calls `begin` when signals are waited for, and returns when SIGTERM or SIGINT has come: for a program that serves without
-/// cores of its own. Threads that `begin` starts are ended by neither.
+/// Sets up signal handling, calls `begin`, and waits for SIGTERM or SIGINT. This is for programs that run no cores.
+/// Both signals are blocked in threads that `begin` spawns.
 ///
 /// # Errors
-/// A sentence, when there is no thread for signals.
+/// Fails if the signal thread cannot be spawned.
 pub fn wait_for_shutdown(begin: impl FnOnce()) -> Result<(), ExitError> {
     let signals = block(false, false)?;
     begin();
@@ -69,13 +71,13 @@ pub fn wait_for_shutdown(begin: impl FnOnce()) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Does what SIGTERM does, from a thread of this program: every core shuts down. It does nothing if a shutdown has begun.
+/// Starts a graceful shutdown of all cores, as SIGTERM does. Does nothing if a shutdown has already begun.
 pub fn terminate() {
     static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
-    // A second signal ends the process at once, whatever it is writing.
+    // A second signal would exit the process immediately, even in the middle of a write.
     if shutdown_requested() || HAS_BEGUN.swap(true, Ordering::Relaxed) {
         return;
     }
-    // SAFETY: plain numbers; the signal is this process's own, blocked everywhere and waited for since it runs.
+    // SAFETY: both calls take only integers. SIGTERM is blocked in every thread, and the signal thread receives it.
     unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
 }

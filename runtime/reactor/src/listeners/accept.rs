@@ -1,4 +1,4 @@
-//! Listening and accepting on one core, and which core gets an accepted connection.
+//! Listening and accepting on one core, and balancing accepted connections between cores.
 
 use super::addresses::Joined;
 use super::unix_socket::listen_unix;
@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// When accepting is tried again after descriptors ran out.
+/// The delay before accepting is retried after descriptors ran out.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// How many more connections this core must hold than another before it passes one on.
+/// A new connection is passed to another core if this core's connection count exceeds that core's by more than this.
 const IMBALANCE_MAX: usize = 1;
 
 impl Listeners {
@@ -74,12 +74,12 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// The kernel accepted a connection, or could not; `more` follow.
+    /// Handles a completion of a multishot accept. `more` is true if the request remains active.
     pub(crate) fn accepted(&mut self, index: u32, result: i32, more: bool) {
         let Some(listener) = self.listeners.all.get(index as usize) else { return };
         let (id, at, listening) = (listener.id, listener.at, listener.fd.as_ref().map(AsRawFd::as_raw_fd));
         if result >= 0 {
-            // SAFETY: a descriptor that the kernel just made for us.
+            // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
             match (at, self.less_busy_core(index)) {
                 _ if listening.is_none() => self.add_late(id, fd),
@@ -121,7 +121,7 @@ impl<M> CoreContext<M> {
         self.runtime_timers.set(RuntimeTimer::Accept, None);
     }
 
-    /// Another core that shares this listener and holds clearly fewer connections.
+    /// Returns another core that shares this listener and has significantly fewer connections, if there is one.
     fn less_busy_core(&self, listener: u32) -> Option<CoreId> {
         let shared_by = &self.listeners.all[listener as usize].shared_by;
         let cores = self.channels.handles();
@@ -131,7 +131,7 @@ impl<M> CoreContext<M> {
         (least != self.shard.core.index() && is_clear).then_some(CoreId(least as u16))
     }
 
-    /// Takes in a connection that another core accepted for this one.
+    /// Registers a connection that another core accepted and passed to this one.
     pub(crate) fn accepted_elsewhere(&mut self, at: SocketAddr, fd: OwnedFd) {
         let found = self.listeners.all.iter().find(|listener| listener.at == Some(at));
         match found.map(|listener| (listener.id, listener.fd.is_some())) {
@@ -141,8 +141,8 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// One that came before this core stopped listening is served like all others; only when everything is over there is nobody
-    /// who could.
+    /// Registers a connection that was accepted just before listening stopped. It is dropped if the service has
+    /// finished.
     fn add_late(&mut self, id: ListenerId, fd: OwnedFd) {
         if !self.lifecycle.is_finished() {
             self.add_accepted(id, fd);
@@ -152,7 +152,7 @@ impl<M> CoreContext<M> {
     fn add_accepted(&mut self, listener: ListenerId, fd: OwnedFd) {
         self.counters.accepted += 1;
         let peer = SockRef::from(&fd).peer_addr();
-        // A client that is gone already has no address; its end will be reported like any other.
+        // A client that has already disconnected has no address. Its disconnect is reported in the usual way.
         let from = match peer.as_ref().map(|address| address.as_socket()) {
             Ok(Some(ip)) => Address::Ip(ip),
             Ok(None) => Address::Unix("".into()),
