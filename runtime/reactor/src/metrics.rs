@@ -1,5 +1,4 @@
-//! Metrics: what each core counts, and collecting it from all cores when somebody asks and never otherwise. An idle program that
-//! nobody watches is not woken to be counted.
+//! Metrics. Each core keeps its own counters, which are collected only on request, so an idle program is not woken.
 
 mod collect;
 pub(crate) mod collector;
@@ -13,7 +12,7 @@ pub(crate) struct Counters {
     pub(crate) turns: u64,
     pub(crate) completions: u64,
     pub(crate) sleeps: u64,
-    /// Sleeps that ended by the clock.
+    /// Sleeps that ended by timeout.
     pub(crate) idle_sleeps: u64,
     pub(crate) idle_nanos: u64,
     pub(crate) sends: u64,
@@ -23,10 +22,10 @@ pub(crate) struct Counters {
     pub(crate) no_buffers: u64,
 }
 
-/// The collections that a core has requested and not yet been given.
+/// The collections that this core's service has requested and not yet received.
 #[derive(Default)]
 pub(crate) struct Collections {
-    /// The number of the first one; they are numbered in the order in which they were requested.
+    /// The number of the first waiting collection. Collections are numbered in request order.
     first: u64,
     waiting: VecDeque<Collection>,
 }
@@ -35,7 +34,7 @@ struct Collection {
     ticket: Ticket,
     cores: Vec<Metrics>,
     missing: usize,
-    /// When it is given up.
+    /// The deadline, after which the collection is delivered incomplete.
     by: Instant,
 }
 
@@ -45,7 +44,7 @@ impl Collections {
         self.first + self.waiting.len() as u64 - 1
     }
 
-    /// Adds the metrics of a core. What comes for a collection that was given up is too late.
+    /// Adds one core's metrics. They are ignored if the collection has timed out.
     fn add(&mut self, number: u64, core: CoreId, metrics: Metrics) {
         let index = number.checked_sub(self.first).and_then(|index| usize::try_from(index).ok());
         if let Some(collection) = index.and_then(|index| self.waiting.get_mut(index)) {
@@ -54,7 +53,7 @@ impl Collections {
         }
     }
 
-    /// The first one, once it is complete or its time is over: in the order in which they were requested.
+    /// Removes the oldest collection if it is complete or has timed out.
     fn take_finished(&mut self, now: Instant) -> Option<(Ticket, Vec<Metrics>)> {
         self.waiting.front().filter(|first| first.missing == 0 || first.by <= now)?;
         self.first += 1;

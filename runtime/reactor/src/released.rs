@@ -1,4 +1,4 @@
-//! The names that released versions had, and what leads from them to today's. Nothing new is added here.
+//! Compatibility aliases for names from earlier releases. Do not add new API here.
 
 use crate::{ExitError, Limits, RuntimeConfig, inspect_logs};
 use machine::{Command, CoreId, Kept, NodeId, ShardInfo};
@@ -12,7 +12,7 @@ pub use crate::{
     shutdown_requested as was_told_to_end, wait_for_shutdown as until_told_to_end,
 };
 
-/// `supervisor`.
+/// The former name of `supervisor`.
 pub mod keeper {
     pub use crate::supervisor::{
         CLEANUP_MAX as LAST_ACT_MAX, ChildUpdate as KeeperEvent, ProcessSupervisor as Keeper,
@@ -20,11 +20,11 @@ pub mod keeper {
     };
 }
 
-/// `wal`.
+/// The former name of `wal`.
 pub mod log {
     pub use crate::wal::{DiskQueue as Lane, WalOptions as Keeping, *};
 
-    /// `power_cut`.
+    /// The former name of `power_cut`.
     pub mod power {
         pub use crate::wal::power_cut::{PowerCutDisk as Platter, *};
     }
@@ -49,7 +49,7 @@ impl crate::wal::DiskQueue {
     pub const Chores: Self = Self::Background;
 }
 
-/// Methods that have another name now.
+/// Defines forwarding methods under their former names.
 macro_rules! renamed {
     ($($old:ident($($name:ident: $type:ty),*) $(-> $result:ty)? => $new:ident;)*) => {
         $(#[doc(hidden)]
@@ -99,10 +99,10 @@ impl crate::wal::Opening {
     }
 }
 
-/// [`inspect_logs`].
+/// The former name of [`inspect_logs`].
 ///
 /// # Errors
-/// As it does.
+/// The errors of `inspect_logs`.
 pub fn look(
     data: &Path,
     node: NodeId,
@@ -115,10 +115,10 @@ pub fn look(
 
 impl Keeper {
     #[doc(hidden)]
-    /// [`fork_with_cleanup`](Self::fork_with_cleanup).
+    /// The former name of [`fork_with_cleanup`](Self::fork_with_cleanup).
     ///
     /// # Errors
-    /// As it does.
+    /// The errors of `fork_with_cleanup`.
     pub fn fork_with_last_act(cores: usize, last_act: Option<Command>) -> Result<Self, ExitError> {
         Self::fork_with_cleanup(cores, last_act)
     }
@@ -133,7 +133,7 @@ impl Inheritance {
     }
 }
 
-/// A field and what it is called in [`RuntimeConfig`].
+/// Defines `Plan` from pairs of a former field name and its current name in [`RuntimeConfig`].
 macro_rules! plan {
     ($($old:ident: $type:ty => $new:ident,)*) => {
         /// [`RuntimeConfig`] under its earlier names.
@@ -196,5 +196,5 @@ plan! {
     watch: Option<(Duration, Watch)> => metrics_hook,
 }
 
-// Releases had this auto trait, which the stored `io::Error` would take away.
+// Earlier releases implemented this auto trait, which the stored `io::Error` would otherwise remove.
 impl std::panic::UnwindSafe for crate::wal::Log {}

@@ -1,5 +1,5 @@
-//! From a configuration to running cores and back: a thread for each core, the main thread waiting for signals and reports
-//! meanwhile, and at the end every core's service given back.
+//! Runs a configuration. It starts a thread for each core, handles signals and reports on the main thread, and finally
+//! returns every core's service.
 
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};
@@ -60,17 +60,17 @@ struct CoreStart<C> {
     supervisor: Option<SupervisorClient>,
     cores: Arc<CoreHandles>,
     inbox: Inbox,
-    /// What the cores of the program before this one exported.
+    /// The state that the previous process's cores exported in a hot upgrade.
     imported: Arc<Vec<(CoreId, Vec<u8>)>>,
     reports: Sender<CoreReport>,
 }
 
-/// Runs a service on every core of the configuration until all cores are done, because they were told to shut down or because
-/// their work is finished; gives the services back, by core.
+/// Runs a service on every configured core until all cores have shut down or finished their work. Returns the services
+/// in core order.
 ///
 /// # Errors
-/// What keeps it from starting or going on, as a sentence with an exit status; a service's panic too, where
-/// [`fatal::install`](crate::fatal::install) has not ended the process by then.
+/// Returns the reason why the program could not start or continue, with an exit status. A service's panic is also
+/// returned as an error, unless [`fatal::install`](crate::fatal::install) has made it exit the process.
 pub fn run<S>(config: impl Into<RuntimeConfig<S::Config>>) -> Result<Vec<S>, ExitError>
 where
     S: Service + Send,
@@ -79,11 +79,12 @@ where
     run_cores(config.into(), |_, _| Vec::new())
 }
 
-/// Like [`run()`], but `stand_in` answers the clients of `addresses` while the cores recover their data, unless that is
-/// quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the service must listen at them in `on_ready`.
+/// Like [`run()`], but `stand_in` answers the clients of `addresses` while the cores recover their data, unless
+/// recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the service must be listening on
+/// them by the time `on_ready` is called.
 ///
 /// # Errors
-/// As [`run()`].
+/// The errors of [`run()`].
 pub fn run_with_stand_in<S>(
     config: RuntimeConfig<S::Config>,
     addresses: &[SocketAddr],
@@ -115,7 +116,7 @@ where
     let (cpus, is_pinned) = config.chosen_cores()?;
     let signals = signals::block(config.reload.is_some(), config.hot_upgrade)?;
     descriptor_table::reserve();
-    // Before anything is touched that others may see.
+    // Set up the cores before doing anything that is visible outside this process.
     let (core_threads, refusal) = CoreThreads::new(config.name, &cpus, is_pinned, config.limits);
     if let Some(refusal) = refusal {
         let made = core_threads.len();
@@ -180,15 +181,15 @@ where
     };
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
-    // If this program does not serve, the one before it learns it now. And the supervisor, whose end is awaited below, serves
-    // for as long as anything of the caller's is connected to it.
+    // Dropping the configuration closes the handover socket, so the previous process learns if this one failed. It also
+    // closes the caller's sockets to the supervisor, which would otherwise keep it from exiting below.
     drop(config);
-    // All of them, before any reason is given: the caller may run another configuration.
+    // Join all threads before returning an error, because the caller may run another configuration.
     let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();
-    // Why a core could not run comes before what that meant for the others.
+    // A core's own failure takes precedence over its effect on the others.
     let services: Result<Vec<_>, ExitError> = ended.into_iter().map(service_of).collect();
     let outcome = services.and_then(|services| Ok((services, outcome?)));
-    // After an upgrade its children belong to another program.
+    // After a hot upgrade the supervisor keeps running for the new process.
     let is_upgraded = matches!(outcome, Ok((_, true)));
     if let Some(supervisor) = supervisor.filter(|_| !is_upgraded) {
         supervisor.wait();
@@ -196,7 +197,7 @@ where
     outcome.map(|(services, _)| services.into_iter().flatten().collect())
 }
 
-/// A core's service, unless the core reported why there is none.
+/// Converts a core thread's result. `None` means that the core reported a failure.
 fn service_of<S>(ended: std::thread::Result<Option<Option<S>>>) -> Result<Option<S>, ExitError> {
     ended.map(Option::flatten).map_err(|panic| {
         let text = panic.downcast_ref::<&str>().copied();
@@ -206,9 +207,9 @@ fn service_of<S>(ended: std::thread::Result<Option<Option<S>>>) -> Result<Option
     })
 }
 
-/// The thread of a core. None when it could not go on, which is reported.
+/// The body of a core's thread. Returns `None` after reporting a failure.
 fn run_core<S: Service>(executor: Executor, start: CoreStart<S::Config>, end_report: EndReport) -> Option<S> {
-    // Held until everything is reported, and dropped by a panic.
+    // Dropped last, or during a panic, so that `Ended` is always the final report.
     let _end_report = end_report;
     let reports = start.reports.clone();
     let Executor { ring, buffers, local } = executor;

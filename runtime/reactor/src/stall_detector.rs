@@ -1,12 +1,12 @@
-//! The stall detector: it measures each event and each step of a turn, keeps the longest, and warns when one took too long. It also
-//! measures how long messages are on their way from core to core.
+//! The stall detector measures each event and each step of a turn, records the longest, and warns about slow ones. It
+//! also measures the latency of messages between cores.
 //!
-//! It must cost next to nothing. A clock is read once after an event, which may hold many requests, and after a step that did
-//! something: the processor's own counter, some 10 ns beside the microseconds of a receive and a send. What the runtime does
-//! between two events counts for the later one.
+//! Its overhead must be negligible. It reads the CPU's timestamp counter (about 10 ns) once after each event, which may
+//! contain many requests, and after each step that did work. The runtime's work between two events is charged to the
+//! later one.
 //!
-//! Time in which the kernel ran others counts too: a client that waits cannot tell the difference. A warning is given only when the
-//! program itself was slow, because it is for somebody who can change that.
+//! Time during which the thread was preempted counts as a stall too, because clients cannot tell the difference. A
+//! warning is logged only if the program itself was slow, because only that can be fixed in the program.
 
 mod run_delay;
 mod tsc_clock;
@@ -19,11 +19,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tsc_clock::TscClock;
 
-/// No more than one warning of all cores in this time; those held back are counted in the next.
+/// The minimum interval between warnings, across all cores. The next warning reports how many were suppressed.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// Longer ways between two cores are counted as this.
+/// Longer latencies between cores are recorded as this value.
 const HOP_MAX: Duration = Duration::from_secs(10);
-/// Digits of it that are kept: 1 %.
+/// The histogram's significant digits, for a precision of 1%.
 const HOP_DIGITS: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +33,9 @@ pub(crate) enum Step {
     Messages,
     Completions,
     PendingEvents,
-    /// Messages, records and writes.
+    /// Flushing messages, log records and output.
     Flush,
-    /// The kernel's work within a call that does not wait.
+    /// The kernel's work during a non-blocking `io_uring_enter`.
     Enter,
 }
 
@@ -70,10 +70,10 @@ impl Step {
     }
 }
 
-/// Warns the operator: shared by all cores of a program, so that a bad minute is one line.
+/// Rate-limits stall warnings. All cores share it, so they log at most one line a minute.
 pub(crate) struct StallWarnings {
     warn: fn(&str),
-    /// When the last was given, and how many were held back since.
+    /// The time of the last warning, and the number suppressed since then.
     last: Mutex<(Option<Instant>, u64)>,
 }
 
@@ -103,9 +103,9 @@ pub(crate) struct StallDetector {
     warnings: Arc<StallWarnings>,
     run_delay: RunDelay,
     clock: TscClock,
-    /// The last reading.
+    /// The time of the last clock reading.
     at: Instant,
-    /// The turn before ended without sleep.
+    /// Whether the previous turn ended without sleeping.
     skipped_sleep: bool,
     events: u64,
     stalls: u64,
@@ -114,7 +114,7 @@ pub(crate) struct StallDetector {
 }
 
 impl StallDetector {
-    /// Warns of what takes longer than `threshold` on the calling thread.
+    /// Creates a detector for the calling thread that warns about anything slower than `threshold`.
     pub(crate) fn new(core: CoreId, threshold: Duration, warnings: Arc<StallWarnings>) -> Self {
         let hop_max = HOP_MAX.as_nanos() as u64;
         Self {
@@ -128,7 +128,7 @@ impl StallDetector {
             events: 0,
             stalls: 0,
             longest: (Duration::ZERO, Step::Enter, None),
-            hops: Histogram::new_with_max(hop_max, HOP_DIGITS).expect("it is more than the least"),
+            hops: Histogram::new_with_max(hop_max, HOP_DIGITS).expect("the histogram's bounds are valid"),
         }
     }
 
@@ -145,25 +145,25 @@ impl StallDetector {
         self.run_delay.refresh(now);
     }
 
-    /// The next turn begins without sleep.
+    /// Records that the next turn follows without a sleep.
     pub(crate) fn skip_sleep(&mut self) {
         self.skipped_sleep = true;
     }
 
-    /// An event has ended: gives how long it took.
+    /// Records the end of an event and returns its duration.
     pub(crate) fn event(&mut self, event: Event) -> Duration {
         self.events += 1;
         let now = self.clock.now();
         self.lap(Step::of(event), Some(event), now)
     }
 
-    /// A step has ended that did something.
+    /// Records the end of a step that did some work.
     pub(crate) fn end_step(&mut self, step: Step) {
         let now = self.clock.now();
         self.lap(step, None, now);
     }
 
-    /// Messages arrived that another core sent then.
+    /// Records the latency of a delivery that another core sent at `sent_at`.
     pub(crate) fn received_from_core(&mut self, sent_at: Instant) {
         self.hops.saturating_record(self.at.nanos_since(sent_at));
     }
@@ -184,7 +184,7 @@ impl StallDetector {
     fn stalled(&mut self, took: Duration, step: Step, event: Option<Event>) {
         self.stalls += 1;
         let taken_away = self.run_delay.since_last_reading(self.at);
-        // A start takes what it takes, and nobody waits for an answer yet.
+        // Do not warn about startup, when no client is waiting yet, or about time lost to preemption.
         if event == Some(Event::Listen) || took.saturating_sub(taken_away) <= self.threshold {
             return;
         }
@@ -241,7 +241,7 @@ mod tests {
         detector.begin_turn(at(1_000));
         assert_eq!(detector.lap(Step::Messages, Some(Event::Peer), at(1_010)), Duration::from_millis(10));
         detector.lap(Step::PendingEvents, Some(Event::Listen), at(1_030));
-        // Others ran on its core for 35 of these 40 ms, and for 5 of the next.
+        // The thread was preempted for 35 of these 40 ms, and for 5 of the next 40.
         waited(35);
         detector.lap(Step::Completions, Some(Event::Bytes), at(1_070));
         waited(40);

@@ -12,16 +12,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Clients wait this long for the service itself, so a quick start never involves the stand-in.
+/// The stand-in waits this long before it answers, so it is never involved in a quick start.
 const QUICK_START: Duration = Duration::from_millis(100);
 
 /// The longest wait for a socket, and so the longest delay that the stand-in adds to the start.
 const POLL_MS: u8 = 2;
 
-/// The most connections at once, which leaves descriptors for the recovery. One more closes the oldest.
+/// The maximum number of connections, which leaves descriptors for the recovery. A further one closes the oldest.
 const CLIENTS_MAX: usize = 512;
 
-/// The most bytes of an incomplete request. A connection with more is closed.
+/// The maximum size of an incomplete request in bytes. A connection that exceeds it is closed.
 const INPUT_MAX: usize = 1024 * 1024;
 
 /// Bytes that are read from a connection at once.

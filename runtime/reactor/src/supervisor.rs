@@ -1,13 +1,15 @@
-//! The supervisor of child processes: a small process of one thread that owns every child of the program. It exists because a
-//! server must not fork (measured: 11 ms from 200 MB, 146 ms from 4 GB), because a core must not wait for children, and because
-//! somebody has to end the children when the program itself is killed. The supervisor notices that by the end of its sockets,
-//! kills every process group it owns, and, being the subreaper of all that descends from it, also those who have left their group.
+//! The supervisor is a small single-threaded process that owns all of the program's child processes.
 //!
-//! A program that takes over gets sockets of its own. A child belongs to every core that started or adopted it, and ends when the
-//! last of them is gone: so whichever of two programs is killed, nothing is left without an owner.
+//! It exists for three reasons. Forking a large server is slow (measured: 11 ms at 200 MB, 146 ms at 4 GB). A core must
+//! not block waiting for children. And the children must be terminated even if the program is killed. The supervisor
+//! detects that case when its sockets close, and kills every process group that it owns. As a subreaper, it also finds
+//! descendants that have left their group.
 //!
-//! It watches by one signal descriptor and waitid(2) rather than by a pidfd for each child: adopted grandchildren, which have no
-//! pidfd of ours, must be reaped too, and as nobody else reaps, a process id stays valid until we have looked at it.
+//! In a hot upgrade the new process gets its own sockets. A child belongs to every core that started or adopted it, and
+//! is killed when its last owner disconnects. No child is left without an owner, whichever process is killed.
+//!
+//! The supervisor uses a signalfd and waitid(2) instead of a pidfd per child, because it must also reap orphaned
+//! grandchildren, for which it has no pidfd. As the only reaper, it can rely on a PID until it reaps that process.
 
 pub(crate) mod children;
 mod client;
@@ -33,73 +35,76 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-/// The most cores one supervisor serves: one socket each.
+/// The maximum number of cores that one supervisor serves. Each has its own socket.
 pub const CORES_MAX: usize = 1024;
 
-/// The longest message either side sends, and so the bound on a command's program, arguments and environment
-/// together. The kernel takes no longer single argument either (MAX_ARG_STRLEN).
+/// The maximum message size in bytes, which also bounds the total size of a command's program, arguments and
+/// environment. The kernel has the same limit for a single argument (MAX_ARG_STRLEN).
 pub const MESSAGE_MAX: usize = 128 * 1024;
 
-/// The most children alive under one supervisor. A further one is `Unstarted`.
+/// The maximum number of live children of one supervisor. Further spawns result in `Unstarted`.
 pub const CHILDREN_MAX: usize = 16 * 1024;
 
-/// How long the cleanup command may take; then it is killed.
+/// The time after which the cleanup command is killed.
 pub const CLEANUP_MAX: Duration = Duration::from_secs(30);
 
-/// How long a program waits for the end of a supervisor that it has from the program before it. That one may live on for its clients,
-/// and the children with it; usually both end in one shutdown, and this is enough.
+/// How long to wait for an inherited supervisor to exit. The previous process may still be serving its clients, which
+/// keeps the supervisor alive. Usually both processes shut down together, and this is long enough.
 const SHARED_END_MAX_MS: libc::c_int = 30_000;
 
-/// How often, and how long in between, a request is tried for which the supervisor's socket has no room.
+/// The number of attempts, and the delay between them, to send a request while the supervisor's socket is full.
 const REQUEST_TRIES: usize = 100;
 const REQUEST_WAIT: Duration = Duration::from_millis(5);
 
-/// The program's side of its supervisor: the sockets not yet given to their cores, and one of the program's own, by which it asks
-/// for those of a program that takes over.
+/// The program's handle to its supervisor. It holds the sockets that have not yet been given to cores, and a control
+/// socket that is used to register sockets for a hot upgrade.
 #[derive(Debug)]
 pub struct ProcessSupervisor {
     process: libc::pid_t,
-    /// How many programs had this supervisor before: the ids of each one's children differ.
+    /// The number of earlier processes that used this supervisor. It keeps child IDs unique across hot upgrades.
     generation: u16,
     clients: Vec<Option<OwnedFd>>,
     own: OwnedFd,
 }
 
-/// What a program that takes over gets of the supervisor.
+/// The supervisor's details and sockets, as passed to the new process in a hot upgrade.
 #[derive(Debug)]
 pub(crate) struct SharedSupervisor {
     pub(crate) process: libc::pid_t,
     pub(crate) generation: u16,
-    /// One for each core, then the program's own.
+    /// One socket per core, followed by the control socket.
     pub(crate) sockets: Vec<OwnedFd>,
 }
 
 impl ProcessSupervisor {
-    /// [`fork_with_cleanup`](Self::fork_with_cleanup) without a cleanup command.
+    /// Like [`fork_with_cleanup`](Self::fork_with_cleanup), without a cleanup command.
     ///
     /// # Errors
-    /// As there.
+    /// The errors of `fork_with_cleanup`.
     pub fn fork(cores: usize) -> Result<Self, ExitError> {
         Self::fork_with(cores, None, Isolation::default())
     }
 
-    /// [`fork`](Self::fork) for children of which some are other people's programs ([`machine::Limit::Isolated`]).
+    /// Like [`fork`](Self::fork), with a sandbox for untrusted children ([`machine::Limit::Isolated`]).
     ///
     /// # Errors
-    /// As there.
+    /// The errors of `fork_with_cleanup`.
     pub fn fork_with_isolation(cores: usize, isolation: Isolation) -> Result<Self, ExitError> {
         Self::fork_with(cores, None, isolation)
     }
 
-    /// Forks the supervisor for this many cores. Call it first in `main`, before there is a thread (a fork copies only
-    /// the calling one, and with it the locks the others held), before the program pins itself (children run
-    /// where the program was allowed to when it began) and before it opens anything.
+    /// Forks a supervisor for `cores` cores.
     ///
-    /// `cleanup` is started when the program is gone, whoever ended it, and every child with it: it puts in order
-    /// outside of this machine's processes what the program cannot any more. It has [`CLEANUP_MAX`].
+    /// Call this at the start of `main`. No other thread may exist yet, because a fork would copy the locks that it
+    /// holds. The program must not have pinned itself, because children inherit the CPU affinity, nor have opened
+    /// anything.
+    ///
+    /// `cleanup` runs after the program and all its children have exited, for whatever reason. It can release external
+    /// resources that the program no longer can. It is killed after [`CLEANUP_MAX`].
     ///
     /// # Errors
-    /// Status 3 when the machine gives no process or descriptor; status 2 for no core or over [`CORES_MAX`].
+    /// Returns exit status 3 if the process or its sockets cannot be created, and status 2 if `cores` is 0 or exceeds
+    /// [`CORES_MAX`].
     pub fn fork_with_cleanup(cores: usize, cleanup: Option<Command>) -> Result<Self, ExitError> {
         Self::fork_with(cores, cleanup, Isolation::default())
     }
@@ -114,8 +119,8 @@ impl ProcessSupervisor {
         let pairs: io::Result<Vec<_>> = (0..=cores).map(|_| packet_socket::pair(4 * MESSAGE_MAX)).collect();
         let (ours, theirs): (Vec<_>, Vec<_>) = pairs.map_err(cannot)?.into_iter().unzip();
         let defaults = spawn::ChildDefaults::of_this_process(isolation).map_err(cannot)?;
-        // SAFETY: the child runs `process::run` and never returns into the caller's frames. The caller promises that
-        // there is no other thread, so no lock is held by somebody the child does not have.
+        // SAFETY: the child runs `process::run` and never returns to the caller. The caller guarantees that there is no
+        // other thread, so the child cannot inherit a held lock.
         match unsafe { libc::fork() } {
             -1 => Err(cannot(io::Error::last_os_error())),
             0 => {
@@ -128,29 +133,30 @@ impl ProcessSupervisor {
         }
     }
 
-    /// The supervisor of the program before this one.
+    /// Creates a handle from the sockets of a running supervisor.
     ///
     /// # Panics
-    /// Without any socket.
+    /// Panics if there are no sockets.
     pub(crate) fn of_earlier_program(shared: SharedSupervisor) -> Self {
         let SharedSupervisor { process, generation, mut sockets } = shared;
-        let own = sockets.pop().expect("the last is the program's own");
+        let own = sockets.pop().expect("the last socket is the control socket");
         Self { process, generation, clients: sockets.into_iter().map(Some).collect(), own }
     }
 
-    /// This supervisor without the sockets of cores: enough to ask it for more.
+    /// Returns a handle with only the control socket, which is enough for `share`.
     ///
     /// # Errors
-    /// When there is no descriptor left.
+    /// Fails if the descriptor cannot be duplicated.
     pub(crate) fn without_clients(&self) -> io::Result<Self> {
         let own = self.own.try_clone()?;
         Ok(Self { process: self.process, generation: self.generation, clients: Vec::new(), own })
     }
 
-    /// Sockets for a program that takes over, on so many cores. Children that it adopts end only when both are gone.
+    /// Creates sockets for the `cores` cores of a new process. A child that it adopts lives until both processes have
+    /// exited.
     ///
     /// # Errors
-    /// What the kernel refuses; then nothing has changed.
+    /// Fails if a socket cannot be created or registered. Existing clients are unaffected.
     pub(crate) fn share(&self, cores: usize) -> io::Result<SharedSupervisor> {
         let mut sockets = Vec::with_capacity(cores + 1);
         for _ in 0..=cores {
@@ -161,7 +167,7 @@ impl ProcessSupervisor {
         Ok(SharedSupervisor { process: self.process, generation: self.generation.wrapping_add(1), sockets })
     }
 
-    /// Gives the supervisor one more socket. It may be a few requests behind, but it never waits for anybody.
+    /// Registers another client socket. The supervisor never blocks, so its socket is only ever full briefly.
     fn add_client(&self, socket: &[OwnedFd]) -> io::Result<()> {
         for _ in 0..REQUEST_TRIES {
             match packet_socket::send(&self.own, &protocol::write_add_client(), socket) {
@@ -172,10 +178,10 @@ impl ProcessSupervisor {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// What this core starts its children with. Once for each core.
+    /// Takes the client through which `core` starts its children.
     ///
     /// # Panics
-    /// When the core is none of those the supervisor was forked for, or was given its client before.
+    /// Panics if `core` is out of range or its client has already been taken.
     #[must_use]
     pub fn client(&mut self, core: CoreId) -> SupervisorClient {
         let socket = self.clients[core.index()].take().expect("a core takes its client once");
@@ -188,14 +194,15 @@ impl ProcessSupervisor {
         self.process.unsigned_abs()
     }
 
-    /// Lets the supervisor go and waits until it has ended every child. Drop all clients before: while one is held, the
-    /// supervisor stays, and this waits; not for ever where the program before this one may hold one.
+    /// Disconnects from the supervisor and waits until it has terminated every child. Drop all clients first, because
+    /// each keeps the supervisor alive. The wait for an inherited supervisor is bounded, because the previous process
+    /// may still hold a client.
     pub fn wait(self) {
         let Self { process, generation, clients, own } = self;
         let timeout_ms = if generation == 0 { -1 } else { SHARED_END_MAX_MS };
-        // Opened while the supervisor must be alive, because we hold a socket to it: afterwards the id could be another's. It
-        // may be the child of a program before this one, so waitpid alone does not do.
-        // SAFETY: pidfd_open takes numbers and gives a descriptor of ours, or less than 0.
+        // Open the pidfd while our socket keeps the supervisor alive, because its PID may be reused afterwards.
+        // `waitpid` alone is not enough, because the supervisor may be a child of the previous process.
+        // SAFETY: `pidfd_open` takes only integers and returns a new descriptor or a negative value.
         let watched = unsafe { libc::syscall(libc::SYS_pidfd_open, process, 0) } as libc::c_int;
         drop((clients, own));
         let is_interrupted = || io::Error::last_os_error().kind() == io::ErrorKind::Interrupted;
@@ -203,10 +210,10 @@ impl ProcessSupervisor {
             let mut polled = libc::pollfd { fd: watched, events: libc::POLLIN, revents: 0 };
             // SAFETY: poll reads and writes this one entry.
             while unsafe { libc::poll(&raw mut polled, 1, timeout_ms) } < 0 && is_interrupted() {}
-            // SAFETY: it was opened above and belongs to nobody else.
+            // SAFETY: the descriptor was opened above and has no other owner.
             unsafe { libc::close(watched) };
         }
-        // SAFETY: waitpid may be told to write no status.
+        // SAFETY: `waitpid` accepts a null status pointer.
         while unsafe { libc::waitpid(process, std::ptr::null_mut(), 0) } < 0 && is_interrupted() {}
     }
 }

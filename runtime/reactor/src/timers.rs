@@ -1,5 +1,5 @@
-//! The timers that the runtime sets for itself, one set for each core. Those of the service are a [`Timers`] of their own, as
-//! the service picks its ids; the [turn](crate::turn) fires both.
+//! The runtime's own timers on each core. The service chooses its timer IDs freely, so it has a separate [`Timers`].
+//! The [turn](crate::turn) fires both sets.
 
 pub(crate) mod clock;
 
@@ -8,23 +8,23 @@ use machine::{ConnId, Instant, TimerId, Timers};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuntimeTimer {
-    /// Accept again, after descriptors had run out.
+    /// Retry accepting after descriptors ran out.
     Accept,
-    /// Try a full disk again.
+    /// Retry writing to a full disk.
     Disk,
     Redial,
-    /// Give up the collection of metrics that has waited longest.
+    /// Time out the oldest metrics collection.
     Metrics,
-    /// Look whether the other ends of links are alive.
+    /// Check that the peers of cluster links are alive.
     Links,
-    /// Look whether everything that was written before a shutdown is delivered.
+    /// Check whether all output has been delivered during a shutdown.
     Delivery,
-    /// A connection's deadline: of its dial, of a link's handshake, or for a look at it while it closes.
+    /// A connection's dial timeout, link handshake timeout, or progress check during a close.
     Connection(ConnId),
 }
 
 impl RuntimeTimer {
-    /// Keys of connections have a generation above 0 in their upper half, so they are none of the small numbers.
+    /// A connection's key has a non-zero generation in its upper half, so it cannot collide with the small IDs.
     fn id(self) -> TimerId {
         TimerId(match self {
             Self::Accept => 1,
@@ -54,12 +54,12 @@ impl RuntimeTimer {
 pub(crate) struct RuntimeTimers(Timers);
 
 impl RuntimeTimers {
-    /// Sets a timer in place of its earlier time; `None` cancels it.
+    /// Sets or replaces a timer's deadline. `None` cancels the timer.
     pub(crate) fn set(&mut self, timer: RuntimeTimer, at: impl Into<Option<Instant>>) {
         self.0.set(timer.id(), at.into());
     }
 
-    /// The next timer that is due, which is then forgotten.
+    /// Removes and returns the next timer that is due.
     pub(crate) fn due(&mut self, now: Instant) -> Option<RuntimeTimer> {
         self.0.due(now).map(RuntimeTimer::from_id)
     }

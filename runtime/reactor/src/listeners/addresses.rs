@@ -1,5 +1,5 @@
-//! The addresses that a process listens at. They are reserved before anything starts, and a program that takes over gets the
-//! very sockets, so that connections which wait in them are not lost.
+//! The addresses on which a process listens. They are reserved before anything starts. A hot upgrade passes the same
+//! sockets to the new process, so connections that are queued in them are not lost.
 
 use super::socket::{bind_shared, claim, listen_shared, release_claim, set_keepalive};
 use super::unix_socket::UnixSocket;
@@ -14,11 +14,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// How long a taken port is tried: the ring of a program that was killed holds its listeners a little longer than
-/// the program lives, and two that claim a port at the same moment may both be refused.
+/// How long to retry a port that is in use. A killed process's ring holds its listeners for a short while after it
+/// exits, and two processes that claim a port at the same moment may both fail.
 const RETRY_FOR: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(20);
-/// More cores than any machine this runs on has.
+/// An upper bound on the number of cores.
 const CORES_MAX: usize = 1024;
 
 /// Addresses that this process listens at, reserved or in use.
@@ -42,23 +42,24 @@ pub(super) struct Joined {
 
 #[derive(Debug)]
 struct Reserved {
-    /// How many were reserved before it.
+    /// The position in the order of reservation.
     number: usize,
-    /// As it was asked for, perhaps with port 0.
+    /// The address as configured, possibly with port 0.
     asked: SocketAddr,
-    /// Bound, not listening: keeps the port ours while no core listens there.
+    /// A socket that is bound but not listening. It holds the port while no core listens on it.
     holder: Socket,
     shared_by: Arc<SharedBy>,
-    /// Sockets of the program before this one: how many there were, and those that no core has taken yet, by number.
+    /// The number of sockets inherited in a hot upgrade. `untaken` holds those that no core has taken, with their
+    /// indices.
     inherited: usize,
     untaken: Vec<(usize, Socket)>,
     /// A socket that listens before any core does. The first core that joins takes it.
     early: Option<Socket>,
-    /// Duplicates of all that cores listen on, for a program that takes over.
+    /// Duplicates of the cores' listening sockets, for a hot upgrade.
     listening: Vec<Socket>,
 }
 
-/// An address as one program passes it to the next.
+/// An address and its sockets, as passed to the new process in a hot upgrade.
 #[derive(Debug)]
 pub(crate) struct Inherited {
     pub(crate) asked: SocketAddr,
@@ -87,13 +88,13 @@ impl SharedBy {
 }
 
 impl ListenAddresses {
-    /// Takes an address before anything is started; port 0 takes a free one. Gives the address with its port.
+    /// Reserves an address before the cores start, and returns it with the actual port. Port 0 picks a free port.
     ///
     /// # Errors
-    /// Status 4 with a sentence when the port is taken, forbidden, or no address of this machine.
+    /// Returns exit status 4 if the port is in use or privileged, or the address does not belong to this machine.
     pub fn reserve(&self, at: SocketAddr) -> Result<SocketAddr, ExitError> {
         let mut reserved = self.reserved();
-        // Cores that join at the same moment all come here, and must not be refused by our own claim.
+        // Every joining core calls this, and must not be refused because of our own reservation.
         if reserved.contains_key(&at) {
             return Ok(at);
         }
@@ -152,18 +153,18 @@ impl ListenAddresses {
     }
 
     fn unix(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>> {
-        self.unix.lock().expect("no panic while it was held")
+        self.unix.lock().expect("the lock is not poisoned")
     }
 
     fn reserved(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Reserved>> {
-        self.reserved.lock().expect("no panic while it was held")
+        self.reserved.lock().expect("the lock is not poisoned")
     }
 
     fn inherited(&self) -> MutexGuard<'_, Vec<Inherited>> {
-        self.inherited.lock().expect("no panic while it was held")
+        self.inherited.lock().expect("the lock is not poisoned")
     }
 
-    /// Those of the program before this one: a reservation of the same address gets its sockets.
+    /// Creates the set from inherited addresses. Reserving one of them reuses its sockets.
     pub(crate) fn of_earlier_program(inherited: Vec<Inherited>) -> Self {
         Self { inherited: Arc::new(Mutex::new(inherited)), ..Self::default() }
     }
@@ -174,7 +175,7 @@ impl ListenAddresses {
         Some(inherited.remove(index))
     }
 
-    /// Everything that is listened on, for a program that takes over, in the order in which it was reserved.
+    /// Duplicates all listening sockets for a hot upgrade, in the order of reservation.
     pub(crate) fn duplicate(&self) -> io::Result<Vec<Inherited>> {
         let reserved = self.reserved();
         let mut addresses: Vec<_> = reserved.iter().collect();
@@ -187,7 +188,8 @@ impl ListenAddresses {
         duplicates.collect()
     }
 
-    /// Nobody takes over any more, or somebody has: closes what cores do not listen on.
+    /// Closes the sockets that were kept for a hot upgrade or for cores that have yet to join. Called when accepting
+    /// stops.
     pub(super) fn close_duplicates(&self) {
         self.reserved().values_mut().for_each(|address| address.listening.clear());
         self.inherited().clear();
@@ -257,7 +259,7 @@ impl Reserved {
         }
     }
 
-    /// Inherited sockets are dealt to all cores; a core for which there is none opens one.
+    /// Distributes inherited sockets round-robin among the cores. A core that gets none opens a new one.
     fn sockets_for(
         &mut self,
         core: usize,

@@ -1,4 +1,4 @@
-//! Sockets to listen with, and what accepted ones inherit from them.
+//! Listening TCP sockets, and the options that accepted sockets inherit from them.
 
 use crate::connections::UNSENT_MAX;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
@@ -6,35 +6,36 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Connections that may wait to be accepted at one listener of one core (bounded again by somaxconn).
+/// The accept backlog of each core's listener. The kernel also caps it at `somaxconn`.
 pub(super) const BACKLOG: i32 = 4096;
-/// Probes without an answer after which a silent client is gone.
+/// The number of unanswered keep-alive probes after which a client is disconnected.
 const PROBES: u32 = 3;
-/// The kernel takes no longer silence before the first (Linux, net/tcp.h, MAX_TCP_KEEPIDLE).
+/// The longest idle time that the kernel accepts before the first probe (Linux, net/tcp.h, MAX_TCP_KEEPIDLE).
 const SILENCE_MAX: Duration = Duration::from_secs(32_767);
 
-/// Takes an address that nobody else has: gives it with its port, and a socket that is bound there and does not listen.
-/// Until [`release_claim`], every other claim of it fails, so of programs that start at the same moment one gets it.
+/// Claims a free address. Returns it with the actual port, and a socket that is bound to it but not listening. Other
+/// claims fail until [`release_claim`], so only one of several processes that start together gets the address.
 pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
-    // Without SO_REUSEPORT, or a second server would share the port unseen. The kernel lets only one such socket listen.
+    // The probe omits SO_REUSEPORT, so it fails if another server has the port instead of silently sharing it.
     let probe = new_socket(at)?;
     probe.bind(&at.into())?;
     probe.listen(1)?;
     let found = probe.local_addr()?.as_socket().expect("an IP socket has an IP address");
-    // The probe keeps others out until the holder does, so the port is never free in between.
+    // The probe stays open until the holder is bound, so the port is never free in between.
     probe.set_reuse_port(true)?;
     let holder = bind_shared(found)?;
-    // With SO_REUSEADDR, a socket that does not listen is in nobody's way.
+    // With SO_REUSEADDR, a socket that is not listening would not block other claims.
     holder.set_reuse_address(false)?;
     Ok((found, holder))
 }
 
-/// For when a listener keeps others out. The next program can then start as soon as the listeners close, while this one drains.
+/// Releases the claim once a listener protects the port. A successor can then start as soon as the listeners close,
+/// while this process is still draining.
 pub(super) fn release_claim(holder: &Socket) -> io::Result<()> {
     holder.set_reuse_address(true)
 }
 
-/// Bound beside others of this program, and not listening.
+/// Binds a socket with SO_REUSEPORT, without listening.
 pub(super) fn bind_shared(at: SocketAddr) -> io::Result<Socket> {
     let socket = new_socket(at)?;
     socket.set_reuse_port(true)?;
@@ -51,9 +52,9 @@ pub(super) fn listen_shared(at: SocketAddr, keepalive: Duration) -> io::Result<S
 
 fn new_socket(at: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
-    // Connections of an earlier run in TIME_WAIT are no reason not to start.
+    // Allow binding while connections of an earlier run are in TIME_WAIT.
     socket.set_reuse_address(true)?;
-    // What is accepted inherits both.
+    // Accepted sockets inherit both options.
     socket.set_tcp_nodelay(true)?;
     socket.set_tcp_notsent_lowat(UNSENT_MAX)?;
     if at.is_ipv6() {
@@ -62,8 +63,8 @@ fn new_socket(at: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Has the kernel probe clients that are silent for so long, three times within as long again: one that vanished is gone
-/// after twice the time, as in Redis. What a listener accepts inherits it.
+/// Enables keep-alive, which accepted sockets inherit. After `silence` without traffic, the kernel sends three probes
+/// within the same time again. As in Redis, a vanished client is thus detected after twice `silence`.
 pub(super) fn set_keepalive(socket: &Socket, silence: Duration) -> io::Result<()> {
     if silence.is_zero() {
         return socket.set_keepalive(false);

@@ -1,5 +1,5 @@
-//! Collecting the metrics of all cores for the service of one. A core never waits: the others' metrics arrive one by one, as
-//! commands, and the last makes the collection complete.
+//! Collects the metrics of all cores for one core's service, without blocking. Each core's metrics arrive as a command,
+//! and the last one completes the collection.
 
 use super::collector::COLLECT_MAX;
 use crate::context::{CoreContext, PendingEvent};
@@ -8,7 +8,7 @@ use crate::timers::RuntimeTimer;
 use machine::{CoreId, Metrics, Ticket};
 
 impl<M> CoreContext<M> {
-    /// Asks every core, this one too.
+    /// Requests metrics from every core, including this one.
     pub(crate) fn start_collection(&mut self, ticket: Ticket) {
         let shard = self.shard;
         let number = self.collections.begin(ticket, usize::from(shard.cores), self.now.at + COLLECT_MAX);
@@ -22,7 +22,7 @@ impl<M> CoreContext<M> {
     pub(crate) fn send_metrics(&self, to: MetricsRecipient, metrics: Metrics) {
         let core = self.shard.core;
         match to {
-            // A thread that does not wait any more has given up.
+            // The send fails only if the requesting thread has timed out.
             MetricsRecipient::Thread(to) => drop(to.send((core, metrics))),
             MetricsRecipient::Core(to, number) => {
                 let command = CoreCommand::CollectedMetrics(number, core, metrics);
@@ -36,7 +36,7 @@ impl<M> CoreContext<M> {
         self.finish_collections();
     }
 
-    /// Gives the service every collection that is complete or has waited long enough.
+    /// Queues every collection that is complete or has timed out for delivery to the service.
     pub(crate) fn finish_collections(&mut self) {
         while let Some((ticket, cores)) = self.collections.take_finished(self.now.at) {
             self.pending.push_back(PendingEvent::Metrics(ticket, cores));

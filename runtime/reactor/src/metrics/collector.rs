@@ -1,4 +1,4 @@
-//! Collecting the metrics of all cores from a thread outside of them, which waits.
+//! Blocking collection of all cores' metrics, for threads that are not cores.
 
 use crate::cores::channels::CoreHandles;
 use crate::lifecycle::commands::{CoreCommand, MetricsRecipient};
@@ -8,10 +8,10 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// How long the metrics of a core are waited for.
+/// How long to wait for the cores' metrics.
 pub(super) const COLLECT_MAX: Duration = Duration::from_secs(1);
 
-/// Collects the metrics of a running program, from any thread. Clones ask the same cores.
+/// Collects the metrics of a running program from any thread. Clones refer to the same cores.
 #[derive(Clone, Default)]
 pub struct MetricsCollector {
     cores: Arc<OnceLock<Arc<CoreHandles>>>,
@@ -24,15 +24,15 @@ impl fmt::Debug for MetricsCollector {
 }
 
 impl MetricsCollector {
-    /// The metrics of every core, by core. None before the cores run; those of a core that does not answer within a
-    /// second are empty.
+    /// Returns the metrics of every core, in core order. The result is empty before the cores run. A core that does not
+    /// answer within a second has empty metrics.
     #[must_use]
     pub fn gather(&self) -> Vec<Metrics> {
         self.cores.get().map(|cores| collect(cores)).unwrap_or_default()
     }
 
     pub(crate) fn attach(&self, cores: &Arc<CoreHandles>) {
-        // A configuration runs once.
+        // A configuration is run only once, so the cell is empty.
         let _ = self.cores.set(cores.clone());
     }
 }

@@ -5,7 +5,7 @@ use crate::context::CoreContext;
 use machine::Metrics;
 
 impl<M> CoreContext<M> {
-    /// Writes those of this core; the first core adds those of the process.
+    /// Writes this core's metrics. Core 0 also writes those of the process.
     pub(crate) fn write_metrics(&self, into: &mut Metrics) {
         let Counters { turns, completions, sleeps, idle_sleeps, idle_nanos, .. } = self.counters;
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;
@@ -47,7 +47,7 @@ impl<M> CoreContext<M> {
     }
 }
 
-/// The memory of the process, as the kernel counts it: read here and nowhere else, as that costs some microseconds.
+/// Writes the process's memory usage. It is read only on collection, because that takes several microseconds.
 fn write_memory(into: &mut Metrics) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |field: &str| {
@@ -69,9 +69,9 @@ fn write_memory(into: &mut Metrics) {
 }
 
 fn write_cpu_time(into: &mut Metrics) {
-    // SAFETY: all zeros is a value of it.
+    // SAFETY: an all-zero `rusage` is valid.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    // SAFETY: a struct of ours to be filled; the call cannot fail for the calling process.
+    // SAFETY: `usage` is valid for writes. The call cannot fail for `RUSAGE_SELF`.
     unsafe { libc::getrusage(libc::RUSAGE_SELF, &raw mut usage) };
     let [user, system] =
         [usage.ru_utime, usage.ru_stime].map(|time| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64);

@@ -1,8 +1,8 @@
-//! How long a thread was ready to run and did not, because the kernel ran others on its core: time that a slow event
-//! took and nothing in the program can shorten.
+//! Measures a thread's run delay: the time during which it was runnable but the kernel ran other threads. The program
+//! cannot shorten that part of a slow event.
 //!
-//! The kernel only gives a total. So that is read now and then while the thread runs, and once more when something took
-//! long: the difference is what was taken away since. Time that the host of a virtual machine takes is not in it.
+//! The kernel reports only a running total. It is read periodically and again after a slow event, and the difference is
+//! the recent delay. Steal time of a virtual machine's host is not included.
 
 use machine::Instant;
 use std::fs::File;
@@ -10,12 +10,12 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-/// How old a reading may become while the thread runs: at 1 µs each, 0.001 % of its time. Between two readings the short
-/// waits of ordinary wake-ups add up, so it is not longer.
+/// The maximum age of a reading while the thread is busy. A reading takes 1 µs, which is 0.001% of this interval. A
+/// longer interval would accumulate too many of the short delays of ordinary wake-ups.
 const READ_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) struct RunDelay {
-    /// None where the kernel has no such file; then nothing was ever taken away.
+    /// `None` if the kernel has no such file. The delay is then always zero.
     file: Option<File>,
     total: Duration,
     read_at: Instant,
@@ -26,7 +26,7 @@ impl RunDelay {
         Self::read_from(Path::new("/proc/thread-self/schedstat"))
     }
 
-    /// Reads a file of this form: time run, time waited to run (both in ns), number of time slices.
+    /// Uses a `schedstat` file, whose fields are run time and run delay (both in ns) and the number of time slices.
     pub(super) fn read_from(path: &Path) -> Self {
         let mut delay =
             Self { file: File::open(path).ok(), total: Duration::ZERO, read_at: Instant::from_nanos(0) };
@@ -34,14 +34,14 @@ impl RunDelay {
         delay
     }
 
-    /// Reads it again if that was long ago.
+    /// Takes a new reading if the last one is older than `READ_EVERY`.
     pub(super) fn refresh(&mut self, now: Instant) {
         if now.since(self.read_at) > READ_EVERY {
             self.since_last_reading(now);
         }
     }
 
-    /// What was taken away since it was last read.
+    /// Takes a new reading and returns the delay since the previous one.
     #[cold]
     pub(super) fn since_last_reading(&mut self, now: Instant) -> Duration {
         self.read_at = now;
@@ -51,7 +51,7 @@ impl RunDelay {
     }
 
     fn read(&self) -> Option<Duration> {
-        // Three numbers of 64 bits at most.
+        // The file contains three 64-bit numbers.
         let mut text = [0; 64];
         let length = self.file.as_ref()?.read_at(&mut text, 0).ok()?;
         let waited = std::str::from_utf8(&text[..length]).ok()?.split_whitespace().nth(1)?;

@@ -1,26 +1,26 @@
-//! A clock for the short distances within a turn: the processor's own counter (TSC), set by the kernel's clock when a turn begins.
+//! A fast clock for short intervals within a turn. It uses the CPU's timestamp counter (TSC), and is synchronised with
+//! the kernel's clock at the start of each turn.
 //!
-//! Reading the kernel's clock takes some 40 ns with all that follows, since it waits for what is under way; an event
-//! is measured that may take 500. The counter is not trusted far: it is used only where the kernel itself counts by it, never
-//! from one turn to another, and its rate is measured anew each second, between pairs of readings that were not interrupted, so that
-//! after the migration of a virtual machine it is wrong for a second and not for good.
+//! Reading the kernel's clock costs about 40 ns, because it waits for earlier instructions, and a measured event may
+//! take only 500 ns. The TSC is used only if it is the kernel's own clock source, and never across turns. Its rate is
+//! recalibrated every second from uninterrupted pairs of readings, so it is wrong for only a second after a virtual
+//! machine is migrated.
 
 use crate::timers::clock;
 use machine::Instant;
 use std::time::Duration;
 
-/// The first measure of the rate, and each after it, takes at least so long: what one reading is off by counts for
-/// little then.
+/// The minimum lengths of the first and of later calibration periods. They make the error of one reading negligible.
 const FIRST: Duration = Duration::from_millis(10);
 const LATER: Duration = Duration::from_secs(1);
-/// Two readings belong together when the counter went no further meanwhile: some 10 µs.
+/// Readings of both clocks count as simultaneous if fewer than this many ticks (about 10 µs) passed between them.
 const TOGETHER: u64 = 1 << 15;
-/// Binary digits behind the point of the rate.
+/// The number of fractional bits in the rate.
 const POINT: u32 = 32;
-/// No turn is longer without a reading of the kernel's clock; the product of so many ticks and the rate fits.
+/// Beyond this many ticks since the start of the turn, the kernel's clock is used. This keeps `ticks * rate` in range.
 const REACH: u64 = 1 << 31;
 
-/// One moment by both.
+/// Simultaneous readings of the kernel's clock and the TSC.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
     at: Instant,
@@ -32,9 +32,9 @@ pub(super) struct TscClock {
     is_trusted: bool,
     /// When the turn began.
     turn: Pair,
-    /// From when on the rate is measured.
+    /// The start of the current calibration period.
     since: Pair,
-    /// Nanoseconds a tick, with [`POINT`] binary digits behind the point; 0 while it is not known.
+    /// Nanoseconds per tick, with [`POINT`] fractional bits. It is 0 while the rate is unknown.
     rate: u64,
 }
 
@@ -49,7 +49,7 @@ impl TscClock {
         Self { is_trusted, turn: begin, since: begin, rate: 0 }
     }
 
-    /// A turn begins now, by the kernel's clock.
+    /// Starts a turn. `now` is the kernel's clock.
     #[inline]
     pub(super) fn begin(&mut self, now: Instant) {
         if !self.is_trusted {
@@ -70,7 +70,7 @@ impl TscClock {
     fn measure(&mut self, now: Pair) {
         let (nanos, ticks) = (now.at.nanos_since(self.since.at), now.ticks.wrapping_sub(self.since.ticks));
         let rate = (u128::from(nanos) << POINT) / u128::from(ticks.max(1));
-        // A counter that stood still, or went back, has no rate.
+        // The rate is unknown if the counter stood still or went backwards.
         self.rate = u64::try_from(rate).ok().filter(|rate| *rate < 1 << POINT).unwrap_or(0);
         self.since = now;
     }
@@ -88,12 +88,12 @@ impl TscClock {
     }
 }
 
-/// The counter, not waiting for what is under way: what comes before may still run, some tens of nanoseconds.
+/// Reads the TSC without waiting for earlier instructions, so the result may be a few tens of nanoseconds early.
 #[cfg(target_arch = "x86_64")]
 #[inline]
 fn counter() -> u64 {
-    // SAFETY: reads a register, and is asked only where the kernel lets everybody read it, as it counts by it itself
-    // (`is_trusted`).
+    // SAFETY: this only reads a register. It is called only if the kernel uses the TSC as its clock source
+    // (`is_trusted`), in which case user space may read it.
     unsafe { std::arch::x86_64::_rdtsc() }
 }
 
@@ -103,13 +103,13 @@ fn counter() -> u64 {
     0
 }
 
-/// One moment by both, unless something came between.
+/// Reads both clocks. Returns `None` if the thread was interrupted in between.
 fn read_together() -> Option<Pair> {
     let (before, at, after) = (counter(), clock::instant(), counter());
     (after.wrapping_sub(before) < TOGETHER).then(|| Pair { at, ticks: before + (after - before) / 2 })
 }
 
-/// Whether the kernel's own clock is this counter: then it is the same on all cores and runs evenly.
+/// Whether the kernel's clock source is the TSC, which implies that it is stable and synchronised across CPUs.
 fn is_counted_by_the_kernel() -> bool {
     let source = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
     cfg!(target_arch = "x86_64") && std::fs::read_to_string(source).is_ok_and(|name| name.trim() == "tsc")
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(clock.at(50_005_000), Some(Instant::from_nanos(20_001_000)));
         let later = clock.at(50_005_000 + 2_500).map(|at| at.nanos_since(Instant::from_nanos(20_001_000)));
         assert!(later.is_some_and(|nanos| nanos.abs_diff(1_000) <= 1), "{later:?}");
-        assert_eq!(clock.at(50_005_000 + REACH), None, "too far from the begin of the turn");
+        assert_eq!(clock.at(50_005_000 + REACH), None, "too long after the start of the turn");
         assert_eq!(clock.at(50_004_999), None, "before it");
     }
 
@@ -153,7 +153,7 @@ mod tests {
     fn both_clocks_agree() {
         let mut clock = TscClock::new();
         std::thread::sleep(FIRST * 2);
-        // Whatever comes between two readings spoils one try and not the clock.
+        // An interruption between two readings can spoil an attempt, so try many times.
         let agree = (0..1000).any(|_| {
             clock.begin(clock::instant());
             let (before, now, after) = (clock::instant(), clock.now(), clock::instant());

@@ -1,4 +1,4 @@
-//! The child processes of a core, as its service requests them and the supervisor reports on them. Their pipes become
+//! A core's child processes. The service's requests are forwarded to the supervisor, and the children's pipes become
 //! connections.
 
 use super::SupervisorClient;
@@ -6,11 +6,11 @@ use machine::{ChildId, Command, Signal};
 
 pub(crate) struct Children {
     pub(super) client: Option<SupervisorClient>,
-    /// Ids given without a supervisor.
+    /// The number of spawns refused because there is no supervisor. It is used to give them distinct IDs.
     refused: u64,
-    /// Something was requested since the last flush.
+    /// Whether a request has been queued since the last flush.
     pub(super) has_requests: bool,
-    /// A poll for room in the supervisor's socket is outstanding.
+    /// Whether a writability poll of the supervisor's socket is in flight.
     pub(super) is_room_polled: bool,
 }
 
@@ -21,7 +21,7 @@ impl Children {
         Self { client, refused: 0, has_requests: false, is_room_polled: false }
     }
 
-    /// Requests a child; a sentence where there will be none.
+    /// Requests a child. Returns its ID, and an error message if there is no supervisor.
     pub(crate) fn spawn(&mut self, command: &Command) -> (ChildId, Option<Box<str>>) {
         let Some(client) = &mut self.client else {
             self.refused += 1;
@@ -33,7 +33,7 @@ impl Children {
         (child, None)
     }
 
-    /// Takes over a child of the program before this one; a sentence where that cannot be.
+    /// Adopts a child of the previous process. Returns an error message if there is no supervisor.
     pub(crate) fn adopt(&mut self, child: ChildId) -> Option<Box<str>> {
         let Some(client) = &mut self.client else { return Some(NO_SUPERVISOR.into()) };
         client.adopt(child);
@@ -48,7 +48,7 @@ impl Children {
         }
     }
 
-    /// Whether the supervisor is gone, and with it every child.
+    /// Whether the supervisor has died, which also kills all children.
     pub(crate) fn are_lost(&self) -> bool {
         self.client.as_ref().is_some_and(SupervisorClient::is_supervisor_gone)
     }

@@ -1,7 +1,8 @@
-//! A core's client of the supervisor: requests are queued and sent without waiting, and what it reports is read without waiting.
+//! A core's non-blocking client of the supervisor.
 //!
-//! Whatever happens, each spawn gets `Started` or `Unstarted`, and each started child an end, once: also when a command is too
-//! long, when this program has no descriptor left for the pipes, or when somebody has killed the supervisor.
+//! Each spawn results in exactly one `Started` or `Unstarted`, and each started child in exactly one final event. This
+//! holds even if the command is too long, this process has no descriptors left for the pipes, or the supervisor is
+//! killed.
 
 use super::protocol::{self, Report};
 use super::{MESSAGE_MAX, packet_socket};
@@ -10,22 +11,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
-/// The most bytes of requests that wait to be sent. A spawn over it is `Unstarted`; the supervisor is then hundreds of
-/// starts behind.
+/// The maximum bytes of unsent requests. A spawn that would exceed it is `Unstarted`. The supervisor is hundreds of
+/// spawns behind by then.
 pub(super) const UNSENT_MAX: usize = 16 * 1024 * 1024;
 
-/// What became of a child, and the pipes that came with it.
+/// An event for a child process, and any pipes that came with it.
 #[derive(Debug)]
 pub struct ChildUpdate {
-    /// Of which child.
+    /// The child that the event concerns.
     pub child: ChildId,
-    /// What became of it.
+    /// The event.
     pub what: ChildEvent,
-    /// Our ends of the streams asked for, nonblocking and close-on-exec. Only with `Started`.
+    /// Our ends of the requested pipes, non-blocking and close-on-exec. Only `Started` has them.
     pub pipes: Vec<(PipeKind, OwnedFd)>,
 }
 
-/// One core's client.
+/// One core's connection to the supervisor.
 #[derive(Debug)]
 pub struct SupervisorClient {
     core: CoreId,
@@ -34,9 +35,9 @@ pub struct SupervisorClient {
     spawned: u64,
     unsent: VecDeque<(ChildId, Vec<u8>)>,
     unsent_bytes: usize,
-    /// Requested and not ended, with the process id of each that has started.
+    /// The children that have been requested and have not ended, with their PIDs once they have started.
     alive: BTreeMap<ChildId, Option<u32>>,
-    /// What was found on this side.
+    /// `Unstarted` updates that were generated locally.
     refused: VecDeque<ChildUpdate>,
     is_supervisor_gone: bool,
     buffer: Box<[u8]>,
@@ -58,27 +59,27 @@ impl SupervisorClient {
         }
     }
 
-    /// The socket, to be polled for reading, and while there is something [`unsent`](Self::unsent) for writing.
+    /// The socket's descriptor. Poll it for reading, and also for writing while [`unsent`](Self::unsent) is true.
     #[must_use]
     pub fn fd(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
-    /// An id for a child of this core that no other has had: the core in the upper 16 bits, then which program of
-    /// those that had this supervisor, then a count.
+    /// Returns a new, unique child ID. It consists of the core (16 bits), the supervisor generation (16 bits) and a
+    /// counter.
     pub fn next_child(&mut self) -> ChildId {
         self.spawned += 1;
         ChildId(u64::from(self.core.0) << 48 | u64::from(self.generation) << 32 | self.spawned)
     }
 
-    /// Makes a child of another client this one's too. [`receive`](Self::receive) gives `Started` once more, or `Unstarted` when
-    /// the child is no more.
+    /// Becomes an additional owner of another client's child. [`receive`](Self::receive) then returns `Started`, or
+    /// `Unstarted` if the child no longer exists.
     pub fn adopt(&mut self, child: ChildId) {
         self.alive.insert(child, None);
         self.queue(child, protocol::write_adopt(child));
     }
 
-    /// Whether the supervisor was killed, and every child with it.
+    /// Whether the supervisor has died, which also kills all children.
     #[must_use]
     pub fn is_supervisor_gone(&self) -> bool {
         self.is_supervisor_gone
@@ -90,8 +91,8 @@ impl SupervisorClient {
         self.alive.len()
     }
 
-    /// Requests a child. What becomes of it comes by [`receive`](Self::receive), also a refusal found here, which
-    /// is there at once. The request leaves with [`flush`](Self::flush).
+    /// Queues a request to start a child, which [`flush`](Self::flush) sends. The result is returned by
+    /// [`receive`](Self::receive), immediately if the request is refused locally.
     pub fn spawn(&mut self, child: ChildId, command: &Command) {
         let bytes = protocol::write_spawn(child, command);
         self.alive.insert(child, None);
@@ -109,14 +110,14 @@ impl SupervisorClient {
         }
     }
 
-    /// Signals the whole group of a child. Nothing happens where it has ended or was never started.
+    /// Signals a child's whole process group. Does nothing if the child has ended or was never started.
     pub fn signal(&mut self, child: ChildId, signal: Signal) {
         if self.alive.contains_key(&child) {
             self.queue(child, protocol::write_signal(child, signal));
         }
     }
 
-    /// Sends what waits, as far as it goes without waiting.
+    /// Sends as many queued requests as possible without blocking.
     pub fn flush(&mut self) {
         while let Some((_, bytes)) = self.unsent.front() {
             match packet_socket::send(&self.socket, bytes, &[]) {
@@ -141,13 +142,13 @@ impl SupervisorClient {
         }
     }
 
-    /// Whether something waits for room in the socket.
+    /// Whether any requests are waiting for room in the socket.
     #[must_use]
     pub fn unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
 
-    /// The next update. Call it until `None` whenever the socket is readable and after spawning.
+    /// Returns the next update. Call it until it returns `None` after each spawn and whenever the socket is readable.
     pub fn receive(&mut self) -> Option<ChildUpdate> {
         loop {
             if let Some(update) = self.refused.pop_front() {
@@ -196,16 +197,16 @@ impl SupervisorClient {
         Some(ChildUpdate { child, what, pipes: pipes.into_iter().zip(descriptors).collect() })
     }
 
-    /// Without a supervisor there are no children: the kernel killed them with it, and what is left of their groups is
-    /// killed here.
+    /// Reports the end of the next child after the supervisor has died. The kernel has already killed the child, and
+    /// this kills the rest of its process group.
     fn end_next(&mut self) -> Option<ChildUpdate> {
         let (child, started) = self.alive.pop_first()?;
         let what = match started {
             None => ChildEvent::Unstarted("cannot start it: the keeper of processes is gone".into()),
             Some(pid) => {
-                // While a group has a member its id is not given to another. One that has just lost its last could
-                // in theory be, if all process ids were handed out in between.
-                // SAFETY: kill takes numbers.
+                // A group's ID is not reused while it has members. If it has just become empty, reuse would require all
+                // PIDs to have wrapped around in the meantime.
+                // SAFETY: `kill` takes only integers.
                 unsafe { libc::kill(-pid.cast_signed(), libc::SIGKILL) };
                 ChildEvent::Killed(libc::SIGKILL)
             }
@@ -234,7 +235,7 @@ impl SupervisorClient {
     }
 }
 
-/// Enough of a name to know it by.
+/// Truncates a program name for use in a message.
 fn shortened(program: &str) -> &str {
     &program[..program.floor_char_boundary(200)]
 }
@@ -243,7 +244,7 @@ fn shortened(program: &str) -> &str {
 mod tests {
     use super::*;
 
-    /// Over PID_MAX_LIMIT (2 to the 22): no process and no group.
+    /// A PID above PID_MAX_LIMIT (2^22), so no process or group has it.
     const NOBODY: u32 = 1 << 30;
 
     fn client() -> (SupervisorClient, OwnedFd) {
@@ -273,7 +274,7 @@ mod tests {
         client.spawn(child, &command("x".repeat(MESSAGE_MAX)));
         assert!(!client.unsent());
         let update = client.receive().unwrap();
-        let ChildEvent::Unstarted(sentence) = update.what else { panic!("it cannot start") };
+        let ChildEvent::Unstarted(sentence) = update.what else { panic!("expected `Unstarted`") };
         assert_eq!(update.child, child);
         assert!(sentence.contains("131"), "{sentence}");
         assert!(client.receive().is_none());

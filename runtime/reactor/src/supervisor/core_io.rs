@@ -1,4 +1,4 @@
-//! The socket between a core and the supervisor, read and written by the core's io_uring.
+//! Polls the socket between a core and the supervisor through the core's io_uring.
 
 use super::SupervisorClient;
 use crate::connections::Kind;
@@ -6,7 +6,7 @@ use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
 use machine::{Opened, PipeKind};
 
-/// Tells the two polls of the socket apart.
+/// Tag indices that distinguish the socket's two polls.
 const READABLE: u32 = 0;
 const WRITABLE: u32 = 1;
 
@@ -17,7 +17,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Sends the supervisor what was requested in this turn.
+    /// Sends this turn's requests to the supervisor.
     pub(crate) fn flush_children(&mut self) {
         if !std::mem::take(&mut self.children.has_requests) {
             return;
@@ -28,7 +28,7 @@ impl<M> CoreContext<M> {
             self.children.is_room_polled = true;
             self.ring.poll_once(client.fd(), libc::POLLOUT, Tag::new(Op::Supervisor, WRITABLE, 0));
         }
-        // What was refused on this side is reported at once.
+        // Report locally refused requests immediately.
         self.take_child_updates();
     }
 
@@ -44,8 +44,8 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// The service is not told of children that ended with their supervisor: that they were killed tells nothing of what they
-    /// did, and this program ends.
+    /// Queues the supervisor's updates for the service. Children that died with the supervisor are not reported,
+    /// because their death says nothing about their work and this process is about to exit.
     fn take_child_updates(&mut self) {
         while let Some(update) = self.children.client.as_mut().and_then(SupervisorClient::receive) {
             if self.children.are_lost() {

@@ -1,8 +1,9 @@
-//! Starting a program as posix_spawn(3) does: until exec the child borrows the memory of its parent, which waits. It is for the
-//! watcher of a [tree](super::process_tree), where a second fork would copy page tables only to throw them away.
+//! Starts a program as posix_spawn(3) does: the child shares the memory of its suspended parent until `exec`. The
+//! watcher of a [process tree](super::process_tree) uses this, because a second fork would needlessly copy the page
+//! tables.
 //!
-//! Nothing is allocated between the watcher's fork and exec: each page that is first written there costs a fault, and a fresh one of
-//! the allocator's has two megabytes to clear.
+//! Nothing is allocated between the watcher's fork and the `exec`. The first write to each page causes a fault, and a
+//! new huge page of the allocator would have two megabytes to clear.
 
 use super::packet_socket::check;
 use std::ffi::{CString, OsStr, c_char, c_int, c_void};
@@ -11,20 +12,20 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 use std::ptr::{null, null_mut};
 
-/// The stack of a child before exec, where the C library may copy a pointer for each argument.
+/// The child's stack size before `exec`. The C library may copy a pointer per argument onto the stack.
 const STACK_BYTES: usize = 1 << 20;
 
 unsafe extern "C" {
     static mut environ: *const *const c_char;
 }
 
-/// Texts, and the list of pointers to them that exec takes.
+/// C strings and the null-terminated array of pointers to them that `exec` takes.
 struct CStrings {
     _texts: Vec<CString>,
     pointers: Vec<*const c_char>,
 }
 
-// SAFETY: the pointers are to the texts, which it owns and never changes.
+// SAFETY: the pointers refer to strings that this value owns and never modifies.
 unsafe impl Send for CStrings {}
 // SAFETY: as above.
 unsafe impl Sync for CStrings {}
@@ -43,7 +44,7 @@ pub(super) struct Exec {
     env: CStrings,
 }
 
-/// What a child is to do before exec, and what went wrong.
+/// The data shared with the child: the program, a hook to run before `exec`, and a slot for the error.
 struct Start<'a> {
     exec: &'a Exec,
     before: &'a dyn Fn() -> io::Result<()>,
@@ -51,7 +52,7 @@ struct Start<'a> {
 }
 
 impl Exec {
-    /// Those of a command whose environment was cleared.
+    /// Copies the arguments and environment of a command whose inherited environment has been cleared.
     pub(super) fn of(command: &Command) -> io::Result<Self> {
         let args = [command.get_program()].into_iter().chain(command.get_args());
         let variable = |(name, value): (&OsStr, Option<&OsStr>)| {
@@ -63,16 +64,16 @@ impl Exec {
         })
     }
 
-    /// Starts it as a child, which calls `before` first. Gives the child's id.
+    /// Starts the program in a child process that calls `before` first. Returns the child's PID.
     ///
     /// # Safety
-    /// This process has one thread, has blocked every signal, and will not use its environment again. `before` makes only plain
-    /// system calls, and unblocks no signal that has a handler.
+    /// This process must be single-threaded, have all signals blocked, and never use its environment again. `before`
+    /// must make only plain system calls, and must not unblock a signal that has a handler.
     pub(super) unsafe fn start(&self, before: &dyn Fn() -> io::Result<()>) -> io::Result<libc::pid_t> {
         let mut start = Start { exec: self, before, error: None };
         let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
-        // SAFETY: the child has a stack of its own, and this process sleeps until it has called exec or ended: so `start` and the
-        // stack outlive their use, and are used by one at a time.
+        // SAFETY: the child has its own stack, and this process is suspended until the child calls `exec` or exits.
+        // `start` and the stack therefore outlive their use and are never accessed concurrently.
         let child = unsafe {
             let stack = libc::mmap(null_mut(), STACK_BYTES, access, kind | libc::MAP_STACK, -1, 0);
             if stack == libc::MAP_FAILED {
@@ -87,14 +88,14 @@ impl Exec {
     }
 }
 
-/// The child. It returns only if it has failed.
+/// The child's entry point. It returns only on failure.
 extern "C" fn run(start: *mut c_void) -> c_int {
-    // SAFETY: it is the `Start` of the parent, which sleeps.
+    // SAFETY: `start` points to the suspended parent's `Start`.
     let start = unsafe { &mut *start.cast::<Start<'_>>() };
     let Exec { args, env } = start.exec;
     start.error = (start.before)().err().or_else(|| {
-        // SAFETY: both lists end with a null pointer. The program is looked for by the PATH of its own environment, and the parent has
-        // given up its one.
+        // SAFETY: both arrays are null-terminated, and the parent no longer uses `environ`. Replacing it makes `execvp`
+        // search the child's own PATH.
         unsafe {
             environ = env.pointers.as_ptr();
             libc::execvp(args.pointers[0], args.pointers.as_ptr());

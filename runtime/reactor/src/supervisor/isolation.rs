@@ -1,7 +1,8 @@
-//! The sandbox of programs that people send: some paths are empty to them, and if root starts them, each has a user of its own. Each
-//! begins in a folder of its own, and what it leaves there is removed when it has ended.
+//! The sandbox for untrusted programs. It hides some paths and, when running as root, gives each child its own user ID.
+//! Each child starts in its own directory, which is removed when the child exits.
 //!
-//! The sandbox is entered between fork and exec, where only plain system calls may be made; so their arguments are made before.
+//! The sandbox is entered between fork and exec, where only plain system calls are allowed, so their arguments are
+//! prepared in advance.
 
 use super::packet_socket::check;
 use std::ffi::{CStr, CString, OsStr, OsString};
@@ -13,23 +14,23 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 
-/// So many children have users of their own before the first of them is given to another child.
+/// The number of user IDs that are assigned to children before the first is reused.
 const USERS: u32 = 65_536;
 
-/// Above the users of people, services and containers; a range for each program, as those of `faas` are.
+/// User IDs start above those of people, services and containers. Each program uses its own range, as `faas` does.
 const FIRST_USER: u32 = 1_000_000_000;
 const RANGES: u32 = 16_384;
 
-/// The bits of a mode for those who are neither the owner nor of the group.
+/// The permission bits for other users.
 const FOR_EVERYBODY: u32 = 0o007;
 
 /// The mode of a child's folder and of the files that it is given.
 const FOR_OWNER: u32 = 0o700;
 
-/// Names that are tried for the folder of a child.
+/// The number of names to try for a child's directory.
 const FOLDER_TRIES: u32 = 1000;
 
-/// A folder with so few files, each so short, is removed in less time than a fork takes.
+/// A directory within these limits on file count and file size can be removed faster than the supervisor can fork.
 const SMALL_FILES_MAX: usize = 8;
 const SMALL_BYTES_MAX: u64 = 128 * 1024;
 
@@ -38,20 +39,21 @@ const SMALL_BYTES_MAX: u64 = 128 * 1024;
 pub struct Isolation {
     hidden: Vec<CString>,
     first_user: Option<u32>,
-    /// What a user who is not root writes to /proc to get a namespace.
+    /// The files in /proc, and their contents, that set up a user namespace for a non-root user.
     identity: Vec<(&'static CStr, String)>,
 }
 
 impl Isolation {
-    /// These paths are empty to them, and if root starts them, each has a user of its own. Then only paths need to be
-    /// hidden that everybody may enter, for which a container may lack the right.
+    /// Creates a sandbox in which the `hidden` paths appear empty. When running as root, each child gets its own user
+    /// ID. Only paths that other users can access are then hidden, because a container may lack the privilege to mount.
     ///
-    /// A file that is replaced while a child runs is hidden from the next child only, a folder whatever happens in it.
+    /// A hidden file that is replaced while a child is running becomes visible to that child. A hidden directory stays
+    /// hidden regardless of changes inside it.
     ///
     /// # Errors
-    /// When a path cannot be found.
+    /// Fails if a path does not exist.
     pub fn new(hidden: &[PathBuf]) -> io::Result<Self> {
-        // SAFETY: these calls have no conditions.
+        // SAFETY: these calls have no preconditions.
         let (user, group) = unsafe { (libc::geteuid(), libc::getegid()) };
         let is_root = user == 0;
         let identity = vec![
@@ -79,14 +81,16 @@ impl Isolation {
         self.first_user.is_some()
     }
 
-    /// The same, if this machine allows it: it is tried in a process that ends at once. Call it before there is a thread.
+    /// Checks that this machine allows the sandbox by entering it in a short-lived child process. Call this before
+    /// spawning any thread.
     ///
     /// # Errors
-    /// What the kernel refuses.
+    /// Returns the kernel's error if the sandbox cannot be entered.
     pub fn tried(self) -> io::Result<Self> {
         let user = self.user(0);
         let mut status = 0;
-        // SAFETY: there is one thread, the child makes system calls and ends, and waitpid writes one int.
+        // SAFETY: there is only one thread, the child only makes system calls and exits, and `waitpid` writes one
+        // `int`.
         unsafe {
             let child = check(libc::fork())?;
             if child == 0 {
@@ -102,19 +106,19 @@ impl Isolation {
         }
     }
 
-    /// The user of the child that is started as the `count`th.
+    /// Returns the user ID for the child with sequence number `count`, if children have their own users.
     pub(super) fn user(&self, count: u32) -> Option<u32> {
         self.first_user.map(|first| first + count % USERS)
     }
 
-    /// Puts this process, and what it starts, in the sandbox.
+    /// Moves this process and its future children into the sandbox.
     pub(super) fn enter(&self, user: Option<u32>) -> io::Result<()> {
         if !self.hidden.is_empty() {
             self.hide()?;
         }
         let Some(user) = user else { return Ok(()) };
         give_pipes(user)?;
-        // SAFETY: plain system calls; no group is read where there are none.
+        // SAFETY: plain system calls. `setgroups` does not read the pointer when the count is 0.
         unsafe {
             check(libc::setgroups(0, std::ptr::null()))?;
             check(libc::setresgid(user, user, user))?;
@@ -123,11 +127,11 @@ impl Isolation {
         Ok(())
     }
 
-    /// Mounts nothing over each path. The program that is started cannot unmount it: it lacks the rights in this namespace, and in
-    /// one of its own the kernel keeps inherited mounts locked.
+    /// Mounts an empty directory or file over each hidden path. The child cannot unmount them: it lacks the privilege
+    /// in this namespace, and the kernel locks inherited mounts in any namespace that it creates.
     fn hide(&self) -> io::Result<()> {
         let own_user = if self.identity.is_empty() { 0 } else { libc::CLONE_NEWUSER };
-        // SAFETY: plain system calls, with names and texts that outlive them.
+        // SAFETY: plain system calls whose string arguments outlive them.
         unsafe {
             check(libc::unshare(libc::CLONE_NEWNS | own_user))?;
             for (file, text) in &self.identity {
@@ -143,21 +147,21 @@ impl Isolation {
     }
 }
 
-/// The folders of a PATH that every user may enter. With a closed one, such as a folder of root's, the error for a program that is
-/// nowhere would be that it may not be run.
+/// Filters a PATH down to the directories that every user can enter. With an inaccessible directory in PATH, a missing
+/// program would be reported as "permission denied".
 pub(super) fn open_to_everybody(path: &OsStr) -> OsString {
     const ENTER: u32 = 0o001;
     let is_open = |folder: &PathBuf| {
         folder.ancestors().all(|above| above.metadata().is_ok_and(|found| found.mode() & ENTER != 0))
     };
-    // What was split at colons has none, so they can be joined again.
+    // Joining cannot fail, because the parts were split at colons and so contain none.
     std::env::join_paths(std::env::split_paths(path).filter(is_open)).unwrap_or_default()
 }
 
-/// Makes the pipes among the standard streams this user's, who could not open them by name (`/dev/stderr`) otherwise.
+/// Makes `user` the owner of those standard streams that are pipes, so that it can open them by name (`/dev/stderr`).
 fn give_pipes(user: u32) -> io::Result<()> {
     for stream in 0..3 {
-        // SAFETY: plain system calls; fstat fills a struct of ours, of which zeros are a value.
+        // SAFETY: plain system calls. An all-zero `stat` is valid, and `fstat` writes only to it.
         unsafe {
             let mut found: libc::stat = std::mem::zeroed();
             check(libc::fstat(stream, &raw mut found))?;
@@ -183,13 +187,13 @@ fn cover(path: &CStr) -> io::Result<()> {
         }
     };
     match check(covered) {
-        // What is gone needs no cover.
+        // A path that no longer exists need not be hidden.
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Makes a folder in `above` whose name begins with `name`, for this user, or else for ours, alone.
+/// Creates a private directory in `above` whose name starts with `name`. Its owner is `user`, or else the current user.
 pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::Result<PathBuf> {
     for attempt in 0..FOLDER_TRIES {
         let folder = above.join(format!("{name:x}-{attempt}"));
@@ -198,7 +202,7 @@ pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::R
                 chown(&folder, user, user)?;
                 return Ok(folder);
             }
-            // Of a program before this one, or beside it.
+            // The name is used by an earlier or concurrent process.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
@@ -206,12 +210,13 @@ pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::R
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// Whether a variable of an isolated child is none, but a file in its folder: no variable can have such a name.
+/// Whether an entry in an isolated child's environment describes a file for its directory. Such names start with `=`,
+/// which no real variable's name can contain.
 pub(super) fn is_file(name: &str) -> bool {
     name.starts_with('=')
 }
 
-/// Writes the files among these variables to the folder of a child, for the user who has it.
+/// Writes the file entries of `env` to a child's directory, owned by `user`.
 pub(super) fn write_files(folder: &Path, env: &[(Box<str>, Box<str>)], user: Option<u32>) -> io::Result<()> {
     for (name, text) in env.iter().filter(|(name, _)| is_file(name)) {
         let mut file =
@@ -222,13 +227,13 @@ pub(super) fn write_files(folder: &Path, env: &[(Box<str>, Box<str>)], user: Opt
     Ok(())
 }
 
-/// Removes such a folder. That can take long if much is in it, and the supervisor must not wait: a process of its own does it.
+/// Removes a child's directory. A large one is removed by a forked process, because the supervisor must not block.
 pub(super) fn remove_folder(folder: &Path) {
     if is_small(folder) {
         return remove_now(folder);
     }
-    // SAFETY: the supervisor has one thread. The child closes the supervisor's sockets, whose end others wait for, removes the
-    // folder and ends; the supervisor reaps it like any other.
+    // SAFETY: the supervisor is single-threaded. The child closes its copies of the supervisor's sockets, so that peers
+    // can still see EOF, then removes the directory and exits. The supervisor reaps it like any other child.
     unsafe {
         if libc::fork() == 0 {
             libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32);
@@ -238,7 +243,7 @@ pub(super) fn remove_folder(folder: &Path) {
     }
 }
 
-/// Removes a folder, also where a program has made folders in it read-only, as `go` does with its modules.
+/// Removes a directory even if it contains read-only subdirectories, such as Go's module cache.
 pub(super) fn remove_now(folder: &Path) {
     let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
     if !fs::remove_dir_all(folder).is_err_and(is_denied) {

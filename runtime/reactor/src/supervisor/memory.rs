@@ -1,7 +1,7 @@
-//! How much memory a child may have with all that it starts. Where a control group can be had the kernel holds it; else it is
-//! watched, and who has more is ended.
+//! Limits the memory of a child and its descendants. The kernel enforces the limit if a control group is available.
+//! Otherwise the supervisor polls the usage and kills children that exceed it.
 //!
-//! Only what takes room that others need counts: not address space, and not files, which the kernel reads again.
+//! Only anonymous, shared and swapped memory counts. Address space and file pages, which the kernel can evict, do not.
 
 use super::memory_group::{MemoryGroup, MemoryGroups};
 use super::process_table::{Families, read_about};
@@ -10,23 +10,23 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-/// How often it is watched. In this time a program fills some 100 MiB.
+/// The polling interval. A program can fill about 100 MiB in this time.
 pub(super) const WATCH_EVERY: Duration = Duration::from_millis(50);
 
-/// Where a look takes long, because there are many processes, it takes at most one part in so many of the time.
+/// If there are many processes, the interval grows so that polling takes at most about `1 / WATCH_SHARE` of the time.
 pub(super) const WATCH_SHARE: u32 = 20;
 
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
     bytes: u64,
-    /// None where it is watched.
+    /// `None` if the limit is enforced by polling.
     group: Option<MemoryGroup>,
-    /// What was found when it was too much.
+    /// The usage in bytes, once it has been found to exceed the limit.
     used: Option<u64>,
 }
 
 impl MemoryLimit {
-    /// That of a command which is about to be started.
+    /// Creates the memory limit of a command that is about to start, if it has one.
     pub(super) fn of(command: &Command, child: ChildId) -> Option<Self> {
         let bytes = command.limits.iter().find_map(|limit| {
             let Limit::ResidentMemory(bytes) = limit else { return None };
@@ -36,7 +36,7 @@ impl MemoryLimit {
         Some(Self { bytes, group, used: None })
     }
 
-    /// Who writes 0 to this file joins the control group, if there is one.
+    /// Opens the control group's `cgroup.procs`, if there is a group. A process joins the group by writing 0 to it.
     pub(super) fn open_group(&self) -> io::Result<Option<File>> {
         self.group.as_ref().map(MemoryGroup::open).transpose()
     }
@@ -45,7 +45,7 @@ impl MemoryLimit {
         self.group.is_none() && self.used.is_none()
     }
 
-    /// Whether this process and its descendants have more than they may.
+    /// Whether `root` and its descendants together exceed the limit.
     pub(super) fn is_over(&mut self, root: libc::pid_t, families: &Families) -> bool {
         let mut tree = vec![root];
         let mut next = 0;
@@ -53,14 +53,15 @@ impl MemoryLimit {
             tree.extend(families.get(&pid).into_iter().flatten());
             next += 1;
         }
-        // What several share, as a fork does its parent's pages, counts once. To find that out takes longer.
+        // Shared pages, such as those of a fork, should count once. That takes longer to measure, so try the upper
+        // bound first.
         if tree.iter().map(|pid| used(*pid)).sum::<u64>() > self.bytes {
             self.used = Some(used_together(&tree, used_alone)).filter(|used| *used > self.bytes);
         }
         self.used.is_some()
     }
 
-    /// A sentence, if it was ended because it had too much.
+    /// Returns an error message if the child was killed for exceeding the limit.
     pub(super) fn excess(&self) -> Option<String> {
         let used = self.used.or_else(|| self.group.as_ref()?.used_too_much(self.bytes))?;
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
@@ -68,13 +69,13 @@ impl MemoryLimit {
     }
 }
 
-/// Bytes of a process, each page that it shares as if it were its own.
+/// Returns a process's memory in bytes, counting shared pages in full (RSS).
 fn used(pid: libc::pid_t) -> u64 {
     let status = read_about(pid, "status").unwrap_or_default();
     sum_of(&status, &["RssAnon:", "RssShmem:", "VmSwap:"])
 }
 
-/// Bytes of a process, of each page that it shares its part.
+/// Returns a process's memory in bytes, counting its proportional share of shared pages (PSS).
 fn used_alone(pid: libc::pid_t) -> u64 {
     match read_about(pid, "smaps_rollup") {
         Some(text) => sum_of(&text, &["Pss_Anon:", "Pss_Shmem:", "SwapPss:"]),
@@ -82,14 +83,14 @@ fn used_alone(pid: libc::pid_t) -> u64 {
     }
 }
 
-/// Bytes of all these processes. Their parts of shared pages change while they are read, as others end or fork, and a page would
-/// count more than once: so all are read twice, and of each the smaller part counts.
+/// Sums the proportional memory of the processes. Shares change during the scan as processes exit or fork, which could
+/// count a page more than once. Each process is therefore read twice, and the smaller value is used.
 fn used_together(tree: &[libc::pid_t], mut part: impl FnMut(libc::pid_t) -> u64) -> u64 {
     let first: Vec<u64> = tree.iter().map(|pid| part(*pid)).collect();
     tree.iter().zip(first).map(|(pid, first)| part(*pid).min(first)).sum()
 }
 
-/// The bytes that these lines tell, which look like `Name:  123 kB`.
+/// Sums the named lines, which have the form `Name: 123 kB`, and returns bytes.
 fn sum_of(text: &str, names: &[&str]) -> u64 {
     let lines = text.lines().filter_map(|line| {
         let (name, value) = line.split_once(char::is_whitespace)?;
@@ -110,7 +111,7 @@ mod tests {
 
     #[test]
     fn pages_count_once_though_those_who_share_them_end_meanwhile() {
-        // Four share 120 bytes, and each but the first ends when it has been read.
+        // Four processes share 120 bytes, and all but the first exit after they have been read.
         let mut parts = [30, 30, 40, 60, 120, 0, 0, 0].into_iter();
         assert_eq!(used_together(&[1, 2, 3, 4], |_| parts.next().expect("each is read twice")), 30);
         assert_eq!(used_together(&[1, 2, 3, 4], |_| 30), 120);
@@ -119,7 +120,7 @@ mod tests {
     #[test]
     fn who_has_too_much_is_told_how_much() {
         let own = std::process::id().cast_signed();
-        // Below another process, which is not there.
+        // Make this process the child of a process that does not exist.
         let families = Families::from([(libc::pid_t::MAX, vec![own])]);
         let mut limit = MemoryLimit { bytes: 1 << 40, group: None, used: None };
         assert!(!limit.is_over(libc::pid_t::MAX, &families) && limit.excess().is_none());

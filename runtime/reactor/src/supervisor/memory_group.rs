@@ -1,37 +1,37 @@
-//! Control groups of version 2 that limit the memory of children.
+//! Limits the memory of children with cgroup v2.
 //!
-//! The hard thing is to find a place for them. A group that has processes itself cannot limit groups below it. So they are made beside
-//! that of this process, where the one above both is a unit of systemd's that was given to us:
-//! `systemd-run --user --pty -p Delegate=yes -p DelegateSubgroup=main scheduler up` does that.
+//! A group that contains processes cannot limit its subgroups. The children's groups are therefore created as siblings
+//! of this process's group, which requires their parent to be a systemd unit that was delegated to us. For example:
+//! `systemd-run --user --pty -p Delegate=yes -p DelegateSubgroup=main scheduler up`.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-/// A folder in which this process may make control groups for the memory of others.
+/// A cgroup directory in which this process may create groups with memory limits.
 #[derive(Debug)]
 pub struct MemoryGroups {
     folder: PathBuf,
 }
 
 impl MemoryGroups {
-    /// None where nobody has given this process such a folder.
+    /// Finds this process's delegated directory, if it has one.
     #[must_use]
     pub fn of_this_process() -> Option<Self> {
         Self::find(Path::new("/"))
     }
 
-    /// The same by the files under `root`, which has folders `proc` and `sys`.
+    /// Finds the directory using the `proc` and `sys` directories under `root`.
     fn find(root: &Path) -> Option<Self> {
         let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
         let above = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::/"))?).parent()?;
-        // A slice is systemd's own, also where root could write there.
+        // Slices belong to systemd, even if root could write to them.
         let is_unit = above.extension().is_some_and(|kind| kind == "service" || kind == "scope");
         if !is_unit || !above.components().all(|part| matches!(part, Component::Normal(_))) {
             return None;
         }
         let mount = root.join("sys/fs/cgroup");
-        // Where there are both versions, the second has a folder beside those of the first.
+        // If both cgroup versions are mounted, v2 is in the `unified` directory.
         let second = Some(mount.join("unified")).filter(|second| second.exists());
         let folder = second.unwrap_or(mount).join(above);
         let has_memory = |file| {
@@ -45,14 +45,14 @@ impl MemoryGroups {
         Some(Self { folder })
     }
 
-    /// A group that may have so many bytes.
+    /// Creates a group that is limited to `bytes`.
     pub(super) fn create(&self, name: u64, bytes: u64) -> io::Result<MemoryGroup> {
-        // Several nodes may have been given one folder.
+        // The name includes the PID, because several nodes may share one directory.
         let folder = self.folder.join(format!("ringwise-{}-{name:x}", std::process::id()));
         fs::create_dir(&folder)?;
         let group = MemoryGroup { folder };
         fs::write(group.folder.join("memory.max"), bytes.to_string())?;
-        // Not one process of several, of which the others would wait for it.
+        // Kill the whole group, because the remaining processes might wait forever for a killed one.
         fs::write(group.folder.join("memory.oom.group"), "1")?;
         // Where there is no swap this file may be missing.
         let _ = fs::write(group.folder.join("memory.swap.max"), "0");
@@ -60,19 +60,20 @@ impl MemoryGroups {
     }
 }
 
-/// The group of one child; removed when this is dropped.
+/// The control group of one child. Dropping this value removes it.
 #[derive(Debug)]
 pub(super) struct MemoryGroup {
     folder: PathBuf,
 }
 
 impl MemoryGroup {
-    /// Who writes 0 to this file joins it.
+    /// Opens `cgroup.procs`. A process joins the group by writing 0 to it.
     pub(super) fn open(&self) -> io::Result<File> {
         File::options().write(true).open(self.folder.join("cgroup.procs"))
     }
 
-    /// What it had when the kernel ended it because that was too much. `limit` where the kernel does not tell.
+    /// Returns the peak usage if the OOM killer has killed the group. Falls back to `limit` if the kernel reports no
+    /// peak.
     pub(super) fn used_too_much(&self, limit: u64) -> Option<u64> {
         let read = |file| fs::read_to_string(self.folder.join(file)).unwrap_or_default();
         let events = read("memory.events");
@@ -87,12 +88,12 @@ impl Drop for MemoryGroup {
     }
 }
 
-/// On plain files: no machine that runs these tests need have such a group.
+/// These tests use ordinary files, so they do not need a delegated control group.
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Where `proc/self/cgroup` holds `groups` and the group `a.service` has these controllers.
+    /// Checks whether a directory is found when `proc/self/cgroup` contains `groups` and `a.service` has `controllers`.
     #[track_caller]
     fn check(groups: &str, controllers: &str, expected: bool) {
         let line = std::panic::Location::caller().line();

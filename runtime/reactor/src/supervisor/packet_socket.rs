@@ -1,28 +1,28 @@
-//! Packets with descriptors beside them, over a pair of unix sockets (SOCK_SEQPACKET: each message whole or not at all). What is
-//! received is owned at once, also where it is more than was expected, so that no descriptor leaks.
+//! Sends packets and file descriptors over a pair of Unix `SOCK_SEQPACKET` sockets, which deliver each message whole.
+//! Received descriptors are wrapped in `OwnedFd` immediately, even unexpected ones, so that none can leak.
 
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::mem;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
-/// The most descriptors beside one packet: one for each standard stream.
+/// The maximum number of descriptors per packet: one for each standard stream.
 pub(crate) const DESCRIPTORS_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Packet {
-    /// How many bytes of the buffer it filled; 0 when the other side is gone.
+    /// The packet's length in bytes, or 0 if the peer has closed its socket.
     pub(crate) length: usize,
     pub(crate) descriptors: Vec<OwnedFd>,
 }
 
-/// Room for a control message of [`DESCRIPTORS_MAX`] descriptors, aligned as the kernel's headers want it.
+/// An aligned buffer for a control message with [`DESCRIPTORS_MAX`] descriptors.
 type Control = [u64; 8];
 
-/// A pair of sockets, close-on-exec and nonblocking, with as much of this buffer as the system allows.
+/// Creates a non-blocking, close-on-exec socket pair with send buffers of up to `buffer` bytes.
 pub(crate) fn pair(buffer: usize) -> io::Result<(OwnedFd, OwnedFd)> {
     let (one, other) = Socket::pair(Domain::UNIX, Type::SEQPACKET.nonblocking(), None)?;
-    // Where it is refused the default stays, which also does.
+    // If this fails, the default size is still usable.
     let _ = (one.set_send_buffer_size(buffer), other.set_send_buffer_size(buffer));
     Ok((one.into(), other.into()))
 }
@@ -39,8 +39,8 @@ pub(crate) fn send(socket: &OwnedFd, bytes: &[u8], descriptors: &[OwnedFd]) -> i
     if !descriptors.is_empty() {
         let size = mem::size_of_val(descriptors);
         header.msg_control = control.as_mut_ptr().cast();
-        // SAFETY: these only compute; three descriptors need 32 bytes, `control` has 64 and is aligned for a
-        // cmsghdr, so the first header and its data lie inside it.
+        // SAFETY: the CMSG functions only compute offsets. Three descriptors need 32 bytes, and `control` has 64 and is
+        // aligned for a `cmsghdr`, so the first header and its data lie inside it.
         unsafe {
             header.msg_controllen = libc::CMSG_SPACE(size as u32) as _;
             let first = libc::CMSG_FIRSTHDR(&raw const header);
@@ -60,8 +60,8 @@ pub(crate) fn send(socket: &OwnedFd, bytes: &[u8], descriptors: &[OwnedFd]) -> i
     if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Receives one packet, without waiting. Bytes over the buffer's length are lost, and so are descriptors for which
-/// this process has no room.
+/// Receives one packet without blocking. Bytes that do not fit in `buffer` are discarded, as are descriptors that would
+/// exceed this process's limit.
 pub(crate) fn receive(socket: &OwnedFd, buffer: &mut [u8]) -> io::Result<Packet> {
     let mut part = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
     let mut control: Control = [0; 8];
@@ -81,7 +81,7 @@ pub(crate) fn receive(socket: &OwnedFd, buffer: &mut [u8]) -> io::Result<Packet>
     Ok(Packet { length: length.unsigned_abs(), descriptors: descriptors_of(&header) })
 }
 
-/// Takes ownership of the descriptors that a received header brought.
+/// Takes ownership of the descriptors in a received header.
 fn descriptors_of(header: &libc::msghdr) -> Vec<OwnedFd> {
     let mut descriptors = Vec::new();
     // SAFETY: the kernel has filled `msg_control` up to `msg_controllen` with whole control messages, and the CMSG
@@ -102,7 +102,7 @@ fn descriptors_of(header: &libc::msghdr) -> Vec<OwnedFd> {
     descriptors
 }
 
-/// The result of a system call that gives -1 when it fails.
+/// Converts the return value of a system call that returns -1 and sets `errno` on failure.
 pub(crate) fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

@@ -1,6 +1,7 @@
-//! The supervisor's process: one loop over one poll(2) of a signal descriptor and the socket of each client. It never waits for a
-//! client: what a slow one does not take is queued, and while much is queued nothing more is read from it. When every socket has
-//! ended, it kills what it owns until no descendant is left.
+//! The supervisor process. It runs a single poll(2) loop over a signalfd and the clients' sockets.
+//!
+//! It never blocks on a client. Reports for a slow client are queued, and that client's requests are not read while its
+//! queue is long. Once all sockets have closed, the supervisor kills all its descendants.
 
 use super::isolation::{remove_folder, remove_now};
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_SHARE};
@@ -19,14 +20,14 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Instant;
 
-/// While so many reports wait for one client, nothing more is read from it. The ends of its children still join:
+/// A client's requests are not read while this many reports are queued for it. Exit reports are still added, which is
 /// at most [`CHILDREN_MAX`] more.
 const REPORTS_MAX: usize = 256;
 
-/// Requests taken from one client before the others have their turn. A start takes half a millisecond.
+/// The number of requests handled for one client before moving to the next. A spawn takes about half a millisecond.
 const REQUESTS_PER_ROUND: usize = 8;
 
-/// Sleep between two tries to send when the kernel had no memory or too many descriptors were in flight.
+/// The delay before a send is retried when the kernel lacked memory or too many descriptors were in flight.
 const RETRY_MS: libc::c_int = 20;
 
 struct Supervisor {
@@ -36,7 +37,7 @@ struct Supervisor {
     defaults: ChildDefaults,
     child_signals: OwnedFd,
     buffer: Vec<u8>,
-    /// When the memory of children is looked at next.
+    /// The time of the next check of the children's memory.
     next_watch: Instant,
     processes: ProcessTable,
 }
@@ -48,29 +49,29 @@ struct Client {
 
 struct OwnedChild {
     child: ChildId,
-    /// The client that started it, and those that adopted it, while they are there.
+    /// The connected clients that started or adopted the child.
     owners: Vec<usize>,
-    /// To be removed when it has ended.
+    /// The directory to remove when the child exits.
     folder: Option<PathBuf>,
-    /// The program's process, which leads a group.
+    /// The PID of the program, which leads a process group.
     program: libc::pid_t,
     memory: Option<MemoryLimit>,
     started_at: Instant,
 }
 
 impl OwnedChild {
-    /// Signals its group, or ends its whole tree if it has one.
+    /// Signals the program's process group. SIGKILL terminates the whole tree if there is a watcher.
     fn signal(&self, pid: libc::pid_t, signal: i32) {
         if signal == libc::SIGKILL && pid != self.program {
             process_tree::end(pid);
         } else if pid == self.program || parent_of(self.program).is_none_or(|parent| parent == pid) {
-            // Otherwise its watcher has reaped it, and the id is another's by now.
+            // If the program's parent is not the watcher, the program has been reaped and its PID reused.
             kill_group(self.program, signal);
         }
     }
 }
 
-/// Runs in the forked process, until the last socket has ended. Never returns.
+/// The main function of the forked process. It exits after the last socket has closed.
 pub(super) fn run(sockets: Vec<OwnedFd>, defaults: ChildDefaults, cleanup: Option<Command>) -> ! {
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         let child_signals = detach(&sockets)?;
@@ -90,12 +91,13 @@ pub(super) fn run(sockets: Vec<OwnedFd>, defaults: ChildDefaults, cleanup: Optio
         Ok(Err(_)) => crate::lifecycle::fatal::STATUS_MACHINE,
         Err(_) => crate::lifecycle::fatal::STATUS_BUG,
     };
-    // SAFETY: _exit takes a number and does not return; nothing of the program's is to be run or flushed here.
+    // SAFETY: `_exit` has no preconditions. The parent's exit handlers must not run and its buffers must not be
+    // flushed.
     unsafe { libc::_exit(i32::from(status)) }
 }
 
-/// Leaves everything of the program's behind: its session, its descriptors, its signals, and of its streams all but standard
-/// error, which some children are given. Gives the descriptor by which ended children are noticed.
+/// Detaches from the program's session, descriptors, signals and standard streams. Standard error is kept, because some
+/// children inherit it. Returns a signalfd for SIGCHLD.
 fn detach(sockets: &[OwnedFd]) -> io::Result<OwnedFd> {
     // SAFETY: system calls with plain numbers and with pointers to locals and constants that outlive the calls.
     let child_signals = unsafe {
@@ -105,7 +107,7 @@ fn detach(sockets: &[OwnedFd]) -> io::Result<OwnedFd> {
         let mut every: libc::sigset_t = std::mem::zeroed();
         libc::sigfillset(&raw mut every);
         check(libc::sigprocmask(libc::SIG_SETMASK, &raw const every, std::ptr::null_mut()))?;
-        // An inherited "ignore" would make the kernel reap children by itself.
+        // If SIGCHLD were inherited as ignored, the kernel would reap children automatically.
         libc::signal(libc::SIGCHLD, libc::SIG_DFL);
         let nowhere = libc::open(c"/dev/null".as_ptr(), libc::O_RDWR | libc::O_CLOEXEC);
         if nowhere >= 0 {
@@ -118,18 +120,18 @@ fn detach(sockets: &[OwnedFd]) -> io::Result<OwnedFd> {
         libc::sigaddset(&raw mut ended, libc::SIGCHLD);
         check(libc::signalfd(-1, &raw const ended, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK))?
     };
-    // SAFETY: it was just made and belongs to nobody else.
+    // SAFETY: the descriptor is new and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(child_signals) })
 }
 
-/// Closes every descriptor but the standard streams and the sockets, so that none of the program's is held open.
+/// Closes all descriptors except the standard streams and `sockets`, so that the program's files are not kept open.
 fn close_all_but(sockets: &[OwnedFd]) {
     let mut kept: Vec<u32> = sockets.iter().map(|socket| socket.as_raw_fd().unsigned_abs()).collect();
     kept.sort_unstable();
     let mut from = 3;
     for kept in kept.into_iter().chain([u32::MAX]) {
         if from < kept {
-            // SAFETY: what is closed are copies of the program's descriptors; nothing in this process uses them.
+            // SAFETY: these are copies of the program's descriptors, which this process does not use.
             unsafe { libc::syscall(libc::SYS_close_range, from, kept - 1, 0_u32) };
         }
         from = kept.saturating_add(1);
@@ -160,12 +162,13 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Ends children that have more memory than they may. Gives the milliseconds until the next time; -1 where none is watched.
+    /// Kills children that exceed their memory limit. Returns the milliseconds until the next check, or -1 if none is
+    /// needed.
     fn watch_memory(&mut self) -> libc::c_int {
         let is_watched = |owned: &OwnedChild| owned.memory.as_ref().is_some_and(MemoryLimit::is_watched);
         let watched: Vec<_> = self.children.iter_mut().filter(|(_, owned)| is_watched(owned)).collect();
         let Some(oldest) = watched.iter().map(|(_, owned)| owned.started_at).min() else { return -1 };
-        // A look lists all of /proc, and short programs have ended before their first.
+        // A check lists all of /proc, so delay the first one until short-lived programs have exited.
         self.next_watch = self.next_watch.max(oldest + WATCH_EVERY);
         let began = Instant::now();
         if began >= self.next_watch {
@@ -180,8 +183,9 @@ impl Supervisor {
         self.next_watch.saturating_duration_since(began).as_millis() as libc::c_int + 1
     }
 
-    /// Waits; gives for the signal descriptor and then for each client whether there is something to read. It also waits for
-    /// `room` to send: while that is stuck for other reasons, sockets are writable all the time.
+    /// Polls, and returns whether the signalfd and each client's socket are readable. If `room` is set, it also wakes
+    /// when a socket with queued reports is writable. Clear `room` if sending failed for another reason, to avoid a
+    /// busy loop.
     fn poll(&self, timeout_ms: libc::c_int, room: bool) -> io::Result<Vec<bool>> {
         let mut polled =
             vec![libc::pollfd { fd: self.child_signals.as_raw_fd(), events: libc::POLLIN, revents: 0 }];
@@ -208,7 +212,7 @@ impl Supervisor {
 
     fn drain_child_signals(&self) {
         let mut buffer = [0_u8; 1024];
-        // SAFETY: read writes at most the buffer's length into it. One signal stands for all that came at once.
+        // SAFETY: `buffer` is valid for writes of its length. The content is ignored, because signals are coalesced.
         while unsafe { libc::read(self.child_signals.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) }
             > 0
         {}
@@ -270,7 +274,7 @@ impl Supervisor {
         }
     }
 
-    /// Indices of clients that left are used again.
+    /// Adds a client, reusing the index of a disconnected one if possible.
     fn add_client(&mut self, socket: OwnedFd) {
         let client = Some(Client { socket, reports: VecDeque::new() });
         match self.clients.iter().position(Option::is_none) {
@@ -292,7 +296,7 @@ impl Supervisor {
         self.report(index, child, what, Vec::new());
     }
 
-    /// Nobody can name the children of a client whose socket has ended: those that no other client owns end.
+    /// Removes a disconnected client, and kills those of its children that have no other owner.
     fn leave(&mut self, index: usize) {
         self.clients[index] = None;
         for (pid, owned) in &mut self.children {
@@ -311,8 +315,8 @@ impl Supervisor {
         }
     }
 
-    /// Sends what this client takes without waiting. Whether to try again by the clock: there was room, but the
-    /// kernel lacked memory, or too many descriptors of this user were in flight.
+    /// Sends queued reports without blocking. Returns true if the send must be retried after a delay, because the
+    /// kernel lacked memory or this user had too many descriptors in flight.
     fn send_reports(&mut self, index: usize) -> bool {
         while let Some(client) = &mut self.clients[index] {
             let Some((bytes, pipes)) = client.reports.front() else { return false };
@@ -331,15 +335,14 @@ impl Supervisor {
         false
     }
 
-    /// Reaps all that have ended: our children, with a report to their clients, and grandchildren left to us.
+    /// Reaps all exited processes, including orphaned grandchildren, and reports exited children to their owners.
     fn reap(&mut self) {
         while let Some((pid, end)) = next_exited() {
             let Some(owned) = self.children.remove(&pid) else {
                 reap_one(pid);
                 continue;
             };
-            // Until it is reaped the id of its group cannot be given to another. Nobody could name what is left of
-            // the group afterwards, so it ends too.
+            // Kill the rest of the group before reaping its leader. After that, the group's ID could be reused.
             kill_group(pid, libc::SIGKILL);
             reap_one(pid);
             self.pids.remove(&owned.child);
@@ -352,10 +355,10 @@ impl Supervisor {
         }
     }
 
-    /// Kills until nobody descends from us: who loses its parent becomes our child, to be found in the next round.
+    /// Kills all descendants. Orphans are reparented to this process and are found in the next round.
     fn end(&mut self) -> io::Result<()> {
         let began = Instant::now();
-        // A process that removed them would be killed with the others.
+        // Remove the directories in this process, because a forked remover would be killed along with the children.
         let folders: Vec<_> = self.children.values_mut().filter_map(|owned| owned.folder.take()).collect();
         for pid in self.children.keys() {
             kill_group(*pid, libc::SIGKILL);
@@ -373,7 +376,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Runs the cleanup command and waits for it. If it cannot be started nobody is left to be told.
+    /// Runs the cleanup command and waits for it. A failure to start it is ignored, because no client is left to
+    /// notify.
     fn clean_up(&mut self, cleanup: &Command) -> io::Result<()> {
         let Ok(started) = spawn::spawn(ChildId(0), cleanup, &mut self.defaults) else { return Ok(()) };
         let began = Instant::now();

@@ -1,4 +1,4 @@
-//! The kernel's view of child processes: who has ended, who is left, and ending them.
+//! Helpers for finding, reaping and killing child processes.
 
 use super::packet_socket::check;
 use machine::ChildEvent;
@@ -7,18 +7,18 @@ use std::io;
 use std::os::unix::fs::DirEntryExt as _;
 use std::time::Duration;
 
-/// How long to go on killing what does not die (a process that waits for a dead disk cannot).
+/// How long to keep trying to kill processes. A process that is blocked on a failed disk cannot be killed.
 pub(super) const ENDING_MAX: Duration = Duration::from_secs(10);
 
-/// Processes by their parents.
+/// Maps each parent PID to the PIDs of its children.
 pub(super) type Families = BTreeMap<libc::pid_t, Vec<libc::pid_t>>;
 
 pub(super) fn kill_group(group: libc::pid_t, signal: i32) {
-    // SAFETY: kill takes numbers. One of the group is our child and not yet reaped, so the id is not another's.
+    // SAFETY: `kill` takes only integers. A member of the group is our unreaped child, so the ID has not been reused.
     unsafe { libc::kill(-group, signal) };
 }
 
-/// What there is of one of these children that has ended, not yet reaped; an error when there is no such child at all.
+/// Returns the status of an exited child without reaping it. Fails if no child matches `kind` and `id`.
 fn peek_exited(kind: libc::idtype_t, id: libc::id_t) -> io::Result<libc::siginfo_t> {
     // SAFETY: a siginfo of zeros is valid, and waitid writes one, into `info`.
     unsafe {
@@ -28,10 +28,10 @@ fn peek_exited(kind: libc::idtype_t, id: libc::id_t) -> io::Result<libc::siginfo
     }
 }
 
-/// The next child that has ended, not yet reaped, and how.
+/// Returns the PID and exit event of the next exited child, without reaping it.
 pub(super) fn next_exited() -> Option<(libc::pid_t, ChildEvent)> {
     let info = peek_exited(libc::P_ALL, 0).ok()?;
-    // SAFETY: waitid has filled in the fields of a child's end, or left the zeros.
+    // SAFETY: `waitid` has either filled in a child's exit status or left the fields zeroed.
     let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
     let has_exited = info.si_code == libc::CLD_EXITED;
     let end = if has_exited { ChildEvent::Exited(status) } else { ChildEvent::Killed(status) };
@@ -39,7 +39,7 @@ pub(super) fn next_exited() -> Option<(libc::pid_t, ChildEvent)> {
 }
 
 pub(super) fn reap_one(pid: libc::pid_t) {
-    // SAFETY: waitpid may be told to write no status.
+    // SAFETY: `waitpid` accepts a null status pointer.
     unsafe { libc::waitpid(pid, std::ptr::null_mut(), libc::WNOHANG) };
 }
 
@@ -51,25 +51,26 @@ pub(super) fn has_child_in(group: libc::pid_t) -> bool {
     peek_exited(libc::P_PGID, group.unsigned_abs()).is_ok()
 }
 
-/// Kills every child. What they leave behind becomes our child, if we are a subreaper: so again and again, until there is none.
+/// Kills all direct children. A subreaper inherits their children, so it must repeat this until none are left.
 pub(super) fn kill_children() {
     let own = std::process::id().cast_signed();
     for pid in ProcessTable::default().families().remove(&own).unwrap_or_default() {
-        // SAFETY: kill takes numbers. The process is our child and not yet reaped, so the id is its own.
+        // SAFETY: `kill` takes only integers. The process is our unreaped child, so its PID has not been reused.
         unsafe { libc::kill(pid, libc::SIGKILL) };
     }
 }
 
-/// Finds the descendants of this process in /proc. It remembers all others, which never become one: to read about each of them
-/// at every look would take some hundredths of a processor.
+/// Finds this process's descendants in /proc. Unrelated processes are cached, because they can never become descendants
+/// and reading them on every scan would cost a few percent of a CPU.
 #[derive(Debug, Default)]
 pub(super) struct ProcessTable {
-    /// With the inodes of their folders, which tell a process from a later one with its id.
+    /// Unrelated processes, with the inodes of their /proc directories to detect PID reuse.
     others: BTreeMap<libc::pid_t, u64>,
 }
 
 impl ProcessTable {
-    /// All descendants, and some others. None where /proc cannot be read.
+    /// Returns a map that contains all descendants and possibly some other processes. It is empty if /proc is
+    /// unreadable.
     pub(super) fn families(&mut self) -> Families {
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         let listed: BTreeMap<libc::pid_t, u64> = entries
@@ -82,8 +83,9 @@ impl ProcessTable {
                 families.entry(parent).or_default().push(*pid);
             }
         }
-        // Only the child of another is surely another: a parent that has just ended may have been ours. Such a one shows parent 0,
-        // as do the first two processes, from which all descend.
+        // A process is cached as unrelated only if its parent is unrelated. A process whose parent has just exited may
+        // be ours, and can briefly show parent 0. Only PIDs 1 and 2, the ancestors of all others, really have that
+        // parent.
         families.entry(0).or_default().retain(|pid| *pid <= 2);
         let own = std::process::id().cast_signed();
         let mut parents: BTreeSet<libc::pid_t> = self.others.keys().copied().chain([0]).collect();
@@ -97,14 +99,14 @@ impl ProcessTable {
     }
 }
 
-/// A file of /proc about a process. Its name there may be cut within a character.
+/// Reads one of a process's files in /proc. Decoding is lossy, because its name may be truncated within a character.
 pub(super) fn read_about(pid: libc::pid_t, file: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/{file}")).ok()?).into_owned())
 }
 
 pub(super) fn parent_of(pid: libc::pid_t) -> Option<libc::pid_t> {
     let stat = read_about(pid, "stat")?;
-    // The name, in parentheses, may hold anything; after it come the state and the parent.
+    // The name, in parentheses, may contain any character. It is followed by the state and the parent's PID.
     let (_, fields) = stat.rsplit_once(')')?;
     fields.split_whitespace().nth(1)?.parse().ok()
 }

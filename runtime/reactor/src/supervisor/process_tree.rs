@@ -1,6 +1,8 @@
-//! All that an isolated child starts, kept together. A process of ours, the watcher, stands between the supervisor and the program.
-//! Who loses its parent becomes the watcher's child, also in a session of its own: so nothing that the program has started
-//! leaves its tree, and the watcher ends all of it, with the program or when it is told to.
+//! Keeps all descendants of an isolated child in one process tree.
+//!
+//! A watcher process sits between the supervisor and the program. It is a subreaper, so it inherits orphans even if
+//! they have started their own session. No descendant can leave the tree, and the watcher kills them all when the
+//! program exits or the supervisor requests it.
 
 use super::exec::Exec;
 use super::packet_socket::check;
@@ -11,34 +13,34 @@ use machine::ChildEvent;
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::time::{Duration, Instant};
 
-/// Tells the watcher to end its tree. No [`machine::Signal`] is this one.
+/// The signal that makes the watcher kill its tree. No [`machine::Signal`] maps to it.
 const END: libc::c_int = libc::SIGQUIT;
 
-/// How long what a program has left behind may go on. A script that prints through `tee` or a filter ends before these have
-/// written its last lines.
+/// How long descendants may keep running after the program exits. A script that pipes its output through `tee` or a
+/// filter exits before these have written its last lines.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Between two rounds of killing. A process needs about as long to die.
+/// The pause between rounds of killing, which is about as long as a process takes to die.
 const ROUND: Duration = Duration::from_millis(1);
 
-/// Has this watcher end its tree.
+/// Asks a watcher to kill its tree.
 pub(super) fn end(watcher: libc::pid_t) {
-    // SAFETY: kill takes numbers. The watcher is our child and not yet reaped, so the id is its own.
+    // SAFETY: `kill` takes only integers. The watcher is our unreaped child, so its PID has not been reused.
     unsafe { libc::kill(watcher, END) };
 }
 
-/// Turns the process that the supervisor has forked into the watcher of `program`, and tells `supervisor` that one's id by the pipe.
-/// The program calls `before` first, with the id of its parent. Returns only if it cannot be started.
+/// Turns a process that the supervisor has forked into a watcher. Starts `program`, which first calls `before` with the
+/// watcher's PID, and writes the program's PID to `pipe`. Returns only if the program cannot be started.
 ///
 /// # Safety
-/// As [`Exec::start`].
+/// The requirements of [`Exec::start`] apply.
 pub(super) unsafe fn become_watcher(
     supervisor: libc::pid_t,
     program: &Exec,
     before: impl Fn(libc::pid_t) -> io::Result<()>,
     mut pipe: &PipeWriter,
 ) -> io::Result<()> {
-    // SAFETY: plain system calls with numbers; the rest is the caller's promise.
+    // SAFETY: the system calls take only integers, and the caller upholds the requirements of `start`.
     let program = unsafe {
         check(libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64))?;
         let watcher = libc::getpid();
@@ -48,7 +50,7 @@ pub(super) unsafe fn become_watcher(
     watch(supervisor, program)
 }
 
-/// The program's id, once it has begun.
+/// Reads the program's PID from the watcher's pipe.
 pub(super) fn program_id(mut pipe: PipeReader) -> io::Result<libc::pid_t> {
     let mut id = [0; size_of::<libc::pid_t>()];
     pipe.read_exact(&mut id)?;
@@ -56,7 +58,8 @@ pub(super) fn program_id(mut pipe: PipeReader) -> io::Result<libc::pid_t> {
 }
 
 fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
-    // SAFETY: plain system calls. The streams are the program's alone, and the supervisor waits for the end of another pipe.
+    // SAFETY: plain system calls. The watcher needs no descriptors: the standard streams belong to the program, and the
+    // supervisor is waiting for EOF on the pipe that reports a failed spawn.
     let parent = unsafe {
         libc::syscall(libc::SYS_close_range, 0_u32, u32::MAX, 0_u32);
         libc::prctl(libc::PR_SET_PDEATHSIG, END);
@@ -75,7 +78,7 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
     if matches!(end, ChildEvent::Exited(_)) {
         wait_for_rest();
     }
-    // Most are in its group, and end at once.
+    // Most descendants are in the program's group and can be killed with one call.
     if has_child_in(program) {
         kill_group(program, libc::SIGKILL);
     }
@@ -83,7 +86,7 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
     end_like(&end)
 }
 
-/// Waits until nothing is left of the tree, for at most [`GRACE`].
+/// Waits up to [`GRACE`] for the remaining descendants to exit.
 fn wait_for_rest() {
     let until = Instant::now() + GRACE;
     while !is_tree_gone() {
@@ -94,7 +97,7 @@ fn wait_for_rest() {
     }
 }
 
-/// Reaps all that have ended. Whether nobody is left.
+/// Reaps exited children, and returns whether none are left.
 fn is_tree_gone() -> bool {
     while let Some((pid, _)) = next_exited() {
         reap_one(pid);
@@ -102,12 +105,13 @@ fn is_tree_gone() -> bool {
     has_no_child()
 }
 
-/// Waits for a child's end or for [`END`]; -1 when the time is over.
+/// Waits for SIGCHLD or [`END`] and returns the signal, or -1 on timeout.
 fn next_signal(timeout: Option<Duration>) -> libc::c_int {
     let timeout = timeout
         .map(|left| libc::timespec { tv_sec: left.as_secs() as _, tv_nsec: left.subsec_nanos().into() });
     let timeout = timeout.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
-    // SAFETY: a set of zeros is valid; sigtimedwait may be told to write nothing, and reads a local or waits without end.
+    // SAFETY: an all-zero `sigset_t` is valid. `sigtimedwait` accepts a null info pointer, and the timeout is null or
+    // points to a local.
     unsafe {
         let mut awaited: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut awaited);
@@ -125,12 +129,12 @@ fn end_tree() {
     }
 }
 
-/// Ends as the program did, for the supervisor to see.
+/// Exits with the same status or signal as the program, so that the supervisor sees the program's result.
 fn end_like(end: &ChildEvent) -> ! {
     let status = match *end {
         ChildEvent::Exited(status) => status,
         ChildEvent::Killed(signal) => {
-            // SAFETY: plain system calls with numbers and a local. What cannot be dumped leaves no core beside the program's.
+            // SAFETY: plain system calls on integers and a local. Disabling dumps avoids a second core file.
             unsafe {
                 libc::prctl(libc::PR_SET_DUMPABLE, 0_u64, 0_u64, 0_u64, 0_u64);
                 libc::signal(signal, libc::SIG_DFL);
@@ -141,8 +145,9 @@ fn end_like(end: &ChildEvent) -> ! {
             }
             128 + signal
         }
-        ChildEvent::Started { .. } | ChildEvent::Unstarted(_) => unreachable!("that is no end"),
+        ChildEvent::Started { .. } | ChildEvent::Unstarted(_) => unreachable!("not an exit event"),
     };
-    // SAFETY: _exit takes a number and does not return; nothing of the supervisor's is to be run or flushed here.
+    // SAFETY: `_exit` has no preconditions. The parent's exit handlers must not run and its buffers must not be
+    // flushed.
     unsafe { libc::_exit(status) }
 }

@@ -1,11 +1,12 @@
-//! The messages between a core and the supervisor: one a packet, the first byte tells which. Both ends are one program, or a later
-//! one that took over and has checked that it speaks the same version ([`PROTOCOL`](crate::PROTOCOL)); still, what cannot be read
-//! is `None` and not a panic, because the supervisor must outlive any bug of the program.
+//! The messages between a core and the supervisor. Each packet holds one message, whose first byte is its type.
+//!
+//! Both ends come from the same binary, or from a hot upgrade that checked the version ([`PROTOCOL`](crate::PROTOCOL)).
+//! Malformed input still returns `None` instead of panicking, because the supervisor must survive bugs in the program.
 
 use machine::{ChildEvent, ChildId, Command, Limit, PipeKind, Signal};
 use std::time::Duration;
 
-/// The longest sentence of an `Unstarted`, in bytes; longer ones are cut.
+/// The maximum length in bytes of an `Unstarted` message. Longer ones are truncated.
 pub(super) const SENTENCE_MAX: usize = 1024;
 
 const SPAWN: u8 = 1;
@@ -20,23 +21,23 @@ const ADD_CLIENT: u8 = 8;
 /// The order in which a packet carries the ends of pipes.
 pub(super) const PIPE_KINDS: [PipeKind; 3] = [PipeKind::Input, PipeKind::Output, PipeKind::Error];
 
-/// [`Limit::StandardError`], beside the bits of pipes. After an upgrade the supervisor may be that of an older program, which ends
-/// the children of a client whose request it cannot read, as one with an unknown limit; bits that it does not know it ignores.
+/// Encodes [`Limit::StandardError`] among the pipe bits instead of as a limit. After a hot upgrade the supervisor may
+/// be older than its client. It ignores unknown bits, but an unknown limit would make it kill that client's children.
 const STANDARD_ERROR_BIT: u8 = 8;
 
-/// To the supervisor.
+/// A message to the supervisor.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Request {
     Spawn(ChildId, Command),
-    /// With the kernel's number of the signal.
+    /// Sends a signal, given by its number, to a child.
     Signal(ChildId, i32),
-    /// A child of another client is this one's too.
+    /// Makes this client an additional owner of a child.
     Adopt(ChildId),
-    /// The socket beside it is one more client's: for a process that takes over.
+    /// Registers the attached socket as a new client, for a hot upgrade.
     AddClient,
 }
 
-/// From the supervisor. The descriptors of `pipes` are beside the message, in that order.
+/// A message from the supervisor. The descriptors of `pipes` are attached to it in the same order.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) child: ChildId,
@@ -96,11 +97,11 @@ pub(super) fn write_add_client() -> Vec<u8> {
 
 pub(super) fn read_request(bytes: &[u8]) -> Option<Request> {
     let mut reader = Reader { rest: bytes };
-    let kind = reader.byte()?;
-    let child = ChildId(reader.word()?);
+    let kind = reader.read_u8()?;
+    let child = ChildId(reader.read_u64()?);
     let request = match kind {
-        SPAWN => Request::Spawn(child, reader.command()?),
-        SIGNAL => Request::Signal(child, reader.number()?),
+        SPAWN => Request::Spawn(child, reader.read_command()?),
+        SIGNAL => Request::Signal(child, reader.read_i32()?),
         ADOPT => Request::Adopt(child),
         ADD_CLIENT => Request::AddClient,
         _ => return None,
@@ -127,18 +128,18 @@ pub(super) fn write_report(report: &Report) -> Vec<u8> {
 
 pub(super) fn read_report(bytes: &[u8]) -> Option<Report> {
     let mut reader = Reader { rest: bytes };
-    let kind = reader.byte()?;
-    let child = ChildId(reader.word()?);
+    let kind = reader.read_u8()?;
+    let child = ChildId(reader.read_u64()?);
     let mut pipes = Vec::new();
     let what = match kind {
         STARTED => {
-            let pid = reader.number()?.unsigned_abs();
-            pipes = pipes_from_bits(reader.byte()?);
+            let pid = reader.read_i32()?.unsigned_abs();
+            pipes = pipes_from_bits(reader.read_u8()?);
             ChildEvent::Started { pid }
         }
-        UNSTARTED => ChildEvent::Unstarted(reader.text()?),
-        EXITED => ChildEvent::Exited(reader.number()?),
-        KILLED => ChildEvent::Killed(reader.number()?),
+        UNSTARTED => ChildEvent::Unstarted(reader.read_str()?),
+        EXITED => ChildEvent::Exited(reader.read_i32()?),
+        KILLED => ChildEvent::Killed(reader.read_i32()?),
         _ => return None,
     };
     reader.rest.is_empty().then_some(Report { child, what, pipes })
@@ -154,7 +155,7 @@ fn with_number(kind: u8, child: ChildId, number: i32) -> Vec<u8> {
     [&begin(kind, child)[..], &number.to_le_bytes()].concat()
 }
 
-/// A count in four bytes. One too large for them belongs to a message far over the bound, which is never sent.
+/// Writes a count as four bytes. A count that saturates belongs to an oversized message, which is never sent.
 fn put_count(bytes: &mut Vec<u8>, count: usize) {
     bytes.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
 }
@@ -178,7 +179,7 @@ fn pipes_from_bits(bits: u8) -> Vec<PipeKind> {
     PIPE_KINDS.into_iter().filter(|kind| bits & pipes_to_bits(&[*kind]) != 0).collect()
 }
 
-/// None for what is no limit to a supervisor.
+/// Returns `None` for a limit that is encoded elsewhere.
 fn limit_to_numbers(limit: Limit) -> Option<(u8, u64)> {
     Some(match limit {
         Limit::Memory(bytes) => (1, bytes),
@@ -216,44 +217,44 @@ impl Reader<'_> {
         Some(*head)
     }
 
-    fn byte(&mut self) -> Option<u8> {
+    fn read_u8(&mut self) -> Option<u8> {
         self.take::<1>().map(|[byte]| byte)
     }
 
-    fn number(&mut self) -> Option<i32> {
+    fn read_i32(&mut self) -> Option<i32> {
         self.take().map(i32::from_le_bytes)
     }
 
-    fn word(&mut self) -> Option<u64> {
+    fn read_u64(&mut self) -> Option<u64> {
         self.take().map(u64::from_le_bytes)
     }
 
-    fn count(&mut self) -> Option<usize> {
+    fn read_count(&mut self) -> Option<usize> {
         self.take().map(|bytes| u32::from_le_bytes(bytes) as usize)
     }
 
-    fn text(&mut self) -> Option<Box<str>> {
-        let length = self.count()?;
+    fn read_str(&mut self) -> Option<Box<str>> {
+        let length = self.read_count()?;
         let (text, rest) = self.rest.split_at_checked(length)?;
         self.rest = rest;
         std::str::from_utf8(text).ok().map(Into::into)
     }
 
-    fn command(&mut self) -> Option<Command> {
-        let mut command = Command { program: self.text()?, ..Command::default() };
-        // A piece takes at least one byte, so no count leads to more steps than the message has bytes.
-        for _ in 0..self.count()? {
-            command.args.push(self.text()?);
+    fn read_command(&mut self) -> Option<Command> {
+        let mut command = Command { program: self.read_str()?, ..Command::default() };
+        // Each element consumes at least one byte, so a bogus count cannot loop for longer than the message is.
+        for _ in 0..self.read_count()? {
+            command.args.push(self.read_str()?);
         }
-        for _ in 0..self.count()? {
-            command.env.push((self.text()?, self.text()?));
+        for _ in 0..self.read_count()? {
+            command.env.push((self.read_str()?, self.read_str()?));
         }
-        let has_dir = self.byte()? != 0;
-        command.dir = Some(self.text()?).filter(|_| has_dir);
-        let bits = self.byte()?;
+        let has_dir = self.read_u8()? != 0;
+        command.dir = has_dir.then_some(self.read_str()?);
+        let bits = self.read_u8()?;
         command.pipes = pipes_from_bits(bits);
-        for _ in 0..self.count()? {
-            command.limits.push(limit_from_numbers(self.byte()?, self.word()?)?);
+        for _ in 0..self.read_count()? {
+            command.limits.push(limit_from_numbers(self.read_u8()?, self.read_u64()?)?);
         }
         if bits & STANDARD_ERROR_BIT != 0 {
             command.limits.push(Limit::StandardError);
@@ -317,7 +318,7 @@ mod tests {
     fn a_part_of_a_second_of_processor_time_counts_as_one() {
         let command = Command { limits: vec![Limit::Cpu(Duration::from_millis(1200))], ..Command::default() };
         let Some(Request::Spawn(_, read)) = read_request(&write_spawn(ChildId(1), &command)) else {
-            panic!("it can be read");
+            panic!("the message was not decoded");
         };
         assert_eq!(read.limits, [Limit::Cpu(Duration::from_secs(2))]);
     }
@@ -365,7 +366,7 @@ mod tests {
         let report = Report { child: ChildId(1), what, pipes: Vec::new() };
         let Some(Report { what: ChildEvent::Unstarted(sentence), .. }) = read_report(&write_report(&report))
         else {
-            panic!("it can be read");
+            panic!("the message was not decoded");
         };
         assert_eq!(sentence.len(), SENTENCE_MAX);
     }

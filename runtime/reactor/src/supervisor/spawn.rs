@@ -1,6 +1,6 @@
-//! Starting one child, in the supervisor: a group of its own, the processor mask and limits the program began with, default
-//! signals, no descriptor but its three streams. Between fork and exec only calls that are async-signal-safe may be made, so
-//! everything that allocates is done before.
+//! Starts a child in the supervisor. The child gets its own process group, the program's original CPU affinity and
+//! limits, default signal handling, and no descriptors except its standard streams. Only async-signal-safe calls are
+//! allowed between fork and exec, so all allocation happens beforehand.
 
 use super::exec::Exec;
 use super::isolation::{Isolation, create_folder, is_file, open_to_everybody, remove_folder, write_files};
@@ -16,10 +16,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-/// The last signal the kernel knows; its set of them has eight bytes.
+/// The highest signal number. The kernel's signal set is eight bytes long.
 const SIGNAL_MAX: libc::c_int = 64;
 
-/// What children get that their command does not name: from the program as it was when it began.
+/// Defaults for children, captured when the program started.
 #[derive(Debug)]
 pub(super) struct ChildDefaults {
     env: Vec<(&'static str, OsString)>,
@@ -31,7 +31,7 @@ pub(super) struct ChildDefaults {
 }
 
 impl ChildDefaults {
-    /// Taken before the fork, while the program is as the operator started it.
+    /// Captures the defaults. Call this before the program changes its environment or limits.
     pub(super) fn of_this_process(isolation: Isolation) -> io::Result<Self> {
         let names = ["PATH", "HOME", "LANG"];
         let env = names.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))).collect();
@@ -43,19 +43,18 @@ impl ChildDefaults {
 
 #[derive(Debug)]
 pub(super) struct Child {
-    /// Ours: it ends when the child has ended.
+    /// The supervisor's direct child, whose exit is reported.
     pub(super) pid: libc::pid_t,
-    /// The program's. Another one where it has a [tree](process_tree).
+    /// The program's PID. It differs from `pid` if the program runs in a [process tree](process_tree).
     pub(super) program: libc::pid_t,
     pub(super) memory: Option<MemoryLimit>,
     /// Our ends of its pipes, in the order of [`PIPE_KINDS`](super::protocol::PIPE_KINDS).
     pub(super) pipes: Vec<(PipeKind, OwnedFd)>,
-    /// Its own, to be removed when it has ended.
+    /// The child's private directory, to be removed when it exits.
     pub(super) folder: Option<PathBuf>,
 }
 
-/// Starts a child. The error is the sentence of an `Unstarted`. Takes as long as the kernel needs to fork this small
-/// process and exec: about half a millisecond.
+/// Starts a child, or returns the message for `Unstarted`. It blocks for the fork and exec, about half a millisecond.
 pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults) -> Result<Child, String> {
     // Without this, a missing directory would read like a missing program.
     if let Some(dir) = command.dir.as_deref()
@@ -82,7 +81,7 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
     }
 }
 
-/// Where a child begins, and as which user.
+/// A child's working directory, user and sandbox.
 struct Place {
     dir: Option<PathBuf>,
     user: Option<u32>,
@@ -108,7 +107,7 @@ impl Place {
     }
 }
 
-/// What starts it, and where it has a tree the pipe that tells the program's id.
+/// Builds the command. For an isolated child, also returns the pipe on which the watcher sends the program's PID.
 fn prepare(
     command: &Command,
     defaults: &ChildDefaults,
@@ -146,31 +145,32 @@ fn prepare(
     let supervisor = std::process::id().cast_signed();
     let begin = move |parent| {
         if let Some(group) = &group {
-            // SAFETY: the kernel reads one byte of a constant: 0 is who writes.
+            // SAFETY: the kernel reads one byte of a constant. Writing "0" adds the calling process to the group.
             check(unsafe { libc::write(group.as_raw_fd(), c"0".as_ptr().cast(), 1) } as libc::c_int)?;
         }
-        // Before PR_SET_PDEATHSIG, which a change of the user clears.
+        // This must precede PR_SET_PDEATHSIG, which a change of user clears.
         place.isolation.as_ref().map_or(Ok(()), |isolation| isolation.enter(place.user))?;
         become_child(parent, &limits)
     };
     if !has_tree {
-        // SAFETY: the closure runs between fork and exec; it makes only plain system calls on values made before.
+        // SAFETY: the closure runs between fork and exec, and makes only plain system calls on prepared values.
         unsafe { prepared.process_group(0).pre_exec(move || begin(supervisor)) };
         return Ok((prepared, None));
     }
     let (program, (reader, writer)) = (Exec::of(&prepared)?, io::pipe()?);
-    // SAFETY: the same. The fork has one thread and, as the supervisor, every signal blocked; `begin` resets all before it unblocks.
+    // SAFETY: as above. The fork is single-threaded and inherits the supervisor's full signal mask. `begin` resets all
+    // handlers before it unblocks signals.
     unsafe { prepared.pre_exec(move || process_tree::become_watcher(supervisor, &program, &begin, &writer)) };
     Ok((prepared, Some(reader)))
 }
 
-/// What the child does to itself before exec.
+/// Resets signals and applies limits in the child before `exec`.
 fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc::rlimit)]) -> io::Result<()> {
-    // The kernel's own struct sigaction, all zeros: the default, no flags, no mask. By the bare system call, because
-    // the C library refuses to touch the two signals it keeps for itself, which may have come to us ignored.
+    // An all-zero kernel `sigaction` selects the default action with no flags or mask. The raw system call is needed
+    // because the C library refuses to change its two internal signals, which may have been inherited as ignored.
     let default = [0_u64; 4];
-    // SAFETY: plain system calls, each async-signal-safe, with pointers to locals that outlive them. SIGKILL and
-    // SIGSTOP cannot be set: the kernel refuses, and they are as they should be.
+    // SAFETY: these system calls are async-signal-safe, and their pointers refer to locals that outlive them. The calls
+    // for SIGKILL and SIGSTOP fail harmlessly.
     unsafe {
         for signal in 1..=SIGNAL_MAX {
             libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), std::ptr::null::<u64>(), 8_usize);
@@ -178,7 +178,7 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
         let mut none: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut none);
         check(libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut()))?;
-        // The parent has one thread, so this follows the process. It is for the case that the parent is killed.
+        // Kill the child if its parent dies. This tracks the parent thread, which is the parent's only one.
         check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))?;
         if libc::getppid() != parent {
             return Err(io::Error::from_raw_os_error(libc::ESRCH));
@@ -186,21 +186,21 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
         for (resource, bound) in limits {
             check(libc::setrlimit(*resource, bound))?;
         }
-        // Everything of ours is close-on-exec already. A kernel before 5.11 does not know this call.
+        // This is only a precaution, since our descriptors are close-on-exec. Kernels before 5.11 do not support it.
         libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC);
     }
     Ok(())
 }
 
-/// The limits to set: that on descriptors as the program found it (it raises its own), then those asked for.
+/// Returns the limits to set: the program's original limit on open files (before it raised it), then the command's.
 fn limits_for(
     command: &Command,
     defaults: &ChildDefaults,
 ) -> io::Result<Vec<(libc::__rlimit_resource_t, libc::rlimit)>> {
     let mut limits = vec![(libc::RLIMIT_NOFILE, defaults.files)];
     for limit in &command.limits {
-        // At its soft limit of processor time a child gets SIGXCPU, so its end tells the reason; a second later,
-        // where it has caught that, SIGKILL.
+        // At the soft CPU limit the child gets SIGXCPU, so its exit status shows the reason. If it catches that signal,
+        // it gets SIGKILL a second later.
         let (resource, bound, grace) = match *limit {
             Limit::Memory(bytes) => (libc::RLIMIT_AS, bytes, 0),
             Limit::Cpu(time) => (libc::RLIMIT_CPU, time.as_secs().max(1), 1),
@@ -226,8 +226,8 @@ fn take_pipes(mut child: std::process::Child) -> io::Result<(libc::pid_t, Vec<(P
     let mut pipes = Vec::new();
     for (kind, end) in streams {
         let Some(end) = end else { continue };
-        // A new pipe has no other flags, and its two ends have flags of their own: the child's still blocks, as programs expect.
-        // SAFETY: fcntl on a descriptor we own, with a flag and nothing else.
+        // A new pipe has no other flags to preserve. Each end has its own flags, so the child's end still blocks.
+        // SAFETY: we own the descriptor, and `F_SETFL` takes only an integer.
         check(unsafe { libc::fcntl(end.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) })?;
         pipes.push((kind, end));
     }

@@ -1,4 +1,4 @@
-//! Both clocks, read together. The origin of the instants is the start of the process, the same for all cores.
+//! The monotonic clock and the wall clock. Instants are measured from the start of the process on all cores.
 
 use machine::{Instant, Now, WallTime};
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ pub(crate) fn now() -> Now {
     Now { at: instant(), wall: WallTime::from_micros(wall.as_micros() as u64) }
 }
 
-/// Reads the clock that never goes back.
+/// Reads the monotonic clock.
 pub(crate) fn instant() -> Instant {
     Instant::from_nanos(origin().elapsed().as_nanos() as u64)
 }
