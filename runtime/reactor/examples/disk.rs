@@ -1,8 +1,8 @@
-//! What a group commit costs, by way of writing it: which file, which call, whose ring. For
-//! `runtime/decisions/log.md`; nothing is asserted.
+//! Measures the cost of a group commit with different files, system calls and rings. It provides the figures in
+//! `runtime/decisions/log.md` and asserts nothing.
 //!
-//! Each way writes one group after the other at ascending offsets and waits until it is safe, as a core's log does.
-//! The ways alternate within a round, since a disk's speed swings between rounds.
+//! Each method writes groups at ascending offsets and waits until each is durable, as a core's log does. Every round
+//! runs all methods, because a disk's speed varies over time.
 //!
 //! `cargo run --release -p reactor --example disk -- DIRECTORY [ROUNDS]`
 
@@ -24,9 +24,9 @@ struct Block([u8; GROUP]);
 #[derive(Clone, Copy)]
 enum Sync {
     /// A write, then an fdatasync.
-    Apart,
-    /// A write that is safe when it is done (RWF_DSYNC).
-    Within,
+    Separate,
+    /// A write that is durable when it completes (`RWF_DSYNC`).
+    WithWrite,
 }
 
 fn main() {
@@ -34,17 +34,17 @@ fn main() {
     let directory = PathBuf::from(arguments.next().expect("a directory"));
     let rounds: usize = arguments.next().map_or(3, |text| text.parse().expect("a number"));
     for round in 0..rounds {
-        println!("round {round}, microseconds a group of 4 KiB: p50 p99");
-        own(&directory, "own ring, growing, buffered, write + sync", false, false, Sync::Apart);
-        own(&directory, "own ring, pre-written, buffered, write + sync", true, false, Sync::Apart);
-        own(&directory, "own ring, pre-written, direct, write + sync", true, true, Sync::Apart);
-        own(&directory, "own ring, pre-written, buffered, synced write", true, false, Sync::Within);
-        own(&directory, "own ring, pre-written, direct, synced write", true, true, Sync::Within);
-        glommios(&directory, "glommio, pre-written, direct, write + sync");
+        println!("round {round}, microseconds per 4 KiB group: p50 p99");
+        measure_own_ring(&directory, "own ring, growing, buffered, write + sync", false, false, Sync::Separate);
+        measure_own_ring(&directory, "own ring, pre-written, buffered, write + sync", true, false, Sync::Separate);
+        measure_own_ring(&directory, "own ring, pre-written, direct, write + sync", true, true, Sync::Separate);
+        measure_own_ring(&directory, "own ring, pre-written, buffered, synced write", true, false, Sync::WithWrite);
+        measure_own_ring(&directory, "own ring, pre-written, direct, synced write", true, true, Sync::WithWrite);
+        measure_glommio(&directory, "glommio, pre-written, direct, write + sync");
     }
 }
 
-fn prepared(path: &Path, is_written: bool) {
+fn prepare_file(path: &Path, is_written: bool) {
     let file = File::create(path).expect("a file");
     if is_written {
         let zeros = vec![0; 1 << 20];
@@ -54,9 +54,9 @@ fn prepared(path: &Path, is_written: bool) {
     file.sync_all().expect("synced");
 }
 
-fn own(directory: &Path, name: &str, is_written: bool, is_direct: bool, sync: Sync) {
+fn measure_own_ring(directory: &Path, name: &str, is_written: bool, is_direct: bool, sync: Sync) {
     let path = directory.join("disk-example");
-    prepared(&path, is_written);
+    prepare_file(&path, is_written);
     let flags = if is_direct { libc::O_DIRECT } else { 0 };
     let file = OpenOptions::new().write(true).custom_flags(flags).open(&path).expect("the file");
     let fd = types::Fd(file.as_raw_fd());
@@ -68,7 +68,7 @@ fn own(directory: &Path, name: &str, is_written: bool, is_direct: bool, sync: Sy
         .expect("io_uring");
     let block = Box::new(Block([7; GROUP]));
     let mut submit = |entry: io_uring::squeue::Entry| {
-        // SAFETY: block and file outlive the completion, which is waited for.
+        // SAFETY: the block and the file outlive the request, because we wait for its completion.
         unsafe { ring.submission().push(&entry) }.expect("there is room");
         ring.submit_and_wait(1).expect("it is done");
         let result = ring.completion().next().expect("a completion").result();
@@ -79,21 +79,21 @@ fn own(directory: &Path, name: &str, is_written: bool, is_direct: bool, sync: Sy
         let begun = Instant::now();
         let write = opcode::Write::new(fd, block.0.as_ptr(), GROUP as u32).offset((group * GROUP) as u64);
         match sync {
-            Sync::Apart => {
+            Sync::Separate => {
                 submit(write.build());
                 submit(opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build());
             }
-            Sync::Within => submit(write.rw_flags(libc::RWF_DSYNC).build()),
+            Sync::WithWrite => submit(write.rw_flags(libc::RWF_DSYNC).build()),
         }
         took.push(begun.elapsed().as_micros());
     }
-    tell(name, took);
+    print_percentiles(name, took);
     std::fs::remove_file(path).expect("it was there");
 }
 
-fn glommios(directory: &Path, name: &str) {
+fn measure_glommio(directory: &Path, name: &str) {
     let path = directory.join("disk-example");
-    prepared(&path, true);
+    prepare_file(&path, true);
     let took = glommio::LocalExecutorBuilder::new(glommio::Placement::Unbound)
         .spawn({
             let path = path.clone();
@@ -106,7 +106,7 @@ fn glommios(directory: &Path, name: &str) {
         .expect("an executor")
         .join()
         .expect("it ran");
-    tell(name, took);
+    print_percentiles(name, took);
     std::fs::remove_file(path).expect("it was there");
 }
 
@@ -123,7 +123,7 @@ async fn write_all(file: &DmaFile) -> Vec<u128> {
     took
 }
 
-fn tell(name: &str, mut took: Vec<u128>) {
+fn print_percentiles(name: &str, mut took: Vec<u128>) {
     took.sort_unstable();
     println!("  {name}: {} {}", took[took.len() / 2], took[took.len() * 99 / 100]);
 }

@@ -1,6 +1,8 @@
-//! The event loop's turn: due timers, commands of the main thread, messages of other cores, completions of the io_uring; then
-//! what the service requested meanwhile. Messages leave before writes, because a write costs microseconds and another core should
-//! not wait behind fifty of them. Every step has a bound; what is over it waits for the next turn.
+//! One turn of the event loop. It handles due timers, commands from the main thread, messages from other cores and
+//! io_uring completions, and then executes the service's requests.
+//!
+//! Messages are flushed before socket writes, because each write takes microseconds and another core should not wait
+//! behind fifty of them. Each step has a limit, and the remaining work waits for the next turn.
 
 mod pending_events;
 
@@ -18,29 +20,29 @@ use machine::{Archived, Event, Parcel, Peer, Service};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Inputs shown to the service before the first of them is delivered.
+/// The maximum number of inputs passed to one call of `Service::prefetch`.
 const PREFETCHED_MAX: usize = 32;
-/// Batches of messages read in one turn.
+/// The maximum number of message batches that are handled in one turn.
 const DELIVERIES_MAX: usize = 64;
 const TIMERS_MAX: usize = 256;
 const PIPE_READ: usize = 64 * 1024;
 
-/// A core: its service and everything it holds for it.
+/// A core: its service and the runtime's state for it.
 pub(crate) struct Core<S: Service> {
     pub(crate) service: S,
-    // Before the buffers: the ring must end before what it receives into.
+    // Declared before the buffers, so that the ring is dropped before the memory that it receives into.
     pub(crate) cx: CoreContext<S::Message>,
     pub(crate) buffers: ReceiveBuffers,
     pub(crate) pipe_buffer: Vec<u8>,
     completions: Vec<Completion>,
-    /// Input that is held until less waits for other cores or the disk.
+    /// Input completions that are held back until the queues to other cores and the disk have drained.
     pub(crate) held: VecDeque<Completion>,
     pub(crate) commands: Receiver<CoreCommand>,
-    /// Configurations that were read again, each announced by a command.
+    /// Reloaded configurations. Each is announced by a `Reload` command.
     pub(crate) configs: Receiver<S::Config>,
     pub(crate) reports: Sender<CoreReport>,
     pub(crate) coalescing: Coalescing,
-    /// The eventfd's count is read into this.
+    /// The buffer for reading the wake-up eventfd.
     wake_count: Box<u64>,
 }
 
@@ -67,7 +69,7 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// The first event, and what the runtime itself waits for from the beginning.
+    /// Submits the runtime's initial requests, calls `on_ready`, and reports that the core has started.
     pub(crate) fn start(&mut self) {
         self.wait_for_wakes();
         self.cx.watch_supervisor();
@@ -79,7 +81,7 @@ impl<S: Service> Core<S> {
         if let Some(why) = self.cx.lifecycle.failure.take() {
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(why)));
         }
-        // Listeners that failed are left to the service, which has received an event for each by now.
+        // The service has received an event for each failed listener by now, and decides whether that is fatal.
         let _ = self.reports.send(CoreReport::Started);
     }
 
@@ -88,7 +90,7 @@ impl<S: Service> Core<S> {
         self.cx.ring.read_word(fd, &raw mut *self.wake_count, Tag::new(Op::Wake, 0, 0));
     }
 
-    /// One turn, without sleep. Whether anything was done.
+    /// Runs one turn without sleeping. Returns whether it did any work.
     pub(crate) fn turn(&mut self) -> bool {
         self.cx.counters.turns += 1;
         self.cx.now = clock::now();
@@ -108,7 +110,7 @@ impl<S: Service> Core<S> {
         busy
     }
 
-    /// A step whose end is worth a look at the clock when it did something.
+    /// Runs a step, and records its duration if it did any work.
     fn step(&mut self, step: Step, take: fn(&mut Self) -> bool) -> bool {
         let busy = take(self);
         if busy {
@@ -117,7 +119,7 @@ impl<S: Service> Core<S> {
         busy
     }
 
-    /// Carries out what was requested: messages, records, children, writes.
+    /// Executes the service's requests: messages, log records, child processes and socket writes.
     pub(crate) fn flush(&mut self) {
         self.service.on_turn_end(&mut self.cx);
         self.cx.channels.flush(S::CAUSAL_DELIVERY);
@@ -144,7 +146,7 @@ impl<S: Service> Core<S> {
                 RuntimeTimer::Redial => self.cx.redial_links(),
                 RuntimeTimer::Metrics => self.cx.finish_collections(),
                 RuntimeTimer::Links => self.cx.check_links(),
-                // The end of each turn looks.
+                // This timer only wakes the core. `report` checks for delivery at the end of the turn.
                 RuntimeTimer::Delivery => {}
                 RuntimeTimer::Connection(id) => self.cx.connection_timer_due(id),
             }
@@ -155,7 +157,7 @@ impl<S: Service> Core<S> {
     fn receive_messages(&mut self) -> bool {
         let is_busy = self.receive_deliveries(DELIVERIES_MAX);
         if is_busy && S::CAUSAL_DELIVERY {
-            // The back-pressure between cores bounds their number.
+            // Backpressure between cores bounds the number of waiting deliveries.
             self.receive_deliveries(self.cx.channels.waiting());
         }
         is_busy
@@ -188,8 +190,8 @@ impl<S: Service> Core<S> {
                 count += 1;
             }
             let blob = if envelope.blob { blobs.next() } else { None };
-            // SAFETY: a batch was written by `Message::write` of this very type in this process, or checked when a link brought
-            // it, and crossed by moving, so the archive is valid and aligned.
+            // SAFETY: the batch was either written by `Message::write` for this type in this process, or validated when
+            // it arrived over a link. It has only been moved since, so the archive is valid and aligned.
             let message = unsafe { rkyv::access_unchecked::<Archived<S::Message>>(envelope.archive) };
             match blob {
                 None => self.service.on_message(delivery.from, message, &mut self.cx),
@@ -224,12 +226,12 @@ impl<S: Service> Core<S> {
         self.cx.forwarded_call = None;
     }
 
-    /// Takes the completions that are there. Between turns the loop enters the ring, once.
+    /// Takes the completions that are ready, without entering the ring. The loop enters it between turns.
     pub(crate) fn take_completions(&mut self) {
         self.cx.ring.take_completions(&mut self.completions, COMPLETIONS_MAX);
     }
 
-    /// Acts on the completions that were taken.
+    /// Handles the completions that were taken. Returns whether there were any.
     pub(crate) fn handle_completions(&mut self) -> bool {
         let mut completions = std::mem::take(&mut self.completions);
         let must_hold = self.must_hold_input();
@@ -259,7 +261,7 @@ impl<S: Service> Core<S> {
         busy
     }
 
-    /// Shows the service what is about to be delivered.
+    /// Lets the service prefetch data for the input that is about to be delivered.
     fn prefetch(&self, completions: &[Completion]) {
         if self.cx.connections.has_rx_timestamps() {
             return;
@@ -297,17 +299,17 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Goes on without sleep: submits what was requested, and takes in what is ready.
+    /// Submits requests and collects completions without sleeping.
     pub(crate) fn enter_ring(&mut self) {
         self.cx.stall_detector.skip_sleep();
-        // Also where something is there already: what completes as soon as it is asked for, such as a pipe that is never empty,
-        // must not hold up those whose work is done only in this call.
+        // Enter even if some completions are ready. Otherwise requests that always complete immediately, such as polls
+        // of a busy pipe, would starve those that need deferred work.
         if !self.cx.ring.has_enough() {
             self.cx.ring.enter(None);
         }
     }
 
-    /// Whether nothing reached this core that it has not seen.
+    /// Whether no work is waiting for this core.
     pub(crate) fn is_quiet(&mut self) -> bool {
         self.cx.channels.is_empty()
             && self.commands.is_empty()

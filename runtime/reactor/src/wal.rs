@@ -1,10 +1,12 @@
-//! The write-ahead log of a core: records, and now and then a snapshot that takes the place of the log before it. [`Log`] turns
-//! what the service requests into writes and syncs, and their results into [`StorageEvent`]s. It does not do them: the core's
-//! io_uring does ([`disk_io`]), and tests do in their own way.
+//! The write-ahead log of a core. It holds records, and periodic snapshots that replace the records before them.
 //!
-//! There are two queues to the disk, each with at most one operation in flight: groups of records, which somebody waits for
-//! ([`group_commit`]), and [`background_tasks`], which nobody waits for. While the disk is full everything waits for room. A segment
-//! in which a write or sync failed is given up, and its last records are written once more to another.
+//! [`Log`] performs no writes itself. It turns the service's requests into write and sync operations, and their results
+//! into [`StorageEvent`]s. The core's io_uring executes the operations ([`disk_io`]), and tests can script them.
+//!
+//! There are two disk queues, each with at most one operation in flight. One carries groups of records, which clients
+//! wait for ([`group_commit`]), and the other carries [`background_tasks`]. While the disk is full, records wait for
+//! space. If a write or sync of a segment fails, the segment is abandoned and its last records are rewritten to
+//! another.
 
 mod aligned_blocks;
 mod background_tasks;
@@ -47,17 +49,17 @@ use std::path::Path;
 /// How long to wait before [`Log::retry`] while the disk is full.
 pub const RETRY_MS: u64 = 250;
 
-/// The disk has at most one operation of each at a time.
+/// A queue of disk operations. Each queue has at most one operation in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskQueue {
-    /// Records that somebody waits for.
+    /// Groups of records, whose latency matters.
     Records,
-    /// Snapshots, and files for later.
+    /// Snapshots and spare segments.
     Background,
 }
 
 impl DiskQueue {
-    /// Both.
+    /// All queues.
     pub const ALL: [Self; 2] = [Self::Records, Self::Background];
 }
 
@@ -71,14 +73,14 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of this core in this directory, making both where they are not, and gives `on_recovered` everything stored:
-    /// the parts of the snapshot, then the records after it. Waits for the disk: what was given is durable.
+    /// Opens this core's log in `directory`, creating both if necessary. Passes the snapshot's parts and then the later
+    /// records to `on_recovered`. This call blocks, and all recovered data is durable when it returns.
     ///
-    /// `system` (at most 16 bytes) and `version` are written to each file: of another system, a newer version, another
-    /// node or another number of cores nothing is read.
+    /// `system` (at most 16 bytes) and `version` are written to each file. Files of another system, a newer version,
+    /// another node or a different number of cores are rejected.
     ///
     /// # Errors
-    /// Status 5, with a sentence, for what cannot be read, is damaged, is not ours, or is in use.
+    /// Returns exit status 5 if the log is unreadable, damaged, in use, or rejected as described above.
     pub fn open(
         directory: &Path,
         shard: ShardInfo,
@@ -90,10 +92,11 @@ impl Log {
         Opening::read(directory, shard, system, version, options, on_recovered)?.finish()
     }
 
-    /// Gives `on_recovered` everything in the log of another core, and changes nothing. Nobody may append to it meanwhile.
+    /// Passes the contents of a log, such as another core's, to `on_recovered` without modifying it. The log must not
+    /// be appended to meanwhile.
     ///
     /// # Errors
-    /// As [`open`](Self::open).
+    /// The errors of [`open`](Self::open).
     pub fn read(
         directory: &Path,
         shard: ShardInfo,
@@ -107,15 +110,15 @@ impl Log {
         })
     }
 
-    /// Makes what was found ready to be appended to.
+    /// Prepares a recovered log for appending.
     fn reopen(mut directory: LogDirectory, mut found: FoundLog) -> io::Result<Self> {
         directory.scan_names()?;
-        // What was read may only be in the kernel's memory.
+        // The recovered data may only be in the page cache, so make it durable.
         for segment in &found.segments {
             File::open(directory.source.path.join(&segment.name))?.sync_all()?;
         }
         directory.remove_unfinished_snapshot();
-        // Now, as long as the log says that nothing of them is needed.
+        // Remove replaced files now, while the log still contains the notices that mark them as replaced.
         found.broken.iter().try_for_each(|(name, _)| directory.remove(name))?;
         directory.file.sync_all()?;
         let mut spares = Vec::new();
@@ -124,7 +127,7 @@ impl Log {
             if size == directory.segment_bytes && spares.is_empty() {
                 spares.push(directory.open_file(name, size)?);
             } else {
-                // Half made, of another size, or one too many.
+                // The spare is incomplete, has the wrong size, or is not needed.
                 directory.remove(name)?;
             }
         }
@@ -148,49 +151,49 @@ impl Log {
         Ok(Self { directory, groups, background, has_failed: false })
     }
 
-    /// Appends a record; gives the position after it. After a failure it is dropped.
+    /// Appends a record and returns the position after it. If the log has failed, the record is discarded.
     ///
     /// # Panics
-    /// When it is longer than [`RECORD_MAX`].
+    /// Panics if the record is longer than [`RECORD_MAX`].
     pub fn append(&mut self, record: &[u8]) -> LogPosition {
         LogPosition(self.groups.append(record))
     }
 
-    /// The position after everything that was appended.
+    /// Returns the position after the last appended record.
     #[must_use]
     pub fn end(&self) -> LogPosition {
         LogPosition(self.groups.end)
     }
 
-    /// The position before which everything is durable.
+    /// Returns the position up to which the log is durable.
     #[must_use]
     pub fn durable(&self) -> LogPosition {
         LogPosition(self.groups.durable)
     }
 
-    /// Adds a part to the snapshot being written, beginning one where there is none. After a failure it is dropped.
+    /// Adds a part to the current snapshot, starting one if necessary. If the log has failed, the part is discarded.
     ///
     /// # Panics
-    /// When it is longer than [`RECORD_MAX`].
+    /// Panics if the part is longer than [`RECORD_MAX`].
     pub fn write_snapshot(&mut self, part: &[u8]) {
         if !self.has_failed {
             self.background.write_snapshot(part);
         }
     }
 
-    /// Ends the snapshot being written: its parts (there may be none) stand for everything before the position.
+    /// Completes the current snapshot, which may be empty. It replaces all records before `upto`.
     ///
     /// # Panics
-    /// When the position is one that was never given.
+    /// Panics if `upto` is beyond the end of the log.
     pub fn commit_snapshot(&mut self, upto: LogPosition) {
-        assert!(upto.0 <= self.groups.end, "a snapshot stands for what was logged");
+        assert!(upto.0 <= self.groups.end, "a snapshot cannot cover positions beyond the end of the log");
         if !self.has_failed {
             self.background.commit_snapshot(upto.0);
             self.groups.wants_new_segment = true;
         }
     }
 
-    /// Gives up the snapshot being written: its parts since the last [`commit_snapshot`](Self::commit_snapshot) are forgotten.
+    /// Discards the parts written since the last [`commit_snapshot`](Self::commit_snapshot).
     pub fn abort_snapshot(&mut self) {
         self.background.abort_snapshot(&self.directory);
     }
@@ -207,44 +210,44 @@ impl Log {
         self.background.waiting_bytes()
     }
 
-    /// Whether everything requested is done: nothing waits and nothing is in flight.
+    /// Whether all requested work is done, so that nothing is queued or in flight.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.groups.is_idle() && self.background.is_idle()
     }
 
-    /// Whether the disk was full at the last try: call [`retry`](Self::retry) every [`RETRY_MS`].
+    /// Whether the last attempt found the disk full. If so, call [`retry`](Self::retry) every [`RETRY_MS`].
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.groups.is_full()
     }
 
-    /// Whether something waits for [`retry`](Self::retry).
+    /// Whether any work is waiting for [`retry`](Self::retry).
     #[must_use]
     pub fn wants_retry(&self) -> bool {
         self.groups.is_full() || self.background.is_waiting()
     }
 
-    /// Whether writes go past the page cache, where the file system can.
+    /// Whether writes bypass the page cache (`O_DIRECT`), which depends on the file system.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         self.groups.is_direct()
     }
 
-    /// Segments given up because a write or sync of them failed.
+    /// Returns the number of segments that were abandoned after a failed write or sync.
     #[must_use]
     pub fn given_up(&self) -> u64 {
         self.groups.given_up
     }
 
-    /// Lets the next operation try a full disk again.
+    /// Allows operations to be retried after the disk was full.
     pub fn retry(&mut self) {
         self.groups.retry();
         self.background.retry();
     }
 
-    /// What the disk shall do next of this queue. None while an operation of it is in flight, while the disk is full, after a
-    /// failure, and when there is nothing to do.
+    /// Returns the next operation of a queue. Returns `None` if one is already in flight, the disk is full, the log has
+    /// failed, or there is nothing to do.
     pub fn next_operation(&mut self, queue: DiskQueue) -> Option<Operation<'_>> {
         if self.has_failed {
             return None;
@@ -252,7 +255,7 @@ impl Log {
         match queue {
             DiskQueue::Records => self.groups.next_operation(&self.directory),
             DiskQueue::Background => {
-                // Asked each turn, so the disk is only asked for its room where it matters.
+                // This runs every turn, so query the free space only if a spare is wanted.
                 let makes_spare = self.groups.wants_spare()
                     && (self.groups.lacks_segment() || self.directory.has_room_for_spare());
                 self.background.next_operation(makes_spare, &mut self.directory)
@@ -260,11 +263,11 @@ impl Log {
         }
     }
 
-    /// Takes the result of the operation in flight of a queue: bytes written or 0, or a negative errno. Gives the event for the
-    /// service, if there is one.
+    /// Handles the result of a queue's operation: the bytes written, 0 for a sync, or a negated errno. Returns the
+    /// resulting event for the service, if any.
     ///
     /// # Panics
-    /// When nothing is in flight.
+    /// Panics if the queue has no operation in flight.
     pub fn completed(&mut self, queue: DiskQueue, result: i32) -> Option<StorageEvent> {
         let event = match queue {
             DiskQueue::Records => self.groups.completed(result, &self.directory),
@@ -277,7 +280,7 @@ impl Log {
         event
     }
 
-    /// Fails the log if a failed write waits for a new segment and none can be made. To be called when there is no next
+    /// Fails the log if a failed write needs a new segment and none can be created. Call this when there is no next
     /// operation.
     pub fn fail_without_spare(&mut self) -> Option<StorageEvent> {
         if self.has_failed || !self.groups.lacks_segment() || !self.background.has_no_spares {
@@ -315,7 +318,7 @@ impl Log {
     }
 }
 
-/// A log that was read and not yet changed.
+/// A log that has been read but not yet modified.
 #[derive(Debug)]
 pub struct Opening {
     directory: LogDirectory,
@@ -323,10 +326,10 @@ pub struct Opening {
 }
 
 impl Opening {
-    /// The first half of [`Log::open`]: reads everything, and changes nothing but the lock.
+    /// The first half of [`Log::open`]. It locks and reads the log without modifying it.
     ///
     /// # Errors
-    /// As there.
+    /// The errors of `Log::open`.
     pub fn read(
         directory: &Path,
         shard: ShardInfo,
@@ -341,7 +344,7 @@ impl Opening {
         })
     }
 
-    /// The same, for as long as `on_recovered` wants to go on.
+    /// Like `read`, but stops as soon as `on_recovered` returns an error.
     pub(crate) fn of(
         source: Source,
         options: &WalOptions,
@@ -352,10 +355,10 @@ impl Opening {
         Ok(Self { directory, found })
     }
 
-    /// The second half: makes the log ready to be appended to.
+    /// The second half of [`Log::open`]. It prepares the log for appending.
     ///
     /// # Errors
-    /// As there.
+    /// The errors of `Log::open`.
     pub fn finish(self) -> Result<(Log, Replayed), ExitError> {
         let (replayed, path) = (self.found.replayed, self.directory.source.path.clone());
         let log = Log::reopen(self.directory, self.found);
@@ -366,13 +369,14 @@ impl Opening {
 fn reopen_segment(directory: &LogDirectory, segment: &FoundSegment) -> io::Result<CurrentSegment> {
     let mut last = vec![0; (segment.length - segment.last_from) as usize];
     File::open(directory.source.path.join(&segment.name))?.read_exact_at(&mut last, segment.last_from)?;
-    // Whole blocks only: behind them a write would make the file longer.
+    // Count only whole blocks as prewritten, because writing a partial one would extend the file.
     let file = directory.open_file(&segment.name, segment.size / BLOCK as u64 * BLOCK as u64)?;
     debug_assert!(segment.length >= HEADER as u64, "it has a header");
     Ok(CurrentSegment::reopened(segment, file, last))
 }
 
-/// The first file of a log, made now and waited for: a spare, or where there is no room for one, a file that grows.
+/// Creates a log's first file, blocking until it is durable. It is a prewritten spare if there is enough space, and
+/// otherwise an empty file that grows.
 fn first_file(background: &mut BackgroundTasks, directory: &mut LogDirectory) -> io::Result<LogFile> {
     while directory.has_room_for_spare()
         && let Some(operation) = background.next_operation(true, directory)

@@ -1,4 +1,5 @@
-//! Events besides timers, messages and bytes: of connections, listeners, children, links and the disk.
+//! Delivers events other than timers, messages and input: those of connections, listeners, children, links and the
+//! disk.
 
 use super::Core;
 use crate::connections::Owner;
@@ -7,8 +8,7 @@ use crate::io_uring::COMPLETIONS_MAX;
 use machine::{ConnId, Opened, Service};
 
 impl<S: Service> Core<S> {
-    /// Delivers what has happened, until nothing is left. What an event causes is delivered in the same turn, but not without
-    /// end.
+    /// Delivers pending events, including any that they cause, up to a limit per call.
     pub(crate) fn deliver_pending(&mut self) {
         for _ in 0..COMPLETIONS_MAX * 4 {
             let Some(event) = self.cx.pending.pop_front() else { return };
@@ -30,7 +30,7 @@ impl<S: Service> Core<S> {
             PendingEvent::Closed(id, reason) => match cx.take_disconnected(id) {
                 Some(Owner::Service) => service.on_close(id, reason, cx),
                 Some(Owner::Cluster) => cx.link_ended(id, reason),
-                // The service has closed it since.
+                // The service has closed the connection in the meantime.
                 None => return,
             },
             PendingEvent::Listening(listener, event) => {

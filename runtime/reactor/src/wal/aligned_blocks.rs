@@ -1,31 +1,30 @@
-//! Bytes that a disk takes past the kernel's page cache (O_DIRECT): whole blocks, at aligned addresses, used again from group to
-//! group.
+//! Reusable buffers for direct I/O (`O_DIRECT`), which requires whole blocks at aligned addresses.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::slice;
 
-/// Bytes of a block. O_DIRECT asks for a multiple of as many, or fewer, in address, length and offset on nearly all
-/// disks; the others are written through the page cache ([`supports_direct_writes`]).
+/// The block size in bytes. It satisfies the `O_DIRECT` alignment of address, length and offset on nearly all disks.
+/// Other disks are written through the page cache ([`supports_direct_writes`]).
 pub(super) const BLOCK: usize = 4096;
 
-/// Blocks that are kept for the next group; those of a longer one are freed.
+/// The maximum number of blocks whose memory is kept for the next group.
 const KEPT_MAX: usize = 1024;
 
-/// Whether this file takes our blocks past the page cache. A disk may want longer ones, and a file system that keeps
-/// data in its journal opens files for it and then writes through the cache. None where the kernel does not say (before
-/// 6.1, and of some file systems).
+/// Whether this file supports direct writes of our block size. A disk may need larger blocks, and a file system that
+/// journals data accepts `O_DIRECT` but still uses the page cache. Returns `None` if the kernel does not report it, as
+/// before Linux 6.1 and on some file systems.
 pub(super) fn supports_direct_writes(file: &File) -> Option<bool> {
-    // SAFETY: all zeros is a value of it, and it is ours to be filled.
+    // SAFETY: an all-zero `statx` is valid.
     let mut found: libc::statx = unsafe { std::mem::zeroed() };
     let (fd, flags, mask) = (file.as_raw_fd(), libc::AT_EMPTY_PATH, libc::STATX_DIOALIGN);
-    // SAFETY: an open descriptor, an empty name, and a struct of ours.
+    // SAFETY: the descriptor is open, the path is a valid C string, and `found` is valid for writes.
     let result = unsafe { libc::statx(fd, c"".as_ptr(), flags, mask, &raw mut found) };
     let is_known = result == 0 && found.stx_mask & mask != 0;
     is_known.then(|| suits_blocks(found.stx_dio_mem_align) && suits_blocks(found.stx_dio_offset_align))
 }
 
-/// Whether blocks have this alignment; 0 stands for no direct writes at all.
+/// Whether our blocks satisfy this alignment. An alignment of 0 means that direct I/O is unsupported.
 fn suits_blocks(alignment: u32) -> bool {
     alignment != 0 && BLOCK.is_multiple_of(alignment as usize)
 }
@@ -34,7 +33,7 @@ fn suits_blocks(alignment: u32) -> bool {
 #[repr(C, align(4096))]
 struct Block([u8; BLOCK]);
 
-/// Bytes in aligned blocks, with zeros up to the end of the last.
+/// Bytes stored in aligned blocks. The last block is padded with zeros.
 #[derive(Default)]
 pub(super) struct AlignedBlocks {
     blocks: Vec<Block>,
@@ -63,18 +62,18 @@ impl AlignedBlocks {
         self.whole_mut()[from..from + bytes.len()].copy_from_slice(bytes);
     }
 
-    /// The bytes of all blocks.
+    /// Returns all blocks, including the padding.
     pub(super) fn whole(&self) -> &[u8] {
-        // SAFETY: a block is an array of bytes without padding, and they are one behind the other.
+        // SAFETY: a block is a byte array without padding, and the blocks are contiguous.
         unsafe { slice::from_raw_parts(self.blocks.as_ptr().cast(), self.blocks.len() * BLOCK) }
     }
 
     fn whole_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as above, and nobody else looks while it is borrowed.
+        // SAFETY: as in `whole`, and the borrow is exclusive.
         unsafe { slice::from_raw_parts_mut(self.blocks.as_mut_ptr().cast(), self.blocks.len() * BLOCK) }
     }
 
-    /// Those without the zeros at the end.
+    /// Returns the bytes without the padding.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.whole()[..self.length]
     }

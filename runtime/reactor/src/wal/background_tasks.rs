@@ -1,5 +1,5 @@
-//! What a log does besides committing groups, one step at a time: spare segments are written with zeros, so that there always is
-//! one when a segment ends, and snapshots are written. This work has its own queue, so it never delays a group.
+//! The log's background work, done one step at a time. It fills spare segments with zeros, so that one is ready when
+//! the current segment is full, and it writes snapshots. This work has its own queue, so it never delays a group.
 
 use super::aligned_blocks::AlignedBlocks;
 use super::calls::Call;
@@ -13,23 +13,24 @@ use std::os::fd::AsRawFd;
 
 #[derive(Debug, Default)]
 pub(super) struct BackgroundTasks {
-    /// The first is being written.
+    /// Queued snapshots. The first one is being written.
     snapshots: VecDeque<Snapshot>,
-    /// The spare segment that is being made.
+    /// The spare segment that is being prepared.
     spare: Option<LogFile>,
     zeros: AlignedBlocks,
     step: Step,
     is_in_flight: bool,
-    /// There was no room for a spare at the last try. Snapshots continue meanwhile.
+    /// Set if the disk had no space for a spare at the last attempt. Snapshots continue meanwhile.
     is_spare_paused: bool,
     /// The last snapshot's file could not be created. The next one waits for a retry, so that a service that starts
     /// another at once does not spin.
     is_snapshot_paused: bool,
     /// Why a snapshot's file could not be created, until the service has been notified.
     pub(super) create_error: Option<io::Error>,
-    /// A snapshot was given up while the service wrote it: its further parts are dropped, until the service aborts it.
+    /// Set if a snapshot failed while the service was still writing it. Its further parts are dropped until the service
+    /// aborts it.
     ignores_parts: bool,
-    /// A spare could not be written for another reason: segments grow from then on.
+    /// Set if writing a spare failed for a reason other than lack of space. Segments then grow instead.
     pub(super) has_no_spares: bool,
     has_failed: bool,
 }
@@ -40,11 +41,11 @@ enum Step {
     Idle,
     SpareWrite,
     SpareSync,
-    /// The directory, so that the spare's name is durable before its records are.
+    /// Syncs the directory, so that the spare's name is durable before any of its records are.
     SpareName,
     SnapshotWrite,
     SnapshotSync,
-    /// The directory, after the renaming.
+    /// Syncs the directory after the snapshot has been renamed.
     SnapshotName,
 }
 
@@ -52,13 +53,13 @@ enum Step {
 pub(super) enum Outcome {
     Nothing,
     Spare(LogFile),
-    /// No spare can be had, for now or for good.
+    /// A spare could not be created, either temporarily or permanently.
     NoSpare,
-    /// A snapshot is durable that stands for everything before this position.
+    /// A snapshot that covers everything before this position is durable.
     Committed(u64),
-    /// There was no room for a snapshot, which is given up.
+    /// A snapshot was aborted for lack of space.
     Aborted,
-    /// The disk failed under a snapshot.
+    /// The disk failed while a snapshot was being written.
     Failed,
 }
 
@@ -77,7 +78,7 @@ impl BackgroundTasks {
         self.is_snapshot_paused = false;
     }
 
-    /// Whether nothing is to be done for a snapshot, and nothing is in flight.
+    /// Whether there is no snapshot work to do and no operation in flight.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_in_flight && self.snapshot_step().is_none() && self.step != Step::SnapshotName
     }
@@ -94,15 +95,15 @@ impl BackgroundTasks {
         }
     }
 
-    /// The snapshot that is not yet committed, begun where there is none.
+    /// Returns the uncommitted snapshot, starting one if necessary.
     fn open_snapshot(&mut self) -> &mut Snapshot {
         if self.snapshots.back().is_none_or(|last| last.upto.is_some() || last.is_given_up) {
             self.snapshots.push_back(Snapshot::new());
         }
-        self.snapshots.back_mut().expect("one was just made")
+        self.snapshots.back_mut().expect("a snapshot was just added")
     }
 
-    /// Gives up the snapshot that is not yet committed, if there is one.
+    /// Aborts the uncommitted snapshot, if there is one.
     pub(super) fn abort_snapshot(&mut self, directory: &LogDirectory) {
         self.ignores_parts = false;
         let is_first = self.snapshots.len() == 1;
@@ -117,7 +118,7 @@ impl BackgroundTasks {
         matches!(self.step, Step::SnapshotWrite | Step::SnapshotSync | Step::SnapshotName)
     }
 
-    /// Removes the snapshot that was given up, of which nothing is in flight.
+    /// Removes the aborted snapshot. It must have no operation in flight.
     fn drop_given_up(&mut self, directory: &LogDirectory) {
         let Some(index) = self.snapshots.iter().position(|one| one.is_given_up) else { return };
         let given_up = self.snapshots.remove(index);
@@ -139,7 +140,7 @@ impl BackgroundTasks {
         Outcome::Aborted
     }
 
-    /// Forgets everything; what the kernel still reads, once it has.
+    /// Discards all work. Buffers of an operation in flight are kept until it completes.
     pub(super) fn fail(&mut self) {
         self.has_failed = true;
         if !self.is_in_flight {
@@ -164,7 +165,7 @@ impl BackgroundTasks {
         Some(match self.step {
             Step::Idle => unreachable!("a step was chosen"),
             Step::SpareWrite => {
-                let spare = self.spare.as_ref().expect("it is being made");
+                let spare = self.spare.as_ref().expect("a spare is being prepared");
                 let left = (directory.segment_bytes - spare.prewritten) as usize;
                 let bytes = &self.zeros.whole()[..left.min(self.zeros.len())];
                 directory.note(&Call::Write(&spare.name, spare.prewritten, bytes));
@@ -172,7 +173,7 @@ impl BackgroundTasks {
                 Operation::Write { fd, offset: spare.prewritten, bytes, is_synced: false }
             }
             Step::SpareSync => {
-                let spare = self.spare.as_ref().expect("it is being made");
+                let spare = self.spare.as_ref().expect("a spare is being prepared");
                 directory.note(&Call::Sync(&spare.name));
                 Operation::Sync { fd: spare.descriptor.as_raw_fd(), is_data: false }
             }
@@ -195,7 +196,7 @@ impl BackgroundTasks {
 
     fn written_snapshot(&self) -> (&Snapshot, i32) {
         let snapshot = &self.snapshots[0];
-        (snapshot, snapshot.file.as_ref().expect("it was made before anything is written").as_raw_fd())
+        (snapshot, snapshot.file.as_ref().expect("the file is created before the first write").as_raw_fd())
     }
 
     fn choose_step(&mut self, wants_spare: bool, directory: &mut LogDirectory) -> Option<Step> {
@@ -239,7 +240,7 @@ impl BackgroundTasks {
     }
 
     pub(super) fn completed(&mut self, result: i32, directory: &LogDirectory) -> Outcome {
-        assert!(self.is_in_flight, "a result has an operation");
+        assert!(self.is_in_flight, "a result arrived without an operation in flight");
         self.is_in_flight = false;
         if self.has_failed {
             self.fail();
@@ -280,7 +281,7 @@ impl BackgroundTasks {
             Step::SpareWrite => self.wrote_spare(result, directory)?,
             Step::SpareSync => {
                 check_sync(result)?;
-                directory.note(&Call::Synced(&self.spare.as_ref().expect("it is being made").name));
+                directory.note(&Call::Synced(&self.spare.as_ref().expect("a spare is being prepared").name));
                 self.step = Step::SpareName;
             }
             Step::SpareName => {
@@ -288,7 +289,7 @@ impl BackgroundTasks {
                 directory.note(&Call::Synced(""));
                 self.zeros = AlignedBlocks::default();
                 self.step = Step::Idle;
-                return Ok(Outcome::Spare(self.spare.take().expect("it is being made")));
+                return Ok(Outcome::Spare(self.spare.take().expect("a spare is being prepared")));
             }
             Step::SnapshotWrite => {
                 let written = check_write(result)?;
@@ -311,14 +312,14 @@ impl BackgroundTasks {
                 directory.note(&Call::Synced(""));
                 self.step = Step::Idle;
                 let upto = self.snapshots.pop_front().and_then(|snapshot| snapshot.upto);
-                return Ok(Outcome::Committed(upto.expect("it is whole")));
+                return Ok(Outcome::Committed(upto.expect("the snapshot was committed")));
             }
         }
         Ok(Outcome::Nothing)
     }
 
     fn wrote_spare(&mut self, result: i32, directory: &LogDirectory) -> Result<(), DiskError> {
-        let spare = self.spare.as_mut().expect("it is being made");
+        let spare = self.spare.as_mut().expect("a spare is being prepared");
         if directory.fall_back_to_page_cache(spare, result)? {
             return Ok(());
         }

@@ -1,37 +1,36 @@
-//! A journal of what the logs of a process asked of the disk, and of the results: from it a directory can be made as a power cut
-//! at any moment may have left it ([`power_cut`](super::power_cut)). For tests; a process writes one only when it is configured
-//! to.
+//! A journal of the disk operations of a process's logs, and their results. Tests use it to reconstruct a directory as
+//! a power cut at any moment might have left it ([`power_cut`](super::power_cut)). It is written only if configured.
 //!
-//! An operation is noted before the disk gets it, and a result before anybody acts on it. Each entry is one write at the end of
-//! one file, so entries of all cores are in one order, and the file's length is a moment.
+//! An operation is recorded before it is submitted, and a result before it is acted on. Each entry is a single append
+//! to one file, so the entries of all cores are totally ordered, and a file length identifies a point in time.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// What is noted. Files are named within the directory of the log; the directory's own name is empty.
+/// A journal entry. File names are relative to the log's directory, and the empty name is the directory itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call<'a> {
-    /// This file is made, empty, in the place of one that had the name.
+    /// An empty file is created, replacing any file of that name.
     Make(&'a str),
-    /// This file gets that name.
+    /// The first file is renamed to the second name.
     Rename(&'a str, &'a str),
-    /// This file is removed.
+    /// The file is removed.
     Remove(&'a str),
-    /// These bytes are being written to this offset of the file.
+    /// A write of these bytes at this offset is submitted.
     Write(&'a str, u64, &'a [u8]),
-    /// Of those that were last asked for, so many are written; whether they are durable by that.
+    /// The file's last write completed. Holds the number of bytes written and whether they are already durable.
     Wrote(&'a str, u64, bool),
-    /// The file is being synced.
+    /// A sync of the file is submitted.
     Sync(&'a str),
-    /// It is: what had been written before is durable.
+    /// The sync completed, so writes that completed before it are durable.
     Synced(&'a str),
 }
 
-/// The longest name, and the longest bytes of an entry.
+/// The maximum length of a file name in bytes.
 const NAME_MAX: usize = 255;
 
-/// Where calls are noted.
+/// A writer of the journal.
 #[derive(Debug)]
 pub struct Calls {
     file: File,
@@ -39,18 +38,18 @@ pub struct Calls {
 }
 
 impl Calls {
-    /// Appends to this file, made where there is none.
+    /// Opens a journal for appending, creating it if necessary.
     ///
     /// # Errors
-    /// When it cannot be opened.
+    /// Fails if the file cannot be opened.
     pub fn append_to(path: &Path) -> io::Result<Self> {
         Ok(Self { file: OpenOptions::new().create(true).append(true).open(path)?, entry: Vec::new() })
     }
 
-    /// Notes a call.
+    /// Appends an entry.
     ///
     /// # Panics
-    /// When the journal cannot be written: a test that goes on without it would prove nothing.
+    /// Panics if the journal cannot be written, because a test would prove nothing without it.
     pub fn note(&mut self, call: &Call<'_>) {
         let (kind, name, number, bytes) = match call {
             Call::Make(name) => (0, *name, 0, &b""[..]),
@@ -74,7 +73,7 @@ impl Calls {
     }
 }
 
-/// Reads the first entry of a journal, and how many bytes it has; none when it is cut.
+/// Reads the first entry of a journal and returns it with its length in bytes. Returns `None` if it is truncated.
 #[must_use]
 pub fn read(journal: &[u8]) -> Option<(Call<'_>, usize)> {
     const HEAD: usize = 14;

@@ -1,16 +1,16 @@
-//! The segment being written, and its end. A group begins in the block where the one before it ended, so what is in that block
-//! is written once more with each group.
+//! The segment that is being written, and its tail. A group starts in the block where the previous one ended, so each
+//! group rewrites the existing contents of that block.
 //!
-//! A write that fails may leave anything there, also in the place of records that were durable. So the records that touch the
-//! last block are kept here, whole, to be written to another segment.
+//! A failed write may corrupt the block, including records that were already durable. All records that overlap the last
+//! block are therefore kept in memory, so that they can be rewritten to another segment.
 
 use super::aligned_blocks::BLOCK;
 use super::directory::{LogFile, random_salt};
 use super::disk_format::{HEADER, Header, PREFIX, record_at};
 use super::recovery::FoundSegment;
 
-/// The longest record that is kept here. Behind a longer one the rest of the block is filled, so that no group shares
-/// a block with it.
+/// The longest record that is kept in memory. A longer one is followed by padding to the end of the block, so that no
+/// later group shares a block with it.
 pub(super) const KEPT_RECORD_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -19,21 +19,22 @@ pub(super) struct CurrentSegment {
     /// The position of its first record.
     pub(super) base: u64,
     pub(super) number: u32,
-    /// What the checksum of the next record begins with.
+    /// The salt for the next record's checksum.
     pub(super) salt: u64,
-    /// Bytes of it that count, with the header; 0 when that is still to be written.
+    /// The number of valid bytes, including the header. It is 0 until the header has been written.
     pub(super) length: u64,
-    /// Its last bytes, from the first record on that touches the last block; in the first block from the header on.
+    /// The tail of the file, starting at the first record that overlaps the last block. In the first block, it starts
+    /// at the header.
     last: Vec<u8>,
 }
 
 impl CurrentSegment {
-    /// One in which nothing is written yet.
+    /// Starts an empty segment.
     pub(super) fn new(file: LogFile, base: u64, number: u32) -> Self {
         Self { file, base, number, salt: random_salt(), length: 0, last: Vec::new() }
     }
 
-    /// Goes on in one that was written before, of which these are the last bytes.
+    /// Continues an existing segment whose tail is `last`.
     pub(super) fn reopened(found: &FoundSegment, file: LogFile, last: Vec<u8>) -> Self {
         let Header { base, number, .. } = found.header;
         Self { file, base, number, salt: found.salt, length: found.length, last }
@@ -53,19 +54,19 @@ impl CurrentSegment {
         &self.last[self.last.len() - (self.length - self.last_block()) as usize..]
     }
 
-    /// The records that are lost when the last block is.
+    /// Returns the records that would be lost if the last block were corrupted.
     pub(super) fn endangered(&self) -> &[u8] {
         let is_with_header = self.last.len() as u64 == self.length;
         if is_with_header { self.last.get(HEADER..).unwrap_or_default() } else { &self.last }
     }
 
-    /// The position before them.
+    /// Returns the position of the first endangered record.
     pub(super) fn endangered_from(&self) -> u64 {
         self.end() - self.endangered().len() as u64
     }
 
-    /// How many bytes to put behind a group that will end at `end`, so that the last block holds nothing of a long record, of
-    /// which the last one ends at `long_end`.
+    /// Returns the padding needed after a group that ends at `end` to keep long records out of the last block.
+    /// `long_end` is the position after the last long record.
     pub(super) fn padding_behind_long(&self, end: u64, long_end: u64) -> usize {
         let offset = |position: u64| position.saturating_sub(self.base) as usize + HEADER;
         let in_block = offset(end) % BLOCK;
@@ -77,13 +78,14 @@ impl CurrentSegment {
         if padding < PREFIX { padding + BLOCK } else { padding }
     }
 
-    /// A group is durable: its bytes from the beginning of the last block on, of which the first `old` had been there.
+    /// Records that a group is durable. `group` starts at the last block, and its first `old` bytes precede the new
+    /// records.
     pub(super) fn wrote(&mut self, group: &[u8], old: usize) {
         let begin = self.last_block();
         self.length = begin + group.len() as u64;
         let last_block = (self.last_block() - begin) as usize;
         if last_block == 0 {
-            // The same block as before: what touches it begins where it did.
+            // The last block has not changed, so the tail starts at the same record as before.
             let before = self.last.len() - self.last.len().min(old);
             self.last.truncate(before);
             self.last.extend_from_slice(group);

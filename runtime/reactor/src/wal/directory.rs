@@ -1,10 +1,13 @@
-//! The directory of one core's log: which files there are, and making and removing them. `core-N-SERIAL.log` are segments and
-//! *spares*: files that have been written with zeros, so that writing over them changes nothing but their bytes, and a sync has
-//! nothing else to wait for. `core-N.snapshot` is the last whole snapshot; `core-N.snapshot.new` one that is being written.
+//! The directory of one core's log, and the creation and removal of its files.
 //!
-//! A file keeps its name for life; what it holds is said by its header alone. So a spare becomes a segment, and a segment whose
-//! records a snapshot stands for becomes a spare, without any change of the directory, which would need an order of renamings and
-//! syncs that survives a power cut between any two.
+//! - `core-N-SERIAL.log` is a segment or a *spare*. A spare is prewritten with zeros, so overwriting it changes no
+//!   metadata that a sync would have to wait for.
+//! - `core-N.snapshot` is the last complete snapshot.
+//! - `core-N.snapshot.new` is a snapshot that is being written.
+//!
+//! A log file is never renamed, and only its header determines what it holds. A spare can thus become a segment, and a
+//! segment that a snapshot covers can become a spare, without changing the directory. Otherwise we would need a
+//! sequence of renames and syncs that survives a power cut at every step.
 
 use super::aligned_blocks::{BLOCK, supports_direct_writes};
 use super::calls::{Call, Calls};
@@ -21,21 +24,21 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Where a core's files are, and whose they are.
+/// The location and identity of a core's log files.
 #[derive(Debug)]
 pub(super) struct LogDirectory {
-    /// The directory itself, to be synced.
+    /// The open directory, which is used to sync it.
     pub(super) file: File,
     pub(super) source: Source,
     /// The name of a snapshot that is being written.
     pub(super) new_snapshot: String,
-    /// Bytes that a segment is written with before it is used.
+    /// The size to which a segment is prewritten, in bytes.
     pub(super) segment_bytes: u64,
     calls: Option<RefCell<Calls>>,
-    /// The disk refused a write past the page cache.
+    /// Set once the disk has refused a direct write.
     is_buffered: Cell<bool>,
     next_serial: u32,
-    /// Held for as long as the log is open: two processes on one log would destroy it.
+    /// Held while the log is open, because two writers would corrupt it.
     _lock: File,
 }
 
@@ -44,27 +47,28 @@ pub(super) struct LogDirectory {
 pub(super) struct LogFile {
     pub(super) name: String,
     pub(super) descriptor: File,
-    /// Writes go past the page cache.
+    /// Whether writes bypass the page cache.
     pub(super) is_direct: bool,
-    /// Bytes of it that were written and synced before: over these, only bytes change.
+    /// The number of bytes that have already been written and synced. Overwriting them changes no metadata.
     pub(super) prewritten: u64,
 }
 
-/// A segment behind which there is a later one.
+/// A segment that precedes the current one.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) base: u64,
     pub(super) name: String,
-    /// Never written again: a sync of it failed.
+    /// Set if a write or sync of the file failed. It is then never reused.
     pub(super) is_given_up: bool,
 }
 
-/// How logs are written.
+/// Options for the write-ahead log.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
-    /// Bytes of a segment: two for each core are written at the first start. A longer group makes one longer.
+    /// The size of a segment in bytes. Each core prewrites two segments at its first start. A group that does not fit
+    /// extends its segment.
     pub segment_bytes: u64,
-    /// Where to note what the disk is asked, for tests.
+    /// The path of a journal of disk operations, for tests.
     pub calls: Option<PathBuf>,
 }
 
@@ -110,23 +114,23 @@ impl LogDirectory {
         }
     }
 
-    /// Whether there is room for a spare, and as much again for what grows meanwhile.
+    /// Whether the free space exceeds two segments: one for the spare, and one for other growth in the meantime.
     pub(super) fn has_room_for_spare(&self) -> bool {
-        // SAFETY: all zeros is a value of it, and it is ours to be filled.
+        // SAFETY: an all-zero `statvfs` is valid.
         let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
-        // SAFETY: an open descriptor and a struct of ours.
+        // SAFETY: the descriptor is open, and `found` is valid for writes.
         let result = unsafe { libc::fstatvfs(self.file.as_raw_fd(), &raw mut found) };
         result != 0 || found.f_bavail.saturating_mul(found.f_frsize) > 2 * self.segment_bytes
     }
 
-    /// A name that no file of this log has had.
+    /// Returns an unused name for a segment file.
     pub(super) fn new_name(&mut self) -> String {
         let name = segment_name(self.source.shard.core.0, self.next_serial);
         self.next_serial += 1;
         name
     }
 
-    /// Looks at the names that are there, so that none of them is given again.
+    /// Scans the existing files, so that their serial numbers are not reused.
     pub(super) fn scan_names(&mut self) -> io::Result<()> {
         let names = segment_names(&self.source.path, self.source.shard.core.0)?;
         let serials = names.iter().filter_map(|name| serial_of(name));
@@ -134,7 +138,7 @@ impl LogDirectory {
         Ok(())
     }
 
-    /// Makes an empty file. Its name is durable only after the directory has been synced.
+    /// Creates an empty file. Its name is durable only after the directory has been synced.
     pub(super) fn create_file(&self, name: &str) -> io::Result<LogFile> {
         self.note(&Call::Make(name));
         let path = self.source.path.join(name);
@@ -142,7 +146,7 @@ impl LogDirectory {
         self.open_file(name, 0)
     }
 
-    /// Opens a file for writing: past the page cache, where the file system can.
+    /// Opens a file for writing, with `O_DIRECT` if the file system supports it.
     pub(super) fn open_file(&self, name: &str, prewritten: u64) -> io::Result<LogFile> {
         let path = self.source.path.join(name);
         let open = |flags| OpenOptions::new().write(true).custom_flags(flags).open(&path);
@@ -158,8 +162,8 @@ impl LogDirectory {
         }
     }
 
-    /// Whether this result of a write means that the disk does not take our blocks past the page cache. Then this file
-    /// and all later ones go through it, and the write is to be repeated.
+    /// Checks whether a write's result means that the disk rejects direct writes. If so, switches this file and all
+    /// later ones to the page cache, and returns true. The caller must then repeat the write.
     pub(super) fn fall_back_to_page_cache(&self, file: &mut LogFile, result: i32) -> Result<bool, DiskError> {
         let is_refused = result == -libc::EINVAL && file.is_direct;
         if is_refused {
@@ -180,15 +184,15 @@ impl LogDirectory {
         private_file().create(true).truncate(true).write(true).open(path)
     }
 
-    /// Removes what was written of a snapshot that was never whole, if there is any.
+    /// Removes the incomplete snapshot, if there is one.
     pub(super) fn remove_unfinished_snapshot(&self) {
         if self.source.path.join(&self.new_snapshot).exists() {
-            // One that cannot be removed is written over by the next.
+            // If this fails, the next snapshot overwrites the file.
             drop(self.remove(&self.new_snapshot));
         }
     }
 
-    /// Puts the new snapshot, whole and synced, in the place of the one before.
+    /// Replaces the previous snapshot with the new one, which must be complete and synced.
     pub(super) fn publish_snapshot(&self) -> io::Result<()> {
         let (path, to) = (&self.source.path, snapshot_name(self.source.shard.core.0, false));
         self.note(&Call::Rename(&self.new_snapshot, &to));
@@ -196,16 +200,16 @@ impl LogDirectory {
     }
 }
 
-/// Has the kernel forget its copies of the logs in a directory, so that a start reads what the disk has. After a failed
-/// sync a copy counts as clean though it never reached the disk.
+/// Evicts a directory's logs from the page cache, so that recovery reads what is really on the disk. After a failed
+/// sync, the kernel marks pages as clean even though they never reached the disk.
 pub(super) fn drop_page_cache(directory: &Path) {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     for path in entries.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
-        // One that cannot be opened is reported when it is read.
+        // Recovery reports files that cannot be opened.
         let Ok(file) = File::open(path) else { continue };
-        // Only clean copies are forgotten. What cannot be written now was never acknowledged.
+        // Only clean pages can be evicted. Any data that fails to sync now was never acknowledged.
         drop(file.sync_data());
-        // SAFETY: an open descriptor and plain numbers.
+        // SAFETY: the descriptor is open, and the other arguments are integers.
         unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
     }
 }
@@ -214,11 +218,11 @@ pub(super) fn has_snapshot(directory: &Path, core: u16) -> bool {
     directory.join(snapshot_name(core, false)).exists()
 }
 
-/// A number that nobody can guess.
+/// Returns an unpredictable salt.
 pub(super) fn random_salt() -> u64 {
     let mut bytes = [0; 8];
-    // SAFETY: fills eight bytes of ours. Without entropy it stays 0, which only costs the guard against stale bytes
-    // that were written on purpose.
+    // SAFETY: `bytes` is valid for its length. If the call fails, the salt stays 0, which only removes the protection
+    // against deliberately forged records.
     unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) };
     u64::from_ne_bytes(bytes)
 }

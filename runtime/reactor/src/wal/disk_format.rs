@@ -1,21 +1,24 @@
-//! The disk format of logs and snapshots: a header of 64 bytes, then records, each with its length and checksum.
+//! The disk format of logs and snapshots: a 64-byte header, followed by records that each have a length and a checksum.
 //!
-//! A torn tail (the power went while the last group was written: normal) must be told from damage among durable records (never to
-//! be passed over), and files are used again and again, so stale bytes are behind the end. The checksum of a record covers its
-//! position and the *salt* of its file, a random number that no client knows, so nothing stale and nothing that a client wrote looks
-//! like a record. And each group ends with a *notice* of what was durable when it was written, so a readable notice beyond an
-//! unreadable record proves that this record had been durable. Notices of other lengths fill a block, or name a file that was
-//! given up: a program that does not know them reads on.
+//! Recovery must distinguish a torn tail, which is normal after a power cut, from damage to durable records, which must
+//! never be ignored. Files are also reused, so stale data follows the end of the log.
+//!
+//! A record's checksum covers its position and the file's *salt*, a random number that clients cannot know. Neither
+//! stale data nor a client's payload can therefore pass as a record. Each group also ends with a *notice* of the
+//! position that was durable when it was written. A valid notice beyond an invalid record can thus prove that the
+//! record had been durable.
+//!
+//! Notices of other lengths pad a block or name an abandoned file. Readers skip notices that they do not understand.
 
 use machine::ShardInfo;
 
-/// Bytes of a header.
+/// The size of a file header in bytes.
 pub(super) const HEADER: usize = 64;
-/// Bytes before a record's payload: its length and kind, and its checksum.
+/// The size of a record's prefix, which holds its length, kind and checksum.
 pub(super) const PREFIX: usize = 8;
-/// Bytes of a notice with its prefix.
+/// The size of a durability notice, including its prefix.
 pub(super) const NOTICE: usize = PREFIX + 8;
-/// The longest record or part, in bytes: the upper two bits of its length say its kind.
+/// The maximum size of a record or snapshot part in bytes. The upper two bits of the length field hold the kind.
 pub const RECORD_MAX: usize = (1 << 30) - 1;
 
 const MAGIC: [u8; 8] = *b"RINGWISE";
@@ -37,7 +40,7 @@ impl FileKind {
     }
 }
 
-/// Whose file it is.
+/// A file header, which identifies the file's owner and its place in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) kind: FileKind,
@@ -46,19 +49,19 @@ pub(super) struct Header {
     pub(super) shard: ShardInfo,
     /// The position of the first byte after the header; 0 in a snapshot.
     pub(super) base: u64,
-    /// What checksums of its records begin with.
+    /// The initial salt of the records' checksums.
     pub(super) salt: u64,
-    /// Which of this log's segments it is, counted from its first; 0 in a snapshot.
+    /// The segment's sequence number in the log; 0 in a snapshot.
     pub(super) number: u32,
 }
 
-/// What the first bytes of a file are.
+/// The result of parsing a file header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ReadHeader {
     Header(Header),
-    /// Zeros, or too few bytes: it was never written, and so nothing after it was ever durable.
+    /// The header is all zeros or truncated. It was never written, so nothing after it was ever durable.
     Torn,
-    /// Something else; the words complete "it is …".
+    /// The header is invalid. The text completes the sentence "it is …".
     Foreign(&'static str),
 }
 
@@ -82,7 +85,7 @@ impl Header {
         bytes
     }
 
-    /// Reads the first bytes of a file, as many as there are up to [`HEADER`].
+    /// Parses a header from the first [`HEADER`] bytes of a file, or from the whole file if it is shorter.
     pub(super) fn read(bytes: &[u8], kind: FileKind) -> ReadHeader {
         if bytes.len() < HEADER || bytes.iter().all(|byte| *byte == 0) {
             return ReadHeader::Torn;
@@ -90,41 +93,41 @@ impl Header {
         if bytes[0..8] != MAGIC {
             return ReadHeader::Foreign("not a file of this program: it does not begin with RINGWISE");
         }
-        if word(bytes, 60) != crc32fast::hash(&bytes[..60]) {
+        if read_u32(bytes, 60) != crc32fast::hash(&bytes[..60]) {
             return ReadHeader::Foreign("damaged in its header");
         }
-        if half(bytes, 38) != FORMAT || bytes[8..12] != kind.tag() {
+        if read_u16(bytes, 38) != FORMAT || bytes[8..12] != kind.tag() {
             return ReadHeader::Foreign("of a format that this program does not know");
         }
         let name = bytes[12..28].split(|byte| *byte == 0).next().unwrap_or_default();
         let shard = ShardInfo {
-            node: machine::NodeId(half(bytes, 32)),
-            core: machine::CoreId(half(bytes, 34)),
-            cores: half(bytes, 36),
+            node: machine::NodeId(read_u16(bytes, 32)),
+            core: machine::CoreId(read_u16(bytes, 34)),
+            cores: read_u16(bytes, 36),
         };
         let system = String::from_utf8_lossy(name).into_owned();
         ReadHeader::Header(Self {
             kind,
             system,
-            version: word(bytes, 28),
+            version: read_u32(bytes, 28),
             shard,
-            base: long(bytes, 40),
-            salt: long(bytes, 48),
-            number: word(bytes, 56),
+            base: read_u64(bytes, 40),
+            salt: read_u64(bytes, 48),
+            number: read_u32(bytes, 56),
         })
     }
 }
 
-/// What a record is for, in the order of their numbers.
+/// The kinds of records, in the order of their codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A record or a part of a snapshot.
     Data,
-    /// The log was opened again: everything before was durable, and records behind have another salt, which this one holds.
+    /// Marks where the log was reopened, so everything before it was durable. Its payload is the salt of later records.
     Reopened,
-    /// Ends a group: everything before the position that it holds was durable.
+    /// Ends a group. Everything before the position in its payload was durable when it was written.
     Notice,
-    /// Ends a snapshot: the position it stands for, and how many parts it has.
+    /// Ends a snapshot. Its payload is the position that the snapshot covers and the number of parts.
     SnapshotEnd,
 }
 
@@ -146,12 +149,12 @@ pub(super) struct Prefix {
 
 impl Prefix {
     pub(super) fn read(bytes: [u8; PREFIX]) -> Self {
-        let first = word(&bytes, 0);
+        let first = read_u32(&bytes, 0);
         let kind = Kind::ALL[(first >> 30) as usize];
-        Self { kind, length: (first as usize) & RECORD_MAX, checksum: word(&bytes, 4) }
+        Self { kind, length: (first as usize) & RECORD_MAX, checksum: read_u32(&bytes, 4) }
     }
 
-    /// Whether this is the payload that was written, at this position of a file with this salt.
+    /// Whether the length and checksum match `payload` at this position of a file with this salt.
     pub(super) fn fits(&self, salt: u64, position: u64, payload: &[u8]) -> bool {
         self.length == payload.len() && self.checksum == checksum(salt, position, self.kind, payload)
     }
@@ -165,7 +168,7 @@ pub(super) fn append(into: &mut Vec<u8>, kind: Kind, payload: &[u8]) {
     into.extend_from_slice(payload);
 }
 
-/// Writes the checksums of these records, of which the first is at `position`. Gives the salt of what follows them.
+/// Fills in the checksums of `records`, which start at `position`. Returns the salt for the records that follow.
 pub(super) fn write_checksums(records: &mut [u8], position: u64, salt: u64) -> u64 {
     let (mut at, mut salt) = (0, salt);
     while let Some(first) = records[at..].first_chunk::<PREFIX>() {
@@ -174,7 +177,7 @@ pub(super) fn write_checksums(records: &mut [u8], position: u64, salt: u64) -> u
         let payload = &records[begin..end];
         let sum = checksum(salt, position + at as u64, prefix.kind, payload);
         if prefix.kind == Kind::Reopened {
-            salt = number(payload).expect("it holds a salt");
+            salt = parse_u64(payload).expect("it holds a salt");
         }
         records[at + 4..begin].copy_from_slice(&sum.to_le_bytes());
         at = end;
@@ -182,16 +185,16 @@ pub(super) fn write_checksums(records: &mut [u8], position: u64, salt: u64) -> u
     salt
 }
 
-/// The number that the payload of a notice or a [`Kind::Reopened`] is.
-pub(super) fn number(payload: &[u8]) -> Option<u64> {
+/// Parses the payload of a durability notice or a [`Kind::Reopened`] record.
+pub(super) fn parse_u64(payload: &[u8]) -> Option<u64> {
     payload.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// What the notice of a replaced file begins with.
+/// The prefix of a notice that names a replaced file.
 const REPLACED: [u8; 8] = *b"replaced";
 
-/// The payload of a notice: the file with this serial number failed, and what was durable in it from the position of this file's
-/// first record on is in this file.
+/// Returns the payload of a notice that the file with this serial number failed. Its durable records, from the current
+/// file's base position onwards, have been copied to the current file.
 pub(super) fn replaced(serial: u32) -> [u8; 12] {
     let mut payload = [0; 12];
     payload[..8].copy_from_slice(&REPLACED);
@@ -199,13 +202,13 @@ pub(super) fn replaced(serial: u32) -> [u8; 12] {
     payload
 }
 
-/// The serial number in such a payload.
+/// Parses the serial number from a payload created by [`replaced`].
 pub(super) fn replaced_serial(payload: &[u8]) -> Option<u32> {
     let serial = payload.strip_prefix(&REPLACED)?;
     serial.try_into().ok().map(u32::from_le_bytes)
 }
 
-/// Where the record begins that the byte at `index` belongs to; the records' end when that is the index.
+/// Returns the offset of the record that contains the byte at `index`, or `records.len()` if `index` is the end.
 pub(super) fn record_at(records: &[u8], index: usize) -> usize {
     let mut begin = 0;
     while let Some(first) = records[begin..].first_chunk::<PREFIX>() {
@@ -218,9 +221,9 @@ pub(super) fn record_at(records: &[u8], index: usize) -> usize {
     begin
 }
 
-/// Position and parts in the payload of a [`Kind::SnapshotEnd`].
+/// Parses the position and the number of parts from the payload of a [`Kind::SnapshotEnd`].
 pub(super) fn snapshot_end(payload: &[u8]) -> Option<(u64, u64)> {
-    (payload.len() == 16).then(|| (long(payload, 0), long(payload, 8)))
+    (payload.len() == 16).then(|| (read_u64(payload, 0), read_u64(payload, 8)))
 }
 
 fn checksum(salt: u64, position: u64, kind: Kind, payload: &[u8]) -> u32 {
@@ -234,16 +237,16 @@ fn checksum(salt: u64, position: u64, kind: Kind, payload: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-fn half(bytes: &[u8], at: usize) -> u16 {
+fn read_u16(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
-    u32::from(half(bytes, at)) | u32::from(half(bytes, at + 2)) << 16
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
+    u32::from(read_u16(bytes, at)) | u32::from(read_u16(bytes, at + 2)) << 16
 }
 
-fn long(bytes: &[u8], at: usize) -> u64 {
-    u64::from(word(bytes, at)) | u64::from(word(bytes, at + 4)) << 32
+fn read_u64(bytes: &[u8], at: usize) -> u64 {
+    u64::from(read_u32(bytes, at)) | u64::from(read_u32(bytes, at + 4)) << 32
 }
 
 #[cfg(test)]
@@ -326,7 +329,7 @@ mod tests {
         }
         assert_eq!(record_at(&bytes, bytes.len()), bytes.len());
         assert_eq!(replaced_serial(&bytes[3 * PREFIX + 3..]), Some(7));
-        assert_eq!(replaced_serial(&[0; 12]), None, "what fills a block names no file");
+        assert_eq!(replaced_serial(&[0; 12]), None, "padding does not name a file");
     }
 
     #[test]

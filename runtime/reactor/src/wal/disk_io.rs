@@ -1,4 +1,4 @@
-//! The log's writes and syncs, done by the core's io_uring: of each [`DiskQueue`] one is in flight at most.
+//! Executes the log's writes and syncs on the core's io_uring. Each [`DiskQueue`] has at most one operation in flight.
 
 use super::{DiskQueue, Operation, RETRY_MS};
 use crate::context::{CoreContext, PendingEvent};
@@ -10,7 +10,7 @@ use std::time::Duration;
 const RETRY_AFTER: Duration = Duration::from_millis(RETRY_MS);
 
 impl<M> CoreContext<M> {
-    /// Gives the disk its next operations.
+    /// Submits the log's next operations.
     pub(crate) fn flush_storage(&mut self) {
         if std::mem::take(&mut self.storage.has_refused) {
             self.pending.push_back(PendingEvent::Storage(StorageEvent::DiskFailed));

@@ -1,10 +1,13 @@
-//! The data directory of a node through changes of its number of cores. A *generation* is a directory of logs written by so many
-//! cores, `era-0003-of-8`; a start with another number, or with a newer log version, begins the next one. A service whose records concern more than the core
-//! that wrote them recovers the logs of all cores: those of earlier generations first, then those of the other cores of this one,
-//! then its own. When every core has written a snapshot in this generation, the earlier ones are removed.
+//! Lets a node's data directory survive changes in the number of cores.
 //!
-//! Cores start side by side, and none may append to its log or remove its files while another still reads them. So all wait at a
-//! barrier until all have read, or until one of them cannot.
+//! A *generation* is a directory of logs written by a fixed number of cores, such as `era-0003-of-8`. Starting with a
+//! different number of cores or a newer log version begins a new generation. If a service's records are not specific to
+//! the core that wrote them, each core recovers all logs: first those of earlier generations, then those of the other
+//! cores, and finally its own. Earlier generations are removed once every core has written a snapshot in the current
+//! one.
+//!
+//! Cores recover concurrently, and a log must not be modified while another core is reading it. All cores therefore
+//! wait at a barrier until every one has finished reading or one has failed.
 
 use super::directory::{drop_page_cache, has_snapshot};
 use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
@@ -24,10 +27,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Which logs a core recovers at the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RecoveryScope {
-    /// Its own. A start with another number of cores is refused.
+    /// Only its own log. Starting with a different number of cores is refused.
     #[default]
     Own,
-    /// Those of all cores of the node, its own last.
+    /// The logs of all cores of the node, with its own log last.
     All,
 }
 
@@ -37,20 +40,20 @@ pub(crate) struct Generations {
     earlier: Vec<Generation>,
     current: PathBuf,
     scope: RecoveryScope,
-    /// Passed by cores that have read everything.
+    /// Each core waits here after reading its logs.
     all_have_read: Barrier,
     /// Cores that have yet to write a snapshot in this generation.
     without_snapshot: AtomicUsize,
-    /// Keeps another program from beginning a generation of its own here.
+    /// Prevents another process from starting its own generation in this directory.
     _lock: Option<File>,
 }
 
 impl Generations {
-    /// Finds the generations of a node, and begins one where the last had another number of cores or an older
-    /// log version. So a service reads all records of an older version before any of a newer one.
+    /// Lists a node's generations, and starts a new one if the last had a different number of cores or an older log
+    /// version. A service therefore reads all records of an older version before any of a newer one.
     ///
     /// # Errors
-    /// Status 5 when the directory cannot be read or written.
+    /// Returns exit status 5 if the directory cannot be read or written.
     pub(crate) fn open(
         data: &Path,
         cores: u16,
@@ -63,7 +66,7 @@ impl Generations {
             create_private_folder(data).map_err(wrong)?;
             lock = Some(lock_directory(data)?);
             let mut generations = list(data).map_err(wrong)?;
-            // A program on another number of cores has its locks elsewhere.
+            // A process with a different number of cores holds its locks in another generation.
             generations.iter().try_for_each(Generation::refuse_if_in_use)?;
             remove_superseded(&mut generations, data).map_err(wrong)?;
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
@@ -91,10 +94,10 @@ impl Generations {
         }))
     }
 
-    /// Gives a core everything that it is to recover, and opens its log. Each core waits here for all others.
+    /// Passes a core's recovered data to `on_recovered`, waits for all other cores, and opens the core's log.
     ///
     /// # Errors
-    /// The first reason why a core cannot start.
+    /// Returns the first error that any core encountered.
     pub(crate) fn open_log(
         &self,
         shard: ShardInfo,
@@ -142,14 +145,15 @@ impl Generations {
         Opening::of(source(&self.current, shard.core, shard.cores), options, on_recovered)
     }
 
-    /// Lets go of cores that still read or wait, because one of them never will, or because nobody wants them to
-    /// start any more. False when all have read.
+    /// Aborts recovery on all cores, because one core cannot start or the process is exiting. Returns false if all
+    /// cores have already finished reading.
     pub(crate) fn give_up(&self, why: &str) -> bool {
         self.all_have_read.give_up(ExitError::machine(why)).is_some()
     }
 
-    /// A core has written its first snapshot since the start. With the last of them nothing of an earlier generation is needed.
-    /// That may be gigabytes, for which no core waits; what a killed program leaves of it the next start removes.
+    /// Records a core's first snapshot since the start. After the last core's, the earlier generations are removed.
+    /// That runs on a separate thread, because they may be gigabytes. If the process is killed, the next start finishes
+    /// the removal.
     pub(super) fn core_has_snapshot(self: Arc<Self>) {
         if self.without_snapshot.fetch_sub(1, Ordering::AcqRel) == 1 {
             let work = move || remove(&self.earlier, &self.data);
@@ -162,22 +166,22 @@ impl Generations {
     }
 }
 
-/// What a core's log holds.
+/// A summary of one core's log.
 #[derive(Debug)]
 pub struct LogSummary {
     /// The name of its generation's directory.
     pub era: String,
     /// The core.
     pub core: u16,
-    /// What was read of it.
+    /// The amount of data that was read.
     pub replayed: Replayed,
 }
 
-/// Reads all logs of a node that ran with [`RecoveryScope::All`], oldest generation first, and changes nothing; `on_recovered` is
-/// given each piece, with the core that wrote it. The program must not run meanwhile.
+/// Reads all logs of a node that ran with [`RecoveryScope::All`], oldest generation first, without modifying them.
+/// Passes each snapshot part and record to `on_recovered`, with the core that wrote it. The node must not be running.
 ///
 /// # Errors
-/// Status 5, with a sentence, for what cannot be read or is damaged.
+/// Returns exit status 5 if a log is unreadable, damaged or in use.
 pub fn inspect_logs(
     data: &Path,
     node: NodeId,
@@ -215,13 +219,14 @@ fn directory_name(number: u32, cores: u16) -> String {
 }
 
 impl Generation {
-    /// What a program writes at this moment cannot be told from damage, and two that write are worse.
+    /// Fails if a process has a log of this generation open. Its writes in progress would look like damage, and a
+    /// second writer would cause real damage.
     fn refuse_if_in_use(&self) -> Result<(), ExitError> {
         (0..self.cores).try_for_each(|core| {
             let Ok(lock) = File::open(self.path.join(format!("core-{core}.lock"))) else { return Ok(()) };
             match retry_lock(|| lock.try_lock_shared()) {
                 Err(TryLockError::WouldBlock) => Err(unusable(&self.path, IN_USE)),
-                // A file system without locks has none that are held.
+                // If the file system does not support locks, no lock can be held.
                 Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
             }
         })
@@ -243,7 +248,8 @@ impl Generation {
     }
 }
 
-/// Locks the data directory: cores lock their logs only after they have read all others, which may take minutes.
+/// Locks the data directory. The logs' own locks are not enough, because a core takes its lock only after reading all
+/// other logs, which can take minutes.
 fn lock_directory(data: &Path) -> Result<File, ExitError> {
     let directory = File::open(data).map_err(|error| unusable(data, error))?;
     match retry_lock(|| directory.try_lock()) {
@@ -269,27 +275,27 @@ fn list(data: &Path) -> io::Result<Vec<Generation>> {
     Ok(generations)
 }
 
-/// How many of these nothing is needed of, because later snapshots stand for them. A process that was killed while it
-/// removed them leaves some, of which any file may be missing.
+/// Returns the number of leading generations that later snapshots have made obsolete. Any of their files may be
+/// missing, because a process may have been killed while removing them.
 fn superseded(generations: &[Generation]) -> usize {
     generations.iter().rposition(Generation::has_all_snapshots).unwrap_or(0)
 }
 
-/// Removes those, and what is left of others that were being removed when a process was killed.
+/// Removes obsolete generations, and the remains of any whose removal was interrupted.
 fn remove_superseded(generations: &mut Vec<Generation>, data: &Path) -> io::Result<()> {
     let superseded: Vec<_> = generations.drain(..superseded(generations)).collect();
     if let Some(first) = generations.first().filter(|_| !superseded.is_empty()) {
-        // The names of its snapshots may only be in the kernel's memory.
+        // Sync the directory first, because the names of the superseding snapshots may not be durable yet.
         File::open(&first.path)?.sync_all()?;
     }
     remove(&superseded, data);
     Ok(())
 }
 
-/// The extension of a generation while it is removed; so nobody takes what is left of it for a whole one.
+/// The extension given to a generation during its removal, so that its remains are not mistaken for a complete one.
 const REMOVED: &str = "removed";
 
-/// Removes generations. What cannot be removed now is removed at the next start.
+/// Removes generations. Any that cannot be removed now are removed at the next start.
 fn remove(generations: &[Generation], data: &Path) {
     for Generation { path, .. } in generations {
         drop(fs::rename(path, path.with_extension(REMOVED)));

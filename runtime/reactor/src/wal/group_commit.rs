@@ -1,10 +1,13 @@
-//! Group commit: the records of a log on their way to the disk. What waits becomes a *group* when the one before is durable: so
-//! however many wait, one write makes them durable, and each segment is only ever written at its end.
+//! Group commit. Records queue up while a write is in flight, and then form the next *group*. One write can thus make
+//! any number of records durable, and a segment is only ever written at its end.
 //!
-//! A disk that fails needs care. After a failed sync the kernel calls lost pages clean, and a second one would succeed; after a
-//! failed write anything may be where it went, also in the place of durable records that share a block with it
-//! ([`current_segment`](super::current_segment)). So the segment is given up, and those records and the group are written once
-//! more, to another. If that fails too, the log has failed for good.
+//! A failed sync cannot be retried, because the kernel marks the lost pages as clean and a second sync would succeed. A
+//! failed write may corrupt its blocks, including durable records that share them
+//! ([`current_segment`](super::current_segment)). In both cases the segment is abandoned, and those records and the
+//! group are rewritten to another segment. If that fails too, the log fails permanently.
+//!
+//! Positions and durability are checked with assertions that stay on in release builds. They depend only on the log's
+//! own bookkeeping, so a damaged file or a failing disk cannot trigger them.
 
 use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
@@ -20,34 +23,35 @@ use std::os::fd::AsRawFd;
 #[derive(Debug)]
 pub(super) struct GroupCommit {
     segments: Segments,
-    /// Appended and not yet on its way, without checksums.
+    /// Appended records that are not in a group yet. Their checksums are not filled in.
     pending: Vec<u8>,
-    /// Whether any of it was requested: a new salt alone is not worth a write.
+    /// Whether `pending` contains any of the service's records. A `Reopened` record alone does not trigger a write.
     has_records: bool,
     group: AlignedBlocks,
-    /// Of the group's bytes, those that were in the file before it; whole blocks of it that are written.
+    /// `old` is the number of bytes in `group` that precede the new records. `written` counts the bytes of `group` that
+    /// have been written, in whole blocks.
     old: usize,
     written: usize,
     /// The position after everything that was appended.
     pub(super) end: u64,
-    /// The position before which everything is durable, and the last one that a notice holds.
+    /// The position up to which the log is durable. `noticed` is the last such position that was recorded in a notice.
     pub(super) durable: u64,
     noticed: u64,
     step: Step,
     is_in_flight: bool,
-    /// The next group goes to a new segment, so that those before can go with a snapshot.
+    /// Whether the next group should start a new segment, so that a snapshot can release the earlier ones.
     pub(super) wants_new_segment: bool,
     health: Health,
-    /// A segment was given up, and nothing was made durable since.
+    /// Whether a segment has been abandoned since the last group became durable.
     gave_up: bool,
-    /// The serial number of the last one, until the log holds it.
+    /// The serial number of the last abandoned segment, until a notice for it has been appended.
     replaced: Option<u32>,
-    /// The file's header, left out until the rest of the group is durable: without one the file counts for nothing, and
-    /// records that the group repeats are read where they were.
+    /// The header of a replacement segment, which is withheld until the rest of the group is durable. Recovery ignores
+    /// a file without a header, and reads the repeated records from the old segment.
     header: Option<[u8; HEADER]>,
-    /// The position after the last record that is too long to be written to another segment.
+    /// The position after the last record that is too long to be rewritten to another segment.
     long_end: u64,
-    /// Segments that were given up.
+    /// The number of abandoned segments.
     pub(super) given_up: u64,
 }
 
@@ -61,17 +65,17 @@ enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Health {
     Good,
-    /// Full, and reported; whether the next try has to wait.
+    /// The disk is full, and this has been reported. `is_waiting` is true until `retry` is called.
     Full {
         is_waiting: bool,
     },
-    /// The segment was given up and there is no other yet.
+    /// The segment was abandoned, and no spare is available yet.
     NoSpareSegment,
     Failed,
 }
 
 impl GroupCommit {
-    /// Goes on behind this position, in a new segment or in one that was written before.
+    /// Continues the log at position `end`, in a new or a reopened segment.
     pub(super) fn new(end: u64, segments: Segments) -> Self {
         let mut pending = Vec::new();
         let mut all = end;
@@ -130,7 +134,7 @@ impl GroupCommit {
         matches!(self.health, Health::Full { .. })
     }
 
-    /// Whether nothing can be written before there is a spare.
+    /// Whether writing is blocked until a spare segment is available.
     pub(super) fn lacks_segment(&self) -> bool {
         self.health == Health::NoSpareSegment
     }
@@ -154,7 +158,7 @@ impl GroupCommit {
         self.go_on_in_spare();
     }
 
-    /// Ends the waiting for a spare, if there is one.
+    /// Switches to a spare if the log is waiting for one and one is available.
     fn go_on_in_spare(&mut self) {
         if self.health == Health::NoSpareSegment && self.segments.has_spare() {
             self.health = Health::Good;
@@ -191,8 +195,8 @@ impl GroupCommit {
         Some(Operation::Write { fd, offset, bytes, is_synced: self.is_one_write() })
     }
 
-    /// Whether the group can be made durable by its only write: where nothing but bytes changes and the result is the
-    /// disk's own.
+    /// Whether a single synchronous write can make the group durable. This requires direct I/O within the prewritten
+    /// part of the file, so that no metadata changes and the result comes from the disk itself.
     fn is_one_write(&self) -> bool {
         let end = self.segments.current.last_block() + self.group.whole().len() as u64;
         self.segments.current.file.is_direct
@@ -200,7 +204,7 @@ impl GroupCommit {
             && self.group.whole().len() <= WRITE_MAX
     }
 
-    /// Everything that waits becomes the group on its way, with a header where the file is new, and a notice.
+    /// Turns all pending records into the next group, adding notices, padding and a file header as needed.
     fn begin_group(&mut self, directory: &LogDirectory) {
         if self.durable > self.noticed {
             self.noticed = self.durable;
@@ -250,7 +254,7 @@ impl GroupCommit {
     }
 
     pub(super) fn completed(&mut self, result: i32, directory: &LogDirectory) -> Option<StorageEvent> {
-        assert!(self.is_in_flight, "a result has an operation");
+        assert!(self.is_in_flight, "a result arrived without an operation in flight");
         self.is_in_flight = false;
         if self.health == Health::Failed {
             self.fail(directory);
@@ -279,7 +283,7 @@ impl GroupCommit {
         directory.note(&Call::Wrote(name, written as u64, is_one && is_whole));
         self.written += written;
         if !is_whole {
-            // What was not a whole block is written once more.
+            // Rewrite a partially written block from its start.
             self.written = self.written / BLOCK * BLOCK;
             return Ok(None);
         }
@@ -304,7 +308,7 @@ impl GroupCommit {
         self.old = 0;
         self.step = Step::Idle;
         self.health = Health::Good;
-        // One that cannot be removed now is at the next start: the log says that nothing of it is needed.
+        // If this fails, the next start removes the file, because the log marks it as replaced.
         drop(self.segments.remove_replaced(directory));
         Some(StorageEvent::LogDurable(LogPosition(self.durable)))
     }
@@ -314,7 +318,7 @@ impl GroupCommit {
             DiskError::Interrupted => None,
             DiskError::Full => {
                 if self.step == Step::Sync {
-                    // The kernel may have forgotten what it had no room for: a second sync would not report it.
+                    // The kernel may have dropped the pages that did not fit, and a second sync would not report that.
                     self.step = Step::Write;
                     self.written = 0;
                 }
@@ -330,7 +334,8 @@ impl GroupCommit {
         }
     }
 
-    /// The group goes back to what waits, behind the records that the disk may have lost with it.
+    /// Abandons the current segment. The group is queued again, after the durable records that the failure may have
+    /// damaged.
     fn give_up_segment(&mut self, directory: &LogDirectory) {
         self.given_up += 1;
         self.gave_up = true;
@@ -352,14 +357,14 @@ impl GroupCommit {
         }
     }
 
-    /// A segment in which nothing is durable must not be found at the next start with half a header.
+    /// Removes a segment that has no durable content, so that recovery cannot find a partially written header.
     fn remove_if_nothing_durable(&self, directory: &LogDirectory) {
         if self.segments.current.length == 0 {
             drop(directory.remove(&self.segments.current.file.name));
         }
     }
 
-    /// Nothing more is stored, and everything is forgotten; what the kernel still reads, once it has.
+    /// Fails the log permanently and discards all records. The buffer of a write in flight is kept until it completes.
     pub(super) fn fail(&mut self, directory: &LogDirectory) -> StorageEvent {
         if self.health != Health::Failed {
             self.remove_if_nothing_durable(directory);
@@ -375,7 +380,7 @@ impl GroupCommit {
         StorageEvent::DiskFailed
     }
 
-    /// A snapshot stands for everything before the position.
+    /// Releases the segments that a snapshot up to `upto` has made obsolete.
     pub(super) fn release(&mut self, upto: u64, directory: &LogDirectory) {
         self.segments.release(upto, directory);
         self.go_on_in_spare();

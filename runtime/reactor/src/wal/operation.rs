@@ -1,37 +1,38 @@
-//! An operation of the disk, and what its result means: lack of room passes, a failed sync does not.
+//! Disk operations, and the classification of their results. Lack of space is temporary, but a failed sync is not.
 
 use std::io;
 use std::os::fd::RawFd;
 
-/// The most bytes of one write. What is longer takes several, and a sync of its own.
+/// The maximum size of one write in bytes. A larger group takes several writes and a separate sync.
 pub const WRITE_MAX: usize = 1024 * 1024;
 
-/// What the disk shall do. Its bytes and its descriptor stay in place until [`completed`](super::Log::completed),
-/// also when the log is moved; so the log must not be dropped while an operation is in flight.
+/// An operation for the disk. Its bytes and descriptor stay valid until [`completed`](super::Log::completed) is called,
+/// even if the log is moved. The log must not be dropped while an operation is in flight.
 #[derive(Debug)]
 pub enum Operation<'a> {
     /// Write these bytes at this offset (pwrite).
     Write {
         /// The file.
         fd: RawFd,
-        /// Where in it.
+        /// The offset in the file.
         offset: u64,
-        /// 1 to [`WRITE_MAX`] of them.
+        /// The data, between 1 and [`WRITE_MAX`] bytes.
         bytes: &'a [u8],
-        /// They are durable when it is done (RWF_DSYNC).
+        /// Whether the data must be durable when the write completes (`RWF_DSYNC`).
         is_synced: bool,
     },
     /// Sync this file (fdatasync) or directory (fsync).
     Sync {
         /// The file or directory.
         fd: RawFd,
-        /// Only what is needed to read the file's bytes again.
+        /// Whether to use `fdatasync`, which skips metadata that is not needed to read the data.
         is_data: bool,
     },
 }
 
 impl Operation<'_> {
-    /// Does it, waiting for the disk. The result is for [`completed`](super::Log::completed): bytes written, or a negative errno.
+    /// Performs the operation, blocking until it is done. Returns the result for [`completed`](super::Log::completed):
+    /// the bytes written, 0 for a sync, or a negated errno.
     #[must_use]
     pub fn perform(&self) -> i32 {
         let result = match self {
@@ -56,15 +57,15 @@ impl Operation<'_> {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DiskError {
-    /// Nothing: it can be repeated.
+    /// The operation had no effect and can be repeated.
     Interrupted,
-    /// There may be room later.
+    /// The disk is full, but may have space later.
     Full,
-    /// What it was to write may be lost.
+    /// The operation failed, and its data may be lost.
     Failed,
 }
 
-/// Bytes written, at least one.
+/// Returns the number of bytes written, which is at least one.
 pub(super) fn check_write(result: i32) -> Result<usize, DiskError> {
     match usize::try_from(result) {
         Ok(0) => Err(DiskError::Full),
@@ -77,9 +78,9 @@ pub(super) fn check_write(result: i32) -> Result<usize, DiskError> {
     }
 }
 
-/// A sync that was interrupted may be repeated. After any other failure the kernel may have forgotten what it could not
-/// write, and a second sync would succeed: where there was no room (it may be the first to know), everything is written
-/// again before it.
+/// Classifies a sync's result. Only an interrupted sync may simply be repeated. After any other failure the kernel may
+/// have dropped the unwritten pages, so a second sync would succeed without them. A sync can be the first call to find
+/// the disk full, and the data must then be written again.
 pub(super) fn check_sync(result: i32) -> Result<(), DiskError> {
     match -result {
         0 => Ok(()),
@@ -89,7 +90,7 @@ pub(super) fn check_sync(result: i32) -> Result<(), DiskError> {
     }
 }
 
-/// Making and renaming lack room also when there is no descriptor or memory.
+/// Classifies an error from creating or renaming a file. Lack of descriptors or memory is treated like a full disk.
 pub(super) fn file_error(error: &io::Error) -> DiskError {
     match error.raw_os_error() {
         Some(libc::EINTR) => DiskError::Interrupted,

@@ -1,6 +1,7 @@
-//! A directory as a power cut may leave it, made from a journal of disk calls. What was synced is there; of the rest
-//! any 512-byte sector may be there or not, whichever was written first; a name that was not synced may be there or
-//! not. So one journal gives many directories, each from a seed.
+//! Simulates a power cut by rebuilding a directory from a journal of disk operations.
+//!
+//! Synced data always survives. Each unsynced 512-byte sector and each unsynced directory change survives at random,
+//! regardless of order. One journal therefore yields a different directory for each seed.
 
 use super::calls::{Call, read};
 use machine::Rng;
@@ -9,24 +10,24 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// What a disk and the kernel before it hold, after some calls.
+/// The state of a disk and the page cache after a sequence of operations.
 #[derive(Debug, Default)]
 pub struct PowerCutDisk {
     files: Vec<Content>,
-    /// Names that a power cut leaves.
+    /// The durable directory entries.
     names: BTreeMap<String, usize>,
-    /// Changes of names that it may take back, and whether the sync under way covers them.
+    /// Directory changes that are not durable yet, each with whether the sync in progress covers it.
     renaming: Vec<(Naming, bool)>,
-    /// Names as the process sees them.
+    /// The directory entries as the process sees them.
     seen: BTreeMap<String, usize>,
 }
 
 #[derive(Debug, Default)]
 struct Content {
-    /// What a power cut leaves.
+    /// The durable content.
     safe: Vec<u8>,
     writes: Vec<Write>,
 }
@@ -40,11 +41,11 @@ struct Write {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The disk has not answered.
+    /// The write has been submitted.
     Asked,
-    /// It has.
+    /// The write has completed.
     Done,
-    /// A sync began after that.
+    /// A sync started after the write completed.
     Covered,
     Safe,
 }
@@ -57,19 +58,19 @@ enum Naming {
 }
 
 impl PowerCutDisk {
-    /// Takes in the first so many bytes of a journal that began with an empty directory.
+    /// Replays the first `bytes` bytes of a journal that started with an empty directory.
     #[must_use]
     pub fn after(journal: &[u8], bytes: usize) -> Self {
-        let mut platter = Self::default();
+        let mut disk = Self::default();
         let mut rest = &journal[..bytes.min(journal.len())];
         while let Some((call, used)) = read(rest) {
-            platter.take(&call);
+            disk.take(&call);
             rest = &rest[used..];
         }
-        platter
+        disk
     }
 
-    /// Takes in one call more.
+    /// Applies one more journal entry.
     pub fn take(&mut self, call: &Call<'_>) {
         match call {
             Call::Make(name) => {
@@ -127,7 +128,7 @@ impl PowerCutDisk {
         let Some(write) = content.writes.iter_mut().rfind(|write| write.state == State::Asked) else {
             return;
         };
-        // What was asked for and not written may be there all the same: the kernel does not say.
+        // After a short write, the remainder may still have reached the disk, so it stays in the `Asked` state.
         if count == write.bytes.len() {
             write.state = if is_safe { State::Safe } else { State::Done };
             return content.fold();
@@ -139,28 +140,28 @@ impl PowerCutDisk {
         content.fold();
     }
 
-    /// Makes the directory's files, as the chance has it.
+    /// Writes the files that survive a power cut to `directory`, choosing among unsynced changes with `rng`.
     ///
     /// # Errors
-    /// When they cannot be made.
-    pub fn leave(&self, directory: &Path, chance: &mut Rng) -> io::Result<()> {
+    /// Fails if a file cannot be written.
+    pub fn leave(&self, directory: &Path, rng: &mut Rng) -> io::Result<()> {
         let mut names = self.names.clone();
         for (naming, _) in &self.renaming {
-            if chance.chance_per_mille(500) {
+            if rng.chance_per_mille(500) {
                 apply(&mut names, naming);
             }
         }
-        // How likely a sector is to have been written differs from cut to cut: all, none and any mix are worth a try.
-        let likely = *chance.pick(&[0, 100, 500, 900, 1000]).expect("there are some");
+        // Vary the probability that a sector survives, so that all, none and mixtures are tested.
+        let per_mille = *rng.pick(&[0, 100, 500, 900, 1000]).expect("the list is not empty");
         for (name, file) in names {
-            fs::write(directory.join(name), self.files[file].left(likely, chance))?;
+            fs::write(directory.join(name), self.files[file].left(per_mille, rng))?;
         }
         Ok(())
     }
 }
 
 impl Content {
-    /// Safe writes with nothing unsafe before them need not be remembered one by one.
+    /// Merges the leading durable writes into the durable content.
     fn fold(&mut self) {
         let safe = self.writes.iter().take_while(|write| write.state == State::Safe).count();
         for write in self.writes.drain(..safe) {
@@ -168,14 +169,14 @@ impl Content {
         }
     }
 
-    fn left(&self, likely: u64, chance: &mut Rng) -> Vec<u8> {
+    fn left(&self, per_mille: u64, rng: &mut Rng) -> Vec<u8> {
         let mut left = self.safe.clone();
         for write in &self.writes {
             let mut at = 0;
             while at < write.bytes.len() {
-                // Up to the next boundary of a sector of the file.
+                // Stop at the next sector boundary in the file.
                 let end = write.bytes.len().min(at + SECTOR - (write.offset + at) % SECTOR);
-                if write.state == State::Safe || chance.chance_per_mille(likely) {
+                if write.state == State::Safe || rng.chance_per_mille(per_mille) {
                     put(&mut left, write.offset + at, &write.bytes[at..end]);
                 }
                 at = end;

@@ -1,4 +1,4 @@
-//! Reads a file of a log record by record, each checked.
+//! Reads a log file record by record, and verifies each checksum.
 
 use super::disk_format::{HEADER, Kind, PREFIX, Prefix};
 use std::fs::File;
@@ -9,9 +9,9 @@ pub(super) const READ_AHEAD: usize = 1024 * 1024;
 pub(super) struct RecordReader {
     file: BufReader<File>,
     pub(super) size: u64,
-    /// Of the next record.
+    /// The file offset of the next record.
     pub(super) offset: u64,
-    /// Of the last record that was read.
+    /// The payload of the last record that was read.
     pub(super) payload: Vec<u8>,
 }
 
@@ -21,7 +21,7 @@ impl RecordReader {
         Ok(Self { file: BufReader::with_capacity(READ_AHEAD, file), size, offset: 0, payload: Vec::new() })
     }
 
-    /// The first bytes of the file, as many of a header as there are.
+    /// Reads the header, or the whole file if it is shorter than a header.
     pub(super) fn header(&mut self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; (HEADER as u64).min(self.size) as usize];
         self.file.read_exact(&mut bytes)?;
@@ -29,11 +29,12 @@ impl RecordReader {
         Ok(bytes)
     }
 
-    /// Reads the next record to `payload`; none where there is no whole one that ends at or before the position `limit`.
+    /// Reads the next record into `payload`. Returns `None` unless it is valid and ends at or before the position
+    /// `limit`.
     pub(super) fn record(&mut self, salt: u64, shift: u64, limit: u64) -> io::Result<Option<Kind>> {
         let rest = self.size - self.offset;
         let position = self.offset.wrapping_add(shift);
-        // Not a byte behind the limit is read: the disk may be unable to.
+        // Avoid reading past the limit, because that part of an abandoned segment may be unreadable.
         if rest < PREFIX as u64 || position.saturating_add(PREFIX as u64) > limit {
             return Ok(None);
         }

@@ -1,5 +1,6 @@
-//! Reading the log at the start: the last snapshot, then the records after it, up to the first that is not whole. Behind the last
-//! durable group that one is a tail which a power cut tore, and normal; before it, it is damage, and then nothing may be served.
+//! Recovery reads the last snapshot and then the later records, up to the first invalid one. An invalid record after
+//! the last durable group is a torn tail, which is normal after a power cut. An earlier one is damage, and recovery
+//! fails.
 
 use super::aligned_blocks::BLOCK;
 use super::disk_format::{self, FileKind, HEADER, Header, Kind, NOTICE, PREFIX, Prefix, ReadHeader};
@@ -12,22 +13,22 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// What was found at the start.
+/// A summary of the data that recovery found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// Parts of the snapshot.
+    /// The number of snapshot parts.
     pub parts: u64,
-    /// Records appended after it.
+    /// The number of records after the snapshot.
     pub records: u64,
-    /// Whether something was behind the last of them that was no whole record: the power went while it was written.
-    /// It was never durable, and is gone.
+    /// Whether the last record was followed by an incomplete write, as after a power cut. That write was never durable
+    /// and has been discarded.
     pub is_torn: bool,
 }
 
-/// Receives what a log holds, piece by piece, until it gives an error.
+/// A callback for each recovered snapshot part and record. Returning an error stops the recovery.
 pub(crate) type OnRecovered<'a> = dyn FnMut(Recovered<'_>) -> Result<(), ExitError> + 'a;
 
-/// A log that is to be read: where it is, and whose it must be.
+/// The location of a log, and the identity that its files must have.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(super) path: PathBuf,
@@ -38,17 +39,17 @@ pub(crate) struct Source {
 
 #[derive(Debug, Default)]
 pub(super) struct FoundLog {
-    /// The position that the snapshot stands for.
+    /// The position up to which the snapshot covers the log.
     upto: u64,
     /// The position after the last record.
     pub(super) end: u64,
-    /// Segments with records that are needed, in order.
+    /// The segments that are still needed, in order.
     pub(super) segments: Vec<FoundSegment>,
-    /// Other files of the log, which hold nothing that is needed.
+    /// The log's other files, whose contents are not needed.
     pub(super) spares: Vec<String>,
     /// Files whose header cannot be read, and why.
     pub(super) broken: Vec<(String, ExitError)>,
-    /// The serial numbers of files that another took the place of.
+    /// The serial numbers of abandoned files that have been replaced.
     replaced: Vec<u32>,
     pub(super) replayed: Replayed,
 }
@@ -58,12 +59,12 @@ pub(super) struct FoundLog {
 pub(super) struct FoundSegment {
     pub(super) name: String,
     pub(super) header: Header,
-    /// Bytes of it that count, with the header.
+    /// The number of valid bytes, including the header.
     pub(super) length: u64,
-    /// Where the first record begins that touches the last block; 0 where the header does.
+    /// The offset of the first record that overlaps the last block, or 0 if the header is in that block.
     pub(super) last_from: u64,
     pub(super) size: u64,
-    /// What checksums of records behind the last begin with.
+    /// The salt for records appended after the last one.
     pub(super) salt: u64,
 }
 
@@ -72,12 +73,12 @@ impl Source {
         Self { path: directory.to_owned(), shard, system: system.to_owned(), version }
     }
 
-    /// Reads everything, and changes nothing. Nobody may append to the log meanwhile.
+    /// Reads the log without modifying it. The log must not be appended to meanwhile.
     pub(crate) fn read(&self, on_recovered: &mut OnRecovered<'_>) -> Result<Replayed, ExitError> {
         self.recover(on_recovered).map(|found| found.replayed)
     }
 
-    /// The same; gives the files that hold it, too.
+    /// Like `read`, but also returns the files that make up the log.
     pub(super) fn recover(&self, on_recovered: &mut OnRecovered<'_>) -> Result<FoundLog, ExitError> {
         let mut found = FoundLog::default();
         found.upto = self.snapshot(on_recovered, &mut found.replayed)?;
@@ -90,7 +91,7 @@ impl Source {
         }
     }
 
-    /// Reads the records that the snapshot does not stand for.
+    /// Reads the records that the snapshot does not cover.
     fn segments(
         &self,
         headers: &[(String, Header)],
@@ -112,7 +113,7 @@ impl Source {
             found.end = found.end.max(header.base + segment.length - HEADER as u64);
             found.segments.push(segment);
         }
-        // The snapshot may stand for more than is in the log: then what is there is of no use any more.
+        // The snapshot may extend beyond the durable end of the log, in which case no segment is needed.
         if found
             .segments
             .last()
@@ -123,7 +124,7 @@ impl Source {
         Ok(())
     }
 
-    /// The headers of this core's segments, in the order in which they were begun.
+    /// Returns the headers of this core's segments, in sequence order.
     fn headers(&self, found: &mut FoundLog) -> Result<Vec<(String, Header)>, ExitError> {
         let names =
             segment_names(&self.path, self.shard.core.0).map_err(|error| unusable(&self.path, error))?;
@@ -169,7 +170,7 @@ impl Source {
         Err(unusable(path, problem))
     }
 
-    /// Reads the parts of the snapshot, if there is one; gives the position that it stands for.
+    /// Reads the snapshot's parts and returns the position that it covers, or 0 if there is no snapshot.
     fn snapshot(
         &self,
         on_recovered: &mut OnRecovered<'_>,
@@ -206,8 +207,8 @@ impl Source {
         }
     }
 
-    /// Reads the records of a segment that the snapshot does not stand for and that end at the base of the next at the
-    /// latest, which it must reach.
+    /// Reads a segment and delivers the records that the snapshot does not cover. If there is a next segment, the
+    /// records must reach exactly its base position, `next`. Anything beyond that is ignored.
     fn segment(
         &self,
         name: &str,
@@ -220,7 +221,7 @@ impl Source {
         let at = |error: io::Error| unusable(&path, error);
         let mut reader = RecordReader::new(File::open(&path).map_err(at)?).map_err(at)?;
         reader.header().map_err(at)?;
-        // An offset in the file is a position less this.
+        // A log position is a file offset plus `shift`.
         let shift = header.base.wrapping_sub(HEADER as u64);
         let limit = next.unwrap_or(u64::MAX);
         let (mut salt, mut last_from) = (header.salt, 0);
@@ -236,7 +237,7 @@ impl Source {
                     found.replayed.records += 1;
                     on_recovered(Recovered::Record(&reader.payload))?;
                 }
-                Some(Kind::Reopened) => match disk_format::number(&reader.payload) {
+                Some(Kind::Reopened) => match disk_format::parse_u64(&reader.payload) {
                     Some(new) => salt = new,
                     None => return Err(damaged(&path, reader.offset)),
                 },
@@ -258,7 +259,7 @@ impl Source {
     }
 }
 
-/// Whether the last block goes on after its last whole record.
+/// Whether the last block contains non-zero bytes after the last valid record.
 fn is_torn_at(path: &Path, length: u64, size: u64) -> io::Result<bool> {
     let end = length.next_multiple_of(BLOCK as u64).min(size);
     let mut rest = vec![0; (end - length) as usize];
@@ -266,7 +267,8 @@ fn is_torn_at(path: &Path, length: u64, size: u64) -> io::Result<bool> {
     Ok(rest.iter().any(|byte| *byte != 0))
 }
 
-/// Looks through what could not be read for a notice that it had been durable: then it is damage.
+/// Searches the rest of the file for a notice that proves that the invalid record had been durable, and reports damage
+/// if there is one.
 fn refuse_if_was_durable(
     path: &Path,
     length: u64,
@@ -284,7 +286,7 @@ fn refuse_if_was_durable(
         file.read_exact_at(&mut window[..wanted], from).map_err(at)?;
         let mut index = 0;
         while index + NOTICE <= wanted {
-            // Most of a segment was never written, and where everything is 0 nothing begins.
+            // Skip runs of zeros, which make up most of a segment and cannot contain a notice.
             if window[index] == 0 && window[index..wanted].starts_with(&[0; BLOCK]) {
                 index += BLOCK - NOTICE + 1;
                 continue;
@@ -296,13 +298,13 @@ fn refuse_if_was_durable(
             }
             index += 1;
         }
-        // The windows of the next round begin where those of this one ended.
+        // Overlap the windows, so that a notice on the boundary is not missed.
         from += (wanted - NOTICE + 1) as u64;
     }
     Ok(())
 }
 
-/// Before which position everything had been durable, if these bytes are such a notice and were written at this position.
+/// If `bytes` is a valid notice or `Reopened` record at `position`, returns the position that it proves was durable.
 fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
     let (prefix, payload) = bytes.split_first_chunk::<PREFIX>()?;
     let prefix = Prefix::read(*prefix);
@@ -312,7 +314,7 @@ fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
     match prefix.kind {
         Kind::Data | Kind::SnapshotEnd => None,
         Kind::Notice | Kind::Reopened if !prefix.fits(salt, position, payload) => None,
-        Kind::Notice => disk_format::number(payload),
+        Kind::Notice => disk_format::parse_u64(payload),
         Kind::Reopened => Some(position),
     }
 }

@@ -1,16 +1,16 @@
-//! The files of a log: segments that are full, the one being written, and spares for those to come.
+//! The files of a log: earlier segments, the current segment, and spares.
 
 use super::current_segment::CurrentSegment;
 use super::directory::{LogDirectory, LogFile, Segment};
 use std::collections::VecDeque;
 use std::io;
 
-/// Spares kept; more are removed.
+/// The maximum number of spares. Further released segments are removed.
 const SPARES_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(super) struct Segments {
-    /// Those before the current one, in order.
+    /// The segments before the current one, in order.
     pub(super) earlier: VecDeque<Segment>,
     pub(super) current: CurrentSegment,
     pub(super) spares: Vec<LogFile>,
@@ -21,10 +21,10 @@ impl Segments {
         !self.spares.is_empty()
     }
 
-    /// Makes a spare the current segment. After one that was given up it begins with the records that may be lost there.
+    /// Makes a spare the current segment. If the old one was abandoned, the new one starts at its endangered records.
     ///
     /// # Panics
-    /// Without a spare.
+    /// Panics if there is no spare.
     pub(super) fn change(&mut self, is_given_up: bool) {
         let spare = self.spares.pop().expect("the caller checked");
         let base = if is_given_up { self.current.endangered_from() } else { self.current.end() };
@@ -35,14 +35,15 @@ impl Segments {
         }
     }
 
-    /// Removes the segment before the current one if it was given up and the current one holds all of it.
+    /// Removes the previous segment if it was abandoned and the current one contains all its records.
     pub(super) fn remove_replaced(&mut self, directory: &LogDirectory) -> io::Result<()> {
         let base = self.current.base;
         let replaced = self.earlier.pop_back_if(|last| last.is_given_up && last.base == base);
         replaced.map_or(Ok(()), |replaced| directory.remove(&replaced.name))
     }
 
-    /// A snapshot stands for everything before the position: segments that hold nothing else become spares.
+    /// Releases the segments that end at or before `upto`, which a snapshot now covers. They become spares or are
+    /// removed.
     pub(super) fn release(&mut self, upto: u64, directory: &LogDirectory) {
         while let Some(first) = self.earlier.front() {
             let end = self.earlier.get(1).map_or(self.current.base, |next| next.base);
@@ -52,7 +53,7 @@ impl Segments {
             let is_wanted = self.spares.len() < SPARES_MAX && !first.is_given_up;
             match directory.open_file(&first.name, directory.segment_bytes) {
                 Ok(file) if is_wanted => self.spares.push(file),
-                // One that cannot be removed is a spare at the next start.
+                // If this fails, the next start treats the file as a spare.
                 Ok(_) | Err(_) => drop(directory.remove(&first.name)),
             }
             self.earlier.pop_front();

@@ -1,29 +1,29 @@
-//! A snapshot on its way to the disk.
+//! A snapshot that is being written to disk.
 
 use super::directory::random_salt;
 use super::disk_format::{HEADER, Kind, append, write_checksums};
 use super::operation::WRITE_MAX;
 use std::fs::File;
 
-/// A snapshot is synced every so many bytes, so that no sync of it holds up the disk for long.
+/// A snapshot is synced after this many bytes, so that no single sync occupies the disk for long.
 const SYNC_EVERY: u64 = 8 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     pub(super) file: Option<File>,
-    /// Without checksums; those on their way have them.
+    /// Queued parts without checksums. The checksums are filled in when the parts move to `in_flight`.
     pending: Vec<u8>,
     pub(super) in_flight: Vec<u8>,
-    /// Of `in_flight`.
+    /// The number of bytes of `in_flight` that have been written.
     written: usize,
-    /// Bytes written, and of these not synced.
+    /// The total bytes written. `unsynced` counts those written since the last sync.
     pub(super) length: u64,
     pub(super) unsynced: u64,
     pub(super) salt: u64,
     parts: u64,
-    /// Once it is whole: the position for which it stands.
+    /// The position that the snapshot covers, once it has been committed.
     pub(super) upto: Option<u64>,
-    /// Nobody wants it any more; what the kernel still reads of it stays until it has.
+    /// Whether the snapshot was aborted. Its buffer is kept until any write in flight completes.
     pub(super) is_given_up: bool,
 }
 
@@ -56,7 +56,7 @@ impl Snapshot {
         self.pending.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Whether all of it is written.
+    /// Whether the snapshot has been committed and completely written.
     pub(super) fn is_whole(&self) -> bool {
         self.is_written() && self.upto.is_some()
     }
@@ -65,7 +65,7 @@ impl Snapshot {
         self.unsynced >= SYNC_EVERY || self.is_whole()
     }
 
-    /// Sends what waits on its way; the header, where there is one, is there already.
+    /// Moves the pending parts to `in_flight`, if that is empty or contains only the file header.
     pub(super) fn begin_write(&mut self) {
         let is_new = self.length == 0 && self.written == 0;
         if self.in_flight.is_empty() || (is_new && self.in_flight.len() == HEADER) {

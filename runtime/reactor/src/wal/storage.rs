@@ -1,29 +1,29 @@
-//! One core's log as its service uses it, if the program has a data directory.
+//! The service's interface to its core's log, which exists only if the program has a data directory.
 
 use super::generations::Generations;
 use super::{DiskQueue, Log, disk_format};
 use machine::{CoreId, LogPosition, StorageEvent};
 use std::sync::Arc;
 
-/// Bytes of records that may wait for the disk before nothing more is taken from sockets.
+/// The core stops reading from sockets while more than this many bytes of records are waiting for the disk.
 const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The same for parts of a snapshot. A service that looks at the room for them comes near it only when much changes
-/// while it writes one.
+/// The equivalent limit for snapshot parts. A service that respects `snapshot_bytes_free` approaches it only if much of
+/// its data changes during a snapshot.
 const SNAPSHOT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Bytes of a snapshot that wait, from which on a service should write no more: two writes' worth.
+/// A service should pause its snapshot once this many bytes are waiting.
 const SNAPSHOT_BYTES_HIGH: usize = 512 * 1024;
 
 pub(crate) struct Storage {
     pub(super) log: Option<Log>,
     /// Whether an operation of each [`DiskQueue`] is in flight.
     pub(super) in_flight: [bool; DiskQueue::ALL.len()],
-    /// Bytes of records that were appended since the service was last told that the disk is full.
+    /// The bytes of records appended since the last `DiskFull` event.
     appended_while_full: usize,
-    /// The timer to try a full disk again is set.
+    /// Whether the timer for retrying a full disk is set.
     pub(super) is_retrying: bool,
-    /// Something was to be stored where there is no log.
+    /// Whether the service tried to store data without a log.
     pub(super) has_refused: bool,
-    /// Informed of this core's first snapshot since the start, if there are earlier generations to be removed.
+    /// Notified of this core's first snapshot. It is set only if there are earlier generations to remove.
     pub(super) generations: Option<Arc<Generations>>,
     is_full_reported: bool,
     /// Why the last snapshot failed, if it did.
@@ -32,7 +32,8 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Without a log, which follows when it was read. `warn` is called when the disk is full or fails.
+    /// Creates the storage without a log, which `open` adds after recovery. `warn` is called when the disk is full or
+    /// fails.
     pub(crate) fn new(generations: Option<Arc<Generations>>, warn: fn(&str)) -> Self {
         Self {
             log: None,
@@ -95,7 +96,7 @@ impl Storage {
         record_bytes > RECORD_BYTES_MAX || log.waiting_snapshot_bytes() > SNAPSHOT_BYTES_MAX
     }
 
-    /// Whether everything is durable, or cannot be.
+    /// Whether no more progress can be made: everything is durable, or the disk is full or has failed.
     pub(crate) fn is_done(&self) -> bool {
         let Some(log) = &self.log else { return true };
         !self.is_in_flight() && (log.wants_retry() || log.is_idle())
@@ -109,7 +110,7 @@ impl Storage {
         self.log.as_ref().map_or(0, |log| log.waiting_record_bytes() + log.waiting_snapshot_bytes())
     }
 
-    /// Warns the operator of an event that the service receives as well.
+    /// Logs a warning for a storage event, if it needs one.
     pub(super) fn warn_of(&mut self, core: CoreId, event: StorageEvent) {
         let sentence = match event {
             StorageEvent::DiskFull => "the disk is full: what was logged waits until there is room",
@@ -139,7 +140,7 @@ impl Storage {
         self.snapshot_failure = Some(cause);
     }
 
-    /// Warns the operator at the end when not everything is durable.
+    /// Warns at exit if records are lost because the disk is still full.
     pub(crate) fn warn_of_loss(&self, core: CoreId) {
         if self.is_full_reported {
             let (core, waiting) = (core.0, self.waiting_bytes());

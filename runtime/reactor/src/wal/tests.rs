@@ -1,4 +1,4 @@
-//! The log on real files, with results of the disk that are scripted where a test needs it.
+//! Tests of the log on real files, with scripted disk errors where needed.
 
 mod failed_writes;
 mod full_and_failing_disks;
@@ -12,7 +12,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A directory of its own, removed at the end.
+/// A temporary directory that is removed on drop.
 struct TestDirectory(PathBuf);
 
 impl TestDirectory {
@@ -20,7 +20,7 @@ impl TestDirectory {
         Self::within(&std::env::temp_dir())
     }
 
-    /// In memory, where that is possible: for tests that open many logs and prove nothing of how a disk writes.
+    /// Uses a tmpfs if possible. This is for tests that open many logs and do not depend on real disk behaviour.
     fn in_memory() -> Self {
         let memory = Path::new("/dev/shm");
         if memory.is_dir() { Self::within(memory) } else { Self::new() }
@@ -34,12 +34,12 @@ impl TestDirectory {
         Self(path)
     }
 
-    /// Opens the log; gives what was recovered, too.
+    /// Opens the log and returns it with the recovered data.
     fn open(&self) -> (Log, Vec<Found>, Replayed) {
         self.try_open(shard(), "tally", 2).unwrap()
     }
 
-    /// What is recovered after the end of this log.
+    /// Closes the log, reopens it, and returns the recovered data.
     fn reopen(&self, log: Log) -> Vec<Found> {
         drop(log);
         self.open().1
@@ -69,7 +69,7 @@ impl TestDirectory {
         error.sentence
     }
 
-    /// The files of the log, by name, in order.
+    /// Returns the sorted names of the log's files.
     fn files(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.0).unwrap();
         let mut names: Vec<_> =
@@ -79,7 +79,7 @@ impl TestDirectory {
         names
     }
 
-    /// The files with records, by age.
+    /// Returns the segments, oldest first.
     fn segments(&self) -> Vec<PathBuf> {
         let mut segments = Vec::new();
         for name in self.files() {
@@ -108,7 +108,7 @@ impl Drop for TestDirectory {
     }
 }
 
-/// Short, so that logs have many.
+/// A small segment size, so that logs have many segments.
 const SEGMENT: u64 = 64 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ enum Found {
 }
 
 fn record(number: usize) -> Vec<u8> {
-    // Of all lengths, zero too, with bytes that differ.
+    // Records vary in content and length, including zero.
     (0..number * 7 % 40).map(|index| (number * 31 + index) as u8).collect()
 }
 
@@ -130,7 +130,7 @@ fn shard() -> ShardInfo {
     ShardInfo { node: NodeId(3), core: CoreId(1), cores: 2 }
 }
 
-/// Does everything there is to do; gives the events for the service.
+/// Performs all pending operations and returns the resulting events.
 fn run_disk(log: &mut Log) -> Vec<StorageEvent> {
     let mut events = Vec::new();
     loop {
@@ -163,14 +163,14 @@ fn store(log: &mut Log, numbers: std::ops::Range<usize>) -> LogPosition {
     position
 }
 
-/// Makes a snapshot of this one part durable, for everything logged.
+/// Writes a durable snapshot with one part that covers the whole log.
 fn snapshot(log: &mut Log, part: &[u8]) -> Vec<StorageEvent> {
     log.write_snapshot(part);
     log.commit_snapshot(log.end());
     run_disk(log)
 }
 
-/// One operation for records: true for a write.
+/// Performs one operation of the records queue. Returns whether it was a write, and the resulting event.
 fn step(log: &mut Log) -> (bool, Option<StorageEvent>) {
     step_of(log, DiskQueue::Records)
 }
@@ -182,7 +182,7 @@ fn step_of(log: &mut Log, queue: DiskQueue) -> (bool, Option<StorageEvent>) {
     (is_write, log.completed(queue, result))
 }
 
-/// The next operation for records fails with this error.
+/// Fails the next operation of the records queue with `errno`.
 fn fail_next(log: &mut Log, errno: i32) -> Option<StorageEvent> {
     assert!(log.next_operation(DiskQueue::Records).is_some());
     log.completed(DiskQueue::Records, -errno)

@@ -1,4 +1,4 @@
-//! Logs of one node, opened on one number of cores after the other.
+//! Tests that reopen a node's logs with different numbers of cores.
 
 use super::*;
 use crate::wal::DiskQueue;
@@ -15,7 +15,7 @@ impl Data {
         Self(path)
     }
 
-    /// Starts on so many cores, each of which does this with its log; what each was recovered.
+    /// Starts `cores` cores and runs `work` on each one's log. Returns the data that each core recovered.
     fn start(&self, cores: u16, work: impl Fn(u8, &mut Log) + Sync) -> Vec<Vec<Vec<u8>>> {
         self.start_with_version(cores, 1, work)
     }
@@ -54,7 +54,7 @@ impl Data {
         })
     }
 
-    /// The same; each core appends this record with its number.
+    /// Like `start`, but each core appends `record` followed by its own number.
     fn append(&self, cores: u16, record: &[u8]) -> Vec<Vec<Vec<u8>>> {
         self.start(cores, |core, log| {
             log.append(&[record, &[core]].concat());
@@ -107,7 +107,7 @@ fn a_generation_half_removed_when_the_process_was_killed_is_no_hindrance() {
         fs::read_dir(&generation).expect("nobody removed it").map(|entry| entry.expect("a file").path());
     let files: Vec<_> = files.map(|path| (fs::read(&path).expect("it can be read"), path)).collect();
     assert!(files.len() > 3);
-    // Removed in any order: so each file may be the first that is gone, and each the last that is left.
+    // Files are removed in any order, so test each file as the only missing one and as the only remaining one.
     let missing =
         (0..files.len()).flat_map(|index| [vec![index], (0..files.len()).filter(|i| *i != index).collect()]);
     for missing in missing {
@@ -118,7 +118,7 @@ fn a_generation_half_removed_when_the_process_was_killed_is_no_hindrance() {
             }
         }
         assert_eq!(data.start(1, |_, _| ()), [[b"all"]], "without {missing:?}");
-        assert!(!generation.exists(), "nothing of it is needed");
+        assert!(!generation.exists(), "the obsolete generation is removed");
     }
 }
 
@@ -132,25 +132,25 @@ fn a_second_program_on_another_number_of_cores_is_refused() {
     });
 }
 
-/// Whether the kernel has a copy of the file's first byte. False, too, where it does not say.
+/// Whether the file's first byte is in the page cache. Also false if the kernel cannot report it.
 fn is_cached(path: &Path) -> bool {
     let file = File::open(path).expect("it is there");
     let mut byte = 0u8;
     let part = libc::iovec { iov_base: (&raw mut byte).cast(), iov_len: 1 };
-    // SAFETY: an open descriptor, and one byte of ours to be filled.
+    // SAFETY: the descriptor is open, and `byte` is valid for a one-byte write.
     unsafe { libc::preadv2(file.as_raw_fd(), &raw const part, 1, 0, libc::RWF_NOWAIT) == 1 }
 }
 
-/// Whether files there have no disk behind them.
+/// Whether `path` is on a tmpfs.
 fn is_memory(path: &Path) -> bool {
     let path = std::ffi::CString::new(path.as_os_str().as_bytes()).expect("a path has no zeros");
-    // SAFETY: all zeros is a value of it.
+    // SAFETY: an all-zero `statfs` is valid.
     let mut found: libc::statfs = unsafe { std::mem::zeroed() };
-    // SAFETY: a string with its end, and a struct of ours to be filled.
+    // SAFETY: the path is a valid C string, and `found` is valid for writes.
     unsafe { libc::statfs(path.as_ptr(), &raw mut found) == 0 && found.f_type == libc::TMPFS_MAGIC }
 }
 
-/// How often the kernel is asked to forget what it has.
+/// The number of attempts to evict the logs from the page cache.
 const TRIES: usize = 100;
 
 #[test]
@@ -164,7 +164,7 @@ fn a_start_reads_the_disk_and_not_what_the_kernel_took_for_written() {
     if is_memory(&data.0) || !is_cached(&logs[0]) {
         return;
     }
-    // The kernel keeps a page that it has at hand for something else just then.
+    // The kernel does not evict a page that is in use at that moment, so retry.
     let is_dropped = (0..TRIES).any(|_| {
         drop(Generations::open(&data.0, 1, 1, RecoveryScope::All).expect("it can be read"));
         !logs.iter().any(|path| is_cached(path))

@@ -1,5 +1,5 @@
-//! A disk on which a write or a sync fails now and then, and leaves anything where it was to write, also in the place of durable
-//! records. Whatever was acknowledged is read again, however often the log is opened anew.
+//! Tests with a disk whose writes and syncs occasionally fail and corrupt their target blocks, including durable
+//! records. Every acknowledged record must be recovered, however often the log is reopened.
 
 use super::aligned_blocks::AlignedBlocks;
 use super::current_segment::KEPT_RECORD_MAX;
@@ -7,18 +7,18 @@ use super::power_cuts::{found, numbered};
 use super::*;
 use machine::{Rng, Seed};
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
 struct Work<'a> {
     directory: &'a TestDirectory,
     log: Log,
-    /// The positions of all records, and how many of them are durable.
+    /// The positions of all records. `durable` is the number of them that are durable.
     positions: Vec<LogPosition>,
     durable: usize,
     /// The group's writes so far: file, offset, length.
     writes: Vec<(i32, u64, usize)>,
-    /// Nothing was made durable since the last failure: a second one would be for good.
+    /// Whether no group has become durable since the last failure. A second failure would then be permanent.
     has_just_failed: bool,
     failures: u64,
     seed: u64,
@@ -48,7 +48,7 @@ impl Work<'_> {
         {
             self.writes.push((*fd, *offset, bytes.len()));
         }
-        // Of what failed, all may be there, a part, or nothing.
+        // A failed operation may have written all, some or none of its data.
         let result = if fails && self.rng.below(2) == 0 { 0 } else { operation.perform() };
         if fails {
             self.writes
@@ -68,14 +68,14 @@ impl Work<'_> {
         }
     }
 
-    /// Ends without a last word to the disk, and is opened again.
+    /// Drops the log without flushing it, and reopens it.
     fn reopen(mut self) -> Self {
-        // A disk that loses durable records before they are written elsewhere leaves nothing to be expected.
+        // First let the log rewrite the damaged records, because they cannot be recovered until it has.
         for step in 0.. {
             if !self.has_just_failed {
                 break;
             }
-            assert!(step < 1000, "seed {}: what waits is never written", self.seed);
+            assert!(step < 1000, "seed {}: the pending records were never written", self.seed);
             DiskQueue::ALL.into_iter().for_each(|queue| self.disk(queue));
         }
         drop(self.log);
@@ -93,11 +93,11 @@ impl Work<'_> {
     }
 }
 
-/// Leaves of each sector what was written, or anything else.
+/// Overwrites random sectors of the given range with garbage.
 fn scribble(fd: i32, offset: u64, length: usize, rng: &mut Rng) {
     let file = fs::File::open(format!("/proc/self/fd/{fd}")).unwrap();
     let mut bytes = vec![0; length];
-    // It may end before them.
+    // The file may end before the range does.
     file.read_at(&mut bytes, offset).unwrap();
     let damaged = *rng.pick(&[0, 300, 1000]).unwrap();
     for byte in bytes.chunks_mut(SECTOR).filter(|_| rng.chance_per_mille(damaged)).flatten() {
@@ -140,5 +140,5 @@ fn what_was_acknowledged_outlives_failed_writes_that_leave_anything() {
         }
         failures += work.reopen().failures;
     }
-    assert!(failures > 100, "{failures} failures prove little");
+    assert!(failures > 100, "only {failures} failures were injected");
 }

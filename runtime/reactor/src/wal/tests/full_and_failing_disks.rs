@@ -1,4 +1,4 @@
-//! A disk that is full, fails, or holds what is not ours or not whole.
+//! Tests with full and failing disks, and with foreign or damaged files.
 
 use super::*;
 
@@ -23,14 +23,14 @@ fn a_full_disk_is_reported_once_and_loses_nothing() {
         assert_eq!(events.last(), Some(&StorageEvent::LogDurable(log.end())));
         assert!(!log.is_full() && log.waiting_record_bytes() == 0);
         append(&mut log, 30..31);
-        assert_eq!(fail_next(&mut log, errno), Some(StorageEvent::DiskFull), "a second time is news");
+        assert_eq!(fail_next(&mut log, errno), Some(StorageEvent::DiskFull), "a new occurrence is reported again");
         log.retry();
         run_disk(&mut log);
         assert_eq!(directory.reopen(log), records(0..31));
     }
 }
 
-/// Performs the group's writes, up to its sync; where they began.
+/// Performs the group's writes, up to its sync, and returns their offsets.
 fn written(log: &mut Log) -> Vec<u64> {
     let mut offsets = Vec::new();
     while let Some(Operation::Write { offset, .. }) = log.next_operation(DiskQueue::Records) {
@@ -53,7 +53,7 @@ fn a_sync_without_room_waits_for_it_and_everything_is_written_again() {
         assert_eq!(fail_next(&mut log, errno), Some(StorageEvent::DiskFull));
         assert!(log.is_full() && log.next_operation(DiskQueue::Records).is_none());
         log.retry();
-        assert_eq!(written(&mut log), offsets, "a second sync alone would only say that all is well");
+        assert_eq!(written(&mut log), offsets, "the data must be rewritten before the second sync");
         assert_eq!(run_disk(&mut log).first(), Some(&StorageEvent::LogDurable(log.end())));
         assert_eq!(log.given_up(), 0);
         assert_eq!(directory.reopen(log)[..10], records(0..10));
@@ -104,7 +104,7 @@ fn without_room_for_spares_segments_grow_and_without_room_for_a_snapshot_it_is_g
         }
         if log.next_operation(DiskQueue::Background).is_some() {
             assert_eq!(log.completed(DiskQueue::Background, -libc::ENOSPC), None);
-            assert!(log.wants_retry() && !log.is_full(), "records have room all the same");
+            assert!(log.wants_retry() && !log.is_full(), "records can still be written");
         }
     }
     assert!(fs::metadata(directory.segments().last().unwrap()).unwrap().len() > SEGMENT);
@@ -115,7 +115,7 @@ fn without_room_for_spares_segments_grow_and_without_room_for_a_snapshot_it_is_g
     step_of(&mut log, DiskQueue::Background);
     assert!(log.next_operation(DiskQueue::Background).is_some());
     assert_eq!(log.completed(DiskQueue::Background, -libc::ENOSPC), Some(StorageEvent::SnapshotAborted));
-    assert!(!directory.files().contains(&"core-1.snapshot.new".to_owned()), "what was written of it is gone");
+    assert!(!directory.files().contains(&"core-1.snapshot.new".to_owned()), "the partial snapshot is removed");
     assert_eq!(snapshot(&mut log, b"part"), [StorageEvent::SnapshotCommitted(log.end())]);
     assert_eq!(directory.reopen(log), [Found::Part(b"part".to_vec())]);
 }
@@ -127,7 +127,7 @@ fn a_segment_whose_write_or_sync_failed_is_given_up_and_its_group_goes_to_anothe
         store(&mut log, 0..10);
         append(&mut log, 10..20);
         if is_long {
-            // More than one write, so that there is a sync of its own; it is the sync that fails.
+            // A group that needs several writes has a separate sync, which is made to fail.
             log.append(&vec![3; WRITE_MAX]);
             while step(&mut log).0
                 && !matches!(log.next_operation(DiskQueue::Records), Some(Operation::Sync { .. }))
@@ -185,7 +185,7 @@ fn a_failed_group_does_not_wait_for_a_spare_that_was_refused_before() {
     }
     assert!(log.next_operation(DiskQueue::Background).is_some());
     assert_eq!(log.completed(DiskQueue::Background, -libc::EIO), None);
-    assert_eq!(log.fail_without_spare(), None, "nothing needs one");
+    assert_eq!(log.fail_without_spare(), None, "no spare is needed yet");
     append(&mut log, 10..20);
     assert_eq!(fail_next(&mut log, libc::EIO), None);
     assert!(DiskQueue::ALL.into_iter().all(|queue| log.next_operation(queue).is_none()));
@@ -203,7 +203,7 @@ fn a_disk_that_fails_twice_is_reported_once_and_never_used_again() {
     assert_eq!(
         fail_next(&mut log, libc::EIO),
         Some(StorageEvent::DiskFailed),
-        "nothing of the other was ever durable"
+        "the replacement segment failed before anything in it was durable"
     );
     let position = append(&mut log, 20..30);
     log.write_snapshot(b"part");
@@ -276,7 +276,7 @@ fn a_missing_segment_and_a_damaged_snapshot_are_refused() {
     fs::write(first, &bytes[..bytes.len() / 2]).unwrap();
     assert!(
         directory.refusal(shard(), "tally", 2).contains("damaged"),
-        "one that is not the last is never torn"
+        "only the last segment can have a torn tail"
     );
     fs::remove_file(first).unwrap();
     assert!(directory.refusal(shard(), "tally", 2).contains("missing"));
@@ -316,7 +316,7 @@ fn a_newer_version_goes_on_in_a_file_of_its_own() {
 }
 
 #[test]
-#[should_panic(expected = "stands for what was logged")]
+#[should_panic(expected = "beyond the end of the log")]
 fn a_snapshot_of_what_was_never_logged_is_our_bug() {
     let (_directory, mut log) = new_log();
     log.commit_snapshot(LogPosition(1));

@@ -1,5 +1,5 @@
-//! Power cuts: a log at work with its disk calls noted, then directories as a cut at any moment may have left them, and in each
-//! everything that had been acknowledged. Then the same with bugs made on purpose, each of which must be caught within some seeds.
+//! Power cut tests. They run a log with a journal of its disk operations, simulate power cuts at random moments, and
+//! check that all acknowledged data is recovered. Deliberately injected bugs must each be detected within a few seeds.
 
 use super::power_cut::PowerCutDisk;
 use super::*;
@@ -8,34 +8,34 @@ use machine::{Rng, Seed};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
     None,
-    /// One write or sync in eight reports that bytes are durable that are not.
+    /// One write or sync in eight falsely reports that its data is durable.
     LostSyncs,
     /// A record counts as durable when it is appended.
     EarlyAcknowledgement,
-    /// The reader takes each record for whole that has a length.
+    /// The reader does not verify checksums.
     NoChecksums,
 }
 
-/// What was acknowledged, and how long the journal was then.
+/// An acknowledgement, and the length of the journal when it was made.
 #[derive(Debug, Default)]
 struct Promise {
     at: usize,
-    /// So many records are durable.
+    /// The number of durable records.
     records: usize,
-    /// A snapshot stands for so many of them.
+    /// The number of records that a durable snapshot covers.
     in_snapshot: usize,
 }
 
 struct Work {
     log: Log,
     journal: PathBuf,
-    /// Of the records appended.
+    /// The positions of the appended records.
     positions: Vec<LogPosition>,
-    /// Each with its position, and the number of records that it stands for.
+    /// The position of each snapshot and the number of records that it covers.
     snapshots: Vec<(LogPosition, usize)>,
     promises: Vec<Promise>,
     disk: Rng,
-    /// The last group failed, and none was durable since: a second failure would be for good.
+    /// Whether no group has become durable since the last failure. A second failure would then be permanent.
     has_just_failed: bool,
     bug: Bug,
 }
@@ -86,7 +86,7 @@ impl Work {
         let fails = queue == DiskQueue::Records && !self.has_just_failed && self.disk.below(12) == 0;
         let Some(operation) = self.log.next_operation(queue) else { return };
         self.has_just_failed |= fails;
-        // Of what failed, the disk may have written any part before the power goes.
+        // The journal lists a failed write as submitted, so any part of it may survive the power cut.
         let result = if fails { -libc::EIO } else { operation.perform() };
         let event = self.log.completed(queue, result);
         self.has_just_failed &= !matches!(event, Some(StorageEvent::LogDurable(_)));
@@ -94,8 +94,8 @@ impl Work {
     }
 }
 
-/// Works for a while with noted calls; gives the journal and what was acknowledged.
-fn worked(directory: &TestDirectory, seed: u64, bug: Bug) -> (Vec<u8>, Vec<Promise>) {
+/// Runs a random workload, and returns the journal and the acknowledgements.
+fn run_workload(directory: &TestDirectory, seed: u64, bug: Bug) -> (Vec<u8>, Vec<Promise>) {
     let seed = Seed::new(seed);
     let mut workload = seed.stream("workload");
     let journal = directory.0.join("calls");
@@ -122,7 +122,7 @@ fn worked(directory: &TestDirectory, seed: u64, bug: Bug) -> (Vec<u8>, Vec<Promi
     (fs::read(journal).unwrap(), work.promises)
 }
 
-/// The journal of a disk that left syncs out without an error.
+/// With `Bug::LostSyncs`, rewrites the journal as if the disk had silently skipped some syncs.
 fn with_lost_syncs(journal: &[u8], seed: u64, bug: Bug) -> Vec<u8> {
     if bug != Bug::LostSyncs {
         return journal.to_vec();
@@ -133,7 +133,8 @@ fn with_lost_syncs(journal: &[u8], seed: u64, bug: Bug) -> Vec<u8> {
         let is_durable = matches!(call, calls::Call::Wrote(_, _, true) | calls::Call::Synced(_));
         let mut entry = rest[..used].to_vec();
         if is_durable && rng.below(8) == 0 {
-            // The same entry without that it is durable; of the same length, as lengths are moments.
+            // Use the non-durable variant of the entry. It must have the same length, because offsets identify points
+            // in time.
             entry[0] = match call {
                 calls::Call::Wrote(..) => 4,
                 _ => 6,
@@ -145,7 +146,7 @@ fn with_lost_syncs(journal: &[u8], seed: u64, bug: Bug) -> Vec<u8> {
     honest
 }
 
-/// What a reader finds: for how many records the snapshot stands, and the records behind it.
+/// Recovers the log. Returns the number of records that the snapshot covers, and the later records.
 pub(super) fn found(directory: &TestDirectory, bug: Bug) -> Result<(usize, Vec<Vec<u8>>), String> {
     if bug == Bug::NoChecksums {
         return Ok((0, unchecked(directory)));
@@ -165,7 +166,7 @@ pub(super) fn found(directory: &TestDirectory, bug: Bug) -> Result<(usize, Vec<V
     Ok((in_snapshot, records))
 }
 
-/// Reads segments as if no checksum were there.
+/// Reads the segments without verifying checksums.
 fn unchecked(directory: &TestDirectory) -> Vec<Vec<u8>> {
     let mut records = Vec::new();
     for path in directory.segments() {
@@ -186,10 +187,10 @@ fn unchecked(directory: &TestDirectory) -> Vec<Vec<u8>> {
     records
 }
 
-/// One seed: works, cuts the power at some moments, and reads. Gives what is wrong, if anything.
+/// Runs one seed: a workload, then several power cuts and recoveries. Returns the first problem, if any.
 fn check(seed: u64, bug: Bug) -> Option<String> {
     let directory = TestDirectory::in_memory();
-    let (journal, promises) = worked(&directory, seed, bug);
+    let (journal, promises) = run_workload(&directory, seed, bug);
     let journal = with_lost_syncs(&journal, seed, bug);
     let mut rng = Seed::new(seed).stream("cuts");
     for _ in 0..4 {
@@ -207,7 +208,7 @@ fn check(seed: u64, bug: Bug) -> Option<String> {
                 "cut at {cut}: a snapshot for {in_snapshot} was durable, one for {stands_for} is there"
             ));
         }
-        // The reader without checksums knows no snapshots; what it finds goes on from the first it finds.
+        // The unchecked reader ignores snapshots, so its first record determines where the sequence starts.
         let first = match (bug, records.first()) {
             (Bug::NoChecksums, Some(record)) if record.len() >= 8 => {
                 usize::from_le_bytes(record[..8].try_into().unwrap())
@@ -216,7 +217,7 @@ fn check(seed: u64, bug: Bug) -> Option<String> {
         };
         for (index, record) in records.iter().enumerate() {
             if *record != numbered(first + index) {
-                return Some(format!("cut at {cut}: record {} is another", first + index));
+                return Some(format!("cut at {cut}: record {} has the wrong content", first + index));
             }
         }
         if first + records.len() < durable {
