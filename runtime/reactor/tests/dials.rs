@@ -20,7 +20,7 @@ const NAMES: [(&str, Result<(), DisconnectReason>); 4] = [
 ];
 const IN_NAMESPACE: &str = "DIALS_IN_NAMESPACE";
 
-/// Dials every name, and keeps whether the byte that it wrote came back.
+/// Dials every name, and records whether the byte that it wrote was echoed.
 #[derive(Default)]
 struct Dialler {
     names: BTreeMap<ConnId, &'static str>,

@@ -1,4 +1,4 @@
-//! Clients that have closed their half and go on reading: while nothing moves on their connections, the core sleeps.
+//! A core must sleep while its half-closed clients are idle.
 
 use machine::{Address, ConnId, Context, Input, Service};
 use reactor::RuntimeConfig;
@@ -6,14 +6,14 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// More than the kernel takes of a connection that is not read.
+/// More than the kernel buffers for a connection that is not being read.
 const BYTES: usize = 16 << 20;
-/// How long nothing moves.
+/// The length of an idle period.
 const STILL: Duration = Duration::from_millis(200);
-/// Turns in that time, at most: collecting the metrics takes some, and a core that does not sleep takes thousands.
+/// The maximum turns in an idle period. Collecting metrics takes a few, and a core that does not sleep takes thousands.
 const TURNS_MAX: i64 = 50;
 
-/// Answers `w` with many bytes, reads nothing more after `p`, and ends the program at anything else.
+/// Answers `w` with a large reply, pauses the connection after `p`, and exits on any other byte.
 struct Writer;
 
 impl Service for Writer {
@@ -37,7 +37,7 @@ impl Service for Writer {
         input.consume(input.bytes().len());
     }
 
-    /// They still read.
+    /// Keeps the connection open, because the client is still reading.
     fn on_read_closed(&mut self, _: ConnId, _: &mut impl Context<Message = ()>) {}
 }
 
@@ -60,14 +60,14 @@ fn a_client_that_has_closed_its_half_and_reads_nothing_costs_nothing() {
         stream.read_exact(&mut [0]).unwrap();
         stream.shutdown(Shutdown::Write).unwrap();
         let turns = || metrics.gather()[0].number("reactor_turns_total");
-        // What the kernel can take it takes first.
+        // Let the kernel's buffers fill first.
         std::thread::sleep(STILL);
         let before = turns();
         std::thread::sleep(STILL);
         let took = turns() - before;
         assert!(took < TURNS_MAX, "{took} turns while nothing moves after {:?}", request.escape_ascii());
         if request == b"w" {
-            // The rest comes when there is room for it.
+            // The rest arrives once the client reads.
             stream.read_exact(&mut vec![0; BYTES - 1]).unwrap();
         }
     }

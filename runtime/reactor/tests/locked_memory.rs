@@ -1,8 +1,8 @@
-//! How many cores can run for a user who may lock little memory, as most who are not root: the usual 8 MiB are enough for 24, and
-//! where there are too few, doctor and a start report it in the same words, with the command that fixes it.
+//! Tests how many cores can run under a limit on locked memory. The usual 8 MiB must be enough for 24. If the limit is
+//! too low, the doctor and a real start must report the same message, including the command that fixes it.
 //!
-//! The kernel counts what a user locks in all programs. So each case is this binary run again, if root runs it as a user who runs
-//! nothing else.
+//! The kernel sums locked memory over all of a user's processes. Each case therefore runs in a new process, which
+//! switches to an otherwise unused user ID if it is started by root.
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use machine::{ConnId, Context, Input, Service};
@@ -10,7 +10,7 @@ use reactor::doctor::{Needs, examine_with_children};
 use reactor::{ExitError, RuntimeConfig};
 use std::process::Command;
 
-/// As most systems have it.
+/// The default limit on most systems.
 const USUAL: u64 = 8 << 20;
 
 fn main() {
@@ -31,7 +31,7 @@ fn main() {
             tried(USUAL, 64).map(drop)
         }),
         test("the_command_that_is_given_fixes_it", || {
-            // A kernel that does not count rings has no limit to report.
+            // A kernel that does not charge rings to locked memory reports no problem.
             let Some(report) = tried(1 << 20, 40)? else { return Ok(()) };
             let limit =
                 report.split("--memlock=").nth(1).and_then(|rest| rest.split(':').next()?.parse().ok());
@@ -48,7 +48,7 @@ fn expect(holds: bool, what: &str) -> Result<(), Failed> {
     if holds { Ok(()) } else { Err(what.into()) }
 }
 
-/// What doctor and a start report, if it is the same: nothing when so many cores can run within this limit.
+/// Returns the message of the doctor and of a real start, or `None` if the cores fit. Fails if the two disagree.
 fn tried(limit: u64, cores: usize) -> Result<Option<String>, Failed> {
     use std::sync::atomic::{AtomicU32, Ordering};
     static USERS: AtomicU32 = AtomicU32::new(0);
@@ -67,10 +67,10 @@ fn tried(limit: u64, cores: usize) -> Result<Option<String>, Failed> {
     }
 }
 
-/// Prints a line of doctor and a line of a start.
+/// Prints one line with the doctor's result and one with the result of a real start.
 fn try_cores(user: u32, limit: u64, cores: usize) {
     let limit = libc::rlimit { rlim_cur: limit, rlim_max: limit };
-    // SAFETY: plain numbers, and one rlimit that is read. Only root can change the user.
+    // SAFETY: the calls take integers and read one `rlimit`.
     unsafe {
         assert_eq!(libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const limit), 0);
         if libc::geteuid() == 0 {

@@ -1,5 +1,4 @@
-//! The shortest path through everything: real cores, real sockets, a word that crosses to another core and back,
-//! a value received into a buffer of its own, and a core that sleeps and is woken.
+//! End-to-end tests with real cores and sockets: messages between cores, large values, and waking a sleeping core.
 
 use machine::{Address, ConnId, Context, CoreId, Input, Peer, Service};
 use reactor::RuntimeConfig;
@@ -8,7 +7,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Lines: `hop WORD` goes to every core in turn and comes back; `blob N` and then N bytes come back; `stop` ends.
+/// A line-based test service. `hop WORD` visits every core and is echoed, `blob N` echoes the next N bytes, and `stop`
+/// exits.
 struct Hopper;
 
 #[derive(Archive, Serialize)]
@@ -93,7 +93,7 @@ fn words_cross_cores_and_values_come_back_whole() {
         for stream in &mut streams {
             assert_eq!(line(stream), format!("word over {cores}"));
         }
-        // Long enough for cores to sleep, so that the next round wakes cores.
+        // Let the cores fall asleep, so that the next round has to wake them.
         std::thread::sleep(Duration::from_millis(30 * round));
     }
 
@@ -171,7 +171,7 @@ fn a_client_that_has_closed_its_half_still_reads_the_last_answer() {
         stream.write_all(b"blob 300000\n").unwrap();
         stream.write_all(&value).unwrap();
         stream.shutdown(std::net::Shutdown::Write).unwrap();
-        // Read late: an end by reset would destroy what was not read yet.
+        // Delay the read, because a reset would destroy the unread data.
         std::thread::sleep(Duration::from_millis(2));
         let mut back = Vec::new();
         stream.read_to_end(&mut back).unwrap();
@@ -180,7 +180,7 @@ fn a_client_that_has_closed_its_half_still_reads_the_last_answer() {
     server.stop();
 }
 
-/// The middle one of thirty answers, each asked for after a silence in which every core sleeps.
+/// Returns the median latency of thirty requests, each sent after a pause in which every core falls asleep.
 fn median_after_silence(mut ask: impl FnMut()) -> Duration {
     let mut took: Vec<Duration> = (0..30)
         .map(|_| {
@@ -194,8 +194,8 @@ fn median_after_silence(mut ask: impl FnMut()) -> Duration {
     took[took.len() / 2]
 }
 
-/// It was believed that whatever completes in an io_uring writes its eventfd at once. What completes within another core's write to
-/// an eventfd does so after an RCU grace period: hops took 30 ms after a silence.
+/// A regression test. If a completion is caused by another core's eventfd write, io_uring signals its own eventfd only
+/// after an RCU grace period. Sleeping on that eventfd made hops take 30 ms.
 #[test]
 fn a_core_that_sleeps_is_woken_by_another_at_once() {
     let server = Running::start();
@@ -212,7 +212,7 @@ fn a_core_that_sleeps_is_woken_by_another_at_once() {
         there.send(()).unwrap();
         answers.recv().unwrap();
     });
-    // Beside two plain threads that wake each other: within a grace period it cannot be, however slow they are.
+    // Compare with two plain threads that wake each other, so that the bound adapts to slow machines.
     assert!(hop < threads * 20 + Duration::from_millis(5), "a hop took {hop:?}, two threads {threads:?}");
     server.stop();
 }

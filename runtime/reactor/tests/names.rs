@@ -1,11 +1,11 @@
-//! Names are looked up by the machine's own resolver.
+//! Tests host name lookups through the system's resolver.
 
 use machine::{ConnId, Context, Input, Service, Ticket};
 use reactor::RuntimeConfig;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Has the answers by ticket.
+/// Collects the lookups' results by ticket.
 #[derive(Default)]
 struct Asker(BTreeMap<u64, Result<Vec<IpAddr>, Box<str>>>);
 
@@ -14,7 +14,7 @@ impl Service for Asker {
     type Message = ();
 
     fn start((): &(), cx: &mut impl Context<Message = ()>) -> Self {
-        // The last can be no name, so nobody else is asked for it.
+        // The last name is invalid, so it fails without a DNS query.
         for (ticket, host) in [(1, "localhost"), (2, "::1"), (3, "a\0b")] {
             cx.resolve(Ticket(ticket), host);
         }

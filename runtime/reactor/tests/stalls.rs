@@ -1,4 +1,4 @@
-//! A service that works too long in one event: it gets how long that took, the core counts it and warns.
+//! A slow event must be reported to the service, counted as a stall, and logged.
 
 use machine::{Address, ConnId, Context, DisconnectReason, Event, EventTiming, Input, Service};
 use reactor::RuntimeConfig;
@@ -9,14 +9,14 @@ use std::time::Duration;
 
 const SLOW: Duration = Duration::from_millis(40);
 
-/// Works as long as [`SLOW`] for every byte that is `s`, and answers each byte. Others may run on its core meanwhile: only its own
-/// work is warned of.
+/// Echoes its input, and first spins for [`SLOW`] if the input contains `s`. It measures CPU time, because time lost to
+/// preemption does not cause a warning.
 struct Worker {
     events: Vec<EventTiming>,
 }
 
-/// The processor time of this thread.
-fn worked() -> Duration {
+/// Returns this thread's CPU time.
+fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("the kernel counts it");
     Duration::from_nanos(text.split(' ').next().and_then(|nanos| nanos.parse().ok()).expect("it is a number"))
 }
@@ -32,8 +32,8 @@ impl Service for Worker {
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
         if input.bytes().contains(&b's') {
-            let began = worked();
-            while worked().saturating_sub(began) < SLOW {
+            let began = cpu_time();
+            while cpu_time().saturating_sub(began) < SLOW {
                 std::hint::spin_loop();
             }
         }

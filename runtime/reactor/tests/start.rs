@@ -1,7 +1,7 @@
-//! A start that fails: one core cannot be set up, panics or never comes, while the others wait for it to have read the log. The process
-//! ends all the same, with a sentence and a status.
+//! Tests failed starts. One core cannot be set up, panics or hangs while the others wait for it at the recovery
+//! barrier. The process must still exit, with a message and a status.
 //!
-//! Each start is this binary run again, so that signals and limits are its own.
+//! Each start runs in a new process, so that it has its own signals and limits.
 
 use libtest_mimic::{Arguments, Trial};
 use machine::{ConnId, Context, Input, Service};
@@ -11,12 +11,12 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// For anything; what works takes far less.
+/// A generous timeout for every wait.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// More descriptors than a start takes.
 const DESCRIPTORS_MAX: u32 = 200;
 
-/// Has nothing to do. The last core does not get so far when it is configured not to.
+/// A service that exits immediately. Depending on the configuration, the last core panics or hangs in `start`.
 struct Idle;
 
 impl Service for Idle {
@@ -26,8 +26,8 @@ impl Service for Idle {
     fn start(config: &String, cx: &mut impl Context<Message = ()>) -> Self {
         let is_last = cx.core().0 + 1 == cx.shard().cores;
         match &config[..] {
-            "panics" if is_last => panic!("it cannot be"),
-            "never comes" if is_last => loop {
+            "panics" if is_last => panic!("deliberate panic"),
+            "hangs" if is_last => loop {
                 println!("waits");
                 std::thread::park();
             },
@@ -58,7 +58,7 @@ fn main() {
     let trials = vec![
         trial("a_core_that_panics_ends_the_start", panics),
         trial("however_many_descriptors_there_are_a_start_succeeds_or_ends_with_a_sentence", descriptors),
-        trial("a_core_that_never_comes_does_not_outlive_a_signal_to_end", never_comes),
+        trial("a_core_that_never_comes_does_not_outlive_a_signal_to_end", hangs),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }
@@ -68,7 +68,7 @@ fn run(what: &str, data: PathBuf) -> ! {
         allow_more_descriptors(descriptors.parse().unwrap());
     }
     let mut config = RuntimeConfig::new("idle", what.to_owned());
-    // Twice the same: a machine with one core will do.
+    // Use one CPU twice, so that the test also runs on a single-CPU machine.
     config.cores = vec![reactor::allowed_cores()[0]; 2];
     config.pinned = false;
     config.data = Some(data);
@@ -79,11 +79,11 @@ fn run(what: &str, data: PathBuf) -> ! {
     }
 }
 
-/// So many more than are open now.
+/// Limits this process to `count` more descriptors than are open now.
 fn allow_more_descriptors(count: u64) {
     let open = std::fs::read_dir("/proc/self/fd").unwrap().count() as u64 - 1;
     let limit = libc::rlimit { rlim_cur: open + count, rlim_max: open + count };
-    // SAFETY: a struct of ours is read.
+    // SAFETY: `setrlimit` only reads `limit`.
     assert_eq!(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) }, 0);
 }
 
@@ -110,7 +110,7 @@ impl Started {
         self.child.try_wait().unwrap().is_some()
     }
 
-    /// Its status, and what it wrote to standard error.
+    /// Waits for the process to exit, and returns its status and standard error.
     fn end(mut self) -> (Option<i32>, String) {
         let began = Instant::now();
         while !self.has_ended() {
@@ -134,7 +134,7 @@ impl Drop for Started {
 fn panics() {
     let (status, written) = Started::new("panics").end();
     assert_eq!(status, Some(i32::from(fatal::STATUS_BUG)), "{written}");
-    assert!(written.contains("a core panicked: it cannot be"), "{written}");
+    assert!(written.contains("a core panicked: deliberate panic"), "{written}");
 }
 
 fn descriptors() {
@@ -149,15 +149,15 @@ fn descriptors() {
     panic!("it never starts");
 }
 
-fn never_comes() {
-    let mut started = Started::new("never comes");
+fn hangs() {
+    let mut started = Started::new("hangs");
     let mut written = BufReader::new(started.child.stdout.take().unwrap()).lines();
     assert!(written.any(|line| line.unwrap().ends_with("waits")));
     let began = Instant::now();
     while !started.has_ended() {
         assert!(began.elapsed() < WAIT_MAX, "it does not react to signals");
         let pid = started.child.id().cast_signed();
-        // SAFETY: plain numbers; the process is ours and not yet waited for.
+        // SAFETY: the process is our unreaped child, so its PID has not been reused.
         assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);
         std::thread::sleep(Duration::from_millis(20));
     }

@@ -1,6 +1,5 @@
-//! The supervisor with real processes. Each test is a program of its own: this binary, started again with the name of
-//! a part to play, because a supervisor must be forked before there is a thread, and because one of the parts is to be
-//! killed.
+//! Tests the supervisor with real processes. Each test runs in a new process of this binary, selected by an environment
+//! variable, because a supervisor must be forked before any thread exists and one test kills its process.
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use machine::{ChildEvent, ChildId, Command, CoreId, Limit, PipeKind, Signal};
@@ -12,7 +11,7 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-/// So long a test waits before it calls a thing hung. Nothing here is measured.
+/// The timeout after which a wait counts as hung.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 const PART: &str = "SUPERVISOR_TEST_PART";
@@ -71,11 +70,11 @@ fn run_part(name: &str) -> Result<(), Failed> {
     Err(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)).into())
 }
 
-/// Waits for something without measuring how long it takes.
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Polls `poll` until it returns a value, for at most `WAIT_MAX`.
+fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(began.elapsed() < WAIT_MAX, "hung: {what}");
@@ -99,7 +98,7 @@ fn fork_one() -> (ProcessSupervisor, SupervisorClient) {
     (supervisor, client)
 }
 
-/// Everything that was updates of the children of one client.
+/// All updates received for one client's children.
 #[derive(Default)]
 struct Updates {
     started: BTreeMap<ChildId, u32>,
@@ -116,7 +115,7 @@ impl Updates {
             }
             match event.what {
                 ChildEvent::Started { pid } => assert!(self.started.insert(event.child, pid).is_none()),
-                end => assert!(self.ends.insert(event.child, end).is_none(), "an end is told once"),
+                end => assert!(self.ends.insert(event.child, end).is_none(), "an exit is reported only once"),
             }
         }
     }
@@ -151,7 +150,7 @@ struct Pipe {
 }
 
 impl Pipe {
-    /// Reads what is there; says whether the end was reached.
+    /// Reads the available data, and returns whether EOF was reached.
     fn fill(&mut self) -> bool {
         let mut buffer = [0; 4096];
         loop {
@@ -179,7 +178,7 @@ impl Pipe {
     }
 }
 
-/// Starts a child; what is known of it, and its process id.
+/// Starts a child, and returns the updates so far, its ID and its PID.
 fn start(client: &mut SupervisorClient, command: &Command) -> (Updates, ChildId, u32) {
     let mut updates = Updates::default();
     let child = client.next_child();
@@ -188,14 +187,14 @@ fn start(client: &mut SupervisorClient, command: &Command) -> (Updates, ChildId,
     (updates, child, pid)
 }
 
-/// Runs a command to its end; its output and its end.
+/// Runs a command to completion, and returns its output and exit event.
 fn run_to_end(client: &mut SupervisorClient, command: &Command) -> (String, ChildEvent) {
     let (mut updates, child, _) = start(client, command);
     let output = updates.take(child, PipeKind::Output).read_to_end();
     (output, updates.wait_end(client, child))
 }
 
-/// Whether there is such a process, dead and unreaped ones included.
+/// Whether a process exists, even as a zombie.
 fn exists(pid: u32) -> bool {
     std::path::Path::new(&format!("/proc/{pid}")).exists()
 }
@@ -204,7 +203,7 @@ fn wait_gone(pid: u32) {
     until("a process to be gone", || (!exists(pid)).then_some(()));
 }
 
-/// State and parent, as /proc tells them.
+/// Returns a process's state and parent from /proc.
 fn state_of(pid: u32) -> Option<(String, u32)> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
@@ -247,7 +246,7 @@ fn inherits_nothing() {
     let (_supervisor, mut client) = fork_one();
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let all = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap().trim();
-    // SAFETY: plain system calls; what they change is this process, which exists for this test.
+    // SAFETY: plain system calls that affect only this test's own process.
     unsafe {
         let mut one: libc::cpu_set_t = std::mem::zeroed();
         libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut one);
@@ -268,12 +267,12 @@ fn inherits_nothing() {
     assert!(!names.contains(&PART) && !names.contains(&"CARGO_MANIFEST_DIR"), "{output}");
     assert!(lines.contains(&"/usr"));
     let numbers: Vec<u32> = lines.iter().filter_map(|line| line.parse().ok()).collect();
-    // 0, 1, 2 and the one with which ls reads the directory; then the group and the process, which are the same.
+    // Expect the standard streams and the descriptor with which `ls` reads the directory. The group ID and PID follow.
     assert_eq!(numbers[..4], [0, 1, 2, 3], "{output}");
     let field = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name)).unwrap().trim().to_owned();
     assert_eq!(field("SigBlk:").trim_start_matches('0'), "");
     assert_eq!(field("SigIgn:").trim_start_matches('0'), "");
-    assert_eq!(field("Cpus_allowed_list:"), all, "where the program was allowed when it began");
+    assert_eq!(field("Cpus_allowed_list:"), all, "the program's original affinity");
     let last = numbers.last().unwrap();
     assert_eq!(
         lines.iter().filter(|line| line.trim() == last.to_string()).count(),
@@ -299,7 +298,7 @@ fn limits_hold() {
     assert_eq!(run_to_end(&mut client, &memory).0, "1048576\n");
 }
 
-/// The part whose standard error is read: only the second child may write there.
+/// Runs two children that write to standard error. Only the second inherits ours.
 fn to_be_heard() {
     let (_supervisor, mut client) = fork_one();
     for limits in [vec![], vec![Limit::StandardError]] {
@@ -310,7 +309,7 @@ fn to_be_heard() {
 
 fn standard_error() -> Result<(), Failed> {
     let output = this_binary("to_be_heard").output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "heard\n", "from one of two");
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "heard\n", "only one child may write there");
     assert!(output.status.success());
     Ok(())
 }
@@ -324,9 +323,9 @@ fn isolated() {
     }
     let isolation = Isolation::new(&[secret.clone(), folder.clone()]).and_then(Isolation::tried);
     let has_users = isolation.as_ref().is_ok_and(Isolation::has_users);
-    // Where the machine gives nobody a namespace, folders are still to be had.
+    // Private directories must work even if namespaces are unavailable.
     let can_hide = isolation.is_ok();
-    // SAFETY: geteuid has no conditions.
+    // SAFETY: `geteuid` has no preconditions.
     let is_root = unsafe { libc::geteuid() } == 0;
     let words: &[&str] = if is_root { &["--mount"] } else { &["--user", "--map-current-user", "--mount"] };
     let others_can = std::process::Command::new("unshare").args(words).arg("true").status().unwrap();
@@ -352,7 +351,7 @@ fn isolated() {
     std::fs::remove_dir_all(&place).unwrap();
 }
 
-/// An isolated child that waits for the end of its input before it does `then`.
+/// Returns an isolated shell command that runs `first`, waits for a line or EOF, and runs `then`.
 fn isolated_shell(first: &str, then: &str) -> Command {
     let mut command = shell(&format!("{first}; read line; {then}"));
     command.pipes.push(PipeKind::Input);
@@ -362,7 +361,7 @@ fn isolated_shell(first: &str, then: &str) -> Command {
 
 fn tree_ends() {
     let (_supervisor, mut client) = fork_one();
-    // Each in a session of its own, and the second has lost its parent.
+    // Each sleeper has its own session, and the second is an orphan.
     let command =
         isolated_shell("echo $$; setsid sleep 1000 & echo $!; (setsid sleep 1000 & echo $!)", "exit 7");
     for end in [ChildEvent::Exited(7), ChildEvent::Killed(libc::SIGKILL)] {
@@ -383,7 +382,7 @@ fn tree_ends() {
 
 fn last_lines_arrive() {
     let (_supervisor, mut client) = fork_one();
-    // It prints when the shell, which alone writes to it, has ended.
+    // `sort` prints only after the shell, its only writer, has exited.
     let mut command = shell("mkfifo lines; sort < lines & exec > lines; echo two; echo one");
     command.limits = vec![Limit::Isolated];
     assert_eq!(run_to_end(&mut client, &command), ("one\ntwo\n".to_owned(), ChildEvent::Exited(0)));
@@ -399,7 +398,7 @@ fn address_space_is_free() {
 
 fn memory_is_watched() {
     let (_supervisor, mut client) = fork_one();
-    // In a grandchild, whose name is no UTF-8.
+    // The memory is used by a grandchild whose name is not valid UTF-8.
     let mut command = isolated_shell(
         ":",
         "(printf '\\320' > /proc/self/comm; a=$(head -c 60000000 /dev/zero | tr '\\0' a); sleep 1000; true); true",
@@ -408,7 +407,7 @@ fn memory_is_watched() {
     let (mut updates, child, _) = start(&mut client, &command);
     drop(updates.take(child, PipeKind::Input));
     let ChildEvent::Unstarted(sentence) = updates.wait_end(&mut client, child) else {
-        panic!("it is told why it was ended")
+        panic!("expected the reason for the kill")
     };
     assert!(sentence.ends_with("MiB of the 32 MiB it may"), "{sentence}");
 }
@@ -513,7 +512,7 @@ fn slow_core() {
     let (mut slow, mut quick) = (supervisor.client(CoreId(0)), supervisor.client(CoreId(1)));
     let nothing = Command { program: "/no/such/program".into(), ..Command::default() };
     let mut asked = Vec::new();
-    // More than both sockets and the supervisor's queue hold, and nothing of it is taken for now.
+    // Send more requests than the sockets and the supervisor's queue can hold, without reading any replies.
     for _ in 0..3000 {
         let child = slow.next_child();
         slow.spawn(child, &nothing);
@@ -530,16 +529,16 @@ fn slow_core() {
 
 fn adopted_is_reaped() {
     let (supervisor, mut client) = fork_one();
-    // The middle one leaves, so its child, in a session of its own, comes to the supervisor.
+    // The middle process exits, so its child, which has its own session, is reparented to the supervisor.
     let script = "setsid sh -c 'setsid sh -c \"echo \\$\\$; exec sleep 1000\" & exit 0'; sleep 1000";
     let (mut updates, child, _) = start(&mut client, &shell(script));
     let orphan: u32 = updates.take(child, PipeKind::Output).line().parse().unwrap();
     until("an adoption", || state_of(orphan).filter(|(_, parent)| *parent == supervisor.process()));
-    // SAFETY: kill takes numbers; the process was started above and is not yet reaped.
+    // SAFETY: `kill` takes only integers. The process was started above and has not been reaped.
     unsafe { libc::kill(orphan.cast_signed(), libc::SIGKILL) };
     wait_gone(orphan);
     updates.receive_all(&mut client);
-    assert!(updates.ends.is_empty(), "nobody is told of it");
+    assert!(updates.ends.is_empty(), "a grandchild's exit is not reported");
 }
 
 fn clean_end() {
@@ -556,7 +555,7 @@ fn supervisor_killed() {
     let (supervisor, mut client) = fork_one();
     let (mut updates, child, leader) = start(&mut client, &shell("sleep 1000 & echo $!; wait"));
     let grandchild = updates.take(child, PipeKind::Output).line().parse().unwrap();
-    // SAFETY: kill takes numbers; the supervisor is our child and not yet reaped.
+    // SAFETY: `kill` takes only integers. The supervisor is our unreaped child.
     unsafe { libc::kill(supervisor.process().cast_signed(), libc::SIGKILL) };
     assert_eq!(updates.wait_end(&mut client, child), ChildEvent::Killed(libc::SIGKILL));
     for pid in [leader, grandchild] {
@@ -564,7 +563,7 @@ fn supervisor_killed() {
     }
 }
 
-/// The part that is killed: starts a tree of processes on two cores and says who they are.
+/// The process that the test kills. It starts a process tree on each of two cores and prints their PIDs.
 fn to_be_killed() {
     let mut supervisor = ProcessSupervisor::fork(2).unwrap();
     println!("{}", supervisor.process());
@@ -596,7 +595,7 @@ fn killed_leaves_nothing() -> Result<(), Failed> {
     program.kill().unwrap();
     program.wait().unwrap();
     for pid in pids {
-        // The supervisor goes to whoever adopts us, and may stay there as a dead one until it is waited for.
+        // The orphaned supervisor may remain a zombie until its new parent reaps it.
         until("all to be gone", || state_of(pid).is_none_or(|(state, _)| state == "Z").then_some(()));
     }
     Ok(())

@@ -1,8 +1,9 @@
-//! Links between real processes: messages are in order and without a gap while a link is up, its end is reported, and it comes up again by
-//! itself; it is refused with a sentence where the key is another, and given up when the network is cut.
+//! Tests of links between real processes. Messages must arrive in order and without gaps while a link is up. A failed
+//! link must be reported and must reconnect. A wrong key must be refused with a message, and a network partition
+//! detected.
 //!
-//! Each node is this binary run again. The last trial makes network namespaces of its own joined by a bridge, and cuts
-//! them; it needs root and `ip` (Debian: iproute2).
+//! Each node is another run of this binary. The last test partitions network namespaces that are joined by a bridge, so
+//! it needs root and `ip` (Debian: iproute2).
 
 mod node;
 mod processes;
@@ -13,7 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use wire::link::{self, Hello};
 
-/// The one that cuts a network between namespaces.
+/// The name of the test that partitions network namespaces.
 const IN_NAMESPACES: &str = "a_cut_network_is_noticed_and_links_come_up_again";
 
 fn main() {
@@ -21,7 +22,7 @@ fn main() {
     if words.get(1).is_some_and(|word| word == "node") {
         node::run(&words[2..]);
     }
-    // What takes root and namespaces is not a part of every run: `cargo test -p reactor --test cluster -- --ignored`.
+    // The namespace test needs root, so it runs only with `cargo test -p reactor --test cluster -- --ignored`.
     let trial = |name: &str, run: fn()| {
         let trial = Trial::test(name, move || {
             run();
@@ -43,7 +44,7 @@ fn main() {
     libtest_mimic::run(&arguments, trials).exit();
 }
 
-/// Waits until every node is linked to every other, and has received more messages of it.
+/// Waits until every node is linked to every other node and has received new messages from it.
 fn await_messages(cluster: &Cluster) {
     cluster.await_links();
     for node in cluster.running() {
@@ -85,14 +86,14 @@ fn stopped() {
     cluster.stop_all();
 }
 
-/// It was believed that the kernel's time-out for what was sent ends links to dead nodes alone. It counts from when the
-/// window closed, so a node whose cores read nothing for three seconds lost all links.
+/// A regression test. `TCP_USER_TIMEOUT` also counts the time that the peer's window is closed, so with it a node that
+/// read nothing for three seconds lost all its links.
 fn paused() {
     let mut cluster = Cluster::new(loopback(2), None);
     cluster.start_all();
     await_messages(&cluster);
     cluster.signal(1, "STOP");
-    // Longer than the kernel waits between two of its first probes, so that for seconds it hears nothing.
+    // Long enough for the kernel's window probes to back off, so that no acknowledgement arrives for several seconds.
     std::thread::sleep(Duration::from_secs(12));
     cluster.signal(1, "CONT");
     await_messages(&cluster);
@@ -102,7 +103,7 @@ fn paused() {
     cluster.stop_all();
 }
 
-/// Two links of one core, of which the older brings something last: it is dropped.
+/// Opens two links as the same core. A message on the older link must be dropped once the newer link has delivered one.
 fn outdated() {
     use std::io::{Read, Write};
     let mut cluster = Cluster::new(loopback(2), None);
@@ -113,7 +114,7 @@ fn outdated() {
             std::thread::sleep(Duration::from_millis(20));
             stream = std::net::TcpStream::connect(cluster.address(0));
         }
-        let mut stream = stream.expect("it is one by now");
+        let mut stream = stream.expect("the loop ends only on success");
         let hello = Hello { system: "sender", version: 1, node: 1, core: 0, challenge: None };
         let mut bytes = Vec::new();
         link::write_numbered_hello(&mut bytes, &hello, Some(number));
@@ -123,7 +124,7 @@ fn outdated() {
         stream.read_exact(&mut answer).expect("it answers");
         stream
     };
-    // As a node sends them, each third with a blob.
+    // Encode messages as a node does, with a blob on every third.
     let send = |stream: &mut std::net::TcpStream, numbers: [u64; 3]| {
         let archive = numbers.map(u64::to_le_bytes).concat();
         let blob = numbers[2].is_multiple_of(3).then(|| vec![numbers[2] as u8; 3000]);
@@ -135,14 +136,14 @@ fn outdated() {
     send(&mut old, [1, 1, 1]);
     cluster.wait(0, "the first message of the old link", |_| cluster.received(0, 1) == 1);
     send(&mut new, [1, 2, 1]);
-    cluster.wait(0, "that of the new link", |_| cluster.received(0, 1) == 2);
+    cluster.wait(0, "the first message of the new link", |_| cluster.received(0, 1) == 2);
     send(&mut old, [1, 1, 2]);
-    // Behind it on the same connection there is nothing to wait for; the new link sends until it was surely read.
+    // A dropped message cannot be waited for, so keep sending on the new link until the old one has surely been read.
     for number in 2..=40 {
         std::thread::sleep(Duration::from_millis(5));
         send(&mut new, [1, 2, number]);
     }
-    cluster.wait(0, "all of the new link", |_| cluster.received(0, 1) == 41);
+    cluster.wait(0, "all messages of the new link", |_| cluster.received(0, 1) == 41);
     cluster.stop_all();
 }
 
@@ -163,7 +164,7 @@ fn keys() {
         3,
         "sender: the link to node 0 was refused: the other node has a cluster key and this one has none",
     );
-    // Long enough for many more tries, of two cores.
+    // Long enough for both cores to retry several times.
     std::thread::sleep(Duration::from_secs(4));
     let refusals = cluster.lines(0, "the link to node 2 was refused");
     assert!((1..=2).contains(&refusals), "once for each core, and not for each try: {refusals}");
@@ -206,11 +207,11 @@ fn strangers() {
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("not zero");
         stream.write_all(&bytes).expect("it listens");
         let mut answer = Vec::new();
-        // Ended by a reset or in order: ended.
+        // A reset is as acceptable as an orderly close.
         let _ = stream.read_to_end(&mut answer);
         assert!(answer.len() <= hello.len() + 32, "an answer of {} bytes to a stranger", answer.len());
     }
-    // A client that sends nothing, or half of it, is cut off after seconds.
+    // A client that sends nothing or an incomplete handshake is disconnected after a few seconds.
     for bytes in [&b""[..], &hello[..20], &hello] {
         let mut stream = std::net::TcpStream::connect(at).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("not zero");
@@ -220,7 +221,7 @@ fn strangers() {
             ended.as_ref().err().is_none_or(|error| error.kind() == std::io::ErrorKind::ConnectionReset);
         assert!(in_time, "not cut off: {ended:?}");
     }
-    // Many at once that send nothing cost no more than their number.
+    // Many silent connections must not disturb the real links.
     let silent: Vec<_> = (0..600).filter_map(|_| std::net::TcpStream::connect(at).ok()).collect();
     await_messages(&cluster);
     drop(silent);
@@ -242,7 +243,7 @@ fn silent() {
     network.heal(2);
     await_messages(&cluster);
 
-    // One way: what node 0 sends to node 1 is lost, what node 1 sends arrives, and its acknowledgements are lost.
+    // A one-way partition: packets from node 0 to node 1 are lost, including acknowledgements of node 1's data.
     network.cut_one_way(0, 1);
     for (node, other) in [(0, 1), (1, 0)] {
         cluster.wait_line(node, &format!("DOWN {other}"));
@@ -252,7 +253,7 @@ fn silent() {
     cluster.stop_all();
 }
 
-/// A directory of this test's own, gone with this value.
+/// A temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {

@@ -1,5 +1,6 @@
-//! A node that sends numbers to every core of every other node, and prints what its links do and what it receives. While a link
-//! is up they count from 1; whatever is missing, twice or out of order is printed as a gap.
+//! A test node that sends sequence numbers to every core of every other node, and prints its link events and message
+//! counts. The numbers restart at 1 whenever a link comes up. A missing, duplicate or reordered number is printed as a
+//! gap.
 
 use machine::{Archived, Blob, ConnId, Context, CoreId, Input, LinkEvent, NodeId, Peer, Service, TimerId};
 use reactor::{ClusterConfig, ClusterKey, RuntimeConfig, fatal};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 const EVERY: Duration = Duration::from_millis(5);
 pub(crate) const CORES: u16 = 2;
 
-/// A process, how often its link was up, and a number since then.
+/// The sender's PID, the number of times its link has come up, and the sequence number since then.
 type Numbered = [u64; 3];
 
 #[derive(Default)]
@@ -26,9 +27,9 @@ struct Sender {
 #[derive(Default)]
 struct Link {
     is_up: bool,
-    /// How often it was.
+    /// The number of times that the link has come up.
     times: u64,
-    /// The last number sent since it is up, by core of theirs.
+    /// The last sequence number sent to each remote core since the link came up.
     numbers: BTreeMap<u16, u64>,
 }
 
@@ -73,7 +74,7 @@ impl Service for Sender {
             for core in 0..CORES {
                 let number = link.numbers.entry(core).or_default();
                 *number += u64::from(link.is_up);
-                // Also while there is no link: then it is dropped.
+                // Send even while the link is down. Those messages must be dropped.
                 let blob = number.is_multiple_of(3).then(|| Blob::from(vec![*number as u8; 3000]));
                 cx.send_with_blob(Peer::Node(node, CoreId(core)), [process, link.times, *number], blob);
             }
@@ -94,11 +95,11 @@ impl Service for Sender {
                 println!("UP {} {}", node.0, cx.core().0);
                 link.times += 1;
                 link.numbers.clear();
-                assert!(!std::mem::replace(&mut link.is_up, true), "up and down take turns");
+                assert!(!std::mem::replace(&mut link.is_up, true), "`Up` and `Down` must alternate");
             }
             LinkEvent::Down(reason) => {
                 println!("DOWN {} {} {reason:?}", node.0, cx.core().0);
-                assert!(std::mem::replace(&mut link.is_up, false), "up and down take turns");
+                assert!(std::mem::replace(&mut link.is_up, false), "`Up` and `Down` must alternate");
             }
         }
     }
@@ -128,7 +129,7 @@ impl Service for Sender {
 /// How long an address may stay taken after a process that listened there was killed.
 const RESTART_MAX: Duration = Duration::from_secs(30);
 
-/// `node NUMBER LINK_MAX KEY_FILE|- ADDRESS...`: runs that node of these.
+/// Runs one node. The arguments are `node NUMBER LINK_MAX KEY_FILE|- ADDRESS...`.
 pub(crate) fn run(words: &[String]) -> ! {
     let own: u16 = words[0].parse().expect("a node's number");
     let at: Vec<SocketAddr> = words[3..].iter().map(|at| at.parse().expect("an address")).collect();
@@ -147,12 +148,12 @@ pub(crate) fn run(words: &[String]) -> ! {
     let nodes = unused.chain(nodes.iter().copied()).collect();
     config.cluster = Some(ClusterConfig { at: own_address, version: 1, nodes, key });
     config.limits.link_max = words[1].parse().expect("bytes");
-    // A busy kernel takes its time to free what a killed process listened on.
+    // A busy kernel can be slow to release a killed process's port.
     let until = Instant::now() + RESTART_MAX;
     while let Err(error) = config.listen.reserve(own_address) {
         assert!(Instant::now() < until, "{error}");
     }
-    // Nobody looks at the machine's own pauses here.
+    // Stall warnings are irrelevant to these tests.
     config.stall_threshold = Duration::from_secs(3600);
     match reactor::run::<Sender>(config) {
         Ok(_) => std::process::exit(0),

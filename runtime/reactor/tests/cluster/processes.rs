@@ -1,4 +1,4 @@
-//! Processes that are linked, what they print, and a network that can be cut.
+//! Helpers that run node processes, collect their output, and partition their network.
 
 use super::Scratch;
 use super::node::CORES;
@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// How long a test waits for anything before it fails. Nothing here takes a tenth of it on an idle machine.
+/// The timeout for every wait. On an idle machine, nothing takes a tenth of it.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 type Lines = Arc<Mutex<Vec<String>>>;
@@ -16,26 +16,26 @@ type Lines = Arc<Mutex<Vec<String>>>;
 struct Node {
     process: Child,
     lines: Lines,
-    /// Lines that were waited for and found.
+    /// The number of lines printed before the last `await_links` returned.
     seen: Mutex<usize>,
 }
 
-/// Nodes by number.
+/// A set of node processes, indexed by node number.
 pub(crate) struct Cluster {
     at: Vec<SocketAddr>,
     pub(crate) keys: Vec<Option<String>>,
     pub(crate) link_max: usize,
-    /// Where each node runs, if not here.
+    /// The network namespace of each node, if namespaces are used.
     pub(crate) namespaces: Vec<String>,
     nodes: Vec<Option<Node>>,
-    /// Gaps of processes that are gone.
+    /// The gaps reported by processes that have been killed.
     gaps: Vec<String>,
     scratch: Scratch,
 }
 
-/// So many free addresses of this machine.
+/// Returns `count` free loopback addresses.
 pub(crate) fn loopback(count: usize) -> Vec<SocketAddr> {
-    // An address of this process's own, so that nobody else takes a port between here and there.
+    // Use an IP address that is unique to this process, so that no other test takes a port before the node binds it.
     let [.., high, low] = std::process::id().to_be_bytes();
     let ip = IpAddr::V4(Ipv4Addr::new(127, 77, high, low));
     let held: Vec<_> = (0..count).map(|_| TcpListener::bind((ip, 0)).expect("a port is free")).collect();
@@ -91,7 +91,7 @@ impl Cluster {
             let lines = lines.clone();
             std::thread::spawn(move || {
                 for line in BufReader::new(output).lines().map_while(Result::ok) {
-                    lines.lock().expect("nobody panics with it").push(line);
+                    lines.lock().expect("the lock is not poisoned").push(line);
                 }
             });
         }
@@ -106,11 +106,11 @@ impl Cluster {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].is_some()).collect()
     }
 
-    /// Waits until this holds of a node's lines.
+    /// Waits until `holds` is true for the node's output.
     pub(crate) fn wait(&self, node: usize, what: &str, mut holds: impl FnMut(&[String]) -> bool) {
         let until = Instant::now() + DEADLINE;
         loop {
-            let lines = self.node(node).lines.lock().expect("nobody panics with it").clone();
+            let lines = self.node(node).lines.lock().expect("the lock is not poisoned").clone();
             if holds(&lines) {
                 return;
             }
@@ -120,12 +120,12 @@ impl Cluster {
         }
     }
 
-    /// Waits for a line that begins so, behind those that were waited for before; gives it.
+    /// Waits for a line that starts with `begins` and was printed after the last `await_links`, and returns it.
     pub(crate) fn wait_line(&self, node: usize, begins: &str) -> String {
         let mut found = String::new();
         self.wait(node, begins, |lines| {
-            // A link that came up again since is no answer to "down", so only what follows the last mark counts.
-            let mark = *self.node(node).seen.lock().expect("nobody panics with it");
+            // Ignore older lines, because they may describe a link that has since come up again.
+            let mark = *self.node(node).seen.lock().expect("the lock is not poisoned");
             let fresh = lines[mark..].iter().rfind(|line| line.starts_with(begins));
             found = fresh.cloned().unwrap_or_default();
             fresh.is_some()
@@ -133,7 +133,8 @@ impl Cluster {
         found
     }
 
-    /// Waits until every core of every running node has its link to every other; what was printed before is past.
+    /// Waits until every core of every running node is linked to every other node. `wait_line` then ignores earlier
+    /// output.
     pub(crate) fn await_links(&self) {
         for node in self.running() {
             for other in self.running().into_iter().filter(|other| *other != node) {
@@ -149,18 +150,18 @@ impl Cluster {
         }
         for node in self.running() {
             let node = self.node(node);
-            *node.seen.lock().expect("nobody panics with it") = node.lines.lock().expect("as above").len();
+            *node.seen.lock().expect("the lock is not poisoned") = node.lines.lock().expect("the lock is not poisoned").len();
         }
     }
 
     pub(crate) fn lines(&self, node: usize, holds: &str) -> usize {
-        let lines = self.node(node).lines.lock().expect("nobody panics with it");
+        let lines = self.node(node).lines.lock().expect("the lock is not poisoned");
         lines.iter().filter(|line| line.contains(holds)).count()
     }
 
-    /// How many messages of that node all cores of this one have received.
+    /// Returns the number of messages that all cores of `node` have received from `other`.
     pub(crate) fn received(&self, node: usize, other: usize) -> u64 {
-        let lines = self.node(node).lines.lock().expect("nobody panics with it");
+        let lines = self.node(node).lines.lock().expect("the lock is not poisoned");
         let of_core = |core: u16| {
             let begins = format!("RECEIVED {other} {core} ");
             let line = lines.iter().rev().find_map(|line| line.strip_prefix(&begins));
@@ -177,16 +178,16 @@ impl Cluster {
 
     pub(crate) fn kill(&mut self, node: usize) {
         let mut gone = self.nodes[node].take().expect("it runs");
-        gone.process.kill().expect("it is ours");
-        gone.process.wait().expect("it is ours");
-        let lines = gone.lines.lock().expect("nobody panics with it");
+        gone.process.kill().expect("the process is our child");
+        gone.process.wait().expect("the process is our child");
+        let lines = gone.lines.lock().expect("the lock is not poisoned");
         self.gaps.extend(lines.iter().filter(|line| line.starts_with("GAP")).cloned());
     }
 
     fn assert_no_gaps(&self) {
         assert_eq!(self.gaps, Vec::<String>::new());
         for node in self.running() {
-            let lines = self.node(node).lines.lock().expect("nobody panics with it");
+            let lines = self.node(node).lines.lock().expect("the lock is not poisoned");
             let gap = lines.iter().find(|line| line.starts_with("GAP") || line.contains("panicked"));
             assert_eq!(gap, None, "node {node}");
         }
@@ -196,7 +197,7 @@ impl Cluster {
         self.assert_no_gaps();
         for node in self.running() {
             self.signal(node, "TERM");
-            let status = self.nodes[node].as_mut().expect("it runs").process.wait().expect("it is ours");
+            let status = self.nodes[node].as_mut().expect("it runs").process.wait().expect("the process is our child");
             assert!(status.success(), "node {node} ended with {status}");
             self.nodes[node] = None;
         }
@@ -212,7 +213,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Network namespaces joined by a bridge in one more.
+/// Network namespaces, joined by a bridge in a further namespace.
 pub(crate) struct Network {
     name: String,
     count: usize,
@@ -249,7 +250,7 @@ impl Network {
         (0..self.count).map(|node| SocketAddr::from(([10, 77, 0, node as u8 + 1], 7000))).collect()
     }
 
-    /// Nothing passes to or from that node, without an error anywhere.
+    /// Silently drops all packets to and from `node`.
     pub(crate) fn cut(&self, node: usize) {
         self.inside(&self.name, &format!("link set port{node} nomaster"));
     }
@@ -258,7 +259,7 @@ impl Network {
         self.inside(&self.name, &format!("link set port{node} master bridge"));
     }
 
-    /// Nothing passes from one to the other.
+    /// Drops all packets from `from` to `to`.
     pub(crate) fn cut_one_way(&self, from: usize, to: usize) {
         self.inside(&self.namespace(from), &format!("route add blackhole 10.77.0.{}/32", to + 1));
     }

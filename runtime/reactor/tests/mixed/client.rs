@@ -1,5 +1,5 @@
-//! The client, on cores of its own: bursts in which every connection sends requests, silences in which now and then one does, and
-//! the time of each answer.
+//! The load generator, which runs on its own cores. It alternates bursts on all connections with quiet periods of
+//! occasional requests, and measures the latency of each response.
 
 use crate::server::{FRAME, KINDS, TIMER};
 use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Opened, Rng, Service, TimerId};
@@ -8,18 +8,18 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Every connection sends about one request in this time in a burst.
+/// During a burst, each connection sends about one request in this period.
 const BURST_PERIOD_MS: u64 = 1000;
-/// How long a burst is, then a silence.
+/// The lengths of a burst and of the quiet period after it.
 const BURST: Duration = Duration::from_secs(3);
 const SILENT: Duration = Duration::from_secs(2);
-/// In a silence a core sends a request after a pause of up to this.
+/// During a quiet period, each core pauses up to this long between requests.
 const PAUSE_MAX_MS: u64 = 300;
 const TICK: TimerId = TimerId(0);
 const TICK_PERIOD: Duration = Duration::from_millis(2);
-/// Dials under way at once, for each core.
+/// The maximum number of concurrent dials per core.
 const DIALS: usize = 64;
-/// After the end, how long answers are waited for.
+/// How long to wait for outstanding responses at the end.
 const LAST: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +61,7 @@ struct Config {
 
 struct Client {
     config: Config,
-    /// Connections of this core.
+    /// The number of connections that this core opens.
     own: usize,
     rng: Rng,
     dialling: usize,
@@ -105,7 +105,7 @@ impl Client {
             }
             cx.set_timer(TICK, TICK_PERIOD);
         } else {
-            // Nothing but the one request wakes anybody.
+            // Send a single request, so that nothing else wakes the server.
             self.send_request(cx);
             cx.set_timer(TICK, Duration::from_millis(self.rng.between(1, PAUSE_MAX_MS)));
         }
@@ -175,7 +175,7 @@ impl Service for Client {
     }
 
     fn on_timer(&mut self, _: TimerId, cx: &mut impl Context<Message = ()>) {
-        let since = cx.now().since(self.began.expect("the tick begins with it"));
+        let since = cx.now().since(self.began.expect("the timer starts after `began` is set"));
         if since < self.config.span {
             return self.tick(since, cx);
         }
@@ -188,7 +188,7 @@ impl Service for Client {
     }
 }
 
-/// Sends requests for that long over that many connections.
+/// Sends requests over `connections` connections for `span`.
 pub(crate) fn run(at: SocketAddr, connections: usize, span: Duration) -> Results {
     let config = reactor::RuntimeConfig::new("client", Config { at, connections, span });
     let mut sum = Results::default();

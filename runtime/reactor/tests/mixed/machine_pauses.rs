@@ -1,6 +1,6 @@
-//! Time that the machine itself took away: on each core a thread sleeps a millisecond at a time and notes when it was longer (the host
-//! gave the core to somebody else), and for every thread of both programs the time is read in which it could have run and did not
-//! (/proc/PID/schedstat: another program had the core).
+//! Measures delays that the machine causes. On each CPU, a thread sleeps for a millisecond at a time and records
+//! oversleeps, which show that the host took the CPU away. Another thread reads the run delay of both programs' threads
+//! from /proc/PID/schedstat, which shows that other programs used the CPU.
 
 use crate::client::Slow;
 use std::collections::BTreeMap;
@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How often the threads' waits are read.
+/// The interval between readings of the run delays.
 const LOOK: Duration = Duration::from_millis(10);
-/// A sleep of a millisecond that took so long was a pause.
+/// A one-millisecond sleep that takes longer than this counts as a pause.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Within this time, so much was taken away.
+/// The time that was lost during an interval.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
     from: Instant,
@@ -28,7 +28,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Watches this process and that one.
+    /// Starts watching this process and the process `other`.
     pub(crate) fn start(other: u32) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let mut threads = Vec::new();
@@ -48,7 +48,7 @@ impl Watcher {
 }
 
 fn sleep_on(core: usize, stop: &AtomicBool) -> Vec<Pause> {
-    // SAFETY: a zeroed set is an empty one, and `core` is one this process may run on.
+    // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and `core` is an allowed CPU.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(core, &mut set);
@@ -82,7 +82,7 @@ fn watch_waits(processes: &[u32], stop: &AtomicBool) -> Vec<Pause> {
     pauses
 }
 
-/// Nanoseconds each thread has waited for a core.
+/// Returns each thread's total run delay in nanoseconds.
 fn waits(processes: &[u32]) -> BTreeMap<u64, u64> {
     let mut waits = BTreeMap::new();
     for process in processes {
@@ -101,7 +101,7 @@ pub(crate) fn longest(pauses: &[Pause]) -> Duration {
     pauses.iter().map(|pause| pause.lost).max().unwrap_or_default()
 }
 
-/// Whether what was taken away makes up for what was too long.
+/// Whether the machine's pauses account for a slow response.
 pub(crate) fn explain(pauses: &[Pause], slow: &Slow) -> bool {
     let within = pauses.iter().filter(|pause| pause.from < slow.answered && slow.asked < pause.to);
     let lost: Duration = within.map(|pause| pause.lost).sum();

@@ -1,8 +1,7 @@
-//! A long run in which everything happens at once: thousands of connections, hops between cores, timers, a log, a
-//! child that writes without end, and silences in between in which cores sleep long. The test looks for lost wake-ups: answers
-//! that took longer than they need.
+//! A soak test that combines thousands of connections, messages between cores, timers, a log, a child with endless
+//! output, and quiet periods in which the cores sleep. It detects lost wake-ups as unexplained slow responses.
 //!
-//! The test binary runs itself as the server, so that its supervisor is forked before any thread. By hand, the whole
+//! The test binary runs itself as the server, so that the supervisor is forked before any thread. For a full-length
 //! run: `RINGWISE_MIXED_SECONDS=600 RINGWISE_MIXED_CONNECTIONS=10000 cargo test --release -p reactor --test mixed`.
 
 mod client;
@@ -14,7 +13,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Longer than any answer need take; shorter than the longest sleep, which would hide a lost wake-up.
+/// Longer than any response should take, but shorter than a core's longest sleep, so that a lost wake-up exceeds it.
 const SLOW: Duration = Duration::from_millis(100);
 
 fn main() {
@@ -40,14 +39,14 @@ fn mixed() -> Result<(), String> {
         .stdout(Stdio::piped())
         .spawn()
         .map_err(|error| format!("the server does not start: {error}"))?;
-    let mut lines = BufReader::new(server.stdout.take().expect("it was asked for")).lines();
+    let mut lines = BufReader::new(server.stdout.take().expect("stdout is piped")).lines();
     let ready = lines.next().ok_or("the server printed nothing")?.map_err(|error| error.to_string())?;
     let at = ready.strip_prefix("READY ").and_then(|at| at.parse().ok()).ok_or(ready.clone())?;
 
     let pauses = machine_pauses::Watcher::start(server.id());
     let results = client::run(at, connections, Duration::from_secs(seconds));
     let pauses = pauses.stop();
-    // SAFETY: signals a child of ours that was not waited for, so the number is still its own.
+    // SAFETY: the process is our unreaped child, so its PID has not been reused.
     unsafe { libc::kill(server.id() as i32, libc::SIGTERM) };
     let status = server.wait().map_err(|error| error.to_string())?;
     let output: Vec<String> = lines.map_while(Result::ok).collect();
@@ -55,7 +54,7 @@ fn mixed() -> Result<(), String> {
     println!("{} connections, {seconds} s; the server reports: {}", connections, output.join("; "));
     println!("{results}");
     println!(
-        "times in which the machine took more than a millisecond: {}, the most {:?}",
+        "machine pauses over a millisecond: {}, longest {:?}",
         pauses.len(),
         machine_pauses::longest(&pauses)
     );
@@ -70,10 +69,10 @@ fn mixed() -> Result<(), String> {
     }
     let unexplained: Vec<_> =
         results.slow.iter().filter(|slow| !machine_pauses::explain(&pauses, slow)).collect();
-    println!("without such a reason: {}", unexplained.len());
+    println!("slow responses that no pause explains: {}", unexplained.len());
     if unexplained.is_empty() {
         Ok(())
     } else {
-        Err(format!("waited without a reason: {:?}", unexplained.first()))
+        Err(format!("unexplained slow response: {:?}", unexplained.first()))
     }
 }

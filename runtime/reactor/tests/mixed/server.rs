@@ -1,5 +1,5 @@
-//! The server: answers at once, over another core, after a timer, or after the log; sets timers of its own, and starts a child that
-//! writes without end and is read only now and then.
+//! The test server. It responds immediately, through another core, after a timer, or after a log write. It also runs
+//! its own timers and a child with endless output, which it reads only periodically.
 
 use machine::{
     Address, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Input, Instant, LogPosition, Opened,
@@ -12,9 +12,9 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Bytes of a request and of its answer: what is asked for, then what the client wants to see again.
+/// The size of a request or response: the request's kind, followed by bytes that the server echoes.
 pub(crate) const FRAME: usize = 16;
-/// What can be asked, by the first byte.
+/// The kinds of requests, as given by their first byte.
 pub(crate) const KINDS: [u8; 4] = [b'E', b'H', b'T', b'L'];
 /// How long a `T` waits.
 pub(crate) const TIMER: Duration = Duration::from_millis(10);
@@ -169,14 +169,14 @@ pub(crate) fn main() {
     let mut config = RuntimeConfig::new("mixed", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.config = config.listen.reserve(config.config).unwrap_or_else(|error| fatal::exit(error));
     config.supervisor = Some(supervisor);
-    // In memory, so that what is measured is us and not the disk.
+    // Use a tmpfs, so that the disk's latency is not measured.
     let data = std::path::PathBuf::from(format!("/dev/shm/ringwise-mixed-{}", std::process::id()));
     std::fs::create_dir_all(&data).expect("/dev/shm can be written");
     config.data = Some(data.clone());
     let at = config.config;
     config.on_ready = Box::new(move || {
         println!("READY {at}");
-        std::io::stdout().flush().expect("somebody reads");
+        std::io::stdout().flush().expect("the test reads stdout");
     });
     let services = reactor::run::<Server>(config).unwrap_or_else(|error| fatal::exit(error));
     let _ = std::fs::remove_dir_all(data);

@@ -1,4 +1,4 @@
-//! A disk that works: what is recovered, in which order, and what a torn tail costs.
+//! Recovery tests on a working disk: which data is recovered, in which order, and what a torn tail loses.
 
 use super::*;
 
@@ -24,8 +24,8 @@ fn what_was_logged_is_reported_again_in_order() {
         let (log, found, replayed) = directory.open();
         assert_eq!(found, records(0..100));
         assert_eq!(replayed, Replayed { records: 100, ..Replayed::default() });
-        assert!(log.end() >= durable, "positions go on where they were");
-        assert!(log.is_idle(), "a new salt alone is not worth a sync");
+        assert!(log.end() >= durable, "positions continue after a reopen");
+        assert!(log.is_idle(), "reopening alone causes no write");
     }
     let (mut log, ..) = directory.open();
     store(&mut log, 100..101);
@@ -46,7 +46,7 @@ fn a_group_takes_one_operation_where_only_bytes_change_however_many_wait() {
         events = step(&mut log).1;
     }
     let Some(StorageEvent::LogDurable(upto)) = events else { panic!("{events:?}") };
-    assert!(upto < late, "what came during the write is not durable by it");
+    assert!(upto < late, "records appended during the write are not durable yet");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn short_writes_are_continued() {
             Operation::Write { fd, offset, bytes, is_synced } => {
                 assert!(bytes.len() <= WRITE_MAX);
                 writes += 1;
-                // The kernel writes whole sectors past the page cache.
+                // Direct I/O writes whole sectors.
                 let bytes = &bytes[..bytes.len().min(100_352 - 512 * (writes % 3))];
                 Operation::Write { fd, offset, bytes, is_synced }.perform()
             }
@@ -114,7 +114,7 @@ fn a_tail_torn_at_any_byte_loses_only_what_was_not_whole() {
         let (mut log, found, replayed) = directory.open();
         let kept = ends.iter().filter(|end| **end <= cut as u64).count();
         assert_eq!(found[..kept], records(0..kept), "cut at {cut}");
-        // One whose last bytes are zeros is whole without them.
+        // A record that ends in zeros survives having them zeroed.
         assert!(found.len() <= kept + 1);
         let kept = found.len();
         assert_eq!(replayed.records, kept as u64);
@@ -152,7 +152,7 @@ fn a_changed_bit_is_found_and_is_damage_where_it_had_been_durable() {
         fs::write(&path, &changed).unwrap();
         match directory.try_open(shard(), "tally", 2) {
             Ok((_, found, _)) => {
-                assert!(byte >= second_group_ends, "byte {byte} had been durable, as the last notice tells");
+                assert!(byte >= second_group_ends, "byte {byte} was durable according to the last notice");
                 assert!(found.len() >= 8 && found == records(1..found.len() + 1));
             }
             Err(error) => {
@@ -174,13 +174,13 @@ fn what_an_earlier_process_left_behind_the_end_is_never_taken_for_a_record() {
     drop(log);
     let path = directory.only_segment();
     let mut bytes = fs::read(&path).unwrap();
-    // The first record of the last group was lost, those behind it were not.
+    // The first record of the last group is lost, but the later ones reached the disk.
     let lost = durable..durable + PREFIX + record(3).len();
     bytes[lost].fill(0);
     fs::write(&path, &bytes).unwrap();
     let (mut log, found, replayed) = directory.open();
     assert_eq!((found, replayed.is_torn), (records(1..3), true));
-    // A record that ends where one of those begins.
+    // Append a record that ends exactly where a stale one starts.
     log.append(&vec![7; record(3).len() + record(4).len()]);
     run_disk(&mut log);
     assert_eq!(directory.reopen(log).len(), 3);
@@ -244,7 +244,7 @@ fn an_unfinished_snapshot_changes_nothing() {
     assert_eq!(found, [&[Found::Part(b"first".to_vec())][..], &records(10..30)].concat());
     log.commit_snapshot(log.end());
     run_disk(&mut log);
-    assert_eq!(directory.reopen(log), [], "a snapshot of no parts says that there is nothing");
+    assert_eq!(directory.reopen(log), [], "an empty snapshot replaces all records");
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn a_snapshot_given_up_at_any_step_leaves_the_one_before_and_the_next_is_whole()
         append(&mut log, 5..9);
         log.write_snapshot(&[7; 3000]);
         for step in 0..steps {
-            // The last of them is still in flight when it is given up.
+            // Abort the snapshot while the last step is still in flight.
             let Some(operation) = log.next_operation(DiskQueue::Background) else { break };
             let result = operation.perform();
             if step + 1 < steps {
