@@ -35,11 +35,41 @@ fn main() {
     let rounds: usize = arguments.next().map_or(3, |text| text.parse().expect("a number"));
     for round in 0..rounds {
         println!("round {round}, microseconds per 4 KiB group: p50 p99");
-        measure_own_ring(&directory, "own ring, growing, buffered, write + sync", false, false, Sync::Separate);
-        measure_own_ring(&directory, "own ring, pre-written, buffered, write + sync", true, false, Sync::Separate);
-        measure_own_ring(&directory, "own ring, pre-written, direct, write + sync", true, true, Sync::Separate);
-        measure_own_ring(&directory, "own ring, pre-written, buffered, synced write", true, false, Sync::WithWrite);
-        measure_own_ring(&directory, "own ring, pre-written, direct, synced write", true, true, Sync::WithWrite);
+        measure_own_ring(
+            &directory,
+            "own ring, growing, buffered, write + sync",
+            false,
+            false,
+            Sync::Separate,
+        );
+        measure_own_ring(
+            &directory,
+            "own ring, pre-written, buffered, write + sync",
+            true,
+            false,
+            Sync::Separate,
+        );
+        measure_own_ring(
+            &directory,
+            "own ring, pre-written, direct, write + sync",
+            true,
+            true,
+            Sync::Separate,
+        );
+        measure_own_ring(
+            &directory,
+            "own ring, pre-written, buffered, synced write",
+            true,
+            false,
+            Sync::WithWrite,
+        );
+        measure_own_ring(
+            &directory,
+            "own ring, pre-written, direct, synced write",
+            true,
+            true,
+            Sync::WithWrite,
+        );
         measure_glommio(&directory, "glommio, pre-written, direct, write + sync");
     }
 }

@@ -186,13 +186,15 @@ fn judge_ring(facts: &Facts) -> Finding {
             Some("docker run --security-opt seccomp=scripts/container/seccomp.json …".to_owned()),
         ),
         Err(libc::ENOSYS) => (
-            "this kernel, or the sandbox in which it runs, has none".to_owned(),
+            "not supported by this kernel or sandbox".to_owned(),
             Some("run it on a kernel with CONFIG_IO_URING, outside of a sandbox".to_owned()),
         ),
-        Err(libc::EINVAL) => ("this kernel's is too old (no DEFER_TASKRUN)".to_owned(), Some(boot_newer())),
+        Err(libc::EINVAL) => {
+            ("this kernel's io_uring is too old (no DEFER_TASKRUN)".to_owned(), Some(boot_newer()))
+        }
         Err(errno) => {
             let error = io::Error::from_raw_os_error(errno);
-            (format!("a ring cannot be made: {error}"), Some("dmesg | tail".to_owned()))
+            (format!("cannot create a ring: {error}"), Some("dmesg | tail".to_owned()))
         }
     };
     Finding::new("io_uring", found, mend)
@@ -292,7 +294,7 @@ mod tests {
         let disabled = Facts { ring_disabled: Some(2), ..ring(libc::EPERM) };
         check(&disabled, "io_uring", "kernel.io_uring_disabled = 2", "sysctl -w kernel.io_uring_disabled=0");
         check(&ring(libc::EPERM), "io_uring", "container", "--security-opt seccomp=");
-        check(&ring(libc::ENOSYS), "io_uring", "none", "CONFIG_IO_URING");
+        check(&ring(libc::ENOSYS), "io_uring", "not supported", "CONFIG_IO_URING");
         check(&ring(libc::EINVAL), "io_uring", "too old", "6.1");
         check(&ring(libc::EMFILE), "io_uring", "Too many open files", "dmesg");
         let refusal = Some(crate::cores::executor::Refusal::LockedMemory);

@@ -39,12 +39,12 @@ impl UpgradeHandover {
         // SAFETY: the caller has no other thread that could read the environment.
         unsafe { std::env::remove_var(VARIABLE) };
         let fd = named.to_str().and_then(|text| text.parse::<RawFd>().ok()).filter(|fd| *fd > 2);
-        let wrong = || ExitError::misuse(format!("{VARIABLE} names no socket of a program that hands over"));
+        let wrong = || ExitError::misuse(format!("{VARIABLE} does not name the socket of a hot upgrade"));
         let fd = fd.filter(|fd| is_open(*fd)).ok_or_else(wrong)?;
         // SAFETY: the parent process left this descriptor open for us, and nothing else owns it.
         let mut socket = HandoverSocket::new(unsafe { OwnedFd::from_raw_fd(fd) });
         let gone = |error: io::Error| {
-            ExitError::machine(format!("the program that was to hand over to this one does not: {error}"))
+            ExitError::machine(format!("the previous process did not complete the handover: {error}"))
         };
         socket.send(&Message::Hello(PROTOCOL, cores as u16), None).map_err(gone)?;
         let (mut addresses, mut supervisor): (Vec<Inherited>, Option<SharedSupervisor>) = (Vec::new(), None);
@@ -83,7 +83,7 @@ impl UpgradeHandover {
     /// Waits for the state that each core of the previous process exports.
     pub(crate) fn receive_state(&mut self) -> Result<Vec<(CoreId, Vec<u8>)>, ExitError> {
         let gone = |error: io::Error| {
-            ExitError::machine(format!("the program before this one ended while it handed over: {error}"))
+            ExitError::machine(format!("the previous process exited during the handover: {error}"))
         };
         self.socket.send(&Message::Ready, None).map_err(gone)?;
         let (mut all, mut parts): (Vec<(CoreId, Vec<u8>)>, Vec<u8>) = (Vec::new(), Vec::new());

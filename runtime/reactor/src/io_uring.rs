@@ -191,7 +191,7 @@ impl Ring {
             flags = ENTER_GETEVENTS;
         }
         panic!(
-            "the kernel made {} of {count} sends in {SEND_CALLS_MAX} tries: it lacks memory",
+            "the kernel completed only {} of {count} sends in {SEND_CALLS_MAX} tries: it is out of memory",
             results.len()
         );
     }

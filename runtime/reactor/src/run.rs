@@ -265,8 +265,8 @@ async fn serve<S: Service>(
         let (log, found) = opened?;
         if found.is_torn {
             eprintln!(
-                "{name}: core {} kept {} snapshot parts and {} records; what stood behind them was an unfinished \
-                 write, was never acknowledged, and is gone",
+                "{name}: core {} kept {} snapshot parts and {} records, and discarded an unfinished \
+                 write after them that was never acknowledged",
                 shard.core.0, found.parts, found.records
             );
         }

@@ -111,11 +111,12 @@ impl ProcessSupervisor {
 
     fn fork_with(cores: usize, cleanup: Option<Command>, isolation: Isolation) -> Result<Self, ExitError> {
         if cores == 0 || cores > CORES_MAX {
-            return Err(ExitError::misuse(format!("a keeper serves 1 to {CORES_MAX} cores, not {cores}")));
+            return Err(ExitError::misuse(format!(
+                "a supervisor serves 1 to {CORES_MAX} cores, not {cores}"
+            )));
         }
-        let cannot = |error: io::Error| {
-            ExitError::machine(format!("cannot make the keeper of child processes: {error}"))
-        };
+        let cannot =
+            |error: io::Error| ExitError::machine(format!("cannot start the process supervisor: {error}"));
         let pairs: io::Result<Vec<_>> = (0..=cores).map(|_| packet_socket::pair(4 * MESSAGE_MAX)).collect();
         let (ours, theirs): (Vec<_>, Vec<_>) = pairs.map_err(cannot)?.into_iter().unzip();
         let defaults = spawn::ChildDefaults::of_this_process(isolation).map_err(cannot)?;

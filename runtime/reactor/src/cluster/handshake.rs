@@ -41,11 +41,11 @@ impl<M: Message> CoreContext<M> {
         if NodeId(theirs.node) != node {
             let addresses = self.links.dialled[index].addresses.iter().map(ToString::to_string);
             let at = addresses.collect::<Vec<_>>().join(" or ");
-            let sentence = format!("at {at} is node {}: check the list of nodes", theirs.node);
+            let sentence = format!("the node at {at} is node {}: check the list of nodes", theirs.node);
             return Err(self.refuse(Some(node), sentence));
         }
         if self.links.key().is_none() && self.connections.peer_user(id) == User::Other {
-            let sentence = "another user of this machine answers there: give the cluster a key";
+            let sentence = "the peer belongs to another user of this machine: give the cluster a key";
             return Err(self.refuse(Some(node), sentence));
         }
         let mut consumed = used;
@@ -94,8 +94,7 @@ impl<M: Message> CoreContext<M> {
             }
         };
         if self.links.key().is_none() && self.connections.peer_user(id) == User::Other {
-            let sentence =
-                "another user of this machine would be a node: only those of a cluster with a key may";
+            let sentence = "the peer belongs to another user of this machine, which requires a cluster key";
             return Err(self.refuse(None, sentence));
         }
         if theirs.version < ours.version {

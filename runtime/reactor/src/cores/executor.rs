@@ -84,7 +84,7 @@ impl Executor {
         let until = Instant::now() + RETRY_FOR;
         let ring = retry(until, || Ok(Ring::new()?))?;
         let buffers = ReceiveBuffers::new(limits.buffers, limits.buffer_bytes)
-            .map_err(|error| Refusal::Other(format!("no memory to receive into: {error}")))?;
+            .map_err(|error| Refusal::Other(format!("cannot allocate receive buffers: {error}")))?;
         retry(until, || Ok(buffers.register(&ring)?))?;
         retry(until, || Ok(ring.may_lock(EXECUTOR_LOCKED_AT_FIRST)?))?;
         let local = retry(until, local_executor)?;

@@ -30,7 +30,7 @@ pub fn core_count(named: &[usize]) -> usize {
 
 pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
     let is_pinned = core_affinity::set_for_current(CoreId { id: core });
-    is_pinned.then_some(()).ok_or_else(|| format!("no thread may be pinned on core {core}"))
+    is_pinned.then_some(()).ok_or_else(|| format!("cannot pin a thread to core {core}"))
 }
 
 /// Gives a thread spawned by a core the main thread's CPU affinity. If that fails, the thread shares the core's CPU.
@@ -88,7 +88,7 @@ impl<C> RuntimeConfig<C> {
         match self.cores.iter().find(|core| !allowed.contains(core)) {
             None => Ok((self.cores.clone(), self.pinned)),
             Some(core) => Err(ExitError::misuse(format!(
-                "core {core} is not one this program may run on: choose from {allowed:?}"
+                "this program may not run on core {core}: choose from {allowed:?}"
             ))),
         }
     }

@@ -37,11 +37,11 @@ impl CoreSetup {
             }
             (Some(Refusal::LockedMemory), Some(limit)) => {
                 let found = format!(
-                    "{} KiB are enough for {made} of {wanted} cores, beside what else this user runs",
+                    "{} KiB are enough for {made} of {wanted} cores, given this user's other processes",
                     limit / 1024
                 );
                 let more = (wanted - made) as u64 * LOCKED_PER_CORE;
-                let fewer = if *made > 0 { ", or name fewer cores (--cores)" } else { "" };
+                let fewer = if *made > 0 { ", or use fewer cores (--cores)" } else { "" };
                 (found, Some(raise((limit + more).next_multiple_of(1 << 20)) + fewer))
             }
             (Some(Refusal::LockedMemory), None) => {

@@ -49,7 +49,7 @@ impl UpgradeChild {
         addresses: &ListenAddresses,
         supervisor: Option<&ProcessSupervisor>,
     ) -> Result<Self, ExitError> {
-        let cannot = |error: io::Error| ExitError::machine(format!("no program can take over: {error}"));
+        let cannot = |error: io::Error| ExitError::machine(format!("cannot start the hot upgrade: {error}"));
         let (socket, theirs) = HandoverSocket::pair().map_err(cannot)?;
         let child = spawn(&theirs).map_err(cannot)?;
         drop(theirs);
@@ -136,7 +136,7 @@ impl Handover {
             Message::Hello(PROTOCOL, cores) => usize::from(cores),
             Message::Hello(version, _) => {
                 let sentence =
-                    format!("it speaks version {version} of handing over, and this program {PROTOCOL}");
+                    format!("it uses handover protocol version {version}, but this process uses {PROTOCOL}");
                 return Err(io::Error::other(sentence));
             }
             _ => return Err(io::ErrorKind::InvalidData.into()),
@@ -200,8 +200,8 @@ impl Handover {
         let _ = self.child.kill();
         let _ = self.child.wait();
         match ended {
-            Some(status) => format!("the program that was to take over ended with {status}"),
-            None => format!("the program that was to take over did not: {error}"),
+            Some(status) => format!("the new process ended with {status}"),
+            None => format!("the new process did not take over: {error}"),
         }
     }
 }

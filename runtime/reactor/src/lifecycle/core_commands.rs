@@ -22,7 +22,7 @@ impl<S: Service> Core<S> {
         }
         if self.cx.children.are_lost() && !lifecycle.is_supervisor_loss_reported {
             lifecycle.is_supervisor_loss_reported = true;
-            let sentence = "the keeper of this program's processes was killed, and they with it";
+            let sentence = "the process supervisor was killed, which also ended all child processes";
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(sentence)));
         }
         if matches!(lifecycle.phase, Phase::StoppingAccept) && self.cx.listeners.accepting == 0 {

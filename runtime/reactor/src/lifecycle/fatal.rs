@@ -53,8 +53,8 @@ impl ExitError {
     /// A core's service did not complete its shutdown in time: exit status 6.
     pub(crate) fn unfinished(core: CoreId, within: Duration) -> Self {
         let sentence = format!(
-            "the service of core {} did not complete its shutdown within {within:?}: `on_shutdown` ends with \
-             `shutdown_complete`, there or in a later event",
+            "the service of core {} did not complete its shutdown within {within:?}: call \
+             `shutdown_complete` in `on_shutdown` or in a later event",
             core.0
         );
         Self { status: STATUS_UNFINISHED, sentence }

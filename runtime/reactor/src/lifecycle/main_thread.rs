@@ -138,12 +138,12 @@ impl<C: Clone> MainThread<'_, C> {
         match signal {
             libc::SIGHUP => self.reload(),
             libc::SIGUSR2 if state.ends_at.is_some() || state.started < self.cores.len() => {
-                (self.config.warn)("no process takes over while this one starts or ends");
+                (self.config.warn)("a hot upgrade is not possible during startup or shutdown");
             }
             libc::SIGUSR2 => self.start_upgrade(&mut state.upgrade),
             _ if state.ends_at.is_some() => state.ends_at = state.ends_at.map(|at| self.end_sooner(at)),
             // During recovery there is no work to finish, and recovery may take a long time, so abort it.
-            _ if self.give_up_start("it was told to end") => {
+            _ if self.give_up_start("the process received a termination signal") => {
                 state.ends_at = Some(Instant::now());
                 return ControlFlow::Break(());
             }
@@ -217,7 +217,7 @@ impl<C: Clone> MainThread<'_, C> {
                 }
             }
             Progress::Failed(why) => {
-                (self.config.warn)(&format!("{why}; this one serves on"));
+                (self.config.warn)(&format!("{why}; this process keeps serving"));
                 if std::mem::take(&mut state.upgrade).has_begun {
                     self.command_all(|| CoreCommand::UpgradeAborted);
                 }
@@ -292,11 +292,11 @@ impl<C: Clone> MainThread<'_, C> {
 
     fn start_upgrade(&self, upgrade: &mut Upgrade) {
         if upgrade.child.is_some() {
-            return (self.config.warn)("another process is taking over already");
+            return (self.config.warn)("a hot upgrade is already in progress");
         }
         match UpgradeChild::start(&self.config.listen, self.config.supervisor.as_ref()) {
             Ok(child) => upgrade.child = Some(child),
-            Err(error) => (self.config.warn)(&format!("{}; this one serves on", error.sentence)),
+            Err(error) => (self.config.warn)(&format!("{}; this process keeps serving", error.sentence)),
         }
     }
 

@@ -54,7 +54,7 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
         }
     };
     let thread = std::thread::Builder::new().name("signals".into()).spawn(wait);
-    thread.map_err(|error| ExitError::machine(format!("no thread for signals: {error}")))?;
+    thread.map_err(|error| ExitError::machine(format!("cannot start the signal thread: {error}")))?;
     *shared = Some(arrived.clone());
     Ok(arrived)
 }

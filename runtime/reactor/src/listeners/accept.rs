@@ -69,7 +69,7 @@ impl<M> CoreContext<M> {
                 Ok((vec![listener], vec![at]))
             }
             Address::Name(host, port) => {
-                Err(format!("cannot listen on a name ({host}:{port}): give an address"))
+                Err(format!("cannot listen on a host name ({host}:{port}): use an IP address"))
             }
         }
     }

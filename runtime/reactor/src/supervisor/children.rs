@@ -14,7 +14,7 @@ pub(crate) struct Children {
     pub(super) is_room_polled: bool,
 }
 
-const NO_SUPERVISOR: &str = "this program was started without a keeper";
+const NO_SUPERVISOR: &str = "this program was started without a process supervisor";
 
 impl Children {
     pub(crate) fn new(client: Option<SupervisorClient>) -> Self {

@@ -104,7 +104,10 @@ impl SupervisorClient {
             );
             self.refuse(child, sentence);
         } else if self.unsent_bytes + bytes.len() > UNSENT_MAX {
-            self.refuse(child, format!("cannot start {}: too many starts wait", shortened(&command.program)));
+            self.refuse(
+                child,
+                format!("cannot start {}: too many spawn requests are queued", shortened(&command.program)),
+            );
         } else {
             self.queue(child, bytes);
         }
@@ -131,8 +134,8 @@ impl SupervisorClient {
                     }
                     Some(libc::EMSGSIZE) => {
                         if let Some((child, _)) = self.take_unsent() {
-                            let sentence = "cannot start it: its arguments and environment are longer than this \
-                                            machine's net.core.wmem_default lets them be";
+                            let sentence = "cannot start it: its arguments and environment exceed this \
+                                            machine's net.core.wmem_default";
                             self.refuse(child, sentence);
                         }
                     }
@@ -202,7 +205,7 @@ impl SupervisorClient {
     fn end_next(&mut self) -> Option<ChildUpdate> {
         let (child, started) = self.alive.pop_first()?;
         let what = match started {
-            None => ChildEvent::Unstarted("cannot start it: the keeper of processes is gone".into()),
+            None => ChildEvent::Unstarted("cannot start it: the process supervisor has exited".into()),
             Some(pid) => {
                 // A group's ID is not reused while it has members. If it has just become empty, reuse would require all
                 // PIDs to have wrapped around in the meantime.

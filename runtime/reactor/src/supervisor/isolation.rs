@@ -102,7 +102,9 @@ impl Isolation {
         match (libc::WIFEXITED(status), libc::WEXITSTATUS(status)) {
             (true, 0) => Ok(self),
             (true, code) => Err(io::Error::from_raw_os_error(code)),
-            (false, _) => Err(io::Error::other("a filter of system calls ends whoever tries")),
+            (false, _) => Err(io::Error::other(
+                "a system call filter killed the process that tried to enter the sandbox",
+            )),
         }
     }
 

@@ -75,7 +75,7 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
         Err(error) => {
             own.as_deref().map(remove_folder);
             let is_closed = has_own_user && error.kind() == io::ErrorKind::PermissionDenied;
-            let why = if is_closed { "; it is given a user of its own, who may not" } else { "" };
+            let why = if is_closed { "; it runs as a separate user, which lacks permission" } else { "" };
             Err(format!("cannot start {}: {error}{why}", command.program))
         }
     }

@@ -97,7 +97,7 @@ impl Header {
             return ReadHeader::Foreign("damaged in its header");
         }
         if read_u16(bytes, 38) != FORMAT || bytes[8..12] != kind.tag() {
-            return ReadHeader::Foreign("of a format that this program does not know");
+            return ReadHeader::Foreign("in a format that this program does not support");
         }
         let name = bytes[12..28].split(|byte| *byte == 0).next().unwrap_or_default();
         let shard = ShardInfo {

@@ -109,7 +109,7 @@ impl Generations {
         let mut on_recovered = |recovered: Recovered<'_>| {
             on_recovered(recovered);
             if self.all_have_read.is_given_up() {
-                return Err(ExitError::machine("the start was given up"));
+                return Err(ExitError::machine("startup was aborted"));
             }
             Ok(())
         };

@@ -321,8 +321,8 @@ fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
 
 fn damaged(path: &Path, at: u64) -> ExitError {
     let problem = format!(
-        "it is damaged at byte {at}, where everything had been safe: put a copy in its place, or move its directory \
-         away to begin with nothing",
+        "it is damaged at byte {at}, in data that had been synced: restore a backup, or move its directory \
+         away to start empty",
     );
     unusable(path, problem)
 }

@@ -51,7 +51,7 @@ impl Storage {
     pub(crate) fn open(&mut self, log: Log) {
         assert!(
             !self.has_refused,
-            "records are appended from `on_ready` on: what was stored before comes first"
+            "records cannot be appended before `on_ready`, because recovery must finish first"
         );
         self.log = Some(log);
     }
@@ -113,9 +113,9 @@ impl Storage {
     /// Logs a warning for a storage event, if it needs one.
     pub(super) fn warn_of(&mut self, core: CoreId, event: StorageEvent) {
         let sentence = match event {
-            StorageEvent::DiskFull => "the disk is full: what was logged waits until there is room",
+            StorageEvent::DiskFull => "the disk is full: log records are queued until there is room",
             StorageEvent::LogDurable(_) if self.is_full_reported => "the disk has room again",
-            StorageEvent::DiskFailed => "the disk failed: nothing more is kept before a restart",
+            StorageEvent::DiskFailed => "the disk failed: no more data is stored until a restart",
             StorageEvent::SnapshotAborted => {
                 return self.warn_of_snapshot(core, "the disk has no room for a snapshot".to_owned());
             }
@@ -145,7 +145,7 @@ impl Storage {
         if self.is_full_reported {
             let (core, waiting) = (core.0, self.waiting_bytes());
             (self.warn)(&format!(
-                "core {core}: the disk is still full: what was changed last is not kept ({waiting} bytes waited)"
+                "core {core}: the disk is still full: the latest changes are lost ({waiting} bytes were queued)"
             ));
         }
     }

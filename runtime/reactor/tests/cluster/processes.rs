@@ -150,7 +150,8 @@ impl Cluster {
         }
         for node in self.running() {
             let node = self.node(node);
-            *node.seen.lock().expect("the lock is not poisoned") = node.lines.lock().expect("the lock is not poisoned").len();
+            *node.seen.lock().expect("the lock is not poisoned") =
+                node.lines.lock().expect("the lock is not poisoned").len();
         }
     }
 
@@ -197,7 +198,8 @@ impl Cluster {
         self.assert_no_gaps();
         for node in self.running() {
             self.signal(node, "TERM");
-            let status = self.nodes[node].as_mut().expect("it runs").process.wait().expect("the process is our child");
+            let status =
+                self.nodes[node].as_mut().expect("it runs").process.wait().expect("the process is our child");
             assert!(status.success(), "node {node} ended with {status}");
             self.nodes[node] = None;
         }

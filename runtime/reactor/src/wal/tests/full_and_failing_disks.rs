@@ -23,7 +23,11 @@ fn a_full_disk_is_reported_once_and_loses_nothing() {
         assert_eq!(events.last(), Some(&StorageEvent::LogDurable(log.end())));
         assert!(!log.is_full() && log.waiting_record_bytes() == 0);
         append(&mut log, 30..31);
-        assert_eq!(fail_next(&mut log, errno), Some(StorageEvent::DiskFull), "a new occurrence is reported again");
+        assert_eq!(
+            fail_next(&mut log, errno),
+            Some(StorageEvent::DiskFull),
+            "a new occurrence is reported again"
+        );
         log.retry();
         run_disk(&mut log);
         assert_eq!(directory.reopen(log), records(0..31));
@@ -115,7 +119,10 @@ fn without_room_for_spares_segments_grow_and_without_room_for_a_snapshot_it_is_g
     step_of(&mut log, DiskQueue::Background);
     assert!(log.next_operation(DiskQueue::Background).is_some());
     assert_eq!(log.completed(DiskQueue::Background, -libc::ENOSPC), Some(StorageEvent::SnapshotAborted));
-    assert!(!directory.files().contains(&"core-1.snapshot.new".to_owned()), "the partial snapshot is removed");
+    assert!(
+        !directory.files().contains(&"core-1.snapshot.new".to_owned()),
+        "the partial snapshot is removed"
+    );
     assert_eq!(snapshot(&mut log, b"part"), [StorageEvent::SnapshotCommitted(log.end())]);
     assert_eq!(directory.reopen(log), [Found::Part(b"part".to_vec())]);
 }
