@@ -49,7 +49,7 @@ impl BlobStore {
         let work = move || {
             unpin_this_thread();
             let files = BlobFiles::open(data, core);
-            for event in requests.iter().filter_map(|request| files.carry_out(request)) {
+            for event in requests.iter().filter_map(|request| files.execute(request)) {
                 cores.command(core, CoreCommand::BlobStore(event));
             }
         };

@@ -63,7 +63,7 @@ pub fn examine_with_children(needs: &Needs, children: usize) -> Vec<Finding> {
     if matches!(facts.ring, Ok(()) | Err(libc::ENOMEM)) {
         facts.setup = Some(CoreSetup::attempt(needs.cores.saturating_add(children)));
     }
-    judge(needs, &facts)
+    evaluate(needs, &facts)
 }
 
 /// Runs the checks that do not need to set up cores. Startup itself detects a shortage of locked memory, and reports it
@@ -72,7 +72,7 @@ pub fn examine_with_children(needs: &Needs, children: usize) -> Vec<Finding> {
 /// # Errors
 /// Returns exit status 3 with the first failed check and the command that fixes it.
 pub fn require(needs: &Needs) -> Result<(), ExitError> {
-    let findings = judge(needs, &Facts::gather());
+    let findings = evaluate(needs, &Facts::gather());
     findings.into_iter().find(|finding| !finding.ok).map_or(Ok(()), |finding| Err(finding.into()))
 }
 
@@ -86,7 +86,7 @@ impl From<Finding> for ExitError {
 /// Converts a failed core setup into an error, worded as [`examine`] would report it.
 pub(crate) fn refused(setup: CoreSetup) -> ExitError {
     let findings =
-        judge(&Needs { cores: 0, open_files: 0 }, &Facts { setup: Some(setup), ..Facts::gather() });
+        evaluate(&Needs { cores: 0, open_files: 0 }, &Facts { setup: Some(setup), ..Facts::gather() });
     findings.into_iter().find(|finding| !finding.ok).expect("the core setup failed").into()
 }
 
@@ -143,37 +143,41 @@ struct Facts {
 impl Facts {
     fn gather() -> Self {
         Self {
-            release: number_file_text("/proc/sys/kernel/osrelease").unwrap_or_default(),
+            release: read_trimmed("/proc/sys/kernel/osrelease").unwrap_or_default(),
             ring: try_ring(),
-            ring_disabled: number_file("/proc/sys/kernel/io_uring_disabled"),
+            ring_disabled: read_number("/proc/sys/kernel/io_uring_disabled"),
             memlock: memlock(),
             setup: None,
             open_files: limit_of(libc::RLIMIT_NOFILE).map_or(0, |limit| limit.rlim_max),
-            open_files_most: number_file("/proc/sys/fs/nr_open"),
+            open_files_most: read_number("/proc/sys/fs/nr_open"),
             cores: allowed_cores(),
         }
     }
 }
 
-fn judge(needs: &Needs, facts: &Facts) -> Vec<Finding> {
-    let setup = facts.setup.as_ref().map(|setup| setup.judge(facts.memlock));
-    let (files, cores) = (judge_open_files(needs, facts), judge_cores(needs, facts));
-    let all = [Some(judge_kernel(facts)), Some(judge_ring(facts)), setup, Some(files), Some(cores)];
+fn evaluate(needs: &Needs, facts: &Facts) -> Vec<Finding> {
+    let setup = facts.setup.as_ref().map(|setup| setup.evaluate(facts.memlock));
+    let (files, cores) = (check_open_files(needs, facts), check_cores(needs, facts));
+    let all = [Some(check_kernel(facts)), Some(check_ring(facts)), setup, Some(files), Some(cores)];
     all.into_iter().flatten().collect()
 }
 
-fn judge_kernel(facts: &Facts) -> Finding {
+fn check_kernel(facts: &Facts) -> Finding {
     let mut numbers =
         facts.release.split(|c: char| !c.is_ascii_digit()).map(|digits| digits.parse().unwrap_or(0));
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    Finding::new("kernel", format!("Linux {}", facts.release), (version < KERNEL_MIN).then(boot_newer))
+    Finding::new(
+        "kernel",
+        format!("Linux {}", facts.release),
+        (version < KERNEL_MIN).then(kernel_upgrade_advice),
+    )
 }
 
-fn boot_newer() -> String {
+fn kernel_upgrade_advice() -> String {
     format!("boot Linux {}.{} or newer", KERNEL_MIN.0, KERNEL_MIN.1)
 }
 
-fn judge_ring(facts: &Facts) -> Finding {
+fn check_ring(facts: &Facts) -> Finding {
     let (found, mend) = match facts.ring {
         // ENOMEM means that io_uring is allowed but locked memory is exhausted, which a separate check reports.
         Ok(()) | Err(libc::ENOMEM) => ("allowed".to_owned(), None),
@@ -190,7 +194,7 @@ fn judge_ring(facts: &Facts) -> Finding {
             Some("run it on a kernel with CONFIG_IO_URING, outside of a sandbox".to_owned()),
         ),
         Err(libc::EINVAL) => {
-            ("this kernel's io_uring is too old (no DEFER_TASKRUN)".to_owned(), Some(boot_newer()))
+            ("this kernel's io_uring is too old (no DEFER_TASKRUN)".to_owned(), Some(kernel_upgrade_advice()))
         }
         Err(errno) => {
             let error = io::Error::from_raw_os_error(errno);
@@ -200,7 +204,7 @@ fn judge_ring(facts: &Facts) -> Finding {
     Finding::new("io_uring", found, mend)
 }
 
-fn judge_open_files(needs: &Needs, facts: &Facts) -> Finding {
+fn check_open_files(needs: &Needs, facts: &Facts) -> Finding {
     let needed = needs.open_files;
     let mend = || {
         let limit = format!("sudo prlimit --pid $$ --nofile={needed}:{needed}");
@@ -213,7 +217,7 @@ fn judge_open_files(needs: &Needs, facts: &Facts) -> Finding {
     Finding::new("open files", found, (facts.open_files < needed).then(mend))
 }
 
-fn judge_cores(needs: &Needs, facts: &Facts) -> Finding {
+fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
     let allowed = facts.cores.len();
     let list = facts.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let found = format!("{allowed} allowed of {} needed ({list})", needs.cores);
@@ -237,12 +241,12 @@ fn memlock() -> Option<u64> {
     (limit != libc::RLIM_INFINITY).then_some(limit)
 }
 
-fn number_file_text(path: &str) -> Option<String> {
+fn read_trimmed(path: &str) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }
 
-fn number_file<T: std::str::FromStr>(path: &str) -> Option<T> {
-    number_file_text(path)?.parse().ok()
+fn read_number<T: std::str::FromStr>(path: &str) -> Option<T> {
+    read_trimmed(path)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -266,7 +270,7 @@ mod tests {
 
     /// Asserts that only the check `name` fails, and that its description and fix contain the given fragments.
     fn check(facts: &Facts, name: &str, found: &str, mend: &str) {
-        let bad: Vec<_> = judge(&NEEDS, facts).into_iter().filter(|finding| !finding.ok).collect();
+        let bad: Vec<_> = evaluate(&NEEDS, facts).into_iter().filter(|finding| !finding.ok).collect();
         assert_eq!(bad.len(), 1, "{bad:?}");
         assert_eq!(bad[0].name, name);
         assert!(bad[0].found.contains(found), "{bad:?}");
@@ -274,18 +278,18 @@ mod tests {
     }
 
     #[test]
-    fn a_good_machine_has_nothing_to_mend() {
+    fn suitable_machine_passes_all_checks() {
         let unbound =
             Facts { memlock: None, setup: None, ring_disabled: None, open_files_most: None, ..good() };
         for facts in [good(), unbound] {
-            for finding in judge(&NEEDS, &facts) {
+            for finding in evaluate(&NEEDS, &facts) {
                 assert!(finding.ok && finding.mend.is_none() && !finding.found.is_empty(), "{finding:?}");
             }
         }
     }
 
     #[test]
-    fn each_lack_is_named_with_the_command_that_fixes_it() {
+    fn each_problem_is_reported_with_its_fix() {
         let good = good();
         for release in ["6.0.12", "5.15.0-generic", "4", ""] {
             check(&Facts { release: release.into(), ..good.clone() }, "kernel", release, "6.1");
@@ -308,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_looked_at() {
+    fn examines_the_real_machine() {
         let names: Vec<_> = examine(&NEEDS).into_iter().map(|finding| finding.name).collect();
         assert_eq!(names, ["kernel", "io_uring", "locked memory", "open files", "cores"]);
         let facts = Facts::gather();
@@ -319,14 +323,14 @@ mod tests {
     }
 
     #[test]
-    fn locked_memory_is_raised_to_what_is_allowed() {
+    fn locked_memory_is_raised_to_the_hard_limit() {
         raise_locked_memory().unwrap();
         let limit = limit_of(libc::RLIMIT_MEMLOCK).unwrap();
         assert_eq!(limit.rlim_cur, limit.rlim_max);
     }
 
     #[test]
-    fn open_files_are_raised_to_what_is_allowed() {
+    fn open_files_are_raised_to_the_hard_limit() {
         let raised = raise_open_files().unwrap();
         let limit = limit_of(libc::RLIMIT_NOFILE).unwrap();
         assert_eq!((limit.rlim_cur, limit.rlim_max), (raised, raised));

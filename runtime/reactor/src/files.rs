@@ -18,7 +18,8 @@ const FOR_OTHERS: u32 = 0o077;
 const STICKY: u32 = 0o1000;
 
 /// The name prefixes of the files that Ringwise creates in a data directory.
-const OURS: [&str; 8] = ["core-", "era-", "node-", "log-", "cluster.key", "members", "crashed-", "blobs"];
+const OWN_FILE_PREFIXES: [&str; 8] =
+    ["core-", "era-", "node-", "log-", "cluster.key", "members", "crashed-", "blobs"];
 
 /// Creates a directory and its missing parents, accessible only to their owner. An existing directory is made private
 /// too, unless it is shared (like /tmp) or contains unrelated files.
@@ -28,7 +29,7 @@ const OURS: [&str; 8] = ["core-", "era-", "node-", "log-", "cluster.key", "membe
 pub fn create_private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     if entries(path).all(|entry| is_ours(&entry)) {
-        close_to_others(path);
+        make_private(path);
     }
     Ok(())
 }
@@ -41,8 +42,8 @@ pub(crate) fn private_file() -> OpenOptions {
 }
 
 /// Makes our files in `folder` private. An earlier release created them readable by others.
-pub(crate) fn close_files(folder: &Path) {
-    entries(folder).filter(is_ours).for_each(|entry| close_to_others(&entry.path()));
+pub(crate) fn make_files_private(folder: &Path) {
+    entries(folder).filter(is_ours).for_each(|entry| make_private(&entry.path()));
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = DirEntry> {
@@ -51,11 +52,11 @@ fn entries(folder: &Path) -> impl Iterator<Item = DirEntry> {
 
 fn is_ours(entry: &DirEntry) -> bool {
     let name = entry.file_name();
-    OURS.iter().any(|begin| name.as_encoded_bytes().starts_with(begin.as_bytes()))
+    OWN_FILE_PREFIXES.iter().any(|begin| name.as_encoded_bytes().starts_with(begin.as_bytes()))
 }
 
 /// Removes the permissions of the group and others. Files of other users are left unchanged.
-fn close_to_others(path: &Path) {
+fn make_private(path: &Path) {
     let Ok(found) = fs::symlink_metadata(path) else { return };
     let mode = found.mode() & 0o7777;
     // SAFETY: `geteuid` has no preconditions.
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_in_which_other_things_lie_stays_open() {
+    fn directory_with_unrelated_files_keeps_its_permissions() {
         let folder = std::env::temp_dir().join(format!("private-test-shared-{}", std::process::id()));
         let mode = || fs::metadata(&folder).unwrap().mode() & 0o777;
         fs::create_dir_all(&folder).unwrap();
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_for_its_owner_alone_however_it_was_before() {
+    fn new_and_existing_data_is_made_private() {
         let shared = std::env::temp_dir().join(format!("private-test-{}", std::process::id()));
         let folder = shared.join("above/data");
         let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o7777;
@@ -109,7 +110,7 @@ mod tests {
         }
         create_private_folder(&shared).unwrap();
         create_private_folder(&folder).unwrap();
-        close_files(&folder);
+        make_files_private(&folder);
         private_file().write(true).create(true).truncate(true).open(&new).unwrap();
         assert_eq!((mode(&folder), mode(&old), mode(&new)), (0o700, 0o600, 0o600));
         assert_eq!(mode(&shared), 0o1777, "a shared directory is left unchanged");

@@ -72,12 +72,12 @@ impl UpgradeHandover {
 
     /// Takes the addresses on which the previous process listens.
     pub fn listen_addresses(&mut self) -> ListenAddresses {
-        ListenAddresses::of_earlier_program(std::mem::take(&mut self.addresses))
+        ListenAddresses::from_inherited(std::mem::take(&mut self.addresses))
     }
 
     /// Takes the previous process's supervisor, if it had one.
     pub fn supervisor(&mut self) -> Option<ProcessSupervisor> {
-        self.supervisor.take().map(ProcessSupervisor::of_earlier_program)
+        self.supervisor.take().map(ProcessSupervisor::from_inherited)
     }
 
     /// Waits for the state that each core of the previous process exports.

@@ -67,7 +67,7 @@ impl Ring {
             .setup_cqsize(COMPLETIONS)
             .build(SUBMISSIONS)?;
         let mut ring = Self { uring, enters: 0, aside: VecDeque::new(), receive_bound: RECEIVE_BYTES_MAX };
-        if !ring.takes_receive_bound()? {
+        if !ring.supports_receive_bound()? {
             ring.receive_bound = 0;
         }
         Ok(ring)
@@ -75,7 +75,7 @@ impl Ring {
 
     /// Probes for support with an invalid descriptor. A kernel without support rejects the request before it checks the
     /// descriptor, so EBADF means that the bound is supported.
-    fn takes_receive_bound(&mut self) -> io::Result<bool> {
+    fn supports_receive_bound(&mut self) -> io::Result<bool> {
         self.receive(-1, Tag::new(Op::Receive, 0, 0));
         self.uring.submit_and_wait(1)?;
         Ok(self.uring.completion().next().is_some_and(|entry| entry.result() == -libc::EBADF))
@@ -165,7 +165,7 @@ impl Ring {
 
     /// Submits the `count` queued sends and appends their results to `results`. A non-blocking send succeeds or fails
     /// within the call that submits it, so none is outstanding afterwards.
-    pub(crate) fn make_sends(&mut self, count: usize, results: &mut Vec<(Tag, i32)>) {
+    pub(crate) fn submit_sends(&mut self, count: usize, results: &mut Vec<(Tag, i32)>) {
         let mut flags = 0;
         for _ in 0..SEND_CALLS_MAX {
             self.submit(flags);
@@ -295,7 +295,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     #[test]
-    fn results_of_sends_are_known_when_they_are_made() {
+    fn submit_sends_returns_every_result() {
         let pair = || UnixStream::pair().expect("two ends");
         let (open, mut reader) = pair();
         let (broken, gone) = pair();
@@ -314,7 +314,7 @@ mod tests {
             ring.send(stream.as_raw_fd(), bytes, Tag::new(Op::Send, index as u32, 1));
         }
         let mut sent = Vec::new();
-        ring.make_sends(sends.len(), &mut sent);
+        ring.submit_sends(sends.len(), &mut sent);
         sent.sort_by_key(|(tag, _)| tag.index);
         let results: Vec<i32> = sent.iter().map(|(_, result)| *result).collect();
         assert_eq!(results[..3], [5, -libc::EPIPE, -libc::EAGAIN]);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn more_sends_are_made_than_the_queues_have_room_for() {
+    fn a_batch_of_sends_may_exceed_the_queue_sizes() {
         let (near, mut far) = UnixStream::pair().expect("two ends");
         let mut ring = Ring::new().unwrap();
         let count = 2 * COMPLETIONS as usize;
@@ -344,14 +344,14 @@ mod tests {
             }
         }
         let mut sent = Vec::new();
-        ring.make_sends(count, &mut sent);
+        ring.submit_sends(count, &mut sent);
         let mut made: Vec<u32> = sent.iter().filter(|sent| sent.1 == 1).map(|(tag, _)| tag.index).collect();
         made.sort_unstable();
         assert_eq!(made, (0..count as u32).collect::<Vec<_>>());
     }
 
     #[test]
-    fn one_enter_brings_more_than_the_kernel_does_in_one_call() {
+    fn enter_repeats_until_deferred_work_is_done() {
         let mut ring = Ring::new().unwrap();
         let pairs: Vec<_> = (0..COMPLETIONS_ENOUGH).map(|_| UnixStream::pair().expect("two ends")).collect();
         for (index, (near, _)) in pairs.iter().enumerate() {

@@ -183,9 +183,9 @@ impl StallDetector {
     #[cold]
     fn stalled(&mut self, took: Duration, step: Step, event: Option<Event>) {
         self.stalls += 1;
-        let taken_away = self.run_delay.since_last_reading(self.at);
+        let preempted = self.run_delay.since_last_reading(self.at);
         // Do not warn about startup, when no client is waiting yet, or about time lost to preemption.
-        if event == Some(Event::Listen) || took.saturating_sub(taken_away) <= self.threshold {
+        if event == Some(Event::Listen) || took.saturating_sub(preempted) <= self.threshold {
             return;
         }
         let (core, step, threshold) = (self.core.0, step.name(), self.threshold);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn one_warning_a_minute_tells_what_the_program_was_slow_at_and_all_stalls_are_counted() {
+    fn warnings_are_rate_limited_and_all_stalls_are_counted() {
         let delay = std::env::temp_dir().join(format!("ringwise-schedstat-{}", std::process::id()));
         let waited = |millis: u64| std::fs::write(&delay, format!("1 {} 1\n", millis * 1_000_000)).unwrap();
         waited(0);

@@ -128,9 +128,7 @@ impl ProcessSupervisor {
                 drop(ours);
                 process::run(theirs, defaults, cleanup)
             }
-            process => {
-                Ok(Self::of_earlier_program(SharedSupervisor { process, generation: 0, sockets: ours }))
-            }
+            process => Ok(Self::from_inherited(SharedSupervisor { process, generation: 0, sockets: ours })),
         }
     }
 
@@ -138,7 +136,7 @@ impl ProcessSupervisor {
     ///
     /// # Panics
     /// Panics if there are no sockets.
-    pub(crate) fn of_earlier_program(shared: SharedSupervisor) -> Self {
+    pub(crate) fn from_inherited(shared: SharedSupervisor) -> Self {
         let SharedSupervisor { process, generation, mut sockets } = shared;
         let own = sockets.pop().expect("the last socket is the control socket");
         Self { process, generation, clients: sockets.into_iter().map(Some).collect(), own }

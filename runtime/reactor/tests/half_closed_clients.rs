@@ -42,7 +42,7 @@ impl Service for Writer {
 }
 
 #[test]
-fn a_client_that_has_closed_its_half_and_reads_nothing_costs_nothing() {
+fn idle_half_closed_client_lets_the_core_sleep() {
     let mut config = RuntimeConfig::new("writer", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.config = config.listen.reserve(config.config).unwrap();
     config.cores = reactor::allowed_cores()[..1].to_vec();

@@ -30,7 +30,7 @@ fn main() {
             }
             tried(USUAL, 64).map(drop)
         }),
-        test("the_command_that_is_given_fixes_it", || {
+        test("suggested_command_fixes_the_limit", || {
             // A kernel that does not charge rings to locked memory reports no problem.
             let Some(report) = tried(1 << 20, 40)? else { return Ok(()) };
             let limit =

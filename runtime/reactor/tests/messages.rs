@@ -145,7 +145,7 @@ impl Running {
 }
 
 #[test]
-fn what_comes_behind_a_large_value_is_delivered_without_more_coming() {
+fn input_after_a_large_value_is_delivered_without_further_input() {
     let server = Running::start();
     let mut stream = server.connect();
     let value = vec![b'v'; 100_000];
@@ -163,7 +163,7 @@ fn what_comes_behind_a_large_value_is_delivered_without_more_coming() {
 }
 
 #[test]
-fn a_client_that_has_closed_its_half_still_reads_the_last_answer() {
+fn half_closed_client_receives_the_last_reply() {
     let server = Running::start();
     for _ in 0..100 {
         let mut stream = server.connect();

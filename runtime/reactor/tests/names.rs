@@ -37,7 +37,7 @@ impl Service for Asker {
 }
 
 #[test]
-fn a_name_leads_to_addresses_or_to_a_sentence() {
+fn lookup_returns_addresses_or_an_error() {
     let mut config = RuntimeConfig::new("names", ());
     config.cores = reactor::allowed_cores()[..1].to_vec();
     let services = reactor::run::<Asker>(config).unwrap();

@@ -57,7 +57,7 @@ impl Service for Worker {
 static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 #[test]
-fn a_slow_event_is_timed_counted_and_warned_of() {
+fn slow_event_is_timed_counted_and_logged() {
     let mut config = RuntimeConfig::new("worker", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.config = config.listen.reserve(config.config).unwrap();
     config.cores = reactor::allowed_cores()[..1].to_vec();

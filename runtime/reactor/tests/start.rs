@@ -57,8 +57,8 @@ fn main() {
     };
     let trials = vec![
         trial("a_core_that_panics_ends_the_start", panics),
-        trial("however_many_descriptors_there_are_a_start_succeeds_or_ends_with_a_sentence", descriptors),
-        trial("a_core_that_never_comes_does_not_outlive_a_signal_to_end", hangs),
+        trial("start_succeeds_or_fails_cleanly_with_any_descriptor_limit", descriptors),
+        trial("hung_core_does_not_block_termination", hangs),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }

@@ -19,31 +19,31 @@ const PART: &str = "SUPERVISOR_TEST_PART";
 type Part = fn();
 
 const PARTS: &[(&str, Part)] = &[
-    ("a_child_is_started_heard_and_its_status_told", heard_and_status),
-    ("input_reaches_a_child_and_its_end_is_seen", input_and_end),
-    ("a_child_inherits_nothing_but_what_was_said", inherits_nothing),
+    ("output_and_exit_status_are_reported", output_and_status),
+    ("child_receives_input_and_eof", input_and_end),
+    ("child_inherits_only_what_is_specified", inherits_nothing),
     ("limits_hold", limits_hold),
-    ("an_isolated_child_has_a_folder_and_finds_nothing_hidden", isolated),
-    ("all_that_an_isolated_child_has_started_ends_with_it", tree_ends),
-    ("what_an_isolated_child_prints_through_another_is_whole", last_lines_arrive),
+    ("isolated_child_has_a_directory_and_cannot_see_hidden_paths", isolated),
+    ("descendants_of_an_isolated_child_end_with_it", tree_ends),
+    ("filtered_output_of_an_isolated_child_is_complete", last_lines_arrive),
     ("address_space_does_not_count_as_memory", address_space_is_free),
-    ("who_has_too_much_memory_is_ended_and_told", memory_is_watched),
+    ("child_over_its_memory_limit_is_killed", memory_is_watched),
     ("a_signal_reaches_grandchildren", signal_reaches_grandchildren),
-    ("what_is_left_of_a_group_ends_with_its_leader", group_ends_with_leader),
-    ("an_unstartable_program_is_a_sentence", unstartable),
+    ("process_group_ends_with_its_leader", group_ends_with_leader),
+    ("failed_spawn_reports_a_reason", unstartable),
     ("two_hundred_children_at_once_leave_no_zombie", two_hundred),
-    ("cores_hear_only_of_their_own_children", two_cores),
-    ("a_slow_core_holds_up_nobody", slow_core),
+    ("cores_receive_only_their_own_childrens_events", two_cores),
+    ("slow_core_does_not_block_others", slow_core),
     ("an_adopted_grandchild_is_reaped", adopted_is_reaped),
-    ("when_all_seats_are_gone_no_child_is_left", clean_end),
-    ("a_killed_keeper_takes_its_children_along_and_says_so", supervisor_killed),
+    ("no_child_survives_the_last_client", clean_end),
+    ("children_of_a_killed_supervisor_are_killed_and_reported", supervisor_killed),
 ];
 
 fn main() {
     if let Ok(part) = std::env::var(PART) {
         match &part[..] {
             "to_be_killed" => return to_be_killed(),
-            "to_be_heard" => return to_be_heard(),
+            "write_to_stderr" => return write_to_stderr(),
             _ => {}
         }
         let (_, play) = PARTS.iter().find(|(name, _)| *name == part).expect("a part of that name");
@@ -51,8 +51,8 @@ fn main() {
     }
     let mut trials: Vec<Trial> =
         PARTS.iter().map(|(name, _)| Trial::test(*name, move || run_part(name))).collect();
-    trials.push(Trial::test("a_program_killed_with_9_leaves_no_process", killed_leaves_nothing));
-    trials.push(Trial::test("a_child_has_our_standard_error_where_it_may", standard_error));
+    trials.push(Trial::test("sigkill_leaves_no_process_behind", killed_leaves_nothing));
+    trials.push(Trial::test("child_inherits_standard_error_only_on_request", standard_error));
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }
 
@@ -214,7 +214,7 @@ fn processes() -> impl Iterator<Item = u32> {
     std::fs::read_dir("/proc").unwrap().filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok())
 }
 
-fn heard_and_status() {
+fn output_and_status() {
     let (_supervisor, mut client) = fork_one();
     assert_eq!(
         run_to_end(&mut client, &shell("echo hello; exit 7")),
@@ -299,7 +299,7 @@ fn limits_hold() {
 }
 
 /// Runs two children that write to standard error. Only the second inherits ours.
-fn to_be_heard() {
+fn write_to_stderr() {
     let (_supervisor, mut client) = fork_one();
     for limits in [vec![], vec![Limit::StandardError]] {
         let command = Command { limits, ..shell("echo heard >&2") };
@@ -308,7 +308,7 @@ fn to_be_heard() {
 }
 
 fn standard_error() -> Result<(), Failed> {
-    let output = this_binary("to_be_heard").output().unwrap();
+    let output = this_binary("write_to_stderr").output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "heard\n", "only one child may write there");
     assert!(output.status.success());
     Ok(())

@@ -23,7 +23,7 @@ impl BlobFiles {
         Self { data, folder, draft }
     }
 
-    pub(super) fn carry_out(&self, request: BlobRequest) -> Option<BlobEvent> {
+    pub(super) fn execute(&self, request: BlobRequest) -> Option<BlobEvent> {
         match request {
             BlobRequest::Store(key, blob) => {
                 // On a full disk, a leftover temporary file would use space that the write-ahead log needs.
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blob_comes_back_whole_or_not_at_all() {
+    fn load_returns_the_whole_blob_or_an_error() {
         let data = std::env::temp_dir().join(format!("blob-files-{}", std::process::id()));
         let (files, key) = (BlobFiles::open(data.clone(), CoreId(0)), BlobKey([7; 32]));
         assert_eq!((files.list().unwrap(), files.load(key)), (vec![], Err(BlobError::Missing)));
@@ -105,7 +105,7 @@ mod tests {
             fs::write(files.path(key), &whole[..length]).unwrap();
             assert_eq!(files.load(key), Err(BlobError::Damaged), "cut to {length} bytes");
         }
-        files.carry_out(BlobRequest::Remove(key));
+        files.execute(BlobRequest::Remove(key));
         assert_eq!(files.load(key), Err(BlobError::Missing));
         fs::remove_dir_all(data).unwrap();
     }

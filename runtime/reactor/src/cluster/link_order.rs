@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// How long older links are still ignored after the newest link's last message. The cores of one process rarely lag
 /// this far behind each other.
-const REMEMBERED: Duration = Duration::from_secs(10);
+const REMEMBER_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct LinkOrder {
@@ -31,7 +31,7 @@ impl LinkOrder {
     /// Whether a newer link from the same peer has recently delivered a message. If not, records `link` as the newest.
     pub(crate) fn is_outdated(&mut self, from: Peer, link: u64, now: Instant) -> bool {
         let newest = self.newest.entry(from).or_insert((link, now));
-        if link < newest.0 && now.since(newest.1) < REMEMBERED {
+        if link < newest.0 && now.since(newest.1) < REMEMBER_FOR {
             return true;
         }
         *newest = (link, now);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_older_link_brings_late_is_dropped_until_the_newer_one_is_silent() {
+    fn older_link_is_ignored_until_the_newer_one_goes_silent() {
         let mut order = LinkOrder::default();
         let (one, other) = (Peer::Node(NodeId(1), CoreId(0)), Peer::Node(NodeId(1), CoreId(1)));
         let at = |seconds: u64| Instant::from_nanos(seconds * 1_000_000_000);
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_rise_also_when_the_clock_does_not() {
+    fn link_numbers_increase_even_if_the_clock_does_not() {
         let mut order = LinkOrder::default();
         let given = [10, 10, 7, 30].map(|micros| order.next(WallTime::from_micros(micros)));
         assert_eq!(given, [10, 11, 12, 30]);

@@ -31,12 +31,12 @@ impl<M> CoreContext<M> {
     /// Closes silent links, and schedules another check if data is still in flight.
     pub(crate) fn check_links(&mut self) {
         let mut silent = Vec::new();
-        let mut is_on_its_way = false;
+        let mut is_in_flight = false;
         for link in self.links.dialled.iter_mut().filter(|link| link.is_up) {
             let Some(id) = link.conn else { continue };
             let Some(socket) = self.connections.socket(id) else { continue };
             let unacknowledged = info_if_unacknowledged(socket);
-            is_on_its_way |= self.connections.unsent_bytes(id) > 0 || unacknowledged.is_some();
+            is_in_flight |= self.connections.unsent_bytes(id) > 0 || unacknowledged.is_some();
             // The time since the peer last acknowledged data or a probe.
             let silent_ms = unacknowledged.as_ref().map_or(0, |info| info.tcpi_last_ack_recv);
             let is_silent = Duration::from_millis(silent_ms.into()) > CHECK_EVERY;
@@ -48,7 +48,7 @@ impl<M> CoreContext<M> {
             }
         }
         self.links.is_watched = false;
-        if is_on_its_way {
+        if is_in_flight {
             self.watch_links();
         }
         for id in silent {

@@ -106,7 +106,7 @@ impl<S: Service> Core<S> {
             Delivery::Resuming => conn.delivery = Delivery::Running,
             Delivery::Paused => {}
         }
-        self.deliver_kept(id);
+        self.deliver_buffered(id);
         self.report_read_closed(id);
         self.cx.update_receive(id);
     }

@@ -47,8 +47,8 @@ impl<M> CoreContext<M> {
         }
         // Once both sides have sent a FIN, the kernel can deliver the rest by itself. That does not hold during
         // shutdown, because the network namespace may disappear with the process.
-        let is_left_to_kernel = conn.read_half != ReadHalf::Open && !self.lifecycle.is_shutting_down();
-        if conn.kind == Kind::Pipe || is_left_to_kernel {
+        let kernel_can_finish = conn.read_half != ReadHalf::Open && !self.lifecycle.is_shutting_down();
+        if conn.kind == Kind::Pipe || kernel_can_finish {
             return self.kill(id);
         }
         conn.state = State::Lingering(closing);

@@ -175,7 +175,7 @@ impl Connection {
     }
 
     /// Whether draining the output needs no follow-up, such as a FIN or a call of `on_writable`.
-    pub(super) fn is_plainly_open(&self) -> bool {
+    pub(super) fn needs_nothing_after_flush(&self) -> bool {
         matches!(self.state, State::Open) && self.write_half == WriteHalf::Open && !self.is_over_high
     }
 

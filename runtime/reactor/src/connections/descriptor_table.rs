@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_has_room_for_as_many_as_may_be_open() {
+    fn reserve_grows_the_descriptor_table() {
         let allowed = crate::doctor::raise_open_files().unwrap();
         reserve();
         let status = std::fs::read_to_string("/proc/self/status").unwrap();

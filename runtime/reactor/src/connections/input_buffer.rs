@@ -52,7 +52,7 @@ pub(super) struct UnconsumedInput {
     pub(super) large: Option<Vec<u8>>,
     pub(super) required: usize,
     /// Whether some of the input has never been delivered.
-    pub(super) has_news: bool,
+    pub(super) has_undelivered_input: bool,
 }
 
 impl UnconsumedInput {
@@ -72,7 +72,7 @@ impl UnconsumedInput {
     }
 
     pub(super) fn keep(&mut self, bytes: &[u8]) {
-        self.has_news = true;
+        self.has_undelivered_input = true;
         let mut rest = bytes;
         if let Some(large) = &mut self.large {
             let fits = rest.len().min(self.required.saturating_sub(large.len()));

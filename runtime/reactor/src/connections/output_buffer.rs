@@ -40,7 +40,7 @@ impl OutputBuffer {
         self.tail.capacity() > 0
     }
 
-    pub(super) fn grow_in(&mut self, buffer: Vec<u8>) {
+    pub(super) fn reuse_buffer(&mut self, buffer: Vec<u8>) {
         self.tail = buffer;
     }
 
@@ -119,7 +119,7 @@ mod tests {
     use machine::Seed;
 
     #[test]
-    fn output_that_is_never_empty_keeps_what_waits_alone() {
+    fn buffer_stays_small_when_it_never_drains() {
         let mut output = OutputBuffer::default();
         output.push(&[0; 1000]);
         for _ in 0..10_000 {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn output_leaves_in_order_whatever_the_kernel_takes() {
+    fn partial_writes_preserve_order() {
         for seed in 0..300 {
             let mut rng = Seed::new(seed).stream("output");
             let mut output = OutputBuffer::default();

@@ -99,11 +99,11 @@ fn find_in_table(at: SocketAddr, to: SocketAddr) -> Option<u32> {
     lines.into_iter().find_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [_, own, other, _, _, _, _, user, _, inode, ..] = words[..] else { return None };
-        let is_it = [own, other].iter().zip(&wanted).all(|(found, (ip, port))| {
+        let is_match = [own, other].iter().zip(&wanted).all(|(found, (ip, port))| {
             let Some((address, found)) = found.split_once(':') else { return false };
             address.ends_with(ip.as_str()) && u16::from_str_radix(found, 16) == Ok(*port)
         });
-        (is_it && inode != "0").then(|| user.parse().ok()).flatten()
+        (is_match && inode != "0").then(|| user.parse().ok()).flatten()
     })
 }
 
@@ -124,7 +124,7 @@ mod tests {
     use std::os::fd::AsFd as _;
 
     #[test]
-    fn the_kernel_knows_who_connected_and_a_client_that_is_gone_is_nobody() {
+    fn finds_the_user_of_a_local_client_until_it_closes() {
         // SAFETY: `geteuid` has no preconditions.
         let own = Some(unsafe { libc::geteuid() });
         for (listen, connect) in [("127.0.0.1:0", "127.0.0.1"), ("[::1]:0", "::1"), ("[::]:0", "127.0.0.1")] {

@@ -122,7 +122,7 @@ impl<S: Service> Core<S> {
         if count > 0 {
             self.cx.counters.bytes_in += count as u64;
             self.cx.drop_input(id, count);
-            self.deliver_kept(id);
+            self.deliver_buffered(id);
         } else {
             self.received_no_bytes(id, result);
         }
@@ -176,7 +176,7 @@ impl<S: Service> Core<S> {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         let has_undelivered = match conn.delivery {
             Delivery::Running => false,
-            Delivery::Paused => conn.input.has_news,
+            Delivery::Paused => conn.input.has_undelivered_input,
             Delivery::Resuming => true,
         };
         if conn.read_half != ReadHalf::Closed || has_undelivered {
@@ -211,7 +211,7 @@ impl<S: Service> Core<S> {
             if conn.input.large.is_some() {
                 self.cx.update_receive(id);
             }
-            return self.deliver_kept(id);
+            return self.deliver_buffered(id);
         }
         if S::COALESCE_WAKEUPS {
             self.coalescing.on_input(self.cx.now.at, conn.sent_at);
@@ -228,7 +228,7 @@ impl<S: Service> Core<S> {
     }
 
     /// Delivers the buffered input if there is as much as the service requires.
-    pub(super) fn deliver_kept(&mut self, id: ConnId) {
+    pub(super) fn deliver_buffered(&mut self, id: ConnId) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         if conn.delivery == Delivery::Paused || !conn.input.is_enough() {
             return;
@@ -243,8 +243,8 @@ impl<S: Service> Core<S> {
         }
         let sent_at = conn.sent_at;
         let large = conn.input.large.take();
-        let has_more_behind = large.is_some() && !conn.input.rest.is_empty();
-        conn.input.has_news = has_more_behind;
+        let has_trailing_input = large.is_some() && !conn.input.rest.is_empty();
+        conn.input.has_undelivered_input = has_trailing_input;
         let required = match large {
             Some(large) => self.deliver_large(id, &Blob::from(large), sent_at),
             None => {
@@ -256,9 +256,9 @@ impl<S: Service> Core<S> {
             conn.input.require(required);
             self.cx.update_receive(id);
         }
-        if has_more_behind {
+        if has_trailing_input {
             // Deliver the input that follows the large value now, because no further input may arrive to trigger it.
-            self.deliver_kept(id);
+            self.deliver_buffered(id);
         }
     }
 

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_read_where_there_is_one() {
+    fn parses_only_complete_timestamp_messages() {
         let time = control(libc::SOL_SOCKET, libc::SCM_TIMESTAMPNS, 7, 5_999);
         assert_eq!(wall_micros(&time), Some(7_000_005));
         assert_eq!(wall_micros(&control(libc::SOL_SOCKET, 1, 7, 5)), None);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_the_wall_clock_is_no_delay() {
+    fn wall_clock_jumps_are_ignored() {
         let now = Now { at: Instant::from_nanos(100_000_000), wall: WallTime::from_micros(5_000_000_000) };
         assert_eq!(instant_of(4_999_999_980, now), Some(Instant::from_nanos(99_980_000)));
         assert_eq!(instant_of(5_000_000_009, now), Some(now.at), "a clock set back");

@@ -23,7 +23,7 @@ impl<M> CoreContext<M> {
             if !output.has_capacity()
                 && let Some(buffer) = spare_buffers.pop()
             {
-                output.grow_in(buffer);
+                output.reuse_buffer(buffer);
             }
             output.push(bytes);
         });
@@ -80,7 +80,7 @@ impl<M> CoreContext<M> {
             self.connections.flushed_at = clock::instant();
             let queued = some.iter().filter(|id| self.flush_one(**id, some.len() > 1)).count();
             if queued > 0 {
-                self.ring.make_sends(queued, &mut results);
+                self.ring.submit_sends(queued, &mut results);
                 for (tag, result) in results.drain(..) {
                     self.complete_send(tag, result);
                 }
@@ -124,7 +124,7 @@ impl<M> CoreContext<M> {
         let id = ConnId(key.expect("no connection is removed during a batch of sends"));
         let conn = self.connections.table.get_mut(id.0).expect("it was just looked up");
         let offered = conn.output.waiting();
-        if result as usize == offered && conn.is_plainly_open() {
+        if result as usize == offered && conn.needs_nothing_after_flush() {
             self.counters.bytes_out += offered as u64;
             conn.sent_at = Some(self.connections.flushed_at);
             conn.sent_bytes += offered as u64;

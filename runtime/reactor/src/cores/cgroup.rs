@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_version_is_read_and_the_least_on_the_way_counts() {
+    fn v2_uses_the_lowest_limit_on_the_path() {
         let inside = [("cpu.max", "200000 100000\n"), ("memory.max", "1073741824\n")];
         check("0::/\n", &inside, Some(2.0), Some(1 << 30));
         check("0::/../../system.slice\n", &inside, Some(2.0), Some(1 << 30));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_version_is_read_from_the_folder_of_each_controller() {
+    fn v1_reads_each_controllers_directory() {
         let groups = "9:name=systemd:/\n4:memory:/docker/f00\n2:cpu,cpuacct:/docker/f00\n0::/\n";
         let quota =
             |quota| [("cpu,cpuacct/cpu.cfs_quota_us", quota), ("cpu,cpuacct/cpu.cfs_period_us", "50000\n")];
@@ -160,14 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn without_files_or_with_others_there_is_no_limit() {
+    fn missing_or_malformed_files_mean_no_limit() {
         check("", &[], None, None);
         check("nonsense\n0:\n", &[("cpu.max", "1 1")], None, None);
         check("0::/\n", &[("cpu.max", "much\n"), ("memory.max", "\n")], None, None);
     }
 
     #[test]
-    fn a_part_of_a_processor_is_one() {
+    fn fractional_quota_is_rounded_up() {
         let whole =
             |quota, allowed| ContainerLimits { processors: quota, memory: None }.whole_processors(allowed);
         assert_eq!((whole(Some(2.0), 64), whole(Some(2.1), 64), whole(Some(0.1), 64)), (2, 3, 1));

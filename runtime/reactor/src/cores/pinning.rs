@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quota_of_two_processors_is_two_cores_of_many() {
+    fn quota_limits_the_number_of_cores() {
         let limits = ContainerLimits { processors: Some(1.5), memory: None };
         assert_eq!(within_quota((0..64).collect(), &limits), [0, 1]);
         assert_eq!(within_quota(vec![3], &limits), [3]);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn cores_that_are_named_are_run_on_and_others_refused() {
+    fn configured_cores_must_be_allowed() {
         let mut config = RuntimeConfig::new("any", ());
         let first = allowed_cores()[0];
         config.cores = vec![first; 64];

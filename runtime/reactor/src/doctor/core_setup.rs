@@ -6,7 +6,7 @@ use crate::config::Limits;
 use crate::cores::executor::{CoreThreads, Executor, LOCKED_PER_CORE, Refusal};
 
 /// The default limit on locked memory on most systems, in bytes.
-const LOCKED_USUALLY: u64 = 8 << 20;
+const DEFAULT_MEMLOCK: u64 = 8 << 20;
 
 const TRIED_MAX: usize = 1024;
 
@@ -27,13 +27,13 @@ impl CoreSetup {
     }
 
     /// Converts the result to a finding. `limit` is the soft limit on locked memory, if there is one.
-    pub(super) fn judge(&self, limit: Option<u64>) -> Finding {
+    pub(super) fn evaluate(&self, limit: Option<u64>) -> Finding {
         let Self { wanted, made, refusal } = self;
         let (found, mend) = match (refusal, limit) {
             (None, _) => (format!("enough for {made} cores"), None),
             (Some(_), Some(limit)) if limit < MEMLOCK_A_CORE => {
                 let found = format!("{} KiB of at least {} KiB", limit / 1024, MEMLOCK_A_CORE / 1024);
-                (found, Some(raise(LOCKED_USUALLY)))
+                (found, Some(raise(DEFAULT_MEMLOCK)))
             }
             (Some(Refusal::LockedMemory), Some(limit)) => {
                 let found = format!(
@@ -66,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_lack_of_room_is_reported_with_what_fixes_it() {
+    fn each_setup_failure_is_reported_with_its_fix() {
         #[track_caller]
         fn check(made: usize, refusal: Refusal, limit: Option<u64>, found: &str, mend: &str) {
-            let finding = CoreSetup { wanted: 64, made, refusal: Some(refusal) }.judge(limit);
+            let finding = CoreSetup { wanted: 64, made, refusal: Some(refusal) }.evaluate(limit);
             assert!(!finding.ok && finding.found.contains(found), "{finding:?}");
             assert!(finding.mend.as_ref().is_some_and(|line| line.contains(mend)), "{finding:?}");
         }
-        let usual = Some(LOCKED_USUALLY);
+        let usual = Some(DEFAULT_MEMLOCK);
         check(40, Refusal::LockedMemory, usual, "8192 KiB are enough for 40 of 64 cores", "(--cores)");
         check(0, Refusal::LockedMemory, usual, "enough for 0 of 64", "sudo prlimit --pid $$ --memlock=");
         check(0, Refusal::LockedMemory, None, "none left after 0 of 64", "free");

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_read_as_they_were_sent_and_every_cut_is_none() {
+    fn messages_round_trip_and_truncation_changes_them() {
         let at: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let messages = [
             Message::Hello(1, 2),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_state_arrives_whole_in_several_messages() {
+    fn long_state_is_split_and_reassembled() {
         let (old, mut new) = HandoverSocket::pair().unwrap();
         let long: Vec<u8> = (0..PART_MAX * 2 + 5).map(|at| at as u8).collect();
         let exported = long.clone();

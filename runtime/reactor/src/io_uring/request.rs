@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_survives_the_kernel() {
+    fn tags_round_trip_through_user_data() {
         for bits in 1..=Op::Send as u8 {
             assert_eq!(Op::from_bits(bits).map(|op| op as u8), Some(bits));
         }

@@ -100,8 +100,8 @@ impl<S: Service> Core<S> {
         let lifecycle = &mut self.cx.lifecycle;
         lifecycle.exit = Exit::Stopping;
         // `StoppingAccept` counts too, because a busy core may be stopped before it has reported `NotAccepting`.
-        let was_to_finish = matches!(lifecycle.phase, Phase::StoppingAccept | Phase::ShuttingDown(_));
-        if was_to_finish && lifecycle.work == Work::Unfinished {
+        let was_shutting_down = matches!(lifecycle.phase, Phase::StoppingAccept | Phase::ShuttingDown(_));
+        if was_shutting_down && lifecycle.work == Work::Unfinished {
             let _ = self.reports.send(CoreReport::Unfinished(self.cx.shard.core));
         }
     }

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_in_any_thread_ends_the_process_and_tells_what_to_report() {
+    fn panic_in_any_thread_exits_with_a_bug_report() {
         let (status, written) = run_helper("panic");
         assert_eq!(status, Some(101));
         for part in
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_a_status_of_its_own() {
+    fn each_error_kind_has_its_own_status() {
         let all = [
             ExitError::misuse("a"),
             ExitError::machine("a"),

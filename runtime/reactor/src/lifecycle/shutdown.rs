@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The minimum interval between delivery checks, each of which queries the kernel about many connections.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// The interval grows to the elapsed shutdown time divided by this, so a shutdown ends at most that fraction late.
-const CHECK_PART: u32 = 8;
+const CHECK_DIVISOR: u32 = 8;
 /// How long a stopped core keeps sending, within the shutdown deadline. A client that does not read cannot delay the
 /// exit any further.
 const SEND_MAX: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ impl<M> CoreContext<M> {
         if !self.connections.has_undelivered() {
             return true;
         }
-        let pause = self.now.at.since(shutdown.began_at) / CHECK_PART;
+        let pause = self.now.at.since(shutdown.began_at) / CHECK_DIVISOR;
         shutdown.check_at = self.now.at + pause.max(CHECK_EVERY);
         self.runtime_timers.set(RuntimeTimer::Delivery, shutdown.check_at);
         false
@@ -60,11 +60,11 @@ impl<S: Service> Core<S> {
         });
     }
 
-    fn run_while(&mut self, mut goes_on: impl FnMut(&Self) -> bool) {
+    fn run_while(&mut self, mut should_continue: impl FnMut(&Self) -> bool) {
         loop {
             self.cx.now = clock::now();
             self.flush();
-            if !goes_on(self) {
+            if !should_continue(self) {
                 return;
             }
             self.cx.ring.enter(Some(Duration::from_millis(1)));

@@ -92,8 +92,9 @@ impl<M> CoreContext<M> {
         self.listeners.accepting -= usize::from(!more);
         let Some(listening) = listening else { return };
         if !more {
-            let is_short = matches!(-result, libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM);
-            if is_short {
+            let is_out_of_resources =
+                matches!(-result, libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM);
+            if is_out_of_resources {
                 self.listeners.stalled.push(index);
                 self.runtime_timers.set(RuntimeTimer::Accept, self.now.at + RETRY_AFTER);
             } else if -result != libc::ECANCELED {

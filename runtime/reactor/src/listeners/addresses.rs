@@ -165,7 +165,7 @@ impl ListenAddresses {
     }
 
     /// Creates the set from inherited addresses. Reserving one of them reuses its sockets.
-    pub(crate) fn of_earlier_program(inherited: Vec<Inherited>) -> Self {
+    pub(crate) fn from_inherited(inherited: Vec<Inherited>) -> Self {
         Self { inherited: Arc::new(Mutex::new(inherited)), ..Self::default() }
     }
 
@@ -322,14 +322,14 @@ mod tests {
     }
 
     #[test]
-    fn a_reserved_port_is_taken_for_others_before_anybody_listens() {
+    fn reserved_port_is_unavailable_before_any_core_listens() {
         let (addresses, at) = reserved();
         assert_eq!(claim(at).expect_err("it is taken").kind(), io::ErrorKind::AddrInUse);
         assert_eq!(addresses.reserve(at).expect("it is ours"), at);
     }
 
     #[test]
-    fn the_port_of_a_program_that_drains_is_free() {
+    fn port_is_free_while_the_process_drains() {
         let (addresses, at) = reserved();
         let joined = addresses.join(at, (CoreId(0), 1), Duration::ZERO).expect("it is ours");
         assert_eq!(claim(at).expect_err("it is taken").kind(), io::ErrorKind::AddrInUse);

@@ -11,14 +11,14 @@ use machine::Instant;
 use std::time::Duration;
 
 /// The minimum lengths of the first and of later calibration periods. They make the error of one reading negligible.
-const FIRST: Duration = Duration::from_millis(10);
-const LATER: Duration = Duration::from_secs(1);
+const FIRST_CALIBRATION: Duration = Duration::from_millis(10);
+const LATER_CALIBRATION: Duration = Duration::from_secs(1);
 /// Readings of both clocks count as simultaneous if fewer than this many ticks (about 10 µs) passed between them.
-const TOGETHER: u64 = 1 << 15;
+const PAIR_TICKS_MAX: u64 = 1 << 15;
 /// The number of fractional bits in the rate.
-const POINT: u32 = 32;
+const FRACTION_BITS: u32 = 32;
 /// Beyond this many ticks since the start of the turn, the kernel's clock is used. This keeps `ticks * rate` in range.
-const REACH: u64 = 1 << 31;
+const TURN_TICKS_MAX: u64 = 1 << 31;
 
 /// Simultaneous readings of the kernel's clock and the TSC.
 #[derive(Clone, Copy, Debug)]
@@ -34,13 +34,13 @@ pub(super) struct TscClock {
     turn: Pair,
     /// The start of the current calibration period.
     since: Pair,
-    /// Nanoseconds per tick, with [`POINT`] fractional bits. It is 0 while the rate is unknown.
+    /// Nanoseconds per tick, with [`FRACTION_BITS`] fractional bits. It is 0 while the rate is unknown.
     rate: u64,
 }
 
 impl TscClock {
     pub(super) fn new() -> Self {
-        let is_trusted = is_counted_by_the_kernel();
+        let is_trusted = is_kernel_clock_source();
         let begin = Pair { at: clock::instant(), ticks: if is_trusted { counter() } else { 0 } };
         Self::starting(is_trusted, begin)
     }
@@ -64,14 +64,14 @@ impl TscClock {
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        now.since(self.since.at) >= if self.rate == 0 { FIRST } else { LATER }
+        now.since(self.since.at) >= if self.rate == 0 { FIRST_CALIBRATION } else { LATER_CALIBRATION }
     }
 
     fn measure(&mut self, now: Pair) {
         let (nanos, ticks) = (now.at.nanos_since(self.since.at), now.ticks.wrapping_sub(self.since.ticks));
-        let rate = (u128::from(nanos) << POINT) / u128::from(ticks.max(1));
+        let rate = (u128::from(nanos) << FRACTION_BITS) / u128::from(ticks.max(1));
         // The rate is unknown if the counter stood still or went backwards.
-        self.rate = u64::try_from(rate).ok().filter(|rate| *rate < 1 << POINT).unwrap_or(0);
+        self.rate = u64::try_from(rate).ok().filter(|rate| *rate < 1 << FRACTION_BITS).unwrap_or(0);
         self.since = now;
     }
 
@@ -83,8 +83,8 @@ impl TscClock {
     #[inline]
     fn at(&self, counter: u64) -> Option<Instant> {
         let ticks = counter.wrapping_sub(self.turn.ticks);
-        let is_known = self.rate > 0 && ticks < REACH;
-        is_known.then(|| Instant::from_nanos(self.turn.at.nanos() + ((ticks * self.rate) >> POINT)))
+        let is_known = self.rate > 0 && ticks < TURN_TICKS_MAX;
+        is_known.then(|| Instant::from_nanos(self.turn.at.nanos() + ((ticks * self.rate) >> FRACTION_BITS)))
     }
 }
 
@@ -106,11 +106,11 @@ fn counter() -> u64 {
 /// Reads both clocks. Returns `None` if the thread was interrupted in between.
 fn read_together() -> Option<Pair> {
     let (before, at, after) = (counter(), clock::instant(), counter());
-    (after.wrapping_sub(before) < TOGETHER).then(|| Pair { at, ticks: before + (after - before) / 2 })
+    (after.wrapping_sub(before) < PAIR_TICKS_MAX).then(|| Pair { at, ticks: before + (after - before) / 2 })
 }
 
 /// Whether the kernel's clock source is the TSC, which implies that it is stable and synchronised across CPUs.
-fn is_counted_by_the_kernel() -> bool {
+fn is_kernel_clock_source() -> bool {
     let source = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
     cfg!(target_arch = "x86_64") && std::fs::read_to_string(source).is_ok_and(|name| name.trim() == "tsc")
 }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn within_a_turn_ticks_are_told_in_nanoseconds_once_the_rate_is_known() {
+    fn converts_ticks_to_nanoseconds_after_calibration() {
         let mut clock = TscClock::starting(true, pair(1_000, 5_000));
         assert_eq!(clock.at(6_000), None, "no rate is known");
         // Two and a half ticks a nanosecond, measured over 20 ms.
@@ -133,12 +133,12 @@ mod tests {
         assert_eq!(clock.at(50_005_000), Some(Instant::from_nanos(20_001_000)));
         let later = clock.at(50_005_000 + 2_500).map(|at| at.nanos_since(Instant::from_nanos(20_001_000)));
         assert!(later.is_some_and(|nanos| nanos.abs_diff(1_000) <= 1), "{later:?}");
-        assert_eq!(clock.at(50_005_000 + REACH), None, "too long after the start of the turn");
+        assert_eq!(clock.at(50_005_000 + TURN_TICKS_MAX), None, "too long after the start of the turn");
         assert_eq!(clock.at(50_004_999), None, "before it");
     }
 
     #[test]
-    fn a_counter_that_stands_still_is_not_believed() {
+    fn stopped_counter_is_not_used() {
         let mut clock = TscClock::starting(true, pair(0, 7));
         clock.measure(pair(30_000_000, 7));
         assert_eq!(clock.at(8), None);
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn both_clocks_agree() {
         let mut clock = TscClock::new();
-        std::thread::sleep(FIRST * 2);
+        std::thread::sleep(FIRST_CALIBRATION * 2);
         // An interruption between two readings can spoil an attempt, so try many times.
         let agree = (0..1000).any(|_| {
             clock.begin(clock::instant());

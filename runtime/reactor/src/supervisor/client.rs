@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded_and_kept_while_the_supervisor_is_slow() {
+    fn requests_are_queued_up_to_a_limit_while_the_supervisor_is_slow() {
         let (mut client, supervisor) = client();
         let mut refused = 0;
         for _ in 0..200 {
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn every_child_has_an_end_when_the_supervisor_is_killed() {
+    fn every_child_gets_a_final_event_when_the_supervisor_dies() {
         let (mut client, supervisor) = client();
         let [started, requested, later] = [client.next_child(), client.next_child(), client.next_child()];
         client.spawn(started, &command(String::new()));
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_whose_pipes_did_not_fit_is_undone() {
+    fn child_is_killed_if_its_pipes_cannot_be_received() {
         let (mut client, supervisor) = client();
         let child = client.next_child();
         client.spawn(child, &command(String::new()));

@@ -22,7 +22,7 @@ const FIRST_USER: u32 = 1_000_000_000;
 const RANGES: u32 = 16_384;
 
 /// The permission bits for other users.
-const FOR_EVERYBODY: u32 = 0o007;
+const OTHERS_MODE_BITS: u32 = 0o007;
 
 /// The mode of a child's folder and of the files that it is given.
 const FOR_OWNER: u32 = 0o700;
@@ -64,7 +64,7 @@ impl Isolation {
         let mut paths = Vec::new();
         for path in hidden {
             let mode = path.metadata()?.mode();
-            if !is_root || mode & FOR_EVERYBODY != 0 {
+            if !is_root || mode & OTHERS_MODE_BITS != 0 {
                 paths.push(CString::new(std::path::absolute(path)?.as_os_str().as_bytes())?);
             }
         }
@@ -119,7 +119,7 @@ impl Isolation {
             self.hide()?;
         }
         let Some(user) = user else { return Ok(()) };
-        give_pipes(user)?;
+        chown_pipes(user)?;
         // SAFETY: plain system calls. `setgroups` does not read the pointer when the count is 0.
         unsafe {
             check(libc::setgroups(0, std::ptr::null()))?;
@@ -151,7 +151,7 @@ impl Isolation {
 
 /// Filters a PATH down to the directories that every user can enter. With an inaccessible directory in PATH, a missing
 /// program would be reported as "permission denied".
-pub(super) fn open_to_everybody(path: &OsStr) -> OsString {
+pub(super) fn world_accessible_path(path: &OsStr) -> OsString {
     const ENTER: u32 = 0o001;
     let is_open = |folder: &PathBuf| {
         folder.ancestors().all(|above| above.metadata().is_ok_and(|found| found.mode() & ENTER != 0))
@@ -161,7 +161,7 @@ pub(super) fn open_to_everybody(path: &OsStr) -> OsString {
 }
 
 /// Makes `user` the owner of those standard streams that are pipes, so that it can open them by name (`/dev/stderr`).
-fn give_pipes(user: u32) -> io::Result<()> {
+fn chown_pipes(user: u32) -> io::Result<()> {
     for stream in 0..3 {
         // SAFETY: plain system calls. An all-zero `stat` is valid, and `fstat` writes only to it.
         unsafe {

@@ -4,7 +4,7 @@
 //! Only anonymous, shared and swapped memory counts. Address space and file pages, which the kernel can evict, do not.
 
 use super::memory_group::{MemoryGroup, MemoryGroups};
-use super::process_table::{Families, read_about};
+use super::process_table::{Families, read_proc_file};
 use machine::{ChildId, Command, Limit};
 use std::fs::File;
 use std::io;
@@ -13,8 +13,8 @@ use std::time::Duration;
 /// The polling interval. A program can fill about 100 MiB in this time.
 pub(super) const WATCH_EVERY: Duration = Duration::from_millis(50);
 
-/// If there are many processes, the interval grows so that polling takes at most about `1 / WATCH_SHARE` of the time.
-pub(super) const WATCH_SHARE: u32 = 20;
+/// If there are many processes, the interval grows so that polling takes at most about `1 / WATCH_TIME_DIVISOR` of the time.
+pub(super) const WATCH_TIME_DIVISOR: u32 = 20;
 
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
@@ -56,14 +56,14 @@ impl MemoryLimit {
         // Shared pages, such as those of a fork, should count once. That takes longer to measure, so try the upper
         // bound first.
         if tree.iter().map(|pid| used(*pid)).sum::<u64>() > self.bytes {
-            self.used = Some(used_together(&tree, used_alone)).filter(|used| *used > self.bytes);
+            self.used = Some(used_together(&tree, used_proportionally)).filter(|used| *used > self.bytes);
         }
         self.used.is_some()
     }
 
     /// Returns an error message if the child was killed for exceeding the limit.
     pub(super) fn excess(&self) -> Option<String> {
-        let used = self.used.or_else(|| self.group.as_ref()?.used_too_much(self.bytes))?;
+        let used = self.used.or_else(|| self.group.as_ref()?.usage_at_oom_kill(self.bytes))?;
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
         Some(format!("used {} MiB of the {} MiB it may", mib(used), mib(self.bytes)))
     }
@@ -71,13 +71,13 @@ impl MemoryLimit {
 
 /// Returns a process's memory in bytes, counting shared pages in full (RSS).
 fn used(pid: libc::pid_t) -> u64 {
-    let status = read_about(pid, "status").unwrap_or_default();
+    let status = read_proc_file(pid, "status").unwrap_or_default();
     sum_of(&status, &["RssAnon:", "RssShmem:", "VmSwap:"])
 }
 
 /// Returns a process's memory in bytes, counting its proportional share of shared pages (PSS).
-fn used_alone(pid: libc::pid_t) -> u64 {
-    match read_about(pid, "smaps_rollup") {
+fn used_proportionally(pid: libc::pid_t) -> u64 {
+    match read_proc_file(pid, "smaps_rollup") {
         Some(text) => sum_of(&text, &["Pss_Anon:", "Pss_Shmem:", "SwapPss:"]),
         None => used(pid),
     }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_count_once_though_those_who_share_them_end_meanwhile() {
+    fn shared_pages_count_once_if_processes_exit_during_the_scan() {
         // Four processes share 120 bytes, and all but the first exit after they have been read.
         let mut parts = [30, 30, 40, 60, 120, 0, 0, 0].into_iter();
         assert_eq!(used_together(&[1, 2, 3, 4], |_| parts.next().expect("each is read twice")), 30);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_too_much_is_told_how_much() {
+    fn exceeded_limit_reports_the_usage() {
         let own = std::process::id().cast_signed();
         // Make this process the child of a process that does not exist.
         let families = Families::from([(libc::pid_t::MAX, vec![own])]);

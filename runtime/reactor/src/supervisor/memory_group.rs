@@ -74,7 +74,7 @@ impl MemoryGroup {
 
     /// Returns the peak usage if the OOM killer has killed the group. Falls back to `limit` if the kernel reports no
     /// peak.
-    pub(super) fn used_too_much(&self, limit: u64) -> Option<u64> {
+    pub(super) fn usage_at_oom_kill(&self, limit: u64) -> Option<u64> {
         let read = |file| fs::read_to_string(self.folder.join(file)).unwrap_or_default();
         let events = read("memory.events");
         let killed = events.lines().find_map(|line| line.strip_prefix("oom_kill "))?;
@@ -112,7 +112,7 @@ mod tests {
             let mut events = "low 0\noom 1\noom_kill 0\n".to_owned();
             for expected in [None, Some(4096)] {
                 fs::write(group.folder.join("memory.events"), &events).expect("a file can be written");
-                assert_eq!(group.used_too_much(4096), expected);
+                assert_eq!(group.usage_at_oom_kill(4096), expected);
                 events = events.replace("oom_kill 0", "oom_kill 2");
             }
         }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_that_was_given_to_us_has_groups_with_a_limit() {
+    fn groups_are_created_only_in_a_delegated_unit() {
         check("4:memory:/x\n0::/user.slice/a.service/main\n", "cpu memory\n", true);
         check("0::/user.slice/a.service/main\n", "cpu pids\n", false);
         check("0::/user.slice/a.service\n", "memory\n", false);

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits() {
+    fn calls_never_block() {
         let (one, other) = pair(1 << 16).unwrap();
         let mut buffer = [0; 8];
         assert_eq!(receive(&other, &mut buffer).unwrap_err().kind(), io::ErrorKind::WouldBlock);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_is_an_empty_packet() {
+    fn eof_is_an_empty_packet() {
         let (one, other) = pair(1 << 16).unwrap();
         let mut buffer = [0; 4];
         send(&one, b"last", &[]).unwrap();

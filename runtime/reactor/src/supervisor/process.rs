@@ -4,7 +4,7 @@
 //! queue is long. Once all sockets have closed, the supervisor kills all its descendants.
 
 use super::isolation::{remove_folder, remove_now};
-use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_SHARE};
+use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_TIME_DIVISOR};
 use super::packet_socket::{self, check};
 use super::process_table::{
     ENDING_MAX, ProcessTable, has_no_child, kill_children, kill_group, next_exited, parent_of, reap_one,
@@ -178,7 +178,7 @@ impl Supervisor {
                     owned.signal(*pid, libc::SIGKILL);
                 }
             }
-            self.next_watch = Instant::now() + WATCH_EVERY.max(began.elapsed() * WATCH_SHARE);
+            self.next_watch = Instant::now() + WATCH_EVERY.max(began.elapsed() * WATCH_TIME_DIVISOR);
         }
         self.next_watch.saturating_duration_since(began).as_millis() as libc::c_int + 1
     }

@@ -100,12 +100,12 @@ impl ProcessTable {
 }
 
 /// Reads one of a process's files in /proc. Decoding is lossy, because its name may be truncated within a character.
-pub(super) fn read_about(pid: libc::pid_t, file: &str) -> Option<String> {
+pub(super) fn read_proc_file(pid: libc::pid_t, file: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/{file}")).ok()?).into_owned())
 }
 
 pub(super) fn parent_of(pid: libc::pid_t) -> Option<libc::pid_t> {
-    let stat = read_about(pid, "stat")?;
+    let stat = read_proc_file(pid, "stat")?;
     // The name, in parentheses, may contain any character. It is followed by the state and the parent's PID.
     let (_, fields) = stat.rsplit_once(')')?;
     fields.split_whitespace().nth(1)?.parse().ok()

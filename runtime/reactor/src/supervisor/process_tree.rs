@@ -83,7 +83,7 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
         kill_group(program, libc::SIGKILL);
     }
     end_tree();
-    end_like(&end)
+    exit_like(&end)
 }
 
 /// Waits up to [`GRACE`] for the remaining descendants to exit.
@@ -130,7 +130,7 @@ fn end_tree() {
 }
 
 /// Exits with the same status or signal as the program, so that the supervisor sees the program's result.
-fn end_like(end: &ChildEvent) -> ! {
+fn exit_like(end: &ChildEvent) -> ! {
     let status = match *end {
         ChildEvent::Exited(status) => status,
         ChildEvent::Killed(signal) => {

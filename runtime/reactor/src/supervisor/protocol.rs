@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_second_of_processor_time_counts_as_one() {
+    fn cpu_limit_is_rounded_up_to_seconds() {
         let command = Command { limits: vec![Limit::Cpu(Duration::from_millis(1200))], ..Command::default() };
         let Some(Request::Spawn(_, read)) = read_request(&write_spawn(ChildId(1), &command)) else {
             panic!("the message was not decoded");
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_supervisor_finds_no_limit_that_it_does_not_know() {
+    fn standard_error_encoding_is_backward_compatible() {
         let spawn = |limits| write_spawn(ChildId(1), &Command { limits, ..Command::default() });
         let (without, with) = (spawn(Vec::new()), spawn(vec![Limit::StandardError]));
         let differences: Vec<_> = without.iter().zip(&with).filter(|(one, other)| one != other).collect();
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn every_prefix_and_every_excess_is_refused() {
+    fn truncated_and_overlong_messages_are_rejected() {
         let mut requests =
             vec![write_spawn(ChildId(5), &full_command()), write_signal(ChildId(6), Signal::Kill)];
         for bytes in &mut requests {
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_sentence_is_cut_between_characters() {
+    fn long_error_is_truncated_at_a_character_boundary() {
         let what = ChildEvent::Unstarted("å".repeat(SENTENCE_MAX).into());
         let report = Report { child: ChildId(1), what, pipes: Vec::new() };
         let Some(Report { what: ChildEvent::Unstarted(sentence), .. }) = read_report(&write_report(&report))

@@ -3,7 +3,9 @@
 //! allowed between fork and exec, so all allocation happens beforehand.
 
 use super::exec::Exec;
-use super::isolation::{Isolation, create_folder, is_file, open_to_everybody, remove_folder, write_files};
+use super::isolation::{
+    Isolation, create_folder, is_file, remove_folder, world_accessible_path, write_files,
+};
 use super::memory::MemoryLimit;
 use super::packet_socket::check;
 use super::process_tree;
@@ -36,7 +38,7 @@ impl ChildDefaults {
         let names = ["PATH", "HOME", "LANG"];
         let env = names.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))).collect();
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let open_path = if isolation.has_users() { open_to_everybody(&path) } else { path };
+        let open_path = if isolation.has_users() { world_accessible_path(&path) } else { path };
         Ok(Self { env, files: limit_of(libc::RLIMIT_NOFILE)?, open_path, isolation, isolated: 0 })
     }
 }

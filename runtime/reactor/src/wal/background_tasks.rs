@@ -109,12 +109,12 @@ impl BackgroundTasks {
         let is_first = self.snapshots.len() == 1;
         let Some(last) = self.snapshots.back_mut().filter(|last| last.upto.is_none()) else { return };
         last.give_up();
-        if !is_first || !self.is_in_flight || !self.is_of_a_snapshot() {
+        if !is_first || !self.is_in_flight || !self.is_snapshot_step() {
             self.drop_given_up(directory);
         }
     }
 
-    fn is_of_a_snapshot(&self) -> bool {
+    fn is_snapshot_step(&self) -> bool {
         matches!(self.step, Step::SnapshotWrite | Step::SnapshotSync | Step::SnapshotName)
     }
 
@@ -122,7 +122,7 @@ impl BackgroundTasks {
     fn drop_given_up(&mut self, directory: &LogDirectory) {
         let Some(index) = self.snapshots.iter().position(|one| one.is_given_up) else { return };
         let given_up = self.snapshots.remove(index);
-        if index == 0 && self.is_of_a_snapshot() {
+        if index == 0 && self.is_snapshot_step() {
             self.step = Step::Idle;
         }
         if given_up.is_some_and(|one| one.file.is_some()) {
@@ -246,7 +246,7 @@ impl BackgroundTasks {
             self.fail();
             return Outcome::Nothing;
         }
-        if self.snapshots.front().is_some_and(|first| first.is_given_up) && self.is_of_a_snapshot() {
+        if self.snapshots.front().is_some_and(|first| first.is_given_up) && self.is_snapshot_step() {
             self.drop_given_up(directory);
             return Outcome::Nothing;
         }

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_noted_is_read_and_a_cut_entry_is_none() {
+    fn entries_round_trip_and_truncated_ones_are_rejected() {
         let path = std::env::temp_dir().join(format!("calls-test-{}", std::process::id()));
         let all = [
             Call::Make("a"),

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_cut_or_never_written_is_torn_and_a_changed_one_is_refused() {
+    fn missing_header_is_torn_and_corrupt_header_is_rejected() {
         let bytes = header().write();
         for cut in 0..HEADER {
             assert_eq!(Header::read(&bytes[..cut], FileKind::Segment), ReadHeader::Torn);
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_fits_only_its_own_bytes_position_kind_and_salt() {
+    fn checksum_covers_payload_position_kind_and_salt() {
         let mut bytes = Vec::new();
         append(&mut bytes, Kind::Data, b"payload");
         assert_eq!(write_checksums(&mut bytes, 100, 5), 5);
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn reopening_changes_the_salt_of_what_follows() {
+    fn reopening_changes_the_salt_of_later_records() {
         let mut bytes = Vec::new();
         append(&mut bytes, Kind::Data, b"");
         append(&mut bytes, Kind::Reopened, &9u64.to_le_bytes());
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_are_no_record() {
+    fn zeros_are_not_a_valid_record() {
         assert!(!Prefix::read([0; PREFIX]).fits(0, 0, b""));
     }
 }

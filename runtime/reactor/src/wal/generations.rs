@@ -15,7 +15,7 @@ use super::file_names::unusable;
 use super::recovery::{OnRecovered, Source};
 use super::{Log, Opening, Replayed, WalOptions};
 use crate::cores::barrier::Barrier;
-use crate::files::{close_files, create_private_folder, retry_lock};
+use crate::files::{create_private_folder, make_files_private, retry_lock};
 use crate::lifecycle::fatal::ExitError;
 use machine::{CoreId, NodeId, Recovered, ShardInfo};
 use std::fs::{self, File, TryLockError};
@@ -80,7 +80,7 @@ impl Generations {
             earlier = generations;
         }
         for path in earlier.iter().map(|generation| &generation.path).chain([&current]) {
-            close_files(path);
+            make_files_private(path);
             drop_page_cache(path);
         }
         Ok(Arc::new(Self {

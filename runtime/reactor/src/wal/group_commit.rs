@@ -155,11 +155,11 @@ impl GroupCommit {
 
     pub(super) fn add_spare_segment(&mut self, spare: LogFile) {
         self.segments.spares.push(spare);
-        self.go_on_in_spare();
+        self.resume_in_spare();
     }
 
     /// Switches to a spare if the log is waiting for one and one is available.
-    fn go_on_in_spare(&mut self) {
+    fn resume_in_spare(&mut self) {
         if self.health == Health::NoSpareSegment && self.segments.has_spare() {
             self.health = Health::Good;
             self.change_segment(true);
@@ -322,9 +322,9 @@ impl GroupCommit {
                     self.step = Step::Write;
                     self.written = 0;
                 }
-                let is_news = !self.is_full();
+                let is_first_report = !self.is_full();
                 self.health = Health::Full { is_waiting: true };
-                is_news.then_some(StorageEvent::DiskFull)
+                is_first_report.then_some(StorageEvent::DiskFull)
             }
             DiskError::Failed if !self.gave_up => {
                 self.give_up_segment(directory);
@@ -383,6 +383,6 @@ impl GroupCommit {
     /// Releases the segments that a snapshot up to `upto` has made obsolete.
     pub(super) fn release(&mut self, upto: u64, directory: &LogDirectory) {
         self.segments.release(upto, directory);
-        self.go_on_in_spare();
+        self.resume_in_spare();
     }
 }

@@ -32,12 +32,12 @@ fn main() {
     };
     let trials = vec![
         trial("a_killed_node_is_noticed_at_once_and_linked_again", killed),
-        trial("a_node_that_stops_is_cut_before_memory_fills", stopped),
+        trial("link_to_a_stopped_node_closes_before_memory_fills", stopped),
         trial("a_node_that_reads_nothing_for_a_while_keeps_its_links", paused),
-        trial("what_an_old_link_brings_late_is_dropped", outdated),
-        trial("another_key_is_refused_with_one_sentence", keys),
+        trial("late_messages_from_an_old_link_are_dropped", outdated),
+        trial("wrong_key_is_refused_with_one_warning", keys),
         trial("a_node_of_an_older_version_is_named", older),
-        trial("connections_of_others_cost_the_cluster_nothing", strangers),
+        trial("unauthenticated_connections_do_not_disturb_the_cluster", strangers),
         trial(IN_NAMESPACES, silent),
     ];
     let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };

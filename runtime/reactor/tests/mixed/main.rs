@@ -21,7 +21,7 @@ fn main() {
         return server::main();
     }
     let arguments = Arguments::from_args();
-    let name = "nothing_waits_longer_than_it_need";
+    let name = "no_wake_up_is_lost";
     libtest_mimic::run(&arguments, vec![Trial::test(name, || mixed().map_err(Failed::from))]).exit();
 }
 

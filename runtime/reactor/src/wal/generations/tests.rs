@@ -69,7 +69,7 @@ impl Drop for Data {
 }
 
 #[test]
-fn every_core_recovers_all_logs_through_changes_of_their_number_its_own_last() {
+fn every_core_recovers_all_logs_with_its_own_last() {
     let data = Data::new("all");
     assert_eq!(data.append(2, b"a"), [[[0u8; 0]; 0], []]);
     assert_eq!(data.append(2, b"b"), [[b"a\x01", b"a\x00"], [b"a\x00", b"a\x01"]]);
@@ -95,7 +95,7 @@ fn a_newer_log_version_begins_a_generation_that_is_recovered_last() {
 }
 
 #[test]
-fn a_generation_half_removed_when_the_process_was_killed_is_no_hindrance() {
+fn partly_removed_generation_does_not_prevent_a_start() {
     let data = Data::new("half");
     data.append(2, b"a");
     let generation = data.0.join("era-0001-of-2");
@@ -154,7 +154,7 @@ fn is_memory(path: &Path) -> bool {
 const TRIES: usize = 100;
 
 #[test]
-fn a_start_reads_the_disk_and_not_what_the_kernel_took_for_written() {
+fn start_evicts_logs_from_the_page_cache() {
     let data = Data::new("cached");
     data.append(1, b"a");
     let generation = data.0.join("era-0001-of-1");

@@ -110,7 +110,7 @@ fn scribble(fd: i32, offset: u64, length: usize, rng: &mut Rng) {
 }
 
 #[test]
-fn what_was_acknowledged_outlives_failed_writes_that_leave_anything() {
+fn acknowledged_records_survive_corrupting_write_failures() {
     let mut failures = 0;
     for seed in 0..120 {
         let directory = TestDirectory::in_memory();

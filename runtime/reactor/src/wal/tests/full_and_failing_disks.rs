@@ -47,7 +47,7 @@ fn written(log: &mut Log) -> Vec<u64> {
 }
 
 #[test]
-fn a_sync_without_room_waits_for_it_and_everything_is_written_again() {
+fn group_is_rewritten_after_a_sync_finds_the_disk_full() {
     for errno in [libc::ENOSPC, libc::EDQUOT] {
         let (directory, mut log) = new_log();
         run_disk(&mut log);
@@ -65,7 +65,7 @@ fn a_sync_without_room_waits_for_it_and_everything_is_written_again() {
 }
 
 #[test]
-fn a_spare_whose_sync_lacks_room_is_made_later() {
+fn spare_is_retried_after_its_sync_finds_the_disk_full() {
     let (directory, mut log) = new_log();
     append(&mut log, 0..1);
     while !matches!(log.next_operation(DiskQueue::Background), Some(Operation::Sync { .. })) {
@@ -81,7 +81,7 @@ fn a_spare_whose_sync_lacks_room_is_made_later() {
 }
 
 #[test]
-fn a_disk_that_wants_longer_blocks_is_written_through_the_page_cache() {
+fn rejected_direct_write_falls_back_to_the_page_cache() {
     let (directory, mut log) = new_log();
     store(&mut log, 0..10);
     let was_direct = log.is_direct();
@@ -95,7 +95,7 @@ fn a_disk_that_wants_longer_blocks_is_written_through_the_page_cache() {
 }
 
 #[test]
-fn without_room_for_spares_segments_grow_and_without_room_for_a_snapshot_it_is_given_up() {
+fn full_disk_grows_segments_and_aborts_snapshots() {
     let (directory, mut log) = new_log();
     run_disk(&mut log);
     let mut numbers = 0;
@@ -128,7 +128,7 @@ fn without_room_for_spares_segments_grow_and_without_room_for_a_snapshot_it_is_g
 }
 
 #[test]
-fn a_segment_whose_write_or_sync_failed_is_given_up_and_its_group_goes_to_another() {
+fn failed_group_is_rewritten_to_another_segment() {
     for is_long in [false, true] {
         let (directory, mut log) = new_log();
         store(&mut log, 0..10);
@@ -223,7 +223,7 @@ fn a_disk_that_fails_twice_is_reported_once_and_never_used_again() {
 }
 
 #[test]
-fn what_the_kernel_still_reads_is_kept_when_the_other_lane_fails() {
+fn in_flight_buffer_survives_a_failure_of_the_other_queue() {
     let (_directory, mut log) = new_log();
     run_disk(&mut log);
     log.write_snapshot(b"part");
@@ -250,7 +250,7 @@ fn an_interrupted_operation_is_repeated() {
 }
 
 #[test]
-fn what_is_not_ours_is_refused_with_a_sentence() {
+fn foreign_files_are_rejected_with_a_reason() {
     let (directory, mut log) = new_log();
     store(&mut log, 0..10);
     assert!(directory.refusal(shard(), "tally", 2).contains("another process"));
@@ -309,7 +309,7 @@ fn a_missing_segment_and_a_damaged_snapshot_are_refused() {
 }
 
 #[test]
-fn a_newer_version_goes_on_in_a_file_of_its_own() {
+fn newer_version_starts_a_new_segment() {
     let (directory, mut log) = new_log();
     store(&mut log, 0..10);
     drop(log);
@@ -324,7 +324,7 @@ fn a_newer_version_goes_on_in_a_file_of_its_own() {
 
 #[test]
 #[should_panic(expected = "beyond the end of the log")]
-fn a_snapshot_of_what_was_never_logged_is_our_bug() {
+fn snapshot_beyond_the_end_of_the_log_panics() {
     let (_directory, mut log) = new_log();
     log.commit_snapshot(LogPosition(1));
 }

@@ -229,7 +229,7 @@ fn check(seed: u64, bug: Bug) -> Option<String> {
 }
 
 #[test]
-fn after_a_power_cut_everything_acknowledged_is_there() {
+fn acknowledged_data_survives_a_power_cut() {
     for seed in 0..150 {
         if let Some(wrong) = check(seed, Bug::None) {
             panic!("seed {seed}, {wrong}");
@@ -238,7 +238,7 @@ fn after_a_power_cut_everything_acknowledged_is_there() {
 }
 
 #[test]
-fn bugs_made_on_purpose_are_caught() {
+fn injected_bugs_are_detected() {
     for (seeds, bug) in [(20, Bug::LostSyncs), (10, Bug::EarlyAcknowledgement), (20, Bug::NoChecksums)] {
         let is_caught = (0..seeds).any(|seed| check(seed, bug).is_some());
         assert!(is_caught, "{bug:?} was not caught in {seeds} seeds");

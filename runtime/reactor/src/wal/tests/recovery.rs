@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_was_logged_is_reported_again_in_order() {
+fn records_are_recovered_in_order() {
     let directory = TestDirectory::new();
     let (mut log, found, replayed) = directory.open();
     assert_eq!((found, replayed), (Vec::new(), Replayed::default()));
@@ -33,7 +33,7 @@ fn what_was_logged_is_reported_again_in_order() {
 }
 
 #[test]
-fn a_group_takes_one_operation_where_only_bytes_change_however_many_wait() {
+fn records_appended_during_a_write_wait_for_the_next_group() {
     let (_directory, mut log) = new_log();
     store(&mut log, 0..1);
     append(&mut log, 1..500);
@@ -50,7 +50,7 @@ fn a_group_takes_one_operation_where_only_bytes_change_however_many_wait() {
 }
 
 #[test]
-fn many_groups_fill_many_segments_and_a_long_one_makes_its_own_longer() {
+fn groups_fill_segments_and_a_long_group_extends_its_segment() {
     let (directory, mut log) = new_log();
     let mut numbers = 0;
     let mut expected = Vec::new();
@@ -94,7 +94,7 @@ fn short_writes_are_continued() {
 }
 
 #[test]
-fn a_tail_torn_at_any_byte_loses_only_what_was_not_whole() {
+fn torn_tail_loses_only_incomplete_records() {
     let (directory, mut log) = new_log();
     let mut ends = Vec::new();
     for group in 0..3 {
@@ -134,7 +134,7 @@ fn a_tail_torn_at_any_byte_loses_only_what_was_not_whole() {
 }
 
 #[test]
-fn a_changed_bit_is_found_and_is_damage_where_it_had_been_durable() {
+fn flipped_bit_in_durable_data_is_reported_as_damage() {
     let (directory, mut log) = new_log();
     for group in 0..3 {
         store(&mut log, group * 4 + 1..group * 4 + 5);
@@ -166,7 +166,7 @@ fn a_changed_bit_is_found_and_is_damage_where_it_had_been_durable() {
 }
 
 #[test]
-fn what_an_earlier_process_left_behind_the_end_is_never_taken_for_a_record() {
+fn stale_records_after_the_end_are_never_recovered() {
     let (directory, mut log) = new_log();
     store(&mut log, 1..3);
     let durable = HEADER + log.end().0 as usize;
@@ -187,7 +187,7 @@ fn what_an_earlier_process_left_behind_the_end_is_never_taken_for_a_record() {
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_the_log_before_it() {
+fn snapshot_replaces_earlier_records() {
     let (directory, mut log) = new_log();
     let position = store(&mut log, 0..50);
     log.write_snapshot(b"one");
@@ -209,7 +209,7 @@ fn a_snapshot_takes_the_place_of_the_log_before_it() {
 }
 
 #[test]
-fn segments_behind_a_snapshot_are_used_again_and_the_directory_stays_small() {
+fn segments_covered_by_a_snapshot_are_reused() {
     let (directory, mut log) = new_log();
     let mut names = std::collections::BTreeSet::new();
     for round in 0..60 {
@@ -248,7 +248,7 @@ fn an_unfinished_snapshot_changes_nothing() {
 }
 
 #[test]
-fn a_long_snapshot_keeps_no_record_waiting() {
+fn long_snapshot_does_not_delay_records() {
     let (_directory, mut log) = new_log();
     log.write_snapshot(&vec![1; 20 * WRITE_MAX]);
     log.append(b"x");
@@ -295,7 +295,7 @@ fn another_core_reads_a_log_and_changes_nothing() {
 }
 
 #[test]
-fn a_snapshot_given_up_at_any_step_leaves_the_one_before_and_the_next_is_whole() {
+fn aborted_snapshot_affects_neither_the_previous_nor_the_next() {
     for steps in 0..6 {
         let (directory, mut log) = new_log();
         append(&mut log, 0..5);
