@@ -8,7 +8,7 @@ mod core_setup;
 use crate::cores::pinning::allowed_cores;
 use crate::io_uring::Ring;
 use crate::lifecycle::fatal::ExitError;
-use crate::supervisor::packet_socket::check;
+use crate::syscall::{check, limit_of};
 pub(crate) use core_setup::CoreSetup;
 use std::fs;
 use std::io;
@@ -227,13 +227,6 @@ fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
 
 fn try_ring() -> Result<(), i32> {
     Ring::new().map(drop).map_err(|error| error.raw_os_error().unwrap_or(libc::EIO))
-}
-
-pub(crate) fn limit_of(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: getrlimit writes one rlimit, into `limit`.
-    check(unsafe { libc::getrlimit(resource, &raw mut limit) })?;
-    Ok(limit)
 }
 
 fn memlock() -> Option<u64> {

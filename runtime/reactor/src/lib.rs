@@ -25,6 +25,7 @@ mod run;
 mod stall_detector;
 mod stand_in;
 pub mod supervisor;
+mod syscall;
 mod timers;
 mod turn;
 pub mod wal;

@@ -6,7 +6,7 @@ use super::protocol::{HandoverSocket, Message, PROTOCOL, VARIABLE};
 use crate::lifecycle::fatal::ExitError;
 use crate::listeners::ListenAddresses;
 use crate::supervisor::ProcessSupervisor;
-use crate::supervisor::packet_socket::check;
+use crate::syscall::check;
 use flume::{Receiver, RecvTimeoutError, Sender};
 use machine::CoreId;
 use std::ffi::OsStr;

@@ -1,6 +1,7 @@
 //! The messages of a hot upgrade. The old and the new process exchange them over a socket that the new one inherits.
 
 use crate::supervisor::packet_socket::{self, Packet};
+use crate::syscall::check;
 use machine::CoreId;
 use std::io;
 use std::net::SocketAddr;
@@ -166,7 +167,7 @@ impl HandoverSocket {
         let mut polled = libc::pollfd { fd: self.socket.as_raw_fd(), events, revents: 0 };
         loop {
             // SAFETY: poll reads and writes this one entry.
-            match packet_socket::check(unsafe { libc::poll(&raw mut polled, 1, timeout_ms) }) {
+            match check(unsafe { libc::poll(&raw mut polled, 1, timeout_ms) }) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 outcome => return outcome,
             }

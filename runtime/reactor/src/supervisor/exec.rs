@@ -5,7 +5,7 @@
 //! Nothing is allocated between the watcher's fork and the `exec`. The first write to each page causes a fault, and a
 //! new huge page of the allocator would have two megabytes to clear.
 
-use super::packet_socket::check;
+use crate::syscall::check;
 use std::ffi::{CString, OsStr, c_char, c_int, c_void};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;

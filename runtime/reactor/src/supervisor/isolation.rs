@@ -4,7 +4,7 @@
 //! The sandbox is entered between fork and exec, where only plain system calls are allowed, so their arguments are
 //! prepared in advance.
 
-use super::packet_socket::check;
+use crate::syscall::check;
 use std::ffi::{CStr, CString, OsStr, OsString};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};

@@ -102,11 +102,6 @@ fn descriptors_of(header: &libc::msghdr) -> Vec<OwnedFd> {
     descriptors
 }
 
-/// Converts the return value of a system call that returns -1 and sets `errno` on failure.
-pub(crate) fn check(result: libc::c_int) -> io::Result<libc::c_int> {
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@
 
 use super::isolation::{remove_folder, remove_now};
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_TIME_DIVISOR};
-use super::packet_socket::{self, check};
+use super::packet_socket;
 use super::process_table::{
     ENDING_MAX, ProcessTable, has_no_child, kill_children, kill_group, next_exited, parent_of, reap_one,
 };
@@ -13,6 +13,7 @@ use super::process_tree;
 use super::protocol::{self, Report, Request};
 use super::spawn::{self, ChildDefaults};
 use super::{CHILDREN_MAX, CLEANUP_MAX, MESSAGE_MAX};
+use crate::syscall::check;
 use machine::{ChildEvent, ChildId, Command, PipeKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

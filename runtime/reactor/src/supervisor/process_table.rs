@@ -1,6 +1,6 @@
 //! Helpers for finding, reaping and killing child processes.
 
-use super::packet_socket::check;
+use crate::syscall::check;
 use machine::ChildEvent;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

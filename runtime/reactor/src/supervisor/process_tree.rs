@@ -5,10 +5,10 @@
 //! program exits or the supervisor requests it.
 
 use super::exec::Exec;
-use super::packet_socket::check;
 use super::process_table::{
     ENDING_MAX, has_child_in, has_no_child, kill_children, kill_group, next_exited, reap_one,
 };
+use crate::syscall::check;
 use machine::ChildEvent;
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::time::{Duration, Instant};

@@ -7,9 +7,8 @@ use super::isolation::{
     Isolation, create_folder, is_file, remove_folder, world_accessible_path, write_files,
 };
 use super::memory::MemoryLimit;
-use super::packet_socket::check;
 use super::process_tree;
-use crate::doctor::limit_of;
+use crate::syscall::{check, limit_of};
 use machine::{ChildId, Command, Limit, PipeKind};
 use std::ffi::OsString;
 use std::io::{self, PipeReader};

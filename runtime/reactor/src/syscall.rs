@@ -1,0 +1,16 @@
+//! Helpers for system calls that several parts of the crate share.
+
+use std::io;
+
+/// Converts the return value of a system call that returns -1 and sets `errno` on failure.
+pub(crate) fn check(result: libc::c_int) -> io::Result<libc::c_int> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
+}
+
+/// Returns the soft and hard limits of a resource (see getrlimit(2)).
+pub(crate) fn limit_of(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: getrlimit writes one rlimit, into `limit`.
+    check(unsafe { libc::getrlimit(resource, &raw mut limit) })?;
+    Ok(limit)
+}
