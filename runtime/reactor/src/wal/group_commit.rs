@@ -191,6 +191,7 @@ impl GroupCommit {
         let whole = self.group.whole();
         let end = whole.len().min(self.written + WRITE_MAX);
         let bytes = &whole[self.written..end];
+        assert!(offset.is_multiple_of(BLOCK as u64), "a write must start at a block boundary");
         directory.note(&Call::Write(&file.name, offset, bytes));
         Some(Operation::Write { fd, offset, bytes, is_synced: self.is_one_write() })
     }
@@ -223,6 +224,7 @@ impl GroupCommit {
         if padding > 0 {
             self.append_kind(Kind::Notice, &vec![0; padding - PREFIX]);
         }
+        self.assert_positions();
         let pending = std::mem::take(&mut self.pending);
         self.fill_group(&pending, directory);
         self.pending = pending;
@@ -230,6 +232,23 @@ impl GroupCommit {
         self.pending.shrink_to(4 * WRITE_MAX);
         self.has_records = false;
         self.step = Step::Write;
+    }
+
+    /// Checks the positions while no group is in progress.
+    fn assert_positions(&self) {
+        let current = &self.segments.current;
+        assert_eq!(
+            current.end() + self.pending.len() as u64,
+            self.end,
+            "the pending records must extend from the end of the segment to the end of the log"
+        );
+        assert!(self.noticed <= self.durable, "a notice must not claim more than is durable");
+        if current.length == 0 {
+            // A segment that replaces an abandoned one starts earlier, because it repeats durable records.
+            assert!(current.base <= self.durable, "a new segment must not leave a gap in the log");
+        } else {
+            assert_eq!(current.end(), self.durable, "the segment must end at the durable position");
+        }
     }
 
     fn fill_group(&mut self, records: &[u8], directory: &LogDirectory) {
@@ -295,6 +314,7 @@ impl GroupCommit {
     }
 
     fn end_group(&mut self, directory: &LogDirectory) -> Option<StorageEvent> {
+        assert_eq!(self.written, self.group.whole().len(), "a group cannot be durable before it is written");
         if let Some(header) = self.header.take() {
             self.group.bytes_mut()[..HEADER].copy_from_slice(&header);
             self.written = 0;
@@ -303,7 +323,9 @@ impl GroupCommit {
         }
         self.segments.current.wrote(self.group.bytes(), self.old);
         self.gave_up = false;
+        assert!(self.segments.current.end() > self.durable, "a group must advance the durable position");
         self.durable = self.segments.current.end();
+        self.assert_positions();
         self.group.clear();
         self.old = 0;
         self.step = Step::Idle;

@@ -28,6 +28,7 @@ impl Segments {
     pub(super) fn change(&mut self, is_given_up: bool) {
         let spare = self.spares.pop().expect("the caller checked");
         let base = if is_given_up { self.current.endangered_from() } else { self.current.end() };
+        assert!(base >= self.current.base, "a segment must not start before its predecessor");
         let new = CurrentSegment::new(spare, base, self.current.number + 1);
         let old = std::mem::replace(&mut self.current, new);
         if old.length > 0 {

@@ -37,11 +37,13 @@ impl Snapshot {
     }
 
     pub(super) fn add_part(&mut self, part: &[u8]) {
+        assert!(self.upto.is_none(), "a committed snapshot cannot take more parts");
         append(&mut self.pending, Kind::Data, part);
         self.parts += 1;
     }
 
     pub(super) fn commit(&mut self, upto: u64) {
+        assert!(self.upto.is_none(), "a snapshot is committed only once");
         let payload = [upto.to_le_bytes(), self.parts.to_le_bytes()].concat();
         append(&mut self.pending, Kind::SnapshotEnd, &payload);
         self.upto = Some(upto);
