@@ -42,8 +42,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(name: &'static str, found: String, mend: Option<String>) -> Self {
-        Self { name, ok: mend.is_none(), found, mend }
+    fn new(name: &'static str, found: String, fix: Option<String>) -> Self {
+        Self { name, ok: fix.is_none(), found, mend: fix }
     }
 }
 
@@ -77,9 +77,9 @@ pub fn require(needs: &Needs) -> Result<(), ExitError> {
 }
 
 impl From<Finding> for ExitError {
-    fn from(Finding { name, found, mend, .. }: Finding) -> Self {
-        let mend = mend.map(|mend| format!("; to mend it: {mend}")).unwrap_or_default();
-        Self::machine(format!("{name}: {found}{mend}"))
+    fn from(Finding { name, found, mend: fix, .. }: Finding) -> Self {
+        let fix = fix.map(|fix| format!("; to mend it: {fix}")).unwrap_or_default();
+        Self::machine(format!("{name}: {found}{fix}"))
     }
 }
 
@@ -178,7 +178,7 @@ fn kernel_upgrade_advice() -> String {
 }
 
 fn check_ring(facts: &Facts) -> Finding {
-    let (found, mend) = match facts.ring {
+    let (found, fix) = match facts.ring {
         // ENOMEM means that io_uring is allowed but locked memory is exhausted, which a separate check reports.
         Ok(()) | Err(libc::ENOMEM) => ("allowed".to_owned(), None),
         Err(libc::EPERM) if facts.ring_disabled.is_some_and(|disabled| disabled > 0) => (
@@ -201,12 +201,12 @@ fn check_ring(facts: &Facts) -> Finding {
             (format!("cannot create a ring: {error}"), Some("dmesg | tail".to_owned()))
         }
     };
-    Finding::new("io_uring", found, mend)
+    Finding::new("io_uring", found, fix)
 }
 
 fn check_open_files(needs: &Needs, facts: &Facts) -> Finding {
     let needed = needs.open_files;
-    let mend = || {
+    let fix = || {
         let limit = format!("sudo prlimit --pid $$ --nofile={needed}:{needed}");
         match facts.open_files_most {
             Some(most) if most < needed => format!("sudo sysctl -w fs.nr_open={needed} && {limit}"),
@@ -214,15 +214,15 @@ fn check_open_files(needs: &Needs, facts: &Facts) -> Finding {
         }
     };
     let found = format!("{} of {needed} needed", facts.open_files);
-    Finding::new("open files", found, (facts.open_files < needed).then(mend))
+    Finding::new("open files", found, (facts.open_files < needed).then(fix))
 }
 
 fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
     let allowed = facts.cores.len();
     let list = facts.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let found = format!("{allowed} allowed of {} needed ({list})", needs.cores);
-    let mend = (allowed < needs.cores.max(1)).then(|| format!("--cores {list}"));
-    Finding::new("cores", found, mend)
+    let fix = (allowed < needs.cores.max(1)).then(|| format!("--cores {list}"));
+    Finding::new("cores", found, fix)
 }
 
 fn try_ring() -> Result<(), i32> {
@@ -262,12 +262,12 @@ mod tests {
     }
 
     /// Asserts that only the check `name` fails, and that its description and fix contain the given fragments.
-    fn check(facts: &Facts, name: &str, found: &str, mend: &str) {
+    fn check(facts: &Facts, name: &str, found: &str, fix: &str) {
         let bad: Vec<_> = evaluate(&NEEDS, facts).into_iter().filter(|finding| !finding.ok).collect();
         assert_eq!(bad.len(), 1, "{bad:?}");
         assert_eq!(bad[0].name, name);
         assert!(bad[0].found.contains(found), "{bad:?}");
-        assert!(bad[0].mend.as_ref().unwrap().contains(mend), "{bad:?}");
+        assert!(bad[0].mend.as_ref().unwrap().contains(fix), "{bad:?}");
     }
 
     #[test]

@@ -15,10 +15,7 @@ use std::time::{Duration, Instant};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 const PART: &str = "SUPERVISOR_TEST_PART";
-
-type Part = fn();
-
-const PARTS: &[(&str, Part)] = &[
+const PARTS: &[(&str, fn())] = &[
     ("output_and_exit_status_are_reported", output_and_status),
     ("child_receives_input_and_eof", input_and_end),
     ("child_inherits_only_what_is_specified", inherits_nothing),
@@ -46,8 +43,8 @@ fn main() {
             "write_to_stderr" => return write_to_stderr(),
             _ => {}
         }
-        let (_, play) = PARTS.iter().find(|(name, _)| *name == part).expect("a part of that name");
-        return play();
+        let (_, run) = PARTS.iter().find(|(name, _)| *name == part).expect("a part of that name");
+        return run();
     }
     let mut trials: Vec<Trial> =
         PARTS.iter().map(|(name, _)| Trial::test(*name, move || run_part(name))).collect();
@@ -333,7 +330,8 @@ fn isolated() {
     let mut supervisor = ProcessSupervisor::fork_with_isolation(1, isolation.unwrap_or_default()).unwrap();
     let mut client = supervisor.client(CoreId(0));
     let script = format!(
-        "id -u; echo $TMPDIR; mkdir within; echo mine > within/file; cat $TMPDIR/within/file > /dev/stdout; chmod 500 within .; cat {}; ls {}",
+        "id -u; echo $TMPDIR; mkdir within; echo mine > within/file; cat $TMPDIR/within/file > /dev/stdout; \
+         chmod 500 within .; cat {}; ls {}",
         secret.display(),
         folder.display()
     );

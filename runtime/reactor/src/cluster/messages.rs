@@ -72,7 +72,7 @@ impl<M: Message> CoreContext<M> {
         let Some(id) = up.and_then(|link| link.conn) else { return };
         let mut batch = Batch::new();
         message.write(&mut batch, blob.is_some());
-        let envelope = batch.envelopes().next().expect("one was written");
+        let envelope = batch.envelopes().next().expect("the batch contains the message");
         let header = link::header(core.0, envelope.archive.len(), blob.as_ref().map(|blob| blob.len()));
         self.queue_bytes(id, &header);
         self.queue_bytes(id, envelope.archive);

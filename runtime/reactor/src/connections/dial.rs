@@ -146,7 +146,7 @@ impl<M> CoreContext<M> {
     /// Handles the completion of the connect attempt with this index.
     pub(crate) fn attempt_completed(&mut self, index: u32, result: i32) {
         let key = self.connections.attempts.key_at(index).expect("an attempt lives until it completes");
-        let attempt = self.connections.attempts.remove(key).expect("it was just found");
+        let attempt = self.connections.attempts.remove(key).expect("the attempt was just looked up");
         let id = attempt.conn;
         let conn = self.connections.table.get_mut(id.0).expect("a connection outlives its attempts");
         conn.attempts.retain(|other| *other != key);

@@ -122,7 +122,7 @@ impl<M> CoreContext<M> {
     fn complete_send(&mut self, tag: Tag, result: i32) {
         let key = self.connections.table.key_at(tag.index);
         let id = ConnId(key.expect("no connection is removed during a batch of sends"));
-        let conn = self.connections.table.get_mut(id.0).expect("it was just looked up");
+        let conn = self.connections.table.get_mut(id.0).expect("the connection was just looked up");
         let offered = conn.output.waiting();
         if result as usize == offered && conn.needs_nothing_after_flush() {
             self.counters.bytes_out += offered as u64;

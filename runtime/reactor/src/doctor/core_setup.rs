@@ -29,7 +29,7 @@ impl CoreSetup {
     /// Converts the result to a finding. `limit` is the soft limit on locked memory, if there is one.
     pub(super) fn evaluate(&self, limit: Option<u64>) -> Finding {
         let Self { wanted, made, refusal } = self;
-        let (found, mend) = match (refusal, limit) {
+        let (found, fix) = match (refusal, limit) {
             (None, _) => (format!("enough for {made} cores"), None),
             (Some(_), Some(limit)) if limit < MEMLOCK_A_CORE => {
                 let found = format!("{} KiB of at least {} KiB", limit / 1024, MEMLOCK_A_CORE / 1024);
@@ -53,7 +53,7 @@ impl CoreSetup {
                 return Finding::new("cores at once", found, Some("dmesg | tail".to_owned()));
             }
         };
-        Finding::new("locked memory", found, mend)
+        Finding::new("locked memory", found, fix)
     }
 }
 
@@ -68,10 +68,10 @@ mod tests {
     #[test]
     fn each_setup_failure_is_reported_with_its_fix() {
         #[track_caller]
-        fn check(made: usize, refusal: Refusal, limit: Option<u64>, found: &str, mend: &str) {
+        fn check(made: usize, refusal: Refusal, limit: Option<u64>, found: &str, fix: &str) {
             let finding = CoreSetup { wanted: 64, made, refusal: Some(refusal) }.evaluate(limit);
             assert!(!finding.ok && finding.found.contains(found), "{finding:?}");
-            assert!(finding.mend.as_ref().is_some_and(|line| line.contains(mend)), "{finding:?}");
+            assert!(finding.mend.as_ref().is_some_and(|line| line.contains(fix)), "{finding:?}");
         }
         let usual = Some(DEFAULT_MEMLOCK);
         check(40, Refusal::LockedMemory, usual, "8192 KiB are enough for 40 of 64 cores", "(--cores)");

@@ -16,7 +16,7 @@ pub(crate) enum CoreCommand {
     StopAccepting,
     /// Shut down by this deadline.
     ShutDown(Instant),
-    /// Move the deadline of the current shutdown forward.
+    /// Replace the deadline of the current shutdown with this earlier one.
     ShortenShutdown(Instant),
     /// The configuration was reloaded. The new value is in this core's configuration channel.
     Reload,

@@ -233,7 +233,7 @@ impl ListenAddresses {
     ) -> Result<Joined, ExitError> {
         let at = self.reserve(at)?;
         let mut reserved = self.reserved();
-        let address = reserved.get_mut(&at).expect("it was reserved above");
+        let address = reserved.get_mut(&at).expect("the address was reserved above");
         let sockets =
             address.sockets_for(core.index(), cores, at, keepalive).map_err(|error| refusal(at, &error))?;
         for socket in &sockets {
@@ -324,17 +324,17 @@ mod tests {
     #[test]
     fn reserved_port_is_unavailable_before_any_core_listens() {
         let (addresses, at) = reserved();
-        assert_eq!(claim(at).expect_err("it is taken").kind(), io::ErrorKind::AddrInUse);
-        assert_eq!(addresses.reserve(at).expect("it is ours"), at);
+        assert_eq!(claim(at).expect_err("the port is reserved").kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(addresses.reserve(at).expect("we reserved the port"), at);
     }
 
     #[test]
     fn port_is_free_while_the_process_drains() {
         let (addresses, at) = reserved();
-        let joined = addresses.join(at, (CoreId(0), 1), Duration::ZERO).expect("it is ours");
-        assert_eq!(claim(at).expect_err("it is taken").kind(), io::ErrorKind::AddrInUse);
+        let joined = addresses.join(at, (CoreId(0), 1), Duration::ZERO).expect("we reserved the port");
+        assert_eq!(claim(at).expect_err("the port is reserved").kind(), io::ErrorKind::AddrInUse);
         drop(joined);
         addresses.close_duplicates();
-        assert_eq!(ListenAddresses::default().reserve(at).expect("nobody listens"), at);
+        assert_eq!(ListenAddresses::default().reserve(at).expect("the port is free"), at);
     }
 }

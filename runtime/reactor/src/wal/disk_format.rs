@@ -177,7 +177,7 @@ pub(super) fn write_checksums(records: &mut [u8], position: u64, salt: u64) -> u
         let payload = &records[begin..end];
         let sum = checksum(salt, position + at as u64, prefix.kind, payload);
         if prefix.kind == Kind::Reopened {
-            salt = parse_u64(payload).expect("it holds a salt");
+            salt = parse_u64(payload).expect("a `Reopened` record holds a salt");
         }
         records[at + 4..begin].copy_from_slice(&sum.to_le_bytes());
         at = end;

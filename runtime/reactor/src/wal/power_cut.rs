@@ -91,7 +91,7 @@ impl PowerCutDisk {
             }
             Call::Write(name, offset, bytes) => {
                 if let Some(content) = self.content(name) {
-                    let offset = usize::try_from(*offset).expect("it fits into memory");
+                    let offset = usize::try_from(*offset).expect("the offset fits in `usize`");
                     content.writes.push(Write { offset, bytes: bytes.to_vec(), state: State::Asked });
                 }
             }

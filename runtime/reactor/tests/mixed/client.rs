@@ -86,7 +86,7 @@ impl Client {
         if self.waiting.contains_key(&conn) {
             return;
         }
-        let kind = *self.rng.pick(&KINDS).expect("there are kinds");
+        let kind = *self.rng.pick(&KINDS).expect("`KINDS` is not empty");
         let mut frame = [kind; FRAME];
         frame[8..].copy_from_slice(&conn.to_bits().to_le_bytes());
         self.waiting.insert(conn, (kind, Instant::now()));
@@ -192,7 +192,7 @@ impl Service for Client {
 pub(crate) fn run(at: SocketAddr, connections: usize, span: Duration) -> Results {
     let config = reactor::RuntimeConfig::new("client", Config { at, connections, span });
     let mut sum = Results::default();
-    for client in reactor::run::<Client>(config).expect("it runs where the server runs") {
+    for client in reactor::run::<Client>(config).expect("the client can start") {
         sum.answers += client.results.answers;
         sum.failures += client.results.failures;
         sum.unanswered += client.results.unanswered;

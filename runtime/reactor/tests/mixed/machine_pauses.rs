@@ -43,7 +43,7 @@ impl Watcher {
 
     pub(crate) fn stop(self) -> Vec<Pause> {
         self.stop.store(true, Ordering::Relaxed);
-        self.threads.into_iter().flat_map(|thread| thread.join().expect("it only watches")).collect()
+        self.threads.into_iter().flat_map(|thread| thread.join().expect("a watcher does not panic")).collect()
     }
 }
 

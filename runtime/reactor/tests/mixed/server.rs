@@ -142,7 +142,7 @@ impl Service for Server {
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = Message>) {
         let StorageEvent::LogDurable(upto) = event else { panic!("the log reports {event:?}") };
         while self.logging.front().is_some_and(|(position, ..)| *position <= upto) {
-            let (_, conn, frame) = self.logging.pop_front().expect("there is a front");
+            let (_, conn, frame) = self.logging.pop_front().expect("the queue is not empty");
             self.answer(conn, &frame, cx);
         }
     }

@@ -37,7 +37,7 @@ impl Data {
             };
             let (mut log, _) = generations
                 .open_log(shard, "tally", version, &options, &mut on_recovered)
-                .expect("it is whole");
+                .expect("the log is intact");
             work(core as u8, &mut log);
             while !log.is_idle() {
                 for queue in DiskQueue::ALL {
@@ -103,8 +103,9 @@ fn partly_removed_generation_does_not_prevent_a_start() {
         log.write_snapshot(b"all");
         log.commit_snapshot(log.end());
     });
-    let files =
-        fs::read_dir(&generation).expect("nobody removed it").map(|entry| entry.expect("a file").path());
+    let files = fs::read_dir(&generation)
+        .expect("the generation still exists")
+        .map(|entry| entry.expect("a file").path());
     let files: Vec<_> = files.map(|path| (fs::read(&path).expect("it can be read"), path)).collect();
     assert!(files.len() > 3);
     // Files are removed in any order, so test each file as the only missing one and as the only remaining one.
