@@ -1,36 +1,38 @@
-//! What `--version` says: the version, and the commit where this is built in a clone of the repository. Also
-//! loadgen's build script.
+//! Sets the text of `--version`: the package version, and the commit when building in a clone of the repository.
+//! `loadgen` uses this build script too.
 //!
-//! A commit makes only the packages anew that have this script, the last ones of the build.
+//! A new commit rebuilds only the packages that use this script, and those come last in the build.
 
 use std::process::Command;
 
-/// Names the commit where there is no repository, such as in a package built from an archive.
+/// The variable that supplies the commit when there is no repository, as in a build from a source archive.
 const COMMIT: &str = "RINGWISE_COMMIT";
 
 fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT}");
-    let version = std::env::var("CARGO_PKG_VERSION").expect("cargo says it");
-    let named = std::env::var(COMMIT).ok().filter(|commit| !commit.is_empty());
-    let said = match named.or_else(checked_out) {
+    let version = std::env::var("CARGO_PKG_VERSION").expect("cargo sets this variable");
+    let commit_override = std::env::var(COMMIT).ok().filter(|commit| !commit.is_empty());
+    let full_version = match commit_override.or_else(head_commit) {
         Some(commit) => format!("{version} ({commit})"),
         None => version,
     };
-    println!("cargo::rustc-env=RINGWISE_VERSION={said}");
+    println!("cargo::rustc-env=RINGWISE_VERSION={full_version}");
 }
 
-/// The commit of our own repository; sources that were unpacked within another one are none of its files.
-fn checked_out() -> Option<String> {
+/// Returns the checked-out commit, or `None` if the sources are untracked, as when they were unpacked inside another
+/// repository.
+fn head_commit() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    // Written at each commit and checkout. A file that is not there would make the script run at each build.
-    let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
-    if std::path::Path::new(&moves).exists() {
-        println!("cargo::rerun-if-changed={moves}");
+    // Git writes the reflog at each commit and checkout. Watching a missing file would rerun this script at every
+    // build.
+    let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    if std::path::Path::new(&reflog).exists() {
+        println!("cargo::rerun-if-changed={reflog}");
     }
     git(&["rev-parse", "--short=12", "HEAD"])
 }
 
-fn git(words: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(words).output().ok().filter(|output| output.status.success())?;
+fn git(args: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }

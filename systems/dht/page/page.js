@@ -2,7 +2,7 @@
 "use strict";
 
 const rate = kit.rates();
-const lines = kit.lines(document.getElementById("rates"), { label: "Requests a second by core" });
+const lines = kit.lines(document.getElementById("rates"), { label: "Requests per second by core" });
 const slots = kit.bars(document.getElementById("slots"));
 const held = kit.bars(document.getElementById("held"));
 
@@ -30,8 +30,8 @@ const commands = kit.table(
   document.getElementById("commands"),
   [
     { name: "Command", of: (row) => row.name },
-    { name: "A second", of: (row) => row.rate, show: kit.number, number: true },
-    { name: "Since the start", of: (row) => row.count, show: kit.whole, number: true },
+    { name: "Per second", of: (row) => row.rate, show: kit.number, number: true },
+    { name: "Since startup", of: (row) => row.count, show: kit.whole, number: true },
   ],
   (row) => row.name,
 );
@@ -57,15 +57,15 @@ function tell(told) {
   const sum = (of) => rows.reduce((total, row) => total + of(row), 0);
   const all = sum((row) => row.rate);
   kit.say("rate", kit.number(all));
-  kit.say("rate-more", `${kit.whole(sum((row) => row.commands))} since the start`);
+  kit.say("rate-more", `${kit.whole(sum((row) => row.commands))} since startup`);
   kit.say("keys", kit.number(sum((row) => row.keys)));
   kit.say("keys-more", `${kit.whole(sum((row) => row.evicted))} evicted, ${kit.whole(sum((row) => row.expired))} expired`);
   kit.say("bytes", kit.bytes(sum((row) => row.bytes)));
-  kit.say("bytes-more", `${kit.bytes(told.resident)} of the process`);
+  kit.say("bytes-more", `${kit.bytes(told.resident)} resident in the process`);
   kit.say("clients", kit.whole(sum((row) => row.clients)));
   kit.say("clients-more", `on ${rows.length} ${rows.length === 1 ? "core" : "cores"}`);
   kit.say("hops", all > 0 ? (sum((row) => row.hop_rate) / all).toFixed(2) : "–");
-  kit.say("hops-more", `${kit.number(sum((row) => row.hop_rate))} a second`);
+  kit.say("hops-more", `${kit.number(sum((row) => row.hop_rate))} per second`);
   const most = (of) => Math.max(...rows.map(of));
   kit.say("hop", kit.micros(most((row) => row.hop_p99_us)));
   kit.say("hop-more", `p50 ${kit.micros(most((row) => row.hop_p50_us))}, longest event ${kit.micros(most((row) => row.longest_us))}`);

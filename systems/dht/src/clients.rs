@@ -29,12 +29,12 @@ use session::Session;
 use sessions::Sessions;
 use std::net::SocketAddr;
 
-/// Where a client has connected.
+/// The port that a client has connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Port {
-    /// RESP, on all cores.
+    /// The RESP port that all cores share.
     Resp,
-    /// RESP, on this core alone.
+    /// This core's own RESP port.
     Core,
     FramedText,
 }
@@ -49,14 +49,14 @@ pub(crate) struct Clients {
     pub(crate) writer: ReplyWriter,
     pub(crate) counts: ClientCounts,
     accepted: u64,
-    /// The clients of SHUTDOWN get no reply: their connections end with the process.
+    /// Clients that sent SHUTDOWN. They get no reply, and their connections are closed when the process exits.
     shutdown_requested_by: Vec<ReplyTo>,
-    /// Connections to other nodes take nothing more, so no framed text is read that may have to be forwarded.
+    /// A connection to another node is full. Framed text is not read, because it might have to be forwarded.
     pub(crate) is_forwarding_blocked: bool,
     is_log_congested: bool,
     /// A client's next request is read only when the previous one has its reply.
     pub(crate) is_order_strict: bool,
-    /// Clients that are read on in the next turn.
+    /// Clients that are resumed in the next turn of the event loop.
     next_turn: Vec<ConnId>,
     is_shutting_down: bool,
     has_idle_timer: bool,
@@ -88,7 +88,7 @@ impl Clients {
         self.sessions.len() == 0
     }
 
-    /// Accepts a client. False if there are too many, and it was rejected.
+    /// Accepts a client. Returns `false` if it was rejected because there are too many.
     pub(crate) fn on_open(
         &mut self,
         conn: ConnId,
@@ -122,7 +122,8 @@ impl Clients {
         true
     }
 
-    /// Takes a session out to read its requests from so many bytes; [`end_reading`](Self::end_reading) must follow.
+    /// Takes a session out to read requests from `input` bytes. The caller must then call
+    /// [`end_reading`](Self::end_reading).
     #[inline]
     pub(crate) fn begin_reading(
         &mut self,
@@ -136,7 +137,7 @@ impl Clients {
         Some(session)
     }
 
-    /// The event that brought `before` bytes has left `unread` of them.
+    /// Returns a session after reading. The event had `before` bytes of input, of which `unread` remain.
     #[inline]
     pub(crate) fn end_reading(
         &mut self,
@@ -146,11 +147,10 @@ impl Clients {
         cx: &mut impl Context,
     ) {
         session.end_reading(before, unread);
-        self.settle(session, cx);
+        self.release(session, cx);
     }
 
-    /// Whether there is another request to look at. Input that no longer counts is thrown away; a client that is
-    /// blocked is paused.
+    /// Returns whether another request may be read. Discards the input of a closing client, and pauses a blocked one.
     #[inline]
     pub(crate) fn may_read(
         &self,
@@ -172,7 +172,7 @@ impl Clients {
         !has_to_wait
     }
 
-    /// Whether so much is outstanding for a client that nothing more of it is read.
+    /// Whether reading must stop because too much is outstanding for this client.
     #[inline]
     pub(crate) fn is_blocked(&self, session: &Session) -> bool {
         session.is_blocked(&self.limits) || self.writer.is_full() || self.is_held_up(session)
@@ -196,7 +196,7 @@ impl Clients {
         });
     }
 
-    /// The same for a reply that may turn out to be an error, which is returned too.
+    /// Like [`reply`](Self::reply), but `write` may fail. Its error is sent as the reply and also returned.
     #[inline]
     pub(crate) fn try_reply(
         &mut self,
@@ -209,14 +209,14 @@ impl Clients {
         result
     }
 
-    /// Adds bytes that are already encoded behind all earlier replies.
+    /// Appends already encoded bytes after all earlier replies.
     pub(crate) fn reply_raw(&mut self, session: &mut Session, piece: Piece<'_>) {
         let start = self.writer.buffer.end();
         self.writer.buffer.push(piece);
         self.writer.keep_order(session, start);
     }
 
-    /// Replies to a request that waits, unless the client is gone.
+    /// Completes a reply that was reserved earlier, unless the client has disconnected.
     pub(crate) fn reply_late(
         &mut self,
         to: ReplyTo,
@@ -227,10 +227,10 @@ impl Clients {
         let mut reply = Buffer::default();
         let _ = Reply::write(&mut reply, to.format, write);
         self.writer.complete(&mut session, to.ticket, &reply, Mark::default(), reply.end());
-        self.settle(session, cx);
+        self.release(session, cx);
     }
 
-    /// Takes a session out. [`settle`](Self::settle) must follow.
+    /// Takes a session out. The caller must return it with [`release`](Self::release).
     #[inline]
     pub(crate) fn take(&mut self, conn: ConnId) -> Option<Box<Session>> {
         self.sessions.take(conn)
@@ -242,52 +242,53 @@ impl Clients {
         self.sessions.abandoned_watches.pop()
     }
 
-    /// No request is read while too much waits for the disk.
+    /// Stops or resumes reading. No request is read while the log has too much unwritten data.
     pub(crate) fn set_log_congested(&mut self, is_congested: bool, cx: &mut impl Context) {
         if core::mem::replace(&mut self.is_log_congested, is_congested) && !is_congested {
             self.resume_all(cx);
         }
     }
 
-    /// Reads a client on that was paused, if nothing is in the way any more.
+    /// Resumes a paused client, unless it is still blocked.
     pub(crate) fn resume(&mut self, conn: ConnId, cx: &mut impl Context) {
         if let Some(session) = self.sessions.take(conn) {
-            self.settle(session, cx);
+            self.release(session, cx);
         }
     }
 
-    /// Reads on all clients that were paused, where nothing is in the way any more.
+    /// Resumes all paused clients that are no longer blocked.
     pub(crate) fn resume_all(&mut self, cx: &mut impl Context) {
         for conn in self.sessions.conns(|session| session.is_paused) {
             self.resume(conn, cx);
         }
     }
 
-    /// There is room again on a connection. Whether it is a client's.
+    /// Sends waiting replies when a connection becomes writable. Returns whether the connection is a client's.
     pub(crate) fn on_writable(&mut self, conn: ConnId, cx: &mut impl DhtContext) -> bool {
         let Some(mut session) = self.sessions.take(conn) else { return false };
-        session.waiting.send_on(conn, cx);
-        self.settle(session, cx);
+        session.waiting.flush(conn, cx);
+        self.release(session, cx);
         true
     }
 
-    /// The other side of a connection will send nothing more. Whether it is a client's.
+    /// Records that the peer has shut down its write side. Returns whether the connection is a client's.
     pub(crate) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) -> bool {
         let Some(mut session) = self.sessions.take(conn) else { return false };
         session.is_read_closed = true;
-        self.settle(session, cx);
+        self.release(session, cx);
         true
     }
 
-    /// A connection is gone. Whether it was a client's.
+    /// Removes the session of a closed connection. Returns whether the connection was a client's.
     pub(crate) fn on_close(&mut self, conn: ConnId) -> bool {
         let Some(session) = self.sessions.take(conn) else { return false };
         self.sessions.remove(session);
         true
     }
 
-    /// After anything happened to a session: it is closed, read on, or waits.
-    pub(crate) fn settle(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
+    /// Returns a session that was taken out. Sends its replies, then closes it if it is finished, or resumes it if
+    /// possible.
+    pub(crate) fn release(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
         session.is_at_barrier &= session.is_pipelining();
         if session.is_finished(self.is_shutting_down) {
@@ -295,15 +296,15 @@ impl Clients {
             return self.sessions.remove(session);
         }
         if session.is_paused && session.can_resume(&self.limits) && !self.is_held_up(&session) {
-            self.read_on(&mut session, cx);
+            self.try_resume(&mut session, cx);
         }
         if !session.waiting.is_empty() {
-            self.watch(cx);
+            self.arm_timer(cx);
         }
         self.sessions.put_back(session);
     }
 
-    /// Tells the other cores of this one's clients, if enough has changed.
+    /// Sends this core's client load to the other cores, if it has changed significantly.
     #[inline]
     pub(crate) fn publish_count(&mut self, cx: &mut impl DhtContext) {
         let (clients, waiting) = (self.sessions.len(), self.sessions.waiting_bytes());
@@ -317,22 +318,22 @@ impl Clients {
     }
 
     /// Sets the timer for closing idle clients, if there is a limit.
-    pub(crate) fn watch_idle(&mut self, cx: &mut impl Context) {
+    pub(crate) fn arm_idle_timer(&mut self, cx: &mut impl Context) {
         if self.limits.idle_max_s > 0 {
-            self.watch(cx);
+            self.arm_timer(cx);
         }
     }
 
-    fn watch(&mut self, cx: &mut impl Context) {
+    fn arm_timer(&mut self, cx: &mut impl Context) {
         if !core::mem::replace(&mut self.has_idle_timer, true) {
             cx.set_timer(Timer::IdleClients.id(), IDLE_INTERVAL);
         }
     }
 
-    /// The timer: closes idle clients. Returns how many.
+    /// Handles the idle timer by closing idle clients. Returns their number.
     pub(crate) fn close_idle(&mut self, cx: &mut impl DhtContext) -> usize {
         self.has_idle_timer = false;
-        self.watch_idle(cx);
+        self.arm_idle_timer(cx);
         let idle_max = Duration::from_secs(u64::from(self.limits.idle_max_s));
         if idle_max.is_zero() {
             return 0;
@@ -353,13 +354,13 @@ impl Clients {
         }
     }
 
-    /// The lines of CLIENT LIST, without the session that is taken out.
+    /// Returns the lines of CLIENT LIST, except for a session that is currently taken out.
     pub(crate) fn list(&self, filter: &ClientFilter, now: Instant) -> String {
-        let wanted = self.sessions.iter().filter(|session| session.info.matches(filter));
-        wanted.map(|session| session.describe(now, self.shard.core.0)).collect()
+        let selected = self.sessions.iter().filter(|session| session.info.matches(filter));
+        selected.map(|session| session.describe(now, self.shard.core.0)).collect()
     }
 
-    /// CLIENT KILL, without the session that is taken out. Returns how many were closed.
+    /// Executes CLIENT KILL on all sessions except one that is currently taken out. Returns how many were closed.
     pub(crate) fn kill(&mut self, filter: &ClientFilter, cx: &mut impl Context) -> usize {
         let killed = self.sessions.conns(|session| session.info.matches(filter));
         killed.iter().for_each(|conn| self.disconnect(*conn, cx));
@@ -372,7 +373,8 @@ impl Clients {
         info.map(|info| (info.address.to_string(), info.name.to_vec())).unwrap_or_default()
     }
 
-    /// A client wants the process to end, which follows. It is closed then, without a reply.
+    /// Records that a client has requested the shutdown. Its connection is closed without a reply when the shutdown
+    /// begins.
     pub(crate) fn shutdown_requested(&mut self, session: &mut Session, by: ReplyTo) {
         session.is_closing = true;
         if self.is_shutting_down {
@@ -382,14 +384,14 @@ impl Clients {
         }
     }
 
-    /// The same for a client whose request has waited.
+    /// Like [`shutdown_requested`](Self::shutdown_requested), for a request that completes in a later event.
     pub(crate) fn shutdown_requested_late(&mut self, by: ReplyTo, cx: &mut impl Context) {
         let Some(mut session) = self.sessions.take(by.conn) else { return };
         self.shutdown_requested(&mut session, by);
-        self.settle(session, cx);
+        self.release(session, cx);
     }
 
-    /// The process ends: requests that were read get their replies, then connections are closed.
+    /// Begins the shutdown. Requests that were already received are answered, and then their connections are closed.
     pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
         self.is_shutting_down = true;
         for by in core::mem::take(&mut self.shutdown_requested_by) {
@@ -398,12 +400,12 @@ impl Clients {
         for conn in self.sessions.conns(|_| true) {
             if let Some(mut session) = self.sessions.take(conn) {
                 session.begin_shutdown();
-                self.settle(session, cx);
+                self.release(session, cx);
             }
         }
     }
 
-    /// Whether requests that came before the shutdown are still read or carried out.
+    /// Whether requests from before the shutdown are still being read or executed.
     pub(crate) fn have_requests(&self) -> bool {
         self.sessions.iter().any(Session::has_requests_at_shutdown)
     }

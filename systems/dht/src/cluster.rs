@@ -39,7 +39,7 @@ impl Cluster {
                 Placement::propose(&members)
             }
         };
-        let placement = placement.expect("a node has at least one core, and all have few enough");
+        let placement = placement.expect("the number of cores is within the placement's limits");
         let this = (shard.node, shard.core);
         let own_slots = Slot::all().filter(|slot| placement.owner(*slot) == this).collect();
         let cores = Slot::all().map(|slot| placement.owner(slot).1).collect();
@@ -79,8 +79,8 @@ impl Cluster {
         self.placement.slots_of((self.shard.node, self.shard.core)).count()
     }
 
-    /// The reply to a CLUSTER command, at the shared port or at the core's own, to a client that has connected to the
-    /// address `host`.
+    /// Returns the reply to a CLUSTER command. It depends on whether the client uses the shared port or the core's own,
+    /// and on `host`, the address that it connected to.
     pub(crate) fn reply(
         &mut self,
         query: ClusterQuery<'_>,

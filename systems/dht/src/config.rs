@@ -15,62 +15,62 @@ use nodes::Node;
 use output_limits::OutputLimits;
 use std::net::{IpAddr, SocketAddr};
 
-/// The version of Redis whose replies and edge cases are followed. Clients decide by it what they may use.
+/// The Redis version whose replies and edge cases this server follows. Clients use it to detect features.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// The number of databases, as in Redis.
 pub(crate) const DATABASES: u8 = 16;
 
-/// What a core is configured with.
+/// The configuration of a core.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// Where every core listens for RESP.
+    /// The address on which all cores listen for RESP.
     pub resp: Option<SocketAddr>,
-    /// Where every core listens for framed text.
+    /// The address on which all cores listen for framed text.
     pub frame: Option<SocketAddr>,
-    /// Where each core alone listens for RESP, by core; empty for none.
+    /// Each core's own RESP address, indexed by core. Empty if cores have no ports of their own.
     pub core_ports: Vec<SocketAddr>,
-    /// Where every core serves the page, metrics and health over HTTP.
+    /// The address on which all cores serve the status page, metrics and health checks over HTTP.
     pub metrics: Option<SocketAddr>,
-    /// Names of this host besides its addresses: HTTP requests for another host are refused.
+    /// The host names that HTTP requests may use in addition to IP addresses. Requests for other hosts are refused.
     pub host_names: Vec<Box<str>>,
-    /// Static nodes that share the keys by the ring, this one among them; empty when this node has all keys.
+    /// The static nodes that share the keys on a ring, including this one. Empty if this node has all keys.
     pub nodes: Vec<Node>,
     /// Which address cluster clients get for a slot.
     pub announce: Announce,
-    /// The address that cluster clients get, where it is not the one of the listener.
+    /// The address that cluster clients get, if it differs from the listener's.
     pub announce_ip: Option<IpAddr>,
-    /// Who may use the service: every client, when there are no users.
+    /// The users that may connect. If there are none, no authentication is required.
     pub users: Users,
     /// The limits.
     pub limits: Limits,
-    /// What an acknowledged write survives. All but `Memory` needs a runtime that keeps logs, and gives every core the
-    /// logs of all cores at the start.
+    /// The failures that an acknowledged write survives. All levels except `Memory` need a runtime that stores logs and
+    /// gives each core the logs of all cores at startup.
     pub durability: Durability,
     /// The runtime has a directory for logs and snapshots.
     pub has_data: bool,
     /// The process id, as INFO shows it; 0 where there is no process.
     pub pid: u32,
-    /// Begins the shutdown of the process, and returns at once. None where clients may not ask for it.
+    /// Starts the shutdown of the process and returns immediately. `None` if clients may not request a shutdown.
     pub terminate: Option<fn()>,
-    /// Tells the operator something, in a sentence.
+    /// Logs a warning for the operator.
     pub warn: Option<fn(&str)>,
 }
 
-/// What an acknowledged write survives.
+/// The failures that an acknowledged write survives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// Nothing: all keys are gone with the process.
+    /// Writes are not logged, so a crash loses everything since the last snapshot.
     #[default]
     Memory,
-    /// The end of the process and a power cut, but for what was written in the last 10 ms.
+    /// Writes survive a crash or a power failure, except for those of about the last 10 ms.
     Batch,
-    /// The end of the process and a power cut: it was on the disk before it was acknowledged.
+    /// Writes survive a crash or a power failure, because they are on disk before they are acknowledged.
     Sync,
 }
 
 impl Durability {
-    /// The word for it on the command line and in INFO.
+    /// Returns the name used on the command line and in INFO.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -81,71 +81,73 @@ impl Durability {
     }
 }
 
-/// Whom CLUSTER SLOTS and its like name as the owner of a slot.
+/// The owner that CLUSTER SLOTS and related commands report for a slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Announce {
-    /// The owning core, by its own port.
+    /// The owning core, with its own port.
     #[default]
     Cores,
-    /// The node, by the port that all cores share.
+    /// The node, with the port that all cores share.
     Node,
 }
 
 /// Each limit, and what happens when it is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Clients of the whole node (`maxclients`). One more gets `-ERR max number of clients reached` and is closed.
-    /// Cores send each other their number whenever it changed by a 64th of a core's share, so for a moment there may be
-    /// more or fewer by as much a core.
+    /// The maximum number of clients of the whole node (`maxclients`). A further client gets `-ERR max number of
+    /// clients reached` and is closed. Cores broadcast their count when it has changed by 1/64 of a core's share, so
+    /// the limit can be off by that amount per core.
     pub clients_max: u32,
-    /// Bytes of a key. A longer one gets an error.
+    /// The maximum key length in bytes. A longer key gets an error.
     pub key_max: usize,
-    /// Bytes of a value. A longer argument is a protocol error, as in Redis; a value that would grow over it (APPEND)
-    /// gets an error and stays.
+    /// The maximum value length in bytes. A longer argument is a protocol error, as in Redis. A command such as APPEND
+    /// that would exceed the limit gets an error and leaves the value unchanged.
     pub value_max: usize,
-    /// Bytes of one request, less than what the runtime buffers as input. More costs memory that an unfinished request
-    /// can hold.
+    /// The maximum request size in bytes. It must be below the runtime's input buffer limit. A higher value lets an
+    /// unfinished request hold more memory.
     pub request_max: usize,
-    /// Requests of one connection that wait for a reply, or behind one that does. At this many no more are read until
-    /// half of them have replies. More hides more latency between cores; each costs 32 bytes.
+    /// The maximum number of outstanding requests per connection, including those whose reply waits for an earlier one.
+    /// At the limit, reading pauses until half of them are answered. A higher value hides more latency between cores;
+    /// each request costs 32 bytes.
     pub pending_max: usize,
-    /// Bytes of replies of one connection that wait behind an earlier request. Over it no more requests are read.
+    /// The maximum bytes of replies per connection that wait for an earlier request. At the limit, reading pauses.
     pub buffered_max: usize,
-    /// Bytes of a reply that can be much longer than the data (MGET, HMGET, HRANDFIELD, KEYS); more is an error.
-    /// Less than the runtime's `output_max`.
+    /// The maximum size of a reply that can be much longer than the data (MGET, HMGET, HRANDFIELD, KEYS), in bytes. A
+    /// larger reply is an error. It must be below the runtime's `output_max`.
     pub reply_max: usize,
     /// Bytes that keys and values may cost on this node (`maxmemory`); 0 for no limit. A write that would exceed the limit
     /// evicts keys first. If the policy allows none to be evicted, it gets
     /// `-OOM command not allowed when used memory > 'maxmemory'.`
     pub memory_max: u64,
-    /// Bytes of replies that may wait for one client (`client-output-buffer-limit`).
+    /// The limits on one client's unread replies (`client-output-buffer-limit`).
     pub output: OutputLimits,
-    /// The same for all clients of this node together (`maxmemory-clients`). At this many, those for which most wait are
-    /// read no further until they have read replies. Cores send each other their number, as for `clients_max`.
+    /// The limit on the unread replies of all clients of this node (`maxmemory-clients`). Near the limit, the clients
+    /// with the most unread replies are paused until they read. Cores broadcast their totals as for `clients_max`.
     pub clients_memory: MemoryShare,
     /// Which keys are evicted (`maxmemory-policy`).
     pub policy: EvictionPolicy,
-    /// Microseconds from which on an event enters the SLOWLOG; 0 for all events, a negative number for none.
+    /// Events that take at least this many microseconds enter the SLOWLOG; 0 for all events, negative for none.
     pub slow_us: i64,
-    /// Entries of each core's SLOWLOG, and of all together that are shown; the oldest are removed.
+    /// The maximum length of each core's SLOWLOG, and of the merged log that clients see. The oldest entries are
+    /// dropped.
     pub slow_max: u32,
-    /// Milliseconds from which on LATENCY samples an event; 0 for never.
+    /// LATENCY samples events that take at least this many milliseconds; 0 for none.
     pub latency_ms: u64,
     /// Databases that clients can select. Nodes that share their keys have only database 0.
     pub databases: u8,
-    /// Clients that ask are told of a cluster (`cluster-enabled`); else the server answers as a standalone Redis does.
+    /// Whether the server presents itself as a cluster (`cluster-enabled`) or as a standalone Redis.
     pub cluster_enabled: bool,
     /// Seconds after which an idle client is closed (`timeout`); 0 for never.
     pub idle_max_s: u32,
-    /// Bytes by which the log grows after a snapshot, and no less than that snapshot's, until the next one begins;
-    /// 0 for never. Fewer make a start shorter, and write all keys more often.
+    /// A snapshot starts when the log has grown by this many bytes since the last one, and by at least that snapshot's
+    /// size; 0 for never. A lower value shortens startup but rewrites all keys more often.
     pub snapshot_after: u64,
 }
 
 impl Default for Limits {
-    /// 10,000 clients, 64 KiB a key, 16 MiB a value, 48 MiB a request, 1,024 pending requests, 1 MiB of buffered
-    /// replies, 40 MiB a reply, 256 MiB of replies that wait for clients, no limit on memory or idleness; 10 ms are slow;
-    /// a snapshot after 256 MiB of log.
+    /// Allows 10,000 clients, keys of 64 KiB, values of 16 MiB, requests of 48 MiB, 1,024 pending requests, 1 MiB of
+    /// buffered replies, replies of 40 MiB, and 256 MiB of unread replies. Memory and idle time are unlimited. The
+    /// SLOWLOG threshold is 10 ms, and a snapshot starts after 256 MiB of log.
     fn default() -> Self {
         Self {
             clients_max: 10_000,
@@ -171,7 +173,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Takes over those limits that can change while the service runs.
+    /// Copies from `new` the limits that can change while the service runs.
     pub(crate) fn reload(&mut self, new: &Self) {
         let Self { key_max, value_max, request_max, pending_max, buffered_max, reply_max, .. } = *self;
         let Self { databases, cluster_enabled, .. } = *self;

@@ -133,7 +133,7 @@ impl Service for Dht {
         } else {
             (Port::Resp, self.config.resp)
         };
-        // A listener may take several addresses.
+        // A wildcard listener has several addresses, so use the one that the client connected to.
         let at = cx.local_address(conn).or(at);
         if self.clients.on_open(conn, from, port, at, cx) {
             self.engine.stats.counters.accepted += 1;
@@ -309,7 +309,7 @@ impl Dht {
     fn apply_limits(&mut self, cx: &mut impl DhtContext) {
         self.engine.configure(&self.config.limits);
         self.clients.limits = self.config.limits;
-        self.clients.watch_idle(cx);
+        self.clients.arm_idle_timer(cx);
     }
 
     /// Handles the bytes of a connection that is not a client's.

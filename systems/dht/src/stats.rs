@@ -1,4 +1,4 @@
-//! Statistics of this core: counters, times of commands, SLOWLOG and LATENCY; and how INFO and `/metrics` show them.
+//! This core's statistics (counters, command times, SLOWLOG and LATENCY), and their output in INFO and `/metrics`.
 
 mod command_times;
 pub(crate) mod core_stats;
@@ -24,10 +24,10 @@ use recent_traffic::Traffic;
 use slow_request::{ALL_KEYS, SlowRequest, Source};
 use slowlog::{SlowEvent, Slowlog};
 
-/// What this core counts, since the start or the last CONFIG RESETSTAT.
+/// This core's counters since startup or the last CONFIG RESETSTAT.
 #[derive(Debug)]
 pub(crate) struct Stats {
-    /// Without those of the other parts of the core.
+    /// Excludes the counters that other components of the core keep themselves.
     pub(crate) counters: CoreStats,
     /// The totals at the last CONFIG RESETSTAT.
     before_reset: CoreStats,
@@ -35,7 +35,7 @@ pub(crate) struct Stats {
     pub(crate) slow_request: SlowRequest,
     pub(crate) slowlog: Slowlog,
     pub(crate) latency: LatencyMonitor,
-    /// Bytes read and sent until the last event ended.
+    /// The total bytes read and sent at the end of the last event.
     bytes_until: (u64, u64),
 }
 
@@ -83,7 +83,7 @@ impl Stats {
         self.times.reset();
     }
 
-    /// These counters together with those of the store. The other parts of the core add theirs.
+    /// Returns these counters combined with the store's. The caller adds those of the other components.
     pub(crate) fn report(&self, StoreStats { databases, bytes, counters }: StoreStats) -> CoreStats {
         let before = &self.before_reset;
         CoreStats {
@@ -107,7 +107,7 @@ impl Stats {
         self.times.count(command.parent);
     }
 
-    /// A request was refused before it was executed.
+    /// Counts a request that was refused before execution.
     pub(crate) fn refused(&mut self, command: Option<&Command>, error: &Error) {
         if let Some(command) = command {
             self.counters.refused[usize::from(command.parent)] += 1;
@@ -115,19 +115,19 @@ impl Stats {
         self.error(error);
     }
 
-    /// A command was executed and returned an error.
+    /// Counts a command that was executed and returned an error.
     #[cold]
     pub(crate) fn failed(&mut self, command: &Command, error: &Error) {
         self.counters.failed[usize::from(command.parent)] += 1;
         self.error(error);
     }
 
-    /// An error reply was written.
+    /// Counts an error reply.
     pub(crate) fn error(&mut self, error: &Error) {
         self.counters.count_errors(error.text().split(' ').next().unwrap_or_default(), 1);
     }
 
-    /// A request that was read on core `from`, or in an earlier event, is about to be executed.
+    /// Records a request that is about to be executed, and that was read on core `from` or in an earlier event.
     #[inline]
     pub(crate) fn work_for_core(&mut self, request: &Request<'_>, from: CoreId) {
         // A request that the current event has read is counted already.
@@ -147,8 +147,8 @@ impl Stats {
         }
     }
 
-    /// The event before this took so long. `sent` is how many bytes this core has ever sent, `memory` what keys and values
-    /// cost now; `client` gives the address and the name of a client.
+    /// Records the duration of the event that has just ended. `sent` is the total of bytes that this core has sent,
+    /// `memory` is the current size of keys and values, and `client` returns a client's address and name.
     #[inline]
     pub(crate) fn event_timed(
         &mut self,
@@ -162,7 +162,7 @@ impl Stats {
         let bytes_until = (self.counters.bytes_in, sent);
         let (read_before, sent_before) = core::mem::replace(&mut self.bytes_until, bytes_until);
         let traffic = Traffic {
-            // What other cores ask was read, and is counted, there.
+            // Forwarded requests are counted by the core that read them.
             commands: if timing.event == Event::Bytes { count } else { 0 },
             bytes_in: self.counters.bytes_in - read_before,
             bytes_out: sent - sent_before,

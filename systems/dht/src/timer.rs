@@ -6,7 +6,7 @@ use machine::TimerId;
 pub(crate) enum Timer {
     /// Expires and evicts keys, and frees removed data.
     Maintenance,
-    /// Cuts connections to nodes that do not answer.
+    /// Aborts connections to nodes that do not reply.
     Nodes,
     /// Closes clients that are idle or do not read.
     IdleClients,
@@ -14,11 +14,11 @@ pub(crate) enum Timer {
     NextTurn,
     /// Appends the effects that wait under `batch`.
     Log,
-    /// Lets commands go on that waited because a turn had produced too many effects.
+    /// Resumes commands that were paused because a turn had produced too many effects.
     Resume,
     /// Copies the next part of this core's snapshot.
     SnapshotStep,
-    /// Checks whether a busy disk takes more of a snapshot.
+    /// Checks whether a busy disk can accept more of a snapshot.
     SnapshotCredit,
     /// Fires when the time for a shutdown is nearly over.
     LastSnapshot,

@@ -1,15 +1,15 @@
-//! Files of tokens (`--auth-file`), as every program reads them; what a line may say stands at [`reactor::auth`].
+//! Reads token files (`--auth-file`) for all programs. [`reactor::auth`] describes the format.
 
 use reactor::{ExitError, auth};
 use std::fmt;
 use std::path::Path;
 
-/// What a file's first line shows, for those who ask others.
+/// The first entry of a token file, with which a client authenticates.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The whole line: what HTTP services and workers are shown.
+    /// The whole line, which is sent to HTTP services and workers.
     pub token: Box<str>,
-    /// Whose it is, where a name stands before the secret.
+    /// The user name, if the line has the form `NAME:SECRET`.
     pub name: Option<Box<str>>,
     /// The secret without the name.
     pub secret: Box<str>,
@@ -21,8 +21,8 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// All that a file lets in, at least one; none without a file. A line `NAME:SECRET` is a token whole, and so is its secret alone, so that
-/// one file does for all programs.
+/// Returns all tokens that the file accepts: at least one, or none if `path` is `None`. A line `NAME:SECRET` yields
+/// both the whole line and the secret alone, so that one file works for all programs.
 pub fn tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
     let Some(path) = path else { return Ok(Vec::new()) };
     read(path, |all| {
@@ -31,7 +31,7 @@ pub fn tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
     })
 }
 
-/// The first of a file.
+/// Returns the first entry of a token file.
 pub fn first_credentials(path: &Path) -> Result<Credentials, ExitError> {
     read(path, |all| Credentials {
         token: all[0].whole.into(),
@@ -104,22 +104,22 @@ mod tests {
     }
 
     #[test]
-    fn a_named_token_is_good_with_and_without_its_name() {
+    fn a_named_token_is_accepted_with_and_without_its_name() {
         let path = std::env::temp_dir().join(format!("ringwise-auth-{}", std::process::id()));
-        std::fs::write(&path, "\u{feff}# who may\r\nann:sesame \r\n\r\nother\r\nbob:\r\n")
-            .expect("it is written");
+        std::fs::write(&path, "\u{feff}# allowed users\r\nann:sesame \r\n\r\nother\r\nbob:\r\n")
+            .expect("the file is writable");
         let expected: Vec<Box<str>> =
             ["ann:sesame", "sesame", "other", "bob:"].into_iter().map(Into::into).collect();
-        assert_eq!(tokens(Some(&path)).expect("there are some"), expected);
-        let first = first_credentials(&path).expect("there is one");
+        assert_eq!(tokens(Some(&path)).expect("the file has tokens"), expected);
+        let first = first_credentials(&path).expect("the file has an entry");
         assert_eq!(
             (&*first.token, first.name.as_deref(), &*first.secret),
             ("ann:sesame", Some("ann"), "sesame")
         );
-        std::fs::write(&path, "\u{feff}# nobody\r\n").expect("it is written");
-        let refused = tokens(Some(&path)).expect_err("there is none");
+        std::fs::write(&path, "\u{feff}# nobody\r\n").expect("the file is writable");
+        let refused = tokens(Some(&path)).expect_err("the file has no token");
         assert!(refused.status == 2 && refused.sentence.contains("no token"), "{refused}");
-        std::fs::remove_file(&path).expect("it is there");
+        std::fs::remove_file(&path).expect("the file exists");
         assert!(tokens(Some(&path)).is_err());
     }
 }

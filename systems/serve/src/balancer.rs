@@ -1,4 +1,4 @@
-//! The program `balancer`: what each of its commands does.
+//! The `balancer` program and its subcommands.
 
 mod access_log;
 mod check;
@@ -22,26 +22,26 @@ use reload::Reloader;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long READY waits for the first replicas: who reads it may ask at once, and replicas that do not come are told of
-/// by answers.
-const REPLICAS_WAITED: Duration = Duration::from_secs(2);
+/// How long the READY line is delayed for the first replicas to become healthy, so that a client can send requests as
+/// soon as it appears. After this time, error responses report any missing replicas.
+const READY_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Clients for which `doctor` asks whether the machine can.
+/// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 10_000;
 
-/// What counts as healthy where nobody says: who has replicas that accept connections and answer none must know.
-const CONNECT_CHECK: &str = "a replica that accepts connections counts as healthy; a page that it must answer as its heartbeat \
-                             is named by --health-path";
+/// Logged when the default health check is used, because it misses replicas that accept connections but never respond.
+const CONNECT_CHECK: &str = "a replica that accepts connections counts as healthy; to check an HTTP path instead, set \
+    --health-path";
 
-/// Whose application has such a page will look for the fault there.
+/// Logged because these paths hide any pages of the application that have the same path.
 const OWN_PATHS: &str =
     "/rep, /add and /rm are the balancer's own; --control-on-traffic-port off leaves them to the application";
 
-/// The whole program.
+/// Runs the program and exits.
 pub fn main() -> ! {
-    crate::options::run("balancer", |typed: Cli| match typed.what {
-        Action::Serve(asked) => serve(&asked),
-        Action::Replica(asked) => be_replica(&asked),
+    crate::options::run("balancer", |cli: Cli| match cli.what {
+        Action::Serve(args) => serve(&args),
+        Action::Replica(args) => be_replica(&args),
         Action::Sweep(engine) => engine.sweep().run().map(|(containers, networks)| {
             logs::print(&format!("{containers} containers and {networks} networks removed\n"));
         }),
@@ -50,49 +50,49 @@ pub fn main() -> ! {
     })
 }
 
-fn serve(asked: &Serve) -> Result<(), ExitError> {
-    let common = &asked.common;
+fn serve(args: &Serve) -> Result<(), ExitError> {
+    let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    // Before a keeper or an engine is looked for.
-    let guard = asked.check_guard()?;
+    // Check the options before starting the supervisor or contacting Docker.
+    let guard = args.check_guard()?;
     let count = reactor::core_count(&common.cores());
-    // Before anything is opened, and before there is a thread.
-    let last_act = match asked.driver_name()? {
+    // The supervisor must be forked before any file is opened or any thread is started.
+    let last_act = match args.driver_name()? {
         DriverName::Docker => {
-            asked.replica.engine.sweep().find_engine()?;
-            Some(asked.replica.engine.last_act()?)
+            args.replica.engine.sweep().find_engine()?;
+            Some(args.replica.engine.last_act()?)
         }
         DriverName::Process | DriverName::Static => None,
     };
     let mut handover = UpgradeHandover::take(count)?;
-    let keeper = match handover.as_mut().and_then(UpgradeHandover::supervisor) {
-        Some(keeper) => keeper,
+    let supervisor = match handover.as_mut().and_then(UpgradeHandover::supervisor) {
+        Some(supervisor) => supervisor,
         None => ProcessSupervisor::fork_with_cleanup(count, last_act)?,
     };
     doctor::before_start(count, CLIENTS)?;
     let addresses = handover.as_mut().map(UpgradeHandover::listen_addresses).unwrap_or_default();
     let ports = Ports::with(common, addresses);
-    let traffic = ports.bind("--listen", "http", SocketAddr::new(common.listen, asked.port), guard)?;
-    let operators = SocketAddr::new(asked.admin_listen, asked.admin_port);
-    let operators = ports.bind("--admin-listen", "admin", operators, guard)?;
-    let mut settings = asked.settings(traffic, operators, count)?;
-    settings.config.access_log = asked.access_log()?;
-    settings.container_output = asked.container_output()?;
-    let are_only_connected_to = settings.config.health.check == HealthCheck::Connect;
+    let traffic = ports.bind("--listen", "http", SocketAddr::new(common.listen, args.port), guard)?;
+    let admin = SocketAddr::new(args.admin_listen, args.admin_port);
+    let admin = ports.bind("--admin-listen", "admin", admin, guard)?;
+    let mut settings = args.settings(traffic, admin, count)?;
+    settings.config.access_log = args.access_log()?;
+    settings.container_output = args.container_output()?;
+    let uses_connect_check = settings.config.health.check == HealthCheck::Connect;
     let has_own_paths = settings.config.control_on_traffic_port;
-    let mut reloader = Reloader::new(asked, &settings, traffic, operators, count);
+    let mut reloader = Reloader::new(args, &settings, traffic, admin, count);
     let mut plan = common.runtime("balancer", settings, ports.into_addresses());
-    plan.shutdown_timeout = asked.shutdown_timeout();
+    plan.shutdown_timeout = args.shutdown_timeout();
     plan.handover = handover;
-    plan.upgrade_timeout = Some(asked.websocket_drain());
+    plan.upgrade_timeout = Some(args.websocket_drain());
     plan.hot_upgrade = true;
     plan.reload = Some(Box::new(move || reloader.reload()));
-    plan.supervisor = Some(keeper);
+    plan.supervisor = Some(supervisor);
     let gatherer = plan.metrics.clone();
     let ready = move || {
-        let ready = format!("READY balancer http={traffic} admin={operators} pid={}", std::process::id());
+        let ready = format!("READY balancer http={traffic} admin={admin} pid={}", std::process::id());
         logs::ready(&ready);
-        if are_only_connected_to {
+        if uses_connect_check {
             logs::say(Level::Info, CONNECT_CHECK);
             if has_own_paths {
                 logs::say(Level::Info, OWN_PATHS);
@@ -100,41 +100,41 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
         }
     };
     plan.on_ready = Box::new(move || {
-        // The program before this one ends as soon as this returns. What fails here fails with READY too, and is told.
+        // During an upgrade, the old process exits as soon as this callback returns. If this notification fails, the
+        // one for READY fails too and logs the error.
         let _ = service_manager::notify_main_process();
         access_log::start();
         let wait = move || {
-            let until = Instant::now() + REPLICAS_WAITED;
+            let until = Instant::now() + READY_WAIT_MAX;
             let sum = |cores: &[Metrics], name| cores.iter().map(|core| core.number(name)).sum::<i64>();
-            let lacks_some = || {
+            let has_unhealthy = || {
                 let cores = gatherer.gather();
                 sum(&cores, metrics::REPLICAS_HEALTHY) < sum(&cores, metrics::REPLICAS)
             };
-            while lacks_some() && Instant::now() < until {
+            while has_unhealthy() && Instant::now() < until {
                 std::thread::sleep(Duration::from_millis(5));
             }
             ready();
         };
-        // Where there is no thread for it, nothing is served either, and the operator hears of that.
+        // If no thread can be started, the cores cannot start either, and that error is reported.
         let _ = std::thread::Builder::new().name("ready".into()).spawn(wait);
     });
     // Cores hand over their last lines when they are dropped.
-    let ended = reactor::run::<Balancer<Settings>>(plan).map(drop);
+    let result = reactor::run::<Balancer<Settings>>(plan).map(drop);
     access_log::finish();
-    ended
+    result
 }
 
-fn be_replica(asked: &BeReplica) -> Result<(), ExitError> {
+fn be_replica(args: &BeReplica) -> Result<(), ExitError> {
     doctor::before_start(1, 0)?;
-    // It says hello to whoever asks, and has nothing else: there is nothing to guard.
+    // The demo replica only returns a greeting, so it needs no authentication.
     let ports = Ports::of_child();
-    let at = SocketAddr::new(asked.listen, asked.port);
+    let at = SocketAddr::new(args.listen, args.port);
     let listen = ports.bind("--listen", "hello", at, Guard::Token(false))?;
-    let mut plan =
-        RuntimeConfig::new("replica", demo_replica::Config { listen: listen.into(), id: asked.id });
-    // One core is enough for a hello.
-    plan.use_one_core(&[], asked.id as usize);
-    // It has little to say, wherever there is room.
+    let mut plan = RuntimeConfig::new("replica", demo_replica::Config { listen: listen.into(), id: args.id });
+    // One core is enough for a greeting.
+    plan.use_one_core(&[], args.id as usize);
+    // The replica does little work, so it may run on any free CPU.
     plan.pinned = false;
     (plan.limits.buffers, plan.limits.buffer_bytes) = (256, 4096);
     plan.listen = ports.into_addresses();

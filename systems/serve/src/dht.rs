@@ -1,4 +1,4 @@
-//! The program `dht`: its options, its plan, and the order in which it starts.
+//! The `dht` program: its options and its startup sequence.
 
 pub mod check;
 pub mod client;
@@ -62,7 +62,7 @@ struct Serve {
           value_parser = yes_or_no)]
     cluster_enabled: bool,
     #[command(flatten)]
-    several: static_nodes::Options,
+    cluster: static_nodes::Options,
     #[command(flatten)]
     limits: LimitOptions,
     #[command(flatten)]
@@ -96,7 +96,7 @@ impl Serve {
              out --cluster-enabled no"
         } else if is_on_ring && self.redis.acl_users.is_some() && self.limits.auth_file.is_none() {
             "nodes cannot authenticate to each other with `user` lines: use --auth-file"
-        } else if (has_nodes || self.several.prompt) && !self.ports.has_tcp() {
+        } else if (has_nodes || self.cluster.prompt) && !self.ports.has_tcp() {
             "--nodes and --prompt need TCP, which --port none turns off"
         } else {
             return Ok(());
@@ -105,7 +105,7 @@ impl Serve {
     }
 
     /// Logs the differences from Redis that could otherwise lose data unnoticed.
-    fn warn_of_unkept_data(&self) {
+    fn warn_of_data_loss(&self) {
         let data = self.common.data.as_deref();
         self.redis.warn_of_redis_files(data);
         if self.redis.redis_files.is_some() && data.is_none() && self.limits.durability.is_none() {
@@ -115,17 +115,17 @@ impl Serve {
         }
     }
 
-    /// What was asked for, or else `batch` where there is a folder for it.
+    /// Returns the value of `--durability`. The default is `batch` with a data directory and `memory` without one.
     ///
     /// # Errors
-    /// Status 2 when there is none for what is to be kept.
+    /// Status 2 if the chosen durability needs a data directory and there is none.
     fn durability(&self) -> Result<Durability, ExitError> {
         match (self.limits.durability, &self.common.data) {
-            (Some(asked), Some(_)) | (Some(asked @ Durability::Memory), None) => Ok(asked),
+            (Some(args), Some(_)) | (Some(args @ Durability::Memory), None) => Ok(args),
             (None, Some(_)) => Ok(Durability::Batch),
             (None, None) => Ok(Durability::Memory),
             (Some(Durability::Batch | Durability::Sync), None) => Err(ExitError::misuse(
-                "--durability batch and sync keep what is written: say where with --data DIR".to_owned(),
+                "--durability batch and sync need a data directory: set one with --data DIR".to_owned(),
             )),
         }
     }
@@ -136,48 +136,48 @@ fn yes_or_no(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "yes" | "true" => Ok(true),
         "no" | "false" => Ok(false),
-        _ => Err("it is yes or no".into()),
+        _ => Err("it must be yes or no".into()),
     }
 }
 
-/// The whole program.
+/// Runs the program and exits.
 pub fn main() -> ! {
-    options::run("dht", |typed: Cli| match typed.what {
-        Action::Serve(asked) => serve(&asked),
-        Action::Client(asked) => client::run(&asked),
-        Action::Check(asked) => check::run(&asked),
-        Action::Export(asked) => exchange::export::run(&asked),
-        Action::Import(asked) => exchange::import::run(&asked),
+    options::run("dht", |cli: Cli| match cli.what {
+        Action::Serve(args) => serve(&args),
+        Action::Client(args) => client::run(&args),
+        Action::Check(args) => check::run(&args),
+        Action::Export(args) => exchange::export::run(&args),
+        Action::Import(args) => exchange::import::run(&args),
         Action::Doctor => doctor::show(Start::on_all_cores(Limits::default().clients_max as usize)),
     })
 }
 
-fn serve(asked: &Serve) -> Result<(), ExitError> {
-    let common = &asked.common;
+fn serve(args: &Serve) -> Result<(), ExitError> {
+    let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let users = asked.users()?;
+    let users = args.users()?;
     let (ports, guard) = (Ports::new(common), Guard::Token(!users.is_open()));
-    if asked.ports.has_tcp() {
+    if args.ports.has_tcp() {
         ports.check("--listen", common.listen, guard)?;
     }
-    let durability = asked.durability()?;
-    let this = asked.several.this(common.listen, asked.ports.frame_port.unwrap_or(FRAME_PORT))?;
+    let durability = args.durability()?;
+    let this = args.cluster.this(common.listen, args.ports.frame_port.unwrap_or(FRAME_PORT))?;
     let nodes = this.as_ref().map(This::sharing).unwrap_or_default();
-    asked.check(this.is_some(), !nodes.is_empty())?;
+    args.check(this.is_some(), !nodes.is_empty())?;
     let cores = match &this {
         Some(this) => this.cores(common.cores(), reactor::allowed_cores())?,
         None => common.cores(),
     };
     let count = reactor::core_count(&cores);
-    doctor::before_start(count, asked.limits.max_clients as usize)?;
-    let announce = asked.limits.cluster_announce;
+    doctor::before_start(count, args.limits.max_clients as usize)?;
+    let announce = args.limits.cluster_announce;
     // Cluster clients address nodes by their TCP ports.
-    let cluster_enabled = asked.cluster_enabled && asked.ports.has_tcp();
+    let cluster_enabled = args.cluster_enabled && args.ports.has_tcp();
     let core_count = if cluster_enabled && announce == Announce::Cores { count } else { 0 };
-    let mut listeners = asked.ports.bind(&ports, common.listen, guard, this.as_ref(), core_count)?;
+    let mut listeners = args.ports.bind(&ports, common.listen, guard, this.as_ref(), core_count)?;
     let addresses = ports.into_addresses();
-    listeners.add_unix_socket(&asked.redis, &addresses)?;
-    asked.warn_of_unkept_data();
+    listeners.add_unix_socket(&args.redis, &addresses)?;
+    args.warn_of_data_loss();
     let pid = std::process::id();
     let ready = format!("READY dht {listeners} pid={pid}");
     let config = Config {
@@ -188,9 +188,9 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
         core_ports: listeners.cores,
         nodes,
         announce,
-        announce_ip: asked.limits.cluster_announce_ip,
+        announce_ip: args.limits.cluster_announce_ip,
         users,
-        limits: Limits { cluster_enabled, ..asked.redis.limits(asked.limits.limits()) },
+        limits: Limits { cluster_enabled, ..args.redis.limits(args.limits.limits()) },
         durability,
         has_data: common.data.is_some(),
         pid,
@@ -206,10 +206,10 @@ fn serve(asked: &Serve) -> Result<(), ExitError> {
     plan.recovery = RecoveryScope::All;
     plan.log_version = ::dht::LOG_VERSION;
     plan.wal_options =
-        Keeping { segment_bytes: asked.limits.log_segment, calls: asked.limits.log_calls.clone() };
-    plan.stall_threshold = asked.limits.stall_threshold;
-    let prompt_at = listeners.frame.filter(|_| asked.several.prompt);
-    let credentials = asked.limits.auth_file.as_deref().map(auth::first_credentials).transpose()?;
+        Keeping { segment_bytes: args.limits.log_segment, calls: args.limits.log_calls.clone() };
+    plan.stall_threshold = args.limits.stall_threshold;
+    let prompt_at = listeners.frame.filter(|_| args.cluster.prompt);
+    let credentials = args.limits.auth_file.as_deref().map(auth::first_credentials).transpose()?;
     plan.on_ready = Box::new(move || {
         logs::ready(&ready);
         if let Some(frame) = prompt_at {

@@ -1,4 +1,4 @@
-//! Whether this machine can serve: the reactor's findings, shown, or required before a start.
+//! Checks the machine's requirements, both for the `doctor` subcommand and before a program starts.
 
 use crate::logs::{self, Level};
 use reactor::ExitError;
@@ -7,50 +7,50 @@ use reactor::doctor::{
 };
 use std::io::Write as _;
 
-/// Descriptors that a core needs beside its connections: rings, eventfds, listeners, files.
-const FILES_A_CORE: usize = 64;
+/// The file descriptors that a core needs in addition to its connections: rings, eventfds, listeners and files.
+const FILES_PER_CORE: usize = 64;
 
 fn needs(cores: usize, connections: usize) -> Needs {
-    Needs { cores, open_files: (cores * FILES_A_CORE + connections) as u64 }
+    Needs { cores, open_files: (cores * FILES_PER_CORE + connections) as u64 }
 }
 
-/// What a program begins with when nobody says otherwise.
+/// The resources that a program uses with its default options.
 #[derive(Clone, Copy, Debug)]
 pub struct Start {
-    /// Cores of its own.
+    /// The number of cores of the main process.
     pub cores: usize,
-    /// Processes that it starts, of one core each.
+    /// The number of child processes, each of which uses one core.
     pub children: usize,
-    /// Connections that there may be.
+    /// The maximum number of connections.
     pub connections: usize,
 }
 
 impl Start {
-    /// One process, on the cores that it has by default.
+    /// Describes a single process that runs on the default cores.
     #[must_use]
     pub fn on_all_cores(connections: usize) -> Self {
         Self { cores: reactor::default_cores().len(), children: 0, connections }
     }
 }
 
-/// Of connections alone: one process on all cores, as programs of the first release say it.
+/// Calls [`Start::on_all_cores`] with a number of connections. Programs written for the first release rely on this.
 impl From<usize> for Start {
     fn from(connections: usize) -> Self {
         Self::on_all_cores(connections)
     }
 }
 
-/// Prints every finding on standard output; the first that will not do is the outcome.
+/// Runs all checks and prints the findings to standard output.
 ///
 /// # Errors
-/// Status 3 when something will not do.
+/// Status 3 if any check fails.
 pub fn show(start: impl Into<Start>) -> Result<(), ExitError> {
     show_with(start.into(), Vec::new())
 }
 
-/// [`show`], and what else this program needs.
+/// Like [`show`], with additional findings that are specific to the program.
 pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
-    // As a start does.
+    // Raise the limits first, as the program does at startup.
     let _ = (raise_locked_memory(), raise_open_files());
     let mut findings = examine_with_children(&needs(start.cores, start.connections), start.children);
     findings.extend(others);
@@ -58,23 +58,23 @@ pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     for finding in &findings {
         let mark = if finding.ok { "ok   " } else { "lacks" };
         let _ = writeln!(out, "{mark} {}: {}", finding.name, finding.found);
-        if let Some(mend) = finding.mend.as_ref().filter(|_| !finding.ok) {
-            let _ = writeln!(out, "      {mend}");
+        if let Some(fix) = finding.mend.as_ref().filter(|_| !finding.ok) {
+            let _ = writeln!(out, "      {fix}");
         }
     }
     match findings.iter().filter(|finding| !finding.ok).count() {
         0 => Ok(()),
-        count => Err(ExitError::machine(format!("{count} of {} will not do", findings.len()))),
+        count => Err(ExitError::machine(format!("{count} of {} checks failed", findings.len()))),
     }
 }
 
-/// What a start needs: all but descriptors for every connection there may ever be, which is said and no reason to
-/// stop.
+/// Raises resource limits and checks the requirements for starting. Too few file descriptors for all `connections` only
+/// cause a warning.
 ///
 /// # Errors
-/// Status 3 with the sentence that mends it.
+/// Status 3, with a message that explains the fix.
 pub fn before_start(cores: usize, connections: usize) -> Result<(), ExitError> {
-    // Where that is not enough, the finding says what is.
+    // If the limit is still too low, `require` reports the amount that is needed.
     let _ = raise_locked_memory();
     require(&needs(cores, 0))?;
     let wanted = needs(cores, connections).open_files;
@@ -82,11 +82,11 @@ pub fn before_start(cores: usize, connections: usize) -> Result<(), ExitError> {
         Ok(found) if found < wanted => logs::say(
             Level::Warn,
             &format!(
-                "{connections} connections want {wanted} open files and {found} are allowed: ulimit -n {wanted}"
+                "{connections} connections need {wanted} open files, but only {found} are allowed: ulimit -n {wanted}"
             ),
         ),
         Ok(_) => {}
-        Err(error) => logs::say(Level::Warn, &format!("the limit on open files stays as it is: {error}")),
+        Err(error) => logs::say(Level::Warn, &format!("cannot raise the limit on open files: {error}")),
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
-//! The program `faas`: what is typed becomes what is meant.
+//! The subcommands of the `faas` program.
 
 pub mod restrictions;
 pub mod serve;
 mod trial;
 pub mod worker;
 
-/// Clients for which `doctor` asks whether the machine can.
+/// The number of clients for which `doctor` checks the machine's limits.
 pub const CLIENTS: usize = 1000;

@@ -1,15 +1,16 @@
-//! HTTP/1.0 as a client: one request a connection, and an answer that ends with it.
+//! A minimal HTTP/1.0 client. Each connection carries one request, and the response ends when it is closed.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
-/// Bytes of an answer's head.
+/// The maximum size of a response head, in bytes.
 const HEAD_MAX: u64 = 64 * 1024;
 
-/// Sends a request, of which `head` has whole lines, and reads the head of the answer: its status, and the body to come.
+/// Sends a request and reads the response head. `head` holds the request line and headers, each ending in CRLF. Returns
+/// the status and a reader for the body.
 pub fn ask<S: Read + Write>(mut to: S, head: &str, body: &str) -> io::Result<(u16, BufReader<S>)> {
     to.write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
-    let mut answer = BufReader::new(to);
-    Ok((read_status(&mut answer)?, answer))
+    let mut response = BufReader::new(to);
+    Ok((read_status(&mut response)?, response))
 }
 
 fn read_status(from: &mut impl BufRead) -> io::Result<u16> {
@@ -17,11 +18,10 @@ fn read_status(from: &mut impl BufRead) -> io::Result<u16> {
     while !head.ends_with("\r\n\r\n") && from.read_line(&mut head)? > 0 {}
     let status = head.strip_suffix("\r\n\r\n").and_then(|head| head.strip_prefix("HTTP/1.")?.get(2..5));
     let status = status.and_then(|status| status.parse().ok());
-    status.ok_or_else(|| io::Error::other("what answers there does not speak HTTP"))
+    status.ok_or_else(|| io::Error::other("the server does not speak HTTP"))
 }
 
-/// A text as a part of a path or a value of a query: what could mean something else there is escaped (RFC 3986,
-/// section 2.1).
+/// Percent-encodes text for use as a path segment or a query value (RFC 3986, section 2.1).
 #[must_use]
 pub fn escaped(text: &str) -> String {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
@@ -35,19 +35,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_read_or_it_is_none() {
+    fn reads_a_complete_head_and_rejects_a_truncated_one() {
         let whole = b"HTTP/1.0 404 Not Found\r\nServer: x\r\n\r\n{\"message\":\"no\"}";
-        let mut answer = &whole[..];
-        assert_eq!(read_status(&mut answer).ok(), Some(404));
-        assert_eq!(answer, b"{\"message\":\"no\"}");
-        for cut in 0..whole.len() - answer.len() {
+        let mut response = &whole[..];
+        assert_eq!(read_status(&mut response).ok(), Some(404));
+        assert_eq!(response, b"{\"message\":\"no\"}");
+        for cut in 0..whole.len() - response.len() {
             assert!(read_status(&mut &whole[..cut]).is_err(), "cut at {cut}");
         }
         assert!(read_status(&mut &b"ICY 200 OK\r\n\r\n"[..]).is_err());
     }
 
     #[test]
-    fn what_could_mean_something_else_is_escaped() {
+    fn reserved_characters_are_escaped() {
         assert_eq!(escaped("0123456789abcdef-._~"), "0123456789abcdef-._~");
         assert_eq!(escaped("dead&limit=x"), "dead%26limit%3Dx");
         assert_eq!(escaped("a b/\r\n?%ü"), "a%20b%2F%0D%0A%3F%25%C3%BC");

@@ -1,8 +1,8 @@
-//! The programs: what is typed becomes what is meant, and then the reactor runs it.
+//! The command-line programs. Each one parses its options into a configuration and runs a service on the reactor.
 //!
-//! The only crate that knows systems and reactor together, and the only place where command line, environment and
-//! configuration files are read. It decides nothing about a request. What all programs share (options, layering,
-//! the READY line, logs, refusals) is here once; a program adds its own options and its plan.
+//! This is the only crate that depends on both the systems and the reactor, and the only one that reads the command
+//! line, the environment and configuration files. It contains no request handling. Option layering, the READY line,
+//! logging and startup errors are shared by all programs; each program adds its own options and runtime configuration.
 
 pub mod auth;
 #[cfg(feature = "balancer")]

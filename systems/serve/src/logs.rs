@@ -1,6 +1,6 @@
-//! Lines on standard error: a moment, a level, a sentence; as text for people or as JSON for what collects them.
+//! Logging to standard error. Each line has a timestamp, a level and a message, as text or as JSON.
 //!
-//! For what happens seldom (start, stop, what is refused); nothing on the way of a request writes a line.
+//! The log is for rare events such as startup, shutdown and errors. Nothing on the request path writes to it.
 
 use crate::service_manager;
 use clap::ValueEnum;
@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 use wire::http::timestamp;
 
-/// What is worth a line, from little to all.
+/// The verbosity of the log, from least to most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Level {
     /// Failures that keep the program from working.
@@ -40,7 +40,7 @@ impl Level {
     }
 }
 
-/// How a line looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     /// Plain text.
@@ -50,64 +50,64 @@ pub enum Format {
     Json,
 }
 
-static WANTED: OnceLock<(Level, Format)> = OnceLock::new();
+static SETTINGS: OnceLock<(Level, Format)> = OnceLock::new();
 
-/// Says once what is wanted; before it, and after the first time, nothing changes.
+/// Sets the log level and format. Only the first call has an effect; until then the defaults apply.
 pub fn want(level: Level, format: Format) {
-    WANTED.get_or_init(|| (level, format));
+    SETTINGS.get_or_init(|| (level, format));
 }
 
-/// Writes a line, if it is wanted. A standard error that is gone is no reason to stop.
-pub fn say(level: Level, sentence: &str) {
-    let (wanted, format) = wanted();
-    if level <= wanted {
+/// Logs a message if its level is enabled. Write errors are ignored.
+pub fn say(level: Level, message: &str) {
+    let (max_level, format) = settings();
+    if level <= max_level {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let text = line(level, format, since_1970.as_millis() as u64, sentence);
+        let text = line(level, format, since_1970.as_millis() as u64, message);
         let _ = io::stderr().write_all(text.as_bytes());
     }
 }
 
-/// Writes on standard output. Whoever started us may not care to read it.
+/// Writes to standard output. Errors are ignored, because the parent process may have closed the pipe.
 pub fn print(text: &str) {
     let mut out = io::stdout();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Tells who started the program that it serves: by a line on standard output, and as systemd wants to hear it.
-pub fn announce(sentence: &str) {
-    print(&format!("{sentence}\n"));
+/// Announces that the program is ready, by printing a line to standard output and notifying systemd.
+pub fn announce(message: &str) {
+    print(&format!("{message}\n"));
     if let Err(error) = service_manager::notify_ready() {
-        say(Level::Warn, &format!("cannot tell systemd that the program serves: {error}"));
+        say(Level::Warn, &format!("cannot notify systemd that the program is ready: {error}"));
     }
 }
 
-/// The same, with a line in the log. Where both are read in one place, such as a terminal, people see it once; JSON
-/// lines stay complete.
-pub fn ready(sentence: &str) {
-    announce(sentence);
-    if wanted().1 == Format::Json || !lead_to_one_place(io::stdout().as_fd(), io::stderr().as_fd()) {
-        say(Level::Info, sentence);
+/// Like [`announce`], but also logs the line. A text log skips it if standard output and standard error are the same
+/// file, such as a terminal, so that it appears only once. A JSON log always includes it.
+pub fn ready(message: &str) {
+    announce(message);
+    if settings().1 == Format::Json || !is_same_file(io::stdout().as_fd(), io::stderr().as_fd()) {
+        say(Level::Info, message);
     }
 }
 
-fn wanted() -> (Level, Format) {
-    WANTED.get().copied().unwrap_or_default()
+fn settings() -> (Level, Format) {
+    SETTINGS.get().copied().unwrap_or_default()
 }
 
-fn lead_to_one_place(one: BorrowedFd<'_>, other: BorrowedFd<'_>) -> bool {
-    let place = |stream: BorrowedFd<'_>| -> io::Result<(u64, u64)> {
+fn is_same_file(one: BorrowedFd<'_>, other: BorrowedFd<'_>) -> bool {
+    let identity = |stream: BorrowedFd<'_>| -> io::Result<(u64, u64)> {
         let found = File::from(stream.try_clone_to_owned()?).metadata()?;
         Ok((found.dev(), found.ino()))
     };
-    matches!((place(one), place(other)), (Ok(one), Ok(other)) if one == other)
+    matches!((identity(one), identity(other)), (Ok(one), Ok(other)) if one == other)
 }
 
-fn line(level: Level, format: Format, unix_millis: u64, sentence: &str) -> String {
+fn line(level: Level, format: Format, unix_millis: u64, message: &str) -> String {
     let (level, timestamp) = (level.name(), timestamp(unix_millis));
     match format {
-        Format::Text => format!("{timestamp} {level:5} {sentence}\n"),
+        Format::Text => format!("{timestamp} {level:5} {message}\n"),
         Format::Json => {
-            let message = serde_json::Value::from(sentence);
+            let message = serde_json::Value::from(message);
             // Some collectors read `time`, the seconds since 1970.
             let (seconds, millis) = (unix_millis / 1000, unix_millis % 1000);
             format!(
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_for_people_or_for_machines() {
+    fn formats_text_and_json_lines() {
         let text = line(Level::Warn, Format::Text, 1_797_573_055_097, "so");
         assert_eq!(text, "2026-12-18T05:50:55.097Z warn  so\n");
         let json = line(Level::Info, Format::Json, 5, "a \"b\"\n");

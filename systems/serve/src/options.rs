@@ -1,9 +1,9 @@
-//! Options of all programs, and where they come from: the command line, else the environment, else a file, else a
-//! default.
+//! The options that all programs share, and their sources. In order of precedence, these are the command line, the
+//! environment, the configuration file and the defaults.
 //!
-//! The one hard thing is that a file must not be another, lesser way of saying the same: every option can stand in it,
-//! with the same words and the same checks. So a file's values become the defaults of the very options that the
-//! command line is read with, and a key that is no option is an error.
+//! A configuration file can set every option, with the same syntax and validation as the command line. To guarantee
+//! this, the file's values are installed as the defaults of the clap arguments before the command line is parsed. An
+//! unknown key is an error.
 
 mod config_file;
 mod config_text;
@@ -23,10 +23,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What `--version` says: the version, and the commit where it is known.
+/// The text of `--version`: the version and, if known, the commit.
 pub const VERSION: &str = env!("RINGWISE_VERSION");
 
-/// What every program can be told.
+/// The options that all programs accept.
 #[derive(Args, Clone, Debug)]
 pub struct Common {
     /// Address or host name to listen on. An address that other machines can reach requires --auth-file or
@@ -73,13 +73,13 @@ pub struct Common {
 }
 
 impl Common {
-    /// The cores that were named; empty for those of [`reactor::default_cores`].
+    /// Returns the value of `--cores`. An empty list stands for [`reactor::default_cores`].
     #[must_use]
     pub fn cores(&self) -> Vec<usize> {
         self.cores.clone().unwrap_or_default().0
     }
 
-    /// The names to which pages answer: those of --host-name, and the machine's.
+    /// Returns the host names that HTTP pages accept: those of `--host-name` and the machine's own.
     #[must_use]
     pub fn host_names(&self) -> Vec<Box<str>> {
         let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -87,7 +87,7 @@ impl Common {
         self.host_names.iter().cloned().chain(own).collect()
     }
 
-    /// How a service is run that has these options, at ports that are reserved.
+    /// Returns a runtime configuration with these options, for a service whose ports are reserved in `listen`.
     #[must_use]
     pub fn runtime<C>(&self, name: &'static str, config: C, listen: ListenAddresses) -> RuntimeConfig<C> {
         let mut runtime = RuntimeConfig::new(name, config);
@@ -101,7 +101,7 @@ impl Common {
     }
 }
 
-/// Where a program keeps what it must not lose when nobody says where (XDG Base Directory Specification).
+/// Returns a program's default data directory, following the XDG Base Directory Specification.
 #[must_use]
 pub fn usual_data(name: &str) -> Option<PathBuf> {
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".local/state"));
@@ -109,10 +109,10 @@ pub fn usual_data(name: &str) -> Option<PathBuf> {
     Some(state.join("ringwise").join(name))
 }
 
-/// What values are called, by the end of their option's name.
+/// Placeholders for values in the help text. Each is used for the options whose names end with it.
 const VALUE_NAMES: &[&str] = &["FORMAT", "KIB", "LEVEL", "MIB", "NETWORK", "PORT", "STATUS"];
 
-/// Where nothing else is said, clap calls a value by the whole name of its option once more.
+/// Shortens an option's value placeholder. By default, clap repeats the option's whole name.
 fn with_short_value_name(arg: Arg) -> Arg {
     let whole = arg.get_id().as_str().to_uppercase();
     let is_whole = arg.get_value_names().is_some_and(|names| names == [whole.as_str()]);
@@ -124,10 +124,10 @@ fn with_short_value_name(arg: Arg) -> Arg {
     }
 }
 
-/// This program, to be started again as something else.
+/// Returns the path of this executable, for starting it with another subcommand.
 ///
 /// # Errors
-/// Status 3 when it cannot be found.
+/// Status 3 if the path cannot be determined.
 pub fn own_program() -> Result<Box<str>, ExitError> {
     let path = std::env::current_exe().map_err(|error| {
         ExitError::machine(format!("cannot find this program to start it again: {error}"))
@@ -135,57 +135,57 @@ pub fn own_program() -> Result<Box<str>, ExitError> {
     Ok(path.to_string_lossy().into())
 }
 
-/// Bytes that nobody guesses.
+/// Returns cryptographically secure random bytes.
 pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     File::open("/dev/urandom").and_then(|mut source| source.read_exact(&mut bytes)).map(|()| bytes)
 }
 
-/// A whole program: reads the command line, does what it says, and ends the process.
+/// Runs a program: parses the command line, calls `act`, and exits with its status.
 pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), ExitError>) -> ! {
     fatal::install(name);
-    let done = match manual::answer(&command::<T>()) {
+    let result = match manual::answer(&command::<T>()) {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),
-        None => parse::<T>().and_then(|typed| act(typed).map_err(with_line::<T>)),
+        None => parse::<T>().and_then(|args| act(args).map_err(with_line::<T>)),
     };
-    match done {
+    match result {
         Ok(()) => std::process::exit(0),
         Err(why) => fatal::exit(why),
     }
 }
 
-/// Reads the command line, with the file that `--config` (or its variable) names behind it. What clap itself has to
-/// say (help, version, what is wrong, with exit status 2) it says, and ends the process.
+/// Parses the command line, with defaults from the file that `--config` or its variable names. For `--help`,
+/// `--version` and usage errors, clap prints its message and exits the process (with status 2 for an error).
 pub fn parse<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
-    let typed: Vec<OsString> = std::env::args_os().collect();
-    match read::<T>(&typed)? {
-        Ok(meant) => Ok(meant),
+    let args: Vec<OsString> = std::env::args_os().collect();
+    match read::<T>(&args)? {
+        Ok(parsed) => Ok(parsed),
         Err(error) => error.exit(),
     }
 }
 
-/// Reads the same command line once more, with the file as it is now.
+/// Parses the command line again, with the current contents of the configuration file.
 pub fn again<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
-    let typed: Vec<OsString> = std::env::args_os().collect();
-    parse_words(&typed)
+    let args: Vec<OsString> = std::env::args_os().collect();
+    parse_words(&args)
 }
 
-/// Reads what somebody could type, the program's name first.
+/// Parses the given arguments, of which the first is the program's name.
 ///
 /// # Errors
-/// Status 2, with what is wrong in a sentence.
-pub fn parse_words<T: CommandFactory + FromArgMatches>(typed: &[OsString]) -> Result<T, ExitError> {
-    read::<T>(typed)?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
+/// Status 2, with a one-line message, if the arguments or the configuration file are invalid.
+pub fn parse_words<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<T, ExitError> {
+    read::<T>(args)?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
 }
 
-/// The same refusal with its place in a configuration file, where that sets what is refused.
+/// Prefixes an error with the configuration file's name and, if the file sets the offending option, its line.
 #[must_use]
 pub fn placed(file: &Path, refused: ExitError) -> ExitError {
     let name = file.display().to_string();
     if refused.sentence.starts_with(&name) {
         return refused;
     }
-    let line = config_file::line_meant(file, &refused.sentence, |option| vec![option]);
+    let line = config_file::line_of_error(file, &refused.sentence, |option| vec![option]);
     ExitError { sentence: config_file::located(file, line, &refused.sentence), ..refused }
 }
 
@@ -201,10 +201,10 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
         let options = command.find_subcommand(name)?;
         let is_from_file =
             |arg: &&Arg| matches.value_source(arg.get_id().as_str()) <= Some(ValueSource::DefaultValue);
-        // The runtime knows no options, so its refusal of a core names none.
+        // The runtime's errors about cores do not name the option, so supply it here.
         let message = if error.sentence.starts_with("core ") { "--cores" } else { &error.sentence };
-        let line = config_file::line_meant(file, message, |option| {
-            let arg = options.get_arguments().find(|arg| config_file::is_called(arg, option));
+        let line = config_file::line_of_error(file, message, |option| {
+            let arg = options.get_arguments().find(|arg| config_file::has_name(arg, option));
             arg.filter(is_from_file).into_iter().flat_map(config_file::names).collect()
         });
         Some((file, line?))
@@ -217,17 +217,17 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
     }
 }
 
-fn read<T: CommandFactory + FromArgMatches>(typed: &[OsString]) -> Result<Result<T, clap::Error>, ExitError> {
-    let (mut command, mut passed_over) = (command::<T>(), None);
-    if let Some((name, file)) = subcommand::<T>(typed) {
+fn read<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<Result<T, clap::Error>, ExitError> {
+    let (mut command, mut ignored_warning) = (command::<T>(), None);
+    if let Some((name, file)) = subcommand::<T>(args) {
         if let Some(file) = file {
-            (command, passed_over) = with_file(command, &name, &file)?;
+            (command, ignored_warning) = with_file(command, &name, &file)?;
         }
-        command = with_earlier_variables(command, &name);
+        command = with_alias_variables(command, &name);
     }
-    let read = command.clone().try_get_matches_from(typed);
-    if let (Some(sentence), Ok(matches)) = (passed_over, &read) {
-        want_logs(matches);
+    let read = command.clone().try_get_matches_from(args);
+    if let (Some(sentence), Ok(matches)) = (ignored_warning, &read) {
+        configure_logs(matches);
         logs::say(logs::Level::Warn, &sentence);
     }
     Ok(read.and_then(|matches| T::from_arg_matches(&matches)).map_err(|error| error.format(&mut command)))
@@ -238,8 +238,8 @@ fn command<T: CommandFactory>() -> Command {
     if redis_conf::is_for(&command) { redis_conf::with_aliases(command) } else { command }
 }
 
-/// Lines look from the first one on as was asked for.
-fn want_logs(matches: &ArgMatches) {
+/// Applies the log options early, so that the first warning already has the requested format.
+fn configure_logs(matches: &ArgMatches) {
     let Some((_, matches)) = matches.subcommand() else { return };
     let (level, format) = (matches.try_get_one("log_level"), matches.try_get_one("log_format"));
     if let (Ok(Some(level)), Ok(Some(format))) = (level, format) {
@@ -247,15 +247,16 @@ fn want_logs(matches: &ArgMatches) {
     }
 }
 
-/// The subcommand that is called and the file that is named, if one is; what else may be wrong is found later.
-fn subcommand<T: CommandFactory>(typed: &[OsString]) -> Option<(String, Option<PathBuf>)> {
-    let matches = command::<T>().ignore_errors(true).try_get_matches_from(typed).ok()?;
+/// Returns the subcommand and its configuration file, if any. Other errors are ignored here and reported by the full
+/// parse.
+fn subcommand<T: CommandFactory>(args: &[OsString]) -> Option<(String, Option<PathBuf>)> {
+    let matches = command::<T>().ignore_errors(true).try_get_matches_from(args).ok()?;
     let (name, matches) = matches.subcommand()?;
     Some((name.to_owned(), matches.try_get_one::<PathBuf>("config").ok().flatten().cloned()))
 }
 
-/// The same command with the values of variables that are called after the earlier names of options.
-fn with_earlier_variables(command: Command, name: &str) -> Command {
+/// Installs defaults from environment variables that are named after the options' former names (their aliases).
+fn with_alias_variables(command: Command, name: &str) -> Command {
     let Some(sub) = command.find_subcommand(name) else { return command };
     let mut found = Vec::new();
     for arg in sub.get_arguments() {
@@ -308,9 +309,9 @@ mod tests {
         Doctor,
     }
 
-    fn meant(words: &str) -> Result<String, String> {
-        let typed: Vec<OsString> = words.split(' ').map(OsString::from).collect();
-        match read::<Cli>(&typed) {
+    fn parsed(words: &str) -> Result<String, String> {
+        let args: Vec<OsString> = words.split(' ').map(OsString::from).collect();
+        match read::<Cli>(&args) {
             Ok(Ok(Cli { what: Action::Serve { common, port, .. } })) => {
                 Ok(format!("{port} {} {:?} {:?}", common.listen, common.cores(), common.drain_timeout))
             }
@@ -331,22 +332,22 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_wins_over_the_file_and_that_over_the_default() {
+    fn command_line_overrides_file_and_file_overrides_default() {
         let path =
             file("good", "port = 7\ncores = [0, \"2-3\"]\ndrain-timeout = \"3s\"\ninsecure-open = true\n");
-        assert_eq!(meant("x serve"), Ok("1 127.0.0.1 [] 10s".into()));
-        assert_eq!(meant(&format!("x serve --config {path}")), Ok("7 127.0.0.1 [0, 2, 3] 3s".into()));
+        assert_eq!(parsed("x serve"), Ok("1 127.0.0.1 [] 10s".into()));
+        assert_eq!(parsed(&format!("x serve --config {path}")), Ok("7 127.0.0.1 [0, 2, 3] 3s".into()));
         assert_eq!(
-            meant(&format!("x serve --port 9 --config {path}")),
+            parsed(&format!("x serve --port 9 --config {path}")),
             Ok("9 127.0.0.1 [0, 2, 3] 3s".into())
         );
-        assert_eq!(meant("x doctor"), Ok("doctor".into()));
+        assert_eq!(parsed("x doctor"), Ok("doctor".into()));
     }
 
     #[test]
-    fn an_array_is_the_repeated_option() {
+    fn an_array_is_equivalent_to_repeating_the_option() {
         let lists =
-            |text: &str, typed: &str| meant(&format!("x lists --config {}{typed}", file("lists", text)));
+            |text: &str, args: &str| parsed(&format!("x lists --config {}{args}", file("lists", text)));
         let arrays = "colons = ['/a', '/b,c']\ncommas = ['a', 1]\nwhole = ['a,b', 'c:d']";
         assert_eq!(lists(arrays, ""), Ok("/a /b,c|a 1|a,b c:d".into()));
         assert_eq!(lists(arrays, " --colons /z"), Ok("/z|a 1|a,b c:d".into()));
@@ -356,19 +357,19 @@ mod tests {
     }
 
     #[test]
-    fn an_option_keeps_its_earlier_name_on_the_command_line_and_in_the_file() {
+    fn former_option_names_work_on_the_command_line_and_in_the_file() {
         let path = file("earlier", "old-port = 7\n");
-        assert_eq!(meant("x serve --old-port 8"), Ok("8 127.0.0.1 [] 10s".into()));
-        assert_eq!(meant(&format!("x serve --config {path}")), Ok("7 127.0.0.1 [] 10s".into()));
+        assert_eq!(parsed("x serve --old-port 8"), Ok("8 127.0.0.1 [] 10s".into()));
+        assert_eq!(parsed(&format!("x serve --config {path}")), Ok("7 127.0.0.1 [] 10s".into()));
     }
 
     #[test]
-    fn a_file_may_be_as_people_save_it_and_as_redis_has_it() {
+    fn accepts_common_encodings_and_redis_syntax() {
         #[track_caller]
         fn check(text: &[u8], expected: &str) {
             let path = file("people", "");
             std::fs::write(&path, text).unwrap();
-            assert_eq!(meant(&format!("x serve --config {path}")), Ok(expected.into()));
+            assert_eq!(parsed(&format!("x serve --config {path}")), Ok(expected.into()));
         }
         check(b"\xef\xbb\xbf# f\xfcr alle\r\nPORT = 7\r\nDrain_Timeout = \"3s\"\r\n", "7 127.0.0.1 [] 3s");
         check(b"Bind = \"::1\"\n", "1 ::1 [] 10s");
@@ -376,17 +377,20 @@ mod tests {
             b"# f\xfcr alle\r\nbind * -::*\r\nport 7\r\ntcp-backlog 511\r\nloglevel notice\r\n",
             "7 0.0.0.0 [] 10s",
         );
-        assert_eq!(meant("x serve --bind ::1 --loglevel warning"), Ok("1 ::1 [] 10s".into()));
+        assert_eq!(parsed("x serve --bind ::1 --loglevel warning"), Ok("1 ::1 [] 10s".into()));
     }
 
     #[test]
-    fn a_file_with_what_is_no_option_or_no_value_is_refused_with_its_name() {
+    fn errors_name_the_file_and_line() {
         let check = |text: &str, words: &str| {
             let path = file("bad", text);
-            let said = meant(&format!("x serve --config {path}")).unwrap_err();
-            assert!(said.starts_with(&path) && said.contains(words), "{text:?} said {said:?}");
+            let message = parsed(&format!("x serve --config {path}")).unwrap_err();
+            assert!(
+                message.starts_with(&path) && message.contains(words),
+                "{text:?} failed with {message:?}"
+            );
         };
-        check("# a\nprot = 7\n", "there is no option \"prot\" (line 2); is port meant?");
+        check("# a\nprot = 7\n", "there is no option \"prot\" (line 2); did you mean port?");
         check("xyz = 7\n", "there is no option \"xyz\" (line 1)");
         check("\nport = { a = 1 }\n", "(line 2): port must be a plain value");
         check(
@@ -403,11 +407,11 @@ mod tests {
         check("port = 7\nold-port = 8\n", "(line 2): port is set twice, under two of its names");
         check("\nappendonly = 3\n", "(line 2): appendonly is yes or no");
         check("port 7\nloglevel loud\n", "(line 2): invalid value 'loud'");
-        // A file is for the subcommand that is called, and may name what another has not.
+        // A file is checked against the subcommand that is run, so another subcommand's options are unknown.
         let path = file("other", "port = 7\n");
-        assert!(meant(&format!("x work --config {path}")).unwrap_err().contains("there is no option"));
+        assert!(parsed(&format!("x work --config {path}")).unwrap_err().contains("there is no option"));
         let path = file("both", "listen = \"::1\"\n");
-        assert_eq!(meant(&format!("x work --config {path}")), Ok("work at ::1".into()));
-        assert!(meant("x serve --config /nowhere/at.toml").unwrap_err().contains("/nowhere/at.toml"));
+        assert_eq!(parsed(&format!("x work --config {path}")), Ok("work at ::1".into()));
+        assert!(parsed("x serve --config /nowhere/at.toml").unwrap_err().contains("/nowhere/at.toml"));
     }
 }

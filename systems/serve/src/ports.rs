@@ -1,32 +1,32 @@
-//! Ports, and who may use them: every program binds its ports here, so that one rule holds for whichever option named
-//! the address. What others can reach is guarded, or somebody has said that it need not be.
+//! Binds listening ports and enforces authentication on them. Every program binds its ports here, so one rule applies
+//! to all: an address that other machines can reach requires authentication or `--insecure-open`.
 
 use crate::logs::{self, Level};
 use crate::options::Common;
 use reactor::{ExitError, ListenAddresses};
 use std::net::{IpAddr, SocketAddr};
 
-/// What a port asks of those who connect, before it does anything for them.
+/// The authentication that a port requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// A token of `--auth-file`; none was named when that is false.
+    /// A token from `--auth-file`. The value is `false` if no file was given.
     Token(bool),
-    /// A proof that they know the cluster's key; `--key-file` named none when that is false.
+    /// Proof of knowing the cluster key from `--key-file`. The value is `false` if no file was given.
     Key(bool),
 }
 
 impl Guard {
-    const fn stands(self) -> bool {
+    const fn is_enabled(self) -> bool {
         match self {
-            Self::Token(stands) | Self::Key(stands) => stands,
+            Self::Token(is_enabled) | Self::Key(is_enabled) => is_enabled,
         }
     }
 
-    /// The option that names it, and what strangers could do without it.
-    const fn words(self) -> (&'static str, &'static str) {
+    /// Returns the option that enables the guard, and a phrase for what anyone could do without it.
+    const fn description(self) -> (&'static str, &'static str) {
         match self {
             Self::Token(_) => ("--auth-file", "connect without authentication"),
-            Self::Key(_) => ("--key-file", "pass for a node of the cluster"),
+            Self::Key(_) => ("--key-file", "pose as a node of the cluster"),
         }
     }
 }
@@ -35,50 +35,50 @@ impl Guard {
 #[derive(Clone, Debug)]
 pub struct Ports {
     addresses: ListenAddresses,
-    /// Somebody said `--insecure-open`.
+    /// Whether `--insecure-open` was given.
     is_open: bool,
 }
 
 impl Ports {
-    /// None yet.
+    /// Creates an empty set of ports.
     #[must_use]
     pub fn new(common: &Common) -> Self {
         Self::with(common, ListenAddresses::default())
     }
 
-    /// None yet but what the program before this one left.
+    /// Creates a set that starts with the listeners inherited from the previous process in a hot upgrade.
     #[must_use]
     pub fn with(common: &Common, addresses: ListenAddresses) -> Self {
         Self { addresses, is_open: common.insecure_open }
     }
 
-    /// Those of a process whose parent was asked for them, and has looked at who may reach them.
+    /// Creates an empty set for a child process. It accepts any address, because the parent has already checked it.
     #[must_use]
     pub fn of_child() -> Self {
         Self { addresses: ListenAddresses::default(), is_open: true }
     }
 
-    /// Refuses an address that strangers can reach where nobody said that they may, and nothing guards what is there.
-    /// `option` is what named it.
+    /// Refuses an address that other machines can reach, unless `guard` is enabled or `--insecure-open` was given.
+    /// `option` is the option that set the address, for the error message.
     ///
     /// # Errors
-    /// Status 2, with what to add.
+    /// Status 2, with a message that names the options to add.
     pub fn check(&self, option: &str, ip: IpAddr, guard: Guard) -> Result<(), ExitError> {
-        if is_loopback(ip) || self.is_open || guard.stands() {
+        if is_loopback(ip) || self.is_open || guard.is_enabled() {
             return Ok(());
         }
-        let (guard, harm) = guard.words();
+        let (guard, risk) = guard.description();
         Err(ExitError::misuse(format!(
-            "{option} {ip} would let everybody who can reach it {harm}; \
-             say who may with {guard}, or if everybody may, add --insecure-open"
+            "{option} {ip} would let everybody who can reach it {risk}; \
+             restrict access with {guard}, or allow everybody with --insecure-open"
         )))
     }
 
-    /// Takes a port; 0 takes a free one. Gives the address with its port.
+    /// Binds an address and returns it. Port 0 is replaced by a free port.
     ///
     /// # Errors
-    /// As [`check`](Self::check), or status 4 when it cannot be had.
-    #[expect(clippy::disallowed_methods, reason = "this is the place that looks at the guard")]
+    /// As [`check`](Self::check), or status 4 if the port cannot be bound.
+    #[expect(clippy::disallowed_methods, reason = "the guard is checked here")]
     pub fn bind(
         &self,
         option: &str,
@@ -88,15 +88,15 @@ impl Ports {
     ) -> Result<SocketAddr, ExitError> {
         self.check(option, at.ip(), guard)?;
         let at = self.addresses.reserve(at)?;
-        let guard = if guard.stands() { guard.words().0 } else { "none" };
+        let guard = if guard.is_enabled() { guard.description().0 } else { "none" };
         logs::say(Level::Debug, &format!("port {name} at {at} by {option}, guard: {guard}"));
         Ok(at)
     }
 
-    /// A port of that name for each of `count` cores, from `base` on; 0 takes free ones.
+    /// Binds `count` consecutive ports starting at `base`, or free ports if `base` is 0.
     ///
     /// # Errors
-    /// As [`bind`](Self::bind), or status 2 when there are not so many.
+    /// As [`bind`](Self::bind), or status 2 if the range would exceed port 65535.
     pub fn bind_each(
         &self,
         name: &str,
@@ -113,19 +113,19 @@ impl Ports {
         (0..count).map(bind).collect()
     }
 
-    /// What the reactor listens at.
+    /// Returns the bound addresses for the reactor to listen on.
     #[must_use]
     pub fn into_addresses(self) -> ListenAddresses {
         self.addresses
     }
 }
 
-/// Whether only this machine reaches it, also where it is an IPv4 address written as IPv6.
+/// Whether `ip` is a loopback address, including an IPv4-mapped one.
 fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// `127.0.0.1:7000-7001` for ports in a row, `127.0.0.1:7000,7003` for others.
+/// Formats addresses as `127.0.0.1:7000-7001` if the ports are consecutive, or else as `127.0.0.1:7000,7003`.
 #[must_use]
 pub fn listed(at: &[SocketAddr]) -> String {
     let [first, rest @ ..] = at else { return String::new() };
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_told_as_a_range_or_a_list() {
+    fn ports_are_formatted_as_a_range_or_a_list() {
         #[track_caller]
         fn check(ports: &[u16], expected: &str) {
             let at: Vec<SocketAddr> = ports.iter().map(|port| ([127, 0, 0, 1], *port).into()).collect();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_for_strangers_has_a_guard_or_was_asked_for() {
+    fn public_addresses_need_a_guard_or_insecure_open() {
         let check = |is_open: bool, ip: &str, guard: Guard| {
             let ports = Ports { addresses: ListenAddresses::default(), is_open };
             ports.check("--here", ip.parse().expect("an address"), guard)
@@ -169,7 +169,7 @@ mod tests {
             {
                 let refused = check(false, reached, without).expect_err(reached);
                 let names_both =
-                    refused.sentence.contains("--here") && refused.sentence.contains(without.words().0);
+                    refused.sentence.contains("--here") && refused.sentence.contains(without.description().0);
                 assert!(refused.status == 2 && names_both, "{refused}");
                 assert!(
                     check(true, reached, without).is_ok() && check(false, reached, with).is_ok(),

@@ -1,4 +1,4 @@
-//! What programs of earlier releases call. Nothing new is added here.
+//! Compatibility items for programs written against earlier releases. Do not add new features here.
 
 use crate::options::Common;
 use crate::ports::{Guard, Ports};

@@ -1,7 +1,8 @@
-//! The program `scheduler`: options, and what starts from them.
+//! The `scheduler` program and its subcommands.
 //!
-//! `up` runs a whole cluster on one machine: the client page in this process, every node in a process of its own.
-//! `node`, `log` and `client` run one role each, so that a cluster spreads over machines; the other words talk to one.
+//! `up` runs a whole cluster on one machine, with the client page in this process and each node in a child process.
+//! `node`, `log` and `client` run one role each, for clusters that span machines. The other subcommands are clients of
+//! a cluster.
 
 mod cluster;
 mod commands;
@@ -17,20 +18,20 @@ use scheduler::CrashPoint;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Clients for which `doctor` asks whether the machine can.
+/// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 1000;
 
-/// Workers of a cluster on one machine, where nobody says how many.
+/// The default number of workers for `up`.
 const WORKERS: u16 = 3;
 
-/// Where the client page is, when nobody says otherwise.
+/// The default port of the client page.
 const CLIENT_PORT: u16 = 3001;
 
 #[derive(Parser)]
 #[command(
     name = "scheduler",
     version = options::VERSION,
-    about = "A leader, workers, and no job lost when they die",
+    about = "A job scheduler that loses no job when its leader or a worker fails",
     after_help = "Try: scheduler up --workers 3, then open http://127.0.0.1:3001/"
 )]
 struct Cli {
@@ -42,17 +43,17 @@ struct Cli {
 enum Action {
     /// Run a whole cluster on this machine until SIGTERM: nodes, event log, client page
     Up(Box<up::Up>),
-    /// Run one node that can lead and work
+    /// Run one node, which can be the leader or a worker
     Node(Box<node::NodeOptions>),
     /// Run the event log: it votes and collects the logs of all nodes, but runs no jobs
     Log(Box<node::NodeOptions>),
     /// Run the client page
     Client(Box<up::ClientOptions>),
-    /// Send a job: a program text in a file, or on standard input with -
+    /// Submit a job: a program in a file, or on standard input with -
     Submit(commands::Submit),
-    /// List jobs, the newest first
+    /// List jobs, newest first
     List(commands::List),
-    /// Print the result of a job, or follow what it prints
+    /// Print the result of a job, or follow its output
     Result(commands::Output),
     /// Show one job with its whole history
     Show(commands::Job),
@@ -62,22 +63,22 @@ enum Action {
     Retry(commands::Job),
     /// List the nodes
     Nodes(commands::Nodes),
-    /// Print the logs of all nodes, or what one job prints
+    /// Print the logs of all nodes, or the output of one job
     Logs(commands::Logs),
     /// Check this machine's requirements, and print the command that fixes each problem
     Doctor,
-    /// Print the load of this machine, twice a second
+    /// Print the load of this machine every two seconds
     #[command(hide = true)]
     Sense,
 }
 
-/// What a node can be told, alone or by `up`.
+/// The node options that `node`, `log` and `up` share.
 #[derive(Args, Clone, Debug)]
 struct Work {
-    /// Processors that a node may give to jobs [default: twice those of the machine, and at least 4]
+    /// CPUs that a node offers to jobs [default: twice the machine's CPUs, and at least 4]
     #[arg(long, env = "RINGWISE_CPU", value_name = "CPUS")]
     cpu: Option<f64>,
-    /// Memory that a node may give to jobs, in MiB [default: that of the machine, shared by the nodes on it]
+    /// Memory that a node offers to jobs, in MiB [default: the machine's memory, divided among its nodes]
     #[arg(long, env = "RINGWISE_MEMORY_MB", value_name = "MIB")]
     memory_mb: Option<u64>,
     /// How long the result of a job is kept
@@ -92,7 +93,7 @@ struct Work {
         value_name = "COUNT"
     )]
     snapshot_every: u64,
-    /// Kill the first node that reaches this step of a job: for tests
+    /// For tests: kill the first node that reaches this step of a job
     #[arg(long, value_name = "POINT", value_parser = point)]
     crash: Option<CrashPoint>,
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
@@ -111,28 +112,28 @@ fn point(text: &str) -> Result<CrashPoint, String> {
 }
 
 impl Work {
-    /// Programs of strangers would run here: more than data is at stake.
+    /// Returns the guard for client ports. Without it, anyone who can connect could run programs on this machine.
     fn guard(&self) -> Guard {
         Guard::Token(self.auth_file.is_some())
     }
 }
 
-/// The whole program.
+/// Runs the program and exits.
 pub fn main() -> ! {
-    options::run("scheduler", |typed: Cli| match typed.what {
-        Action::Up(asked) => up::up(&asked),
-        Action::Node(asked) => node::run(&asked, scheduler::NodeKind::Server),
-        Action::Log(asked) => node::run(&asked, scheduler::NodeKind::Log),
-        Action::Client(asked) => up::client(&asked),
-        Action::Submit(asked) => commands::submit(&asked),
-        Action::List(asked) => commands::list(&asked),
-        Action::Result(asked) => commands::result(&asked),
-        Action::Show(asked) => commands::show(&asked),
-        Action::Cancel(asked) => commands::change(&asked, "cancel"),
-        Action::Retry(asked) => commands::change(&asked, "retry"),
-        Action::Nodes(asked) => commands::nodes(&asked),
-        Action::Logs(asked) => commands::logs(&asked),
-        // The client page, and for each node a process: a first leader, the workers, and the event log.
+    options::run("scheduler", |cli: Cli| match cli.what {
+        Action::Up(args) => up::up(&args),
+        Action::Node(args) => node::run(&args, scheduler::NodeKind::Server),
+        Action::Log(args) => node::run(&args, scheduler::NodeKind::Log),
+        Action::Client(args) => up::client(&args),
+        Action::Submit(args) => commands::submit(&args),
+        Action::List(args) => commands::list(&args),
+        Action::Result(args) => commands::result(&args),
+        Action::Show(args) => commands::show(&args),
+        Action::Cancel(args) => commands::change(&args, "cancel"),
+        Action::Retry(args) => commands::change(&args, "retry"),
+        Action::Nodes(args) => commands::nodes(&args),
+        Action::Logs(args) => commands::logs(&args),
+        // One process for the client page, and one each for the initial leader, the workers and the event log.
         Action::Doctor => {
             let jobs = node::isolation::finding();
             let start = Start { cores: 1, children: 2 + usize::from(WORKERS), connections: CLIENTS };

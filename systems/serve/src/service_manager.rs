@@ -1,5 +1,5 @@
-//! What systemd is told of a unit with `Type=notify`: that the program serves, and which process it is, since a hot
-//! upgrade makes another one the main one.
+//! Notifications for systemd units with `Type=notify`. They report that the program is ready, and which process is the
+//! main one after a hot upgrade.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,15 +7,16 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Where the service manager listens. What the program starts must not have it, or it would speak for the program.
+/// The variable with systemd's socket. Child processes must not inherit it, or they could send notifications on the
+/// program's behalf.
 pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// Says nothing where no service manager listens.
+/// Reports that the program is ready. Does nothing without a service manager.
 pub(crate) fn notify_ready() -> io::Result<()> {
     notify("READY=1")
 }
 
-/// That this process is the main one from now on. systemd stops a unit whose main process ends.
+/// Reports that this process is now the main one. systemd stops a unit when its main process exits.
 #[cfg(feature = "balancer")]
 pub(crate) fn notify_main_process() -> io::Result<()> {
     notify(&format!("MAINPID={}", std::process::id()))
@@ -38,13 +39,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_service_manager_hears_what_is_sent() {
+    fn the_service_manager_receives_the_notification() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("notify");
         let manager = UnixDatagram::bind(&path).expect("a socket");
-        send(path.as_os_str(), "READY=1").expect("somebody listens");
-        let mut heard = [0; 64];
-        let length = manager.recv(&mut heard).expect("it was told");
-        assert_eq!(&heard[..length], b"READY=1");
+        send(path.as_os_str(), "READY=1").expect("the socket is bound");
+        let mut received = [0; 64];
+        let length = manager.recv(&mut received).expect("a message was sent");
+        assert_eq!(&received[..length], b"READY=1");
     }
 }

@@ -1,9 +1,9 @@
-//! Folders in the one for temporary files, which all users of the machine share: named by chance, so that nobody makes
-//! them beforehand, and entered by their owner alone.
+//! Private directories in the shared temporary directory. Their names are random, so that no other user can create them
+//! in advance.
 //!
-//! The hard thing is to remove what killed programs left, and nothing of those that run. Process numbers do not tell
-//! them apart, because containers share the folder and not the numbers; a lock does, which the kernel lets go of when
-//! the last process that holds it ends.
+//! Directories left behind by killed programs are removed, but those of running programs must stay. Process IDs cannot
+//! distinguish the two, because containers may share the directory but not the PID namespace. Each directory therefore
+//! has a lock file, which the kernel unlocks when the last process that holds it exits.
 
 use reactor::ExitError;
 use std::fs::{File, Permissions};
@@ -12,13 +12,13 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// The file in a folder of ours that is locked as long as the folder is used. What has none is somebody else's.
+/// The file that is locked while a directory is in use. Directories without it are never removed.
 const LOCK: &str = ".in-use";
 
-/// How often a folder is made anew that somebody who cleans up was faster to remove than we to lock.
-const TRIES: usize = 10;
+/// How often creation is attempted. Another process's cleanup can remove a new directory before it is locked.
+const ATTEMPTS_MAX: usize = 10;
 
-/// Such a folder; removed with all that is in it when this is dropped.
+/// A temporary directory that is removed with its contents on drop.
 #[derive(Debug)]
 pub struct TemporaryFolder {
     folder: TempDir,
@@ -27,57 +27,58 @@ pub struct TemporaryFolder {
 }
 
 impl TemporaryFolder {
-    /// Makes one whose name begins with `prefix`, and removes those with this beginning that killed programs left.
-    /// Others may pass through to what they are given within (`mode` 0o711), or not (0o700).
+    /// Creates a directory whose name starts with `prefix`, and removes abandoned directories with the same prefix.
+    /// `mode` is 0o711 if other users must traverse the directory, and 0o700 otherwise.
     ///
     /// # Errors
-    /// Status 3 when there is no room, or no right, for it.
+    /// Status 3 if the directory cannot be created.
     pub fn new(prefix: &str, mode: u32) -> Result<Self, ExitError> {
-        let above = std::env::temp_dir();
-        Self::within(&above, prefix, mode).map_err(|error| {
+        let parent = std::env::temp_dir();
+        Self::within(&parent, prefix, mode).map_err(|error| {
             ExitError::machine(format!(
-                "cannot make a folder in {}: {error}; TMPDIR names another",
-                above.display()
+                "cannot create a directory in {}: {error}; set TMPDIR to use another location",
+                parent.display()
             ))
         })
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.folder.path()
     }
 
-    fn within(above: &Path, prefix: &str, mode: u32) -> io::Result<Self> {
-        remove_abandoned(above, prefix);
-        for _ in 0..TRIES {
+    fn within(parent: &Path, prefix: &str, mode: u32) -> io::Result<Self> {
+        remove_abandoned(parent, prefix);
+        for _ in 0..ATTEMPTS_MAX {
             let folder = tempfile::Builder::new()
                 .prefix(prefix)
                 .permissions(Permissions::from_mode(0o700))
-                .tempdir_in(above)?;
+                .tempdir_in(parent)?;
             let lock = File::create(folder.path().join(LOCK))?;
             lock.lock()?;
             if folder.path().exists() {
-                // The process's file mode mask may have taken away what others were to have.
+                // Set the mode explicitly, because the umask applies at creation.
                 std::fs::set_permissions(folder.path(), Permissions::from_mode(mode))?;
                 return Ok(Self { folder, _lock: lock });
             }
         }
-        Err(io::Error::other("it is removed again and again"))
+        Err(io::Error::other("another process keeps removing it"))
     }
 }
 
-/// Removes folders of ours that nobody holds. What cannot be removed is nobody's loss.
-fn remove_abandoned(above: &Path, prefix: &str) {
-    let Ok(own) = std::fs::metadata("/proc/self").map(|process| process.uid()) else { return };
-    for entry in std::fs::read_dir(above).into_iter().flatten().flatten() {
+/// Removes this user's directories whose lock is not held. Errors are ignored.
+fn remove_abandoned(parent: &Path, prefix: &str) {
+    let Ok(own_uid) = std::fs::metadata("/proc/self").map(|process| process.uid()) else { return };
+    for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
         let is_ours = entry.file_name().to_string_lossy().starts_with(prefix)
-            && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == own);
+            && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == own_uid);
         let Some(lock) = is_ours.then(|| File::open(entry.path().join(LOCK)).ok()).flatten() else {
             continue;
         };
         if lock.try_lock().is_ok() {
-            // Still locked: who is only just making it waits, finds it gone and makes another.
+            // Hold the lock while removing. A process that is just creating this directory waits, finds it gone, and
+            // retries.
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }
@@ -88,22 +89,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_killed_program_left_goes_and_what_is_used_stays() {
-        let above = tempfile::tempdir().expect("there is room");
-        let make =
-            |mode| TemporaryFolder::within(above.path(), "ringwise-test-", mode).expect("there is room");
+    fn removes_abandoned_directories_and_keeps_those_in_use() {
+        let parent = tempfile::tempdir().expect("the directory is writable");
+        let make = |mode| {
+            TemporaryFolder::within(parent.path(), "ringwise-test-", mode).expect("the directory is writable")
+        };
         let used = make(0o711);
-        let abandoned = above.path().join("ringwise-test-1");
-        std::fs::create_dir_all(abandoned.join("within")).expect("it is new");
-        File::create(abandoned.join(LOCK)).expect("it is new");
-        let of_another = above.path().join("ringwise-test-notes");
-        std::fs::create_dir(&of_another).expect("it is new");
+        let abandoned = parent.path().join("ringwise-test-1");
+        std::fs::create_dir_all(abandoned.join("within")).expect("the path is unused");
+        File::create(abandoned.join(LOCK)).expect("the path is unused");
+        let unrelated = parent.path().join("ringwise-test-notes");
+        std::fs::create_dir(&unrelated).expect("the path is unused");
         let next = make(0o700);
-        let mode = |folder: &TemporaryFolder| folder.path().metadata().expect("it is there").mode() & 0o777;
+        let mode =
+            |folder: &TemporaryFolder| folder.path().metadata().expect("the path exists").mode() & 0o777;
         assert_eq!((mode(&used), mode(&next)), (0o711, 0o700));
-        assert!(!abandoned.exists() && of_another.exists());
-        let was = next.path().to_owned();
+        assert!(!abandoned.exists() && unrelated.exists());
+        let path_of_next = next.path().to_owned();
         drop(next);
-        assert!(!was.exists() && used.path().exists());
+        assert!(!path_of_next.exists() && used.path().exists());
     }
 }

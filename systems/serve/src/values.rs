@@ -1,12 +1,12 @@
-//! Values as people type them: lists of cores, spans of time, addresses. Each has a reader whose error says what would
-//! do; clap puts the option's name before it.
+//! Parsers for option values such as lists of cores, durations and addresses. Each error message describes the values
+//! that are accepted, and clap prefixes it with the option's name.
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use machine::Address;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
-/// Reads one of these words, each with what `--help` says of it (if anything) and what it stands for.
+/// Returns a parser for a fixed set of words. Each entry has a word, its help text (which may be empty) and its value.
 pub fn one_of<T: Clone + Send + Sync + 'static>(
     words: &'static [(&'static str, &'static str, T)],
 ) -> impl TypedValueParser<Value = T> {
@@ -14,17 +14,17 @@ pub fn one_of<T: Clone + Send + Sync + 'static>(
         let value = PossibleValue::new(*word);
         if help.is_empty() { value } else { value.help(*help) }
     });
-    PossibleValuesParser::new(known).map(move |typed| {
-        let found = words.iter().find(|(word, ..)| word.eq_ignore_ascii_case(&typed));
-        found.expect("the parser knows these words alone").2.clone()
+    PossibleValuesParser::new(known).map(move |given| {
+        let found = words.iter().find(|(word, ..)| word.eq_ignore_ascii_case(&given));
+        found.expect("the parser accepts only these words").2.clone()
     })
 }
 
-/// Kernel numbers of cores: `0,2-5`.
+/// A list of cores as the kernel numbers them, written as `0,2-5`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cores(pub Vec<usize>);
 
-/// Core numbers go up to this: more than any kernel has, so that `0-4000000000` is an error and not a long list.
+/// The highest core number. It exceeds any kernel's limit, and keeps `0-4000000000` from allocating a huge list.
 const CORE_MAX: usize = 65_535;
 
 /// Reads `0,2-5`.
@@ -48,10 +48,10 @@ pub fn cores(text: &str) -> Result<Cores, String> {
 
 /// Reads `1000`, `100mb`, `2gb`.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    wire::parse_bytes(text).ok_or_else(|| format!("{text:?} is no amount of memory such as 100mb or 2gb"))
+    wire::parse_bytes(text).ok_or_else(|| format!("{text:?} is not an amount of memory such as 100mb or 2gb"))
 }
 
-/// The same, of what is in memory at one time.
+/// Like [`bytes`], for a size that must fit in a `usize`.
 pub fn size(text: &str) -> Result<usize, String> {
     bytes(text)?.try_into().map_err(|_| "it is more than this machine can address".to_owned())
 }
@@ -66,17 +66,17 @@ pub fn span(text: &str) -> Result<Duration, String> {
         "us" => Ok(Duration::from_micros(number)),
         "m" => Ok(Duration::from_secs(number.saturating_mul(60))),
         "h" => Ok(Duration::from_secs(number.saturating_mul(3600))),
-        unit => Err(format!("{unit:?} is no unit of time: us, ms, s, m or h")),
+        unit => Err(format!("{unit:?} is not a unit of time: us, ms, s, m or h")),
     }
 }
 
-/// Reads a host: `127.0.0.1`, `::1`, `[::1]`, or a name, which is looked up now. Of a name that has several addresses it
-/// takes the first of IPv4, so that `localhost` is where clients look first.
+/// Reads `127.0.0.1`, `::1`, `[::1]`, or a host name, which is resolved immediately. IPv4 addresses are preferred, so
+/// that `localhost` gives the address that most clients try first.
 pub fn host(text: &str) -> Result<IpAddr, String> {
     hosts(text).map(|all| all[0])
 }
 
-/// The same with all addresses of a name, IPv4 first. There is at least one.
+/// Like [`host`], but returns all addresses of a name, IPv4 first. The list is never empty.
 pub(crate) fn hosts(text: &str) -> Result<Vec<IpAddr>, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if let Ok(ip) = bare.parse() {
@@ -92,9 +92,9 @@ pub(crate) fn hosts(text: &str) -> Result<Vec<IpAddr>, String> {
     if all.is_empty() { Err("the name has no address".to_owned()) } else { Ok(all) }
 }
 
-/// Reads `127.0.0.1:80`, `[::1]:80` or `name:80`. The name is looked up by who connects, each time.
+/// Reads `127.0.0.1:80`, `[::1]:80` or `name:80`. A name is not resolved here, but at each connection attempt.
 pub fn address(text: &str) -> Result<Address, String> {
-    let wrong = || format!("{text:?} is no HOST:PORT, such as localhost:80 or [::1]:80");
+    let wrong = || format!("{text:?} is not HOST:PORT, such as localhost:80 or [::1]:80");
     let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
     let port = port.parse::<u16>().ok().filter(|port| *port > 0).ok_or_else(wrong)?;
     match text.parse::<SocketAddr>() {
@@ -104,29 +104,29 @@ pub fn address(text: &str) -> Result<Address, String> {
     }
 }
 
-/// Reads the same, with a name looked up now.
+/// Like [`address`], but resolves a name immediately.
 pub fn socket(text: &str) -> Result<SocketAddr, String> {
     sockets(text).map(|all| all[0])
 }
 
-/// The same with all addresses of a name, IPv4 first. There is at least one.
+/// Like [`socket`], but returns all addresses of a name, IPv4 first. The list is never empty.
 pub(crate) fn sockets(text: &str) -> Result<Vec<SocketAddr>, String> {
     match address(text)? {
         Address::Ip(at) => Ok(vec![at]),
         Address::Name(name, port) => {
             Ok(hosts(&name)?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
         }
-        Address::Unix(_) => Err(format!("{text:?} is no HOST:PORT")),
+        Address::Unix(_) => Err(format!("{text:?} is not HOST:PORT")),
     }
 }
 
-/// Reads a host's name: `jobs.example.com`, without scheme, port and path.
+/// Reads a host name such as `jobs.example.com`, without a scheme, port or path.
 pub fn host_name(text: &str) -> Result<Box<str>, String> {
-    let is_right = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
-    match !text.is_empty() && text.bytes().all(is_right) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
+    match !text.is_empty() && text.bytes().all(is_allowed) {
         true => Ok(text.into()),
         false => {
-            Err(format!("{text:?} is no name of a host such as jobs.example.com, without http:// and port"))
+            Err(format!("{text:?} is not a host name such as jobs.example.com, without http:// and port"))
         }
     }
 }
@@ -135,7 +135,7 @@ pub fn host_name(text: &str) -> Result<Box<str>, String> {
 mod tests {
     use super::*;
 
-    /// A label is 63 bytes at most (RFC 1035), so nobody is asked for this one.
+    /// A DNS label has at most 63 bytes (RFC 1035), so this name fails without a query.
     const NO_NAME: &str = "a-name-that-is-too-long-to-be-one-a-name-that-is-too-long-to-be-one";
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_name_is_nothing_but_a_name() {
+    fn a_host_name_has_no_scheme_port_or_path() {
         assert_eq!(host_name("Jobs.example.com").as_deref(), Ok("Jobs.example.com"));
         for wrong in ["", "http://jobs", "jobs:3001", "jobs/", "*", "a b"] {
             assert!(host_name(wrong).is_err(), "{wrong}");

@@ -1,5 +1,5 @@
-//! The real program `balancer`: the transcript of the simulated world once more, and what only a process has: its READY
-//! line, its exit status, its signals, its log, and its configuration file.
+//! Tests the real `balancer` process: replays the simulation's transcript, and checks the READY line, exit statuses,
+//! signals, logging and the configuration file.
 #![cfg(feature = "balancer")]
 
 mod program;
@@ -25,7 +25,7 @@ fn start(options: &[&str]) -> Program {
 }
 
 #[test]
-fn the_interface_is_as_it_is_written_down_and_ends_by_a_signal() {
+fn matches_the_transcript_and_exits_on_sigterm() {
     let server = start(&["--replicas", "1"]);
     assert!(server.ready.ends_with(&format!("pid={}\n", server.child.id())), "{}", server.ready);
     let text = include_str!("../../balancer/transcripts/control.txt");
@@ -34,7 +34,7 @@ fn the_interface_is_as_it_is_written_down_and_ends_by_a_signal() {
 }
 
 #[test]
-fn what_cannot_be_is_said_with_a_status() {
+fn startup_errors_have_a_message_and_a_status() {
     check_refusal(PROGRAM, &["serve", "--ring", "pear"], 2, "rendezvous");
     check_refusal(PROGRAM, &["serve", "--key", "cookie"], 2, "request-id");
     check_refusal(
@@ -49,10 +49,10 @@ fn what_cannot_be_is_said_with_a_status() {
             "--replica-command is for replicas that the balancer starts, and --replica-address for replicas that \
              somebody else runs",
         ),
-        ("--replica-address localhost", "no HOST:PORT"),
+        ("--replica-address localhost", "not HOST:PORT"),
         ("--health-status 200", "--health-path"),
-        ("--health-path health", "no path such as /health"),
-        ("--health-path / --health-status 2xx", "no range such as 200-399"),
+        ("--health-path health", "not a path such as /health"),
+        ("--health-path / --health-status 2xx", "a range such as 200-399"),
         ("--access-log /nowhere/log", "--access-log /nowhere/log"),
         ("--head-max 65kb", "between 64 bytes and 64kb"),
         ("--head-max 0", "between 64 bytes and 64kb"),
@@ -66,24 +66,24 @@ fn what_cannot_be_is_said_with_a_status() {
         ("--replicas 1025", "room for 1024 replicas"),
         ("--replica-ports 20000-20001", "ports for 2 replicas, and --replicas asks for 3"),
         ("--key header:a:b", "header:NAME"),
-        // The earlier name of an option.
+        // The option's former name still works.
         ("--heartbeat-interval soon", "--health-interval"),
     ] {
-        let typed = ["serve --port 0 --admin-port 0", options].join(" ");
-        check_refusal(PROGRAM, &typed.split(' ').collect::<Vec<_>>(), 2, words);
+        let line = ["serve --port 0 --admin-port 0", options].join(" ");
+        check_refusal(PROGRAM, &line.split(' ').collect::<Vec<_>>(), 2, words);
     }
     check_refusal(PROGRAM, &["serve", "--admin-listen", "0.0.0.0"], 2, "--insecure-open");
     check_refusal(PROGRAM, &["serve", "--listen", "0.0.0.0"], 2, "--auth-file");
     let taken = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    let port = taken.local_addr().expect("it has one").port().to_string();
+    let port = taken.local_addr().expect("the socket has an address").port().to_string();
     check_refusal(PROGRAM, &["serve", "--port", &port, "--admin-port", "0"], 4, &port);
 }
 
 #[test]
-fn the_kernel_asks_whether_silent_clients_are_still_there() {
-    for (options, most) in [(&[][..], 30_000), (&["--tcp-keepalive", "20s"], 2_000)] {
+fn idle_clients_get_keepalive_probes() {
+    for (options, due_max) in [(&[][..], 30_000), (&["--tcp-keepalive", "20s"], 2_000)] {
         let server = start(&[&["--replicas", "0"], options].concat());
-        let client = TcpStream::connect(server.at("http")).expect("it listens");
+        let client = TcpStream::connect(server.at("http")).expect("the server is listening");
         let until = Instant::now() + TIMEOUT;
         let due = loop {
             // Right after the handshake the timer may still be another one.
@@ -92,22 +92,22 @@ fn the_kernel_asks_whether_silent_clients_are_still_there() {
                 other => assert!(Instant::now() < until, "{options:?}: {other:?}"),
             }
         };
-        assert!(due <= most, "{options:?}: asked in {due} hundredths");
+        assert!(due <= due_max, "{options:?}: the probe is due in {due} hundredths of a second");
     }
 }
 
-/// A folder with programs of these names, for PATH, and with a configuration file.
+/// Creates a directory with dummy executables of these names, for use as `PATH` and for configuration files.
 fn folder_with(programs: &[&str]) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     for name in programs {
         let program = folder.path().join(name);
-        std::fs::write(&program, "#!/bin/sh\n").expect("there is room");
-        std::fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("it is ours");
+        std::fs::write(&program, "#!/bin/sh\n").expect("the directory is writable");
+        std::fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("the test owns the file");
     }
     folder
 }
 
-/// `balancer check FILE` where there are no programs but those of a folder, and no Docker Engine.
+/// Runs `balancer check FILE` with `path` as its `PATH`, and without a Docker Engine.
 fn check_file(file: &Path, path: &Path) -> Output {
     let mut command = Command::new(PROGRAM);
     command.arg("check").arg(file).env("PATH", path).env("RINGWISE_DOCKER_SOCKET", "/nowhere/docker.sock");
@@ -115,7 +115,7 @@ fn check_file(file: &Path, path: &Path) -> Output {
 }
 
 #[test]
-fn the_examples_are_right_and_are_those_of_the_manual() {
+fn examples_are_valid_and_match_the_manual() {
     const MANUAL: &str = include_str!("../../../docs/balancer.md");
     let programs = folder_with(&["gunicorn", "node", "python3"]);
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../balancer/examples");
@@ -134,24 +134,24 @@ fn the_examples_are_right_and_are_those_of_the_manual() {
             "3 replicas by `python3 -m http.server {port} --bind {host} --directory site`, clients at 127.0.0.1:5000",
         ),
     ];
-    assert_eq!(std::fs::read_dir(&examples).expect("it is there").count(), expected.len());
+    assert_eq!(std::fs::read_dir(&examples).expect("the path exists").count(), expected.len());
     for (name, summary) in expected {
         let file = examples.join(name).with_extension("toml");
         let output = check_file(&file, programs.path());
         let found = String::from_utf8_lossy(&output.stdout);
         assert_eq!(found, format!("{summary}, operators at 127.0.0.1:5001\n"), "{name}: {output:?}");
         assert_eq!(output.status.code(), Some(0), "{name}");
-        let text = std::fs::read_to_string(&file).expect("it is text");
+        let text = std::fs::read_to_string(&file).expect("the text is UTF-8");
         assert!(MANUAL.contains(&format!("```toml\n{text}```")), "docs/balancer.md lacks {name}.toml");
     }
 }
 
 #[test]
-fn a_file_is_checked_as_it_would_be_read() {
+fn check_reads_a_file_as_serve_does() {
     let folder = folder_with(&["there"]);
     let check = |text: &[u8], status: i32, words: &str| {
         let file = folder.path().join("balancer.toml");
-        std::fs::write(&file, text).expect("there is room");
+        std::fs::write(&file, text).expect("the directory is writable");
         let output = check_file(&file, folder.path());
         let found = [output.stdout, output.stderr].concat();
         let found = String::from_utf8_lossy(&found);
@@ -172,7 +172,7 @@ fn a_file_is_checked_as_it_would_be_read() {
     );
     check(b"driver = \"process\"\nreplica-address = \"127.0.0.1:1\"\n", 0, "3 replicas that say hello");
     check(b"heartbeat-interval = \"soon\"\n", 2, "--health-interval");
-    check(b"# a\nprot = 1\n", 2, "there is no option \"prot\" (line 2); is port meant?");
+    check(b"# a\nprot = 1\n", 2, "there is no option \"prot\" (line 2); did you mean port?");
     check(
         b"port = 1\nring = \"pear\"\n",
         2,
@@ -187,17 +187,17 @@ fn a_file_is_checked_as_it_would_be_read() {
     check(b"access-log = \"/nowhere/log\"\n", 2, "there is no folder /nowhere");
     check(b"port = 5001\n", 2, "--port and --admin-port are both 127.0.0.1:5001");
     check(b"listen = \"0.0.0.0\"\n", 2, "--auth-file");
-    // Longer than a name can be (RFC 1035), so that nobody is asked for it. It may have an address later.
+    // The label is too long for DNS (RFC 1035), so no query is sent. A name that does not resolve is only a warning.
     let nowhere = format!("replica-address = \"{}:80\"\n", "no-such-host-".repeat(6));
     check(nowhere.as_bytes(), 0, "does not resolve");
     check(nowhere.as_bytes(), 0, "1 replica at no-such-host-");
 }
 
 #[test]
-fn an_option_keeps_its_earlier_variable() {
+fn the_variable_of_a_former_option_name_still_works() {
     let folder = folder_with(&[]);
     let file = folder.path().join("balancer.toml");
-    std::fs::write(&file, "").expect("there is room");
+    std::fs::write(&file, "").expect("the directory is writable");
     let output =
         Command::new(PROGRAM).arg("check").arg(&file).env("RINGWISE_HEARTBEAT_INTERVAL", "soon").output();
     let output = output.expect("the program is built");
@@ -205,12 +205,13 @@ fn an_option_keeps_its_earlier_variable() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("--health-interval"), "{output:?}");
 }
 
-/// The first line of an answer.
+/// Returns the status line of the response to a GET request.
 fn status_line(server: &Program, key: &str, path: &str) -> String {
     let mut stream = server.connect(key);
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("it reads");
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        .expect("the write succeeds");
     let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line).expect("it answers");
+    BufReader::new(stream).read_line(&mut line).expect("the server replies");
     line
 }
 
@@ -220,11 +221,11 @@ fn without_a_healthy_replica_healthz_fails_and_the_log_says_why() {
     let log = folder.path().join("log");
     let words = ["serve", "--port", "0", "--admin-port", "0", "--replicas", "1", "--replica-command"];
     let mut command = Command::new(PROGRAM);
-    command.args(words).arg("sh -c 'exit 7'").stderr(File::create(&log).expect("there is room"));
+    command.args(words).arg("sh -c 'exit 7'").stderr(File::create(&log).expect("the directory is writable"));
     let server = Program::start(&mut command);
     let until = Instant::now() + TIMEOUT;
     loop {
-        let lines = std::fs::read_to_string(&log).expect("it is text");
+        let lines = std::fs::read_to_string(&log).expect("the text is UTF-8");
         if lines.lines().any(|line| line.contains("no replica is healthy") && line.contains("status 7")) {
             break;
         }
@@ -237,7 +238,7 @@ fn without_a_healthy_replica_healthz_fails_and_the_log_says_why() {
     assert!(status_line(&empty, "http", "/").starts_with("HTTP/1.1 503 "));
     let serving = start(&["--replicas", "1"]);
     while !status_line(&serving, "admin", "/healthz").starts_with("HTTP/1.1 200 ") {
-        assert!(Instant::now() < until, "its own replica is not healthy");
+        assert!(Instant::now() < until, "the demo replica is not healthy");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

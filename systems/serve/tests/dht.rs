@@ -1,5 +1,5 @@
-//! The real program: the transcripts of the simulated world once more, and what only a process has: its READY line,
-//! its exit status, its signals.
+//! Tests the real `dht` process: replays the simulation's transcripts, and checks the READY line, exit statuses and
+//! signals.
 
 mod program;
 
@@ -16,7 +16,7 @@ fn start(options: &[&str]) -> Program {
 }
 
 #[test]
-fn every_transcript_holds() {
+fn matches_every_transcript() {
     for (name, text) in [
         ("strings.txt", include_str!("../../dht/transcripts/strings.txt")),
         ("hashes.txt", include_str!("../../dht/transcripts/hashes.txt")),
@@ -37,33 +37,33 @@ fn every_transcript_holds() {
 }
 
 #[test]
-fn info_tells_processor_time() {
+fn info_reports_cpu_time() {
     let server = start(&["--cores", "0"]);
     let mut stream = server.connect("resp");
-    stream.write_all(b"INFO cpu\r\nQUIT\r\n").expect("it reads");
+    stream.write_all(b"INFO cpu\r\nQUIT\r\n").expect("the write succeeds");
     let mut text = String::new();
-    stream.read_to_string(&mut text).expect("it answers");
+    stream.read_to_string(&mut text).expect("the server replies");
     let seconds =
         |name| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok()).expect(name);
-    // A young process may have been seen at work only in one of both.
+    // A process that has just started may have only user time or only system time.
     assert!(seconds("used_cpu_user:") + seconds("used_cpu_sys:") > 0.0, "{text}");
 }
 
 #[test]
-fn info_counts_what_is_sent() {
+fn info_counts_sent_bytes() {
     let server = start(&["--cores", "0"]);
     let mut stream = server.connect("resp");
-    stream.write_all(b"PING\r\n").expect("it reads");
-    stream.read_exact(&mut [0; "+PONG\r\n".len()]).expect("it answers");
-    stream.write_all(b"INFO stats\r\nQUIT\r\n").expect("it reads");
+    stream.write_all(b"PING\r\n").expect("the write succeeds");
+    stream.read_exact(&mut [0; "+PONG\r\n".len()]).expect("the server replies");
+    stream.write_all(b"INFO stats\r\nQUIT\r\n").expect("the write succeeds");
     let mut text = String::new();
-    stream.read_to_string(&mut text).expect("it answers");
+    stream.read_to_string(&mut text).expect("the server replies");
     assert!(text.contains("total_net_output_bytes:7\r\n"), "{text}");
     assert!(text.contains("instantaneous_output_kbps:"), "{text}");
 }
 
 #[test]
-fn ready_tells_every_listener_and_each_core_has_its_own() {
+fn ready_lists_every_listener_and_each_core_has_its_own() {
     let server = start(&["--cores", "0"]);
     assert!(server.ready.starts_with("READY dht resp=127.0.0.1:"), "{:?}", server.ready);
     assert_eq!(server.value("pid"), server.child.id().to_string());
@@ -72,7 +72,7 @@ fn ready_tells_every_listener_and_each_core_has_its_own() {
 }
 
 #[test]
-fn metrics_are_told_for_every_core() {
+fn metrics_are_reported_for_every_core() {
     let server = start(&["--cores", "0"]);
     let get = |path: &str| server.request("metrics", "GET", path, "");
     assert_eq!(get("/healthz"), "ok\n");
@@ -92,12 +92,12 @@ fn a_taken_port_is_exit_status_4() {
         &["serve", "--port", &port, "--frame-port", "0", "--core-port", "0", "--metrics-port", "0"],
     );
     assert_eq!(second.status.code(), Some(4));
-    let said = String::from_utf8_lossy(&second.stderr);
-    assert!(said.contains(&port), "{said}");
+    let stderr = String::from_utf8_lossy(&second.stderr);
+    assert!(stderr.contains(&port), "{stderr}");
 }
 
 #[test]
-fn wrong_use_is_exit_status_2_and_a_sentence() {
+fn usage_errors_exit_with_status_2_and_a_message() {
     let check = |arguments: &[&str], words: &str| check_refusal(PROGRAM, arguments, 2, words);
     check(&["serve", "--listen", "0.0.0.0", "--port", "0"], "--insecure-open");
     check(&["serve", "--port", "many"], "invalid value 'many'");
@@ -106,15 +106,15 @@ fn wrong_use_is_exit_status_2_and_a_sentence() {
     check(&["dance"], "dance");
 }
 
-/// A file of that content, which nobody else has.
+/// Writes a temporary file whose name is unique to this process, and returns its path.
 fn file(name: &str, text: &str) -> String {
     let path = std::env::temp_dir().join(format!("ringwise-dht-{}-{name}", std::process::id()));
-    std::fs::write(&path, text).expect("it can be written");
+    std::fs::write(&path, text).expect("the file is writable");
     path.display().to_string()
 }
 
 #[test]
-fn who_may_come_in_is_read_from_a_file() {
+fn users_are_read_from_the_auth_file() {
     let users = file("users", "sesame\nalice:wonder\n");
     let server = start(&["--auth-file", &users]);
     let text = "> GET k\n< -NOAUTH Authentication required.\n> AUTH alice wonder\n< +OK\n> GET k\n< $-1\n";
@@ -122,9 +122,9 @@ fn who_may_come_in_is_read_from_a_file() {
     assert_eq!(server.end(), Some(0));
     let refused = |arguments: &[&str], words: &str| {
         let ended = run(PROGRAM, &[&["serve", "--port", "0", "--auth-file", &users], arguments].concat());
-        let said = String::from_utf8_lossy(&ended.stderr).into_owned();
-        assert_eq!(ended.status.code(), Some(2), "{said}");
-        assert!(said.contains(words) && !said.contains("sesame"), "{said}");
+        let stderr = String::from_utf8_lossy(&ended.stderr).into_owned();
+        assert_eq!(ended.status.code(), Some(2), "{stderr}");
+        assert!(stderr.contains(words) && !stderr.contains("sesame"), "{stderr}");
     };
     refused(&["--max-memory", "much"], "100mb");
     let empty = file("nobody", "");
@@ -157,23 +157,26 @@ fn without_a_cluster_there_is_one_port_for_all_keys() {
 }
 
 #[test]
-fn clients_of_any_address_are_told_that_address() {
+fn a_wildcard_listener_advertises_the_address_that_the_client_used() {
     let users = file("any-address", "sesame");
     let server = start(&["--listen", "0.0.0.0", "--auth-file", &users]);
     for host in ["127.0.0.1", "127.0.0.2"] {
-        let mut stream = TcpStream::connect((host, server.at("resp").port())).expect("it listens");
-        stream.write_all(b"AUTH sesame\r\nCLUSTER NODES\r\nCLIENT INFO\r\nQUIT\r\n").expect("it reads");
+        let mut stream =
+            TcpStream::connect((host, server.at("resp").port())).expect("the server is listening");
+        stream
+            .write_all(b"AUTH sesame\r\nCLUSTER NODES\r\nCLIENT INFO\r\nQUIT\r\n")
+            .expect("the write succeeds");
         let mut text = String::new();
-        stream.read_to_string(&mut text).expect("it answers");
+        stream.read_to_string(&mut text).expect("the server replies");
         let nodes: Vec<&str> = text.lines().filter(|line| line.contains(" connected")).collect();
-        let is_told = |line: &&str| line.contains(&format!(" {host}:"));
-        assert!(!nodes.is_empty() && nodes.iter().all(is_told), "{text}");
+        let has_host = |line: &&str| line.contains(&format!(" {host}:"));
+        assert!(!nodes.is_empty() && nodes.iter().all(has_host), "{text}");
         assert!(text.contains(&format!(" laddr={host}:")), "{text}");
     }
 }
 
 #[test]
-fn bounds_are_those_that_were_typed() {
+fn limit_options_take_effect() {
     let server = start(&["--max-memory", "1mb", "--max-memory-policy", "volatile-ttl", "--max-key", "3"]);
     let text = "> CONFIG GET maxmemory-policy\n< *2\n< $16\n< maxmemory-policy\n< $12\n< volatile-ttl\n\
                 > GET long\n< -ERR key is too long (maximum is 3 bytes)\n";
@@ -182,14 +185,14 @@ fn bounds_are_those_that_were_typed() {
 }
 
 #[test]
-fn a_client_may_end_it() {
+fn shutdown_command_stops_the_server() {
     let mut server = start(&[]);
     server.check("resp", "> SET k v\n< +OK\n> SHUTDOWN NOSAVE\nended\n", &["resp"]);
-    assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
+    assert_eq!(server.child.wait().expect("the process exits").code(), Some(0));
 }
 
 #[test]
-fn the_environment_is_heard() {
+fn options_are_read_from_the_environment() {
     let ended = Command::new(PROGRAM).arg("serve").env("RINGWISE_LISTEN", "0.0.0.0").output();
     assert_eq!(ended.expect("the program is built").status.code(), Some(2));
 }

@@ -1,201 +1,204 @@
-//! The real program under load, killed, its power cut, its disk full, started again on as many cores or on others:
-//! what it had acknowledged is there, and what several cores did as one is there whole or not at all.
+//! Kills and restarts the real `dht` under load, on the same or a different number of cores. Acknowledged writes must
+//! survive, and commands that span cores must be atomic.
 
 mod kept;
 
 use kept::program::{Program, run};
-use kept::{HEARD_MIN, PROGRAM, Talk, command, judge, load, scratch, start, times};
+use kept::{Connection, PROGRAM, REPLIES_MIN, command, load, scratch, start, times, verify};
 use machine::Seed;
 use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// For what is waited for; what holds takes far less.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// An upper bound for all waits. A passing test needs far less.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Kills while writers write and snapshots are made; `RINGWISE_KILLS` says how many.
+/// Kills the server during writes and snapshots. `RINGWISE_KILLS` sets the number of kills.
 #[test]
-fn killed_under_load_it_comes_back_with_all_it_acknowledged_on_as_many_cores_or_others() {
+fn acknowledged_writes_survive_a_kill_and_a_change_of_cores() {
     let both = reactor::allowed_cores().iter().map(usize::to_string).collect::<Vec<_>>().join(",");
     let first = reactor::allowed_cores()[0].to_string();
-    let ways = [(&both, &both), (&both, &first), (&first, &both)];
-    for (kill, (before, after)) in ways.into_iter().cycle().take(times("RINGWISE_KILLS", 3)).enumerate() {
+    let core_changes = [(&both, &both), (&both, &first), (&first, &both)];
+    for (kill, (before, after)) in
+        core_changes.into_iter().cycle().take(times("RINGWISE_KILLS", 3)).enumerate()
+    {
         let scratch = scratch();
         let options = |cores| ["--durability", "sync", "--snapshot-after", "150kb", "--cores", cores];
         let server = start(scratch.path(), &options(before));
-        // Some while a snapshot has just begun, some in its middle, some after it.
-        let said = load(&server, None, Duration::from_millis(500 + kill as u64 * 37 % 200), true);
+        // Vary the timing, so that kills hit the start, the middle and the end of a snapshot.
+        let result = load(&server, None, Duration::from_millis(500 + kill as u64 * 37 % 200), true);
         drop(server);
-        let heard: Vec<usize> = said.iter().map(|said| said.heard.len()).collect();
-        assert!(heard.iter().all(|heard| *heard >= HEARD_MIN), "{heard:?}");
-        // And once more, from what is now of two eras or of a snapshot.
+        let acknowledged: Vec<usize> = result.iter().map(|result| result.acknowledged.len()).collect();
+        assert!(acknowledged.iter().all(|acknowledged| *acknowledged >= REPLIES_MIN), "{acknowledged:?}");
+        // Restart twice: the first start replays the old logs, and the second reads the new snapshot.
         for saves in [true, false] {
             let server = start(scratch.path(), &options(after));
-            for (writer, said) in said.iter().enumerate() {
-                judge(&mut Talk::to(&server), writer, said.heard.len(), said.sent)
+            for (writer, result) in result.iter().enumerate() {
+                verify(&mut Connection::to(&server), writer, result.acknowledged.len(), result.sent)
                     .unwrap_or_else(|why| panic!("kill {kill}, writer {writer}: {why}"));
             }
             if saves {
                 save(&server);
             }
         }
-        let eras = fs::read_dir(scratch.path()).expect("it is there").count();
-        assert_eq!(eras, 1, "what a snapshot on other cores stands for is removed");
+        let eras = fs::read_dir(scratch.path()).expect("the path exists").count();
+        assert_eq!(eras, 1, "a snapshot on the new cores removes the old era");
     }
 }
 
 #[test]
-fn a_folder_alone_keeps_what_was_written_through_a_clean_stop() {
+fn with_default_durability_data_survives_a_clean_stop() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
-    assert_eq!(Talk::to(&server).ask("SET invoice 42"), "+OK");
+    assert_eq!(Connection::to(&server).ask("SET invoice 42"), "+OK");
     assert_eq!(server.end(), Some(0));
-    assert_eq!(Talk::to(&start(scratch.path(), &[])).text("GET invoice"), "42");
+    assert_eq!(Connection::to(&start(scratch.path(), &[])).text("GET invoice"), "42");
 }
 
-/// Kills at random moments of the first start on other cores; `RINGWISE_KILLS` says how many.
+/// Kills the server at random moments of its first start on different cores. `RINGWISE_KILLS` sets the number of kills.
 #[test]
-fn killed_at_any_moment_of_its_first_start_on_other_cores_it_has_lost_nothing() {
+fn a_kill_during_the_first_start_on_other_cores_loses_nothing() {
     let scratch = scratch();
     let before = scratch.path().join("before");
     let cores = reactor::allowed_cores().iter().map(usize::to_string).collect::<Vec<_>>();
     let server = start(&before, &["--durability", "sync", "--cores", &cores.join(",")]);
-    let said = load(&server, None, Duration::from_millis(200), true);
+    let result = load(&server, None, Duration::from_millis(200), true);
     drop(server);
     let options = ["--durability", "sync", "--cores", &cores[0]];
-    let mut chance = Seed::new(7).stream("kills");
-    let mut whole_start = None;
+    let mut rng = Seed::new(7).stream("kills");
+    let mut startup_us = None;
     for kill in 0..=times("RINGWISE_KILLS", 8) {
         let data = scratch.path().join(kill.to_string());
-        let copied = Command::new("cp").arg("-r").args([&before, &data]).status().expect("cp is there");
+        let copied = Command::new("cp").arg("-r").args([&before, &data]).status().expect("cp is installed");
         assert!(copied.success());
-        if let Some(whole_start) = whole_start {
-            let mut child = command(&data, &options).stdout(Stdio::null()).spawn().expect("it is built");
-            std::thread::sleep(Duration::from_micros(chance.below(whole_start)));
+        if let Some(startup_us) = startup_us {
+            let mut child =
+                command(&data, &options).stdout(Stdio::null()).spawn().expect("the program is built");
+            std::thread::sleep(Duration::from_micros(rng.below(startup_us)));
             child.kill().expect("it can be killed");
-            child.wait().expect("it ends");
+            child.wait().expect("the process exits");
         }
         let began = Instant::now();
         let server = start(&data, &options);
-        whole_start.get_or_insert(began.elapsed().as_micros() as u64);
-        for (writer, said) in said.iter().enumerate() {
-            judge(&mut Talk::to(&server), writer, said.heard.len(), said.sent)
+        startup_us.get_or_insert(began.elapsed().as_micros() as u64);
+        for (writer, result) in result.iter().enumerate() {
+            verify(&mut Connection::to(&server), writer, result.acknowledged.len(), result.sent)
                 .unwrap_or_else(|why| panic!("kill {kill}, writer {writer}: {why}"));
         }
         drop(server);
-        fs::remove_dir_all(&data).expect("it is there");
+        fs::remove_dir_all(&data).expect("the path exists");
     }
 }
 
-/// Saves, after the snapshot that may be under way by itself.
+/// Runs SAVE, retrying while an automatic snapshot is in progress.
 fn save(server: &Program) {
     let began = Instant::now();
     loop {
-        let said = Talk::to(server).ask("SAVE");
-        if said == "+OK" {
+        let result = Connection::to(server).ask("SAVE");
+        if result == "+OK" {
             return;
         }
-        assert_eq!(said, "-ERR Background save already in progress");
-        assert!(began.elapsed() < PATIENCE, "a snapshot that began by itself does not end");
+        assert_eq!(result, "-ERR Background save already in progress");
+        assert!(began.elapsed() < TIMEOUT, "an automatic snapshot did not finish");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[test]
-fn what_is_to_be_kept_wants_a_place() {
-    check_ended(&run(PROGRAM, &["serve", "--port", "0", "--durability", "sync"]), 2, "--data");
+fn sync_durability_requires_a_data_directory() {
+    check_exit(&run(PROGRAM, &["serve", "--port", "0", "--durability", "sync"]), 2, "--data");
 }
 
-/// That it ended with this status, and a sentence that has these words.
+/// Checks the exit status, and that standard error contains `words`.
 #[track_caller]
-fn check_ended(output: &Output, status: i32, words: &str) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(status) && said.contains(words), "{words}: {output:?}");
+fn check_exit(output: &Output, status: i32, words: &str) {
+    let result = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(status) && result.contains(words), "{words}: {output:?}");
 }
 
-/// What `dht check` finds in a directory that can be read.
-fn found(data: &str) -> String {
+/// Returns the output of `dht check`, which must succeed.
+fn check_output(data: &str) -> String {
     let output = run(PROGRAM, &["check", data]);
-    check_ended(&output, 0, "");
-    String::from_utf8(output.stdout).expect("it is text")
+    check_exit(&output, 0, "");
+    String::from_utf8(output.stdout).expect("the text is UTF-8")
 }
 
 #[test]
-fn damage_is_exit_status_5_and_a_sentence() {
+fn damaged_data_exits_with_status_5_and_a_message() {
     let scratch = scratch();
     let server = start(scratch.path(), &["--durability", "sync"]);
     load(&server, None, Duration::from_millis(200), true);
     drop(server);
-    let data = scratch.path().to_str().expect("a path of letters");
-    assert!(found(data).contains("core 0: "), "{}", found(data));
+    let data = scratch.path().to_str().expect("the path is UTF-8");
+    assert!(check_output(data).contains("core 0: "), "{}", check_output(data));
     let era = fs::read_dir(scratch.path())
-        .expect("it is there")
+        .expect("the path exists")
         .next()
         .expect("an era")
-        .expect("it can be read")
+        .expect("the path is readable")
         .path();
-    for entry in fs::read_dir(era).expect("it is there") {
-        let path = entry.expect("it can be read").path();
-        let mut bytes = fs::read(&path).expect("it can be read");
+    for entry in fs::read_dir(era).expect("the path exists") {
+        let path = entry.expect("the path is readable").path();
+        let mut bytes = fs::read(&path).expect("the path is readable");
         if bytes.len() > 2000 && bytes.starts_with(b"RINGWISE") {
             bytes[300] ^= 1;
-            fs::write(&path, &bytes).expect("it can be written");
+            fs::write(&path, &bytes).expect("the file is writable");
         }
     }
-    check_ended(&run(PROGRAM, &["check", data]), 5, "");
+    check_exit(&run(PROGRAM, &["check", data]), 5, "");
     let words = ["serve", "--port", "0", "--durability", "sync", "--data", data];
-    check_ended(&run(PROGRAM, &words), 5, "damaged");
+    check_exit(&run(PROGRAM, &words), 5, "damaged");
 }
 
 #[test]
-fn a_table_travels_through_a_file_into_other_cores_with_its_ends() {
+fn export_and_import_keep_keys_and_expiries_across_core_counts() {
     let (scratch, other) = (scratch(), scratch());
     let server = start(scratch.path(), &["--durability", "batch"]);
-    let mut talk = Talk::to(&server);
+    let mut connection = Connection::to(&server);
     for number in 0..500 {
-        assert_eq!(talk.ask(&format!("SET key{number} value{number}")), "+OK");
+        assert_eq!(connection.ask(&format!("SET key{number} value{number}")), "+OK");
     }
-    assert_eq!(talk.ask("PEXPIREAT key1 33333333333333"), ":1");
-    assert_eq!(talk.ask("DEL key2"), ":1");
-    assert_eq!(talk.ask("SAVE"), "+OK");
-    assert_eq!(talk.ask("SET key3 after"), "+OK");
-    let data = scratch.path().to_str().expect("a path of letters");
-    check_ended(&run(PROGRAM, &["export", data]), 5, "stop it first");
-    let asked = run(PROGRAM, &["export", server.value("resp")]);
-    assert_eq!(asked.status.code(), Some(0), "{:?}", asked.stderr);
+    assert_eq!(connection.ask("PEXPIREAT key1 33333333333333"), ":1");
+    assert_eq!(connection.ask("DEL key2"), ":1");
+    assert_eq!(connection.ask("SAVE"), "+OK");
+    assert_eq!(connection.ask("SET key3 after"), "+OK");
+    let data = scratch.path().to_str().expect("the path is UTF-8");
+    check_exit(&run(PROGRAM, &["export", data]), 5, "stop it first");
+    let from_server = run(PROGRAM, &["export", server.value("resp")]);
+    assert_eq!(from_server.status.code(), Some(0), "{:?}", from_server.stderr);
     assert_eq!(server.end(), Some(0));
     let read = run(PROGRAM, &["export", data]);
     assert_eq!(read.status.code(), Some(0), "{:?}", read.stderr);
     let sorted = |bytes: &[u8]| {
-        let text = String::from_utf8(bytes.to_vec()).expect("it is text");
+        let text = String::from_utf8(bytes.to_vec()).expect("the text is UTF-8");
         let mut requests: Vec<String> = text.split("*").map(str::to_owned).collect();
         // The end marker has a checksum, which depends on the order of the keys.
         assert!(requests.pop().is_some_and(|last| last.contains("dht export: end")));
         requests.sort();
         requests
     };
-    assert_eq!(sorted(&read.stdout), sorted(&asked.stdout));
+    assert_eq!(sorted(&read.stdout), sorted(&from_server.stdout));
     let file = other.path().join("table");
-    fs::write(&file, &read.stdout).expect("it can be written");
+    fs::write(&file, &read.stdout).expect("the file is writable");
     let first = reactor::allowed_cores()[0].to_string();
     let server = start(&other.path().join("data"), &["--durability", "sync", "--cores", &first]);
-    let named = file.to_str().expect("a path of letters");
+    let named = file.to_str().expect("the path is UTF-8");
     let import = || run(PROGRAM, &["import", named, "--to", server.value("resp")]);
-    check_ended(&import(), 0, "imported 499 keys");
-    let mut talk = Talk::to(&server);
-    assert_eq!(talk.ask("DBSIZE"), ":499");
-    assert_eq!(talk.ask("PEXPIRETIME key1"), ":33333333333333");
-    assert_eq!(talk.get_all(&["key3".to_owned()])["key3"], "after");
-    // What is none, or only a part of one, is told with the place.
+    check_exit(&import(), 0, "imported 499 keys");
+    let mut connection = Connection::to(&server);
+    assert_eq!(connection.ask("DBSIZE"), ":499");
+    assert_eq!(connection.ask("PEXPIRETIME key1"), ":33333333333333");
+    assert_eq!(connection.get_all(&["key3".to_owned()])["key3"], "after");
+    // Invalid or truncated input is reported with its position.
     for (bytes, words) in [
         (&read.stdout[..read.stdout.len() - 3], "is truncated"),
         (&b"SET a b\r\n"[..], "cannot be read at byte 0"),
         (&b"*1\r\n$4\r\nNOPE\r\n"[..], "cannot replay NOPE at byte 0"),
     ] {
-        fs::write(&file, bytes).expect("it can be written");
-        check_ended(&import(), 5, words);
+        fs::write(&file, bytes).expect("the file is writable");
+        check_exit(&import(), 5, words);
     }
-    check_ended(&run(PROGRAM, &["export", "127.0.0.1:1"]), 5, "");
+    check_exit(&run(PROGRAM, &["export", "127.0.0.1:1"]), 5, "");
 }
 
 #[test]
@@ -203,20 +206,20 @@ fn shutdown_with_save_leaves_a_snapshot_and_a_short_log() {
     for durability in ["memory", "batch", "sync"] {
         let scratch = scratch();
         let mut server = start(scratch.path(), &["--durability", durability]);
-        let mut talk = Talk::to(&server);
+        let mut connection = Connection::to(&server);
         for number in 0..100 {
-            assert_eq!(talk.ask(&format!("SET key{number} value")), "+OK");
+            assert_eq!(connection.ask(&format!("SET key{number} value")), "+OK");
         }
         use std::io::Write as _;
-        talk.stream.write_all(b"SHUTDOWN SAVE\r\n").expect("it reads");
-        assert_eq!(talk.line(), None, "it ends without an answer");
-        assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
-        let told = found(scratch.path().to_str().expect("a path of letters"));
-        assert!(told.contains("100 keys"), "{told}");
+        connection.stream.write_all(b"SHUTDOWN SAVE\r\n").expect("the write succeeds");
+        assert_eq!(connection.line(), None, "SHUTDOWN has no reply");
+        assert_eq!(server.child.wait().expect("the process exits").code(), Some(0));
+        let summary = check_output(scratch.path().to_str().expect("the path is UTF-8"));
+        assert!(summary.contains("100 keys"), "{summary}");
         let server = start(scratch.path(), &["--durability", durability]);
-        let mut talk = Talk::to(&server);
-        assert_eq!(talk.ask("DBSIZE"), ":100");
-        assert_eq!(talk.ask("SHUTDOWN NOSAVE NOW SAVE"), "-ERR syntax error");
+        let mut connection = Connection::to(&server);
+        assert_eq!(connection.ask("DBSIZE"), ":100");
+        assert_eq!(connection.ask("SHUTDOWN NOSAVE NOW SAVE"), "-ERR syntax error");
     }
 }
 
@@ -224,28 +227,32 @@ fn shutdown_with_save_leaves_a_snapshot_and_a_short_log() {
 fn a_last_snapshot_that_cannot_be_written_is_an_error() {
     let scratch = scratch();
     let mut server = start(scratch.path(), &["--durability", "memory"]);
-    assert_eq!(Talk::to(&server).ask("SET a 1"), "+OK");
-    for entry in std::fs::read_dir(scratch.path()).expect("it is there").flatten() {
+    assert_eq!(Connection::to(&server).ask("SET a 1"), "+OK");
+    for entry in std::fs::read_dir(scratch.path()).expect("the path exists").flatten() {
         if entry.path().is_dir() {
-            std::fs::remove_dir_all(entry.path()).expect("it is ours");
+            std::fs::remove_dir_all(entry.path()).expect("the test owns the file");
         }
     }
     server.terminate();
-    assert_ne!(server.child.wait().expect("it ends").code(), Some(0), "something is lost");
+    assert_ne!(
+        server.child.wait().expect("the process exits").code(),
+        Some(0),
+        "losing data must be an error"
+    );
 }
 
 #[test]
-fn shutdown_with_nosave_keeps_the_snapshot_before() {
+fn shutdown_with_nosave_keeps_the_previous_snapshot() {
     let scratch = scratch();
     let restart = |dialog: &[(&str, &str)], last: &str| {
         let mut server = start(scratch.path(), &["--durability", "memory"]);
-        let mut talk = Talk::to(&server);
+        let mut connection = Connection::to(&server);
         for (request, reply) in dialog {
-            assert_eq!(talk.ask(request), *reply, "{request}");
+            assert_eq!(connection.ask(request), *reply, "{request}");
         }
         use std::io::Write as _;
-        talk.stream.write_all(last.as_bytes()).expect("it reads");
-        assert_eq!(server.child.wait().expect("it ends").code(), Some(0), "{last}");
+        connection.stream.write_all(last.as_bytes()).expect("the write succeeds");
+        assert_eq!(server.child.wait().expect("the process exits").code(), Some(0), "{last}");
     };
     restart(&[("SET a 1", "+OK")], "SHUTDOWN\r\n");
     restart(&[("DBSIZE", ":1"), ("FLUSHALL", "+OK")], "SHUTDOWN NOSAVE\r\n");
@@ -264,18 +271,18 @@ fn overlapping_requests_to_shut_down_lose_nothing() {
     for (requests, is_terminated) in [(["SHUTDOWN", "SHUTDOWN"], false), (["SHUTDOWN SAVE", "PING"], true)] {
         let scratch = scratch();
         let mut server = start(scratch.path(), &options);
-        let mut talks = requests.map(|_| Talk::to(&server));
-        talks.iter_mut().for_each(|talk| assert_eq!(talk.ask("SET a 1"), "+OK"));
-        // The stopped server finds everything in one turn.
+        let mut connections = requests.map(|_| Connection::to(&server));
+        connections.iter_mut().for_each(|connection| assert_eq!(connection.ask("SET a 1"), "+OK"));
+        // Suspend the server, so that it receives everything in one turn.
         signal("-STOP", &server);
-        for (talk, request) in talks.iter_mut().zip(requests) {
-            write!(talk.stream, "{request}\r\n").expect("the socket has room");
+        for (connection, request) in connections.iter_mut().zip(requests) {
+            write!(connection.stream, "{request}\r\n").expect("the socket has room");
         }
         if is_terminated {
             server.terminate();
         }
         signal("-CONT", &server);
-        assert_eq!(server.child.wait().expect("it ends").code(), Some(0), "{requests:?}");
-        assert_eq!(Talk::to(&start(scratch.path(), &options)).ask("DBSIZE"), ":1", "{requests:?}");
+        assert_eq!(server.child.wait().expect("the process exits").code(), Some(0), "{requests:?}");
+        assert_eq!(Connection::to(&start(scratch.path(), &options)).ask("DBSIZE"), ":1", "{requests:?}");
     }
 }

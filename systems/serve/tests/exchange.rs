@@ -4,7 +4,7 @@
 mod kept;
 
 use kept::program::{Program, run};
-use kept::{PROGRAM, Talk, scratch, start};
+use kept::{Connection, PROGRAM, scratch, start};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ fn import_path(path: &Path, options: &[&str], server: &Program, status: i32) -> 
     let mut command = Command::new(PROGRAM);
     command.arg("import").arg(path).args(["--to", server.value("resp")]).args(options);
     let output = command.output().expect("the program is built");
-    let messages = String::from_utf8(output.stderr).expect("it is text");
+    let messages = String::from_utf8(output.stderr).expect("the text is UTF-8");
     assert_eq!(output.status.code(), Some(status), "{messages}");
     messages
 }
@@ -29,7 +29,7 @@ fn import_path(path: &Path, options: &[&str], server: &Program, status: i32) -> 
 fn import_with(bytes: &[u8], options: &[&str], server: &Program, status: i32) -> String {
     let scratch = scratch();
     let file = scratch.path().join("file");
-    fs::write(&file, bytes).expect("it can be written");
+    fs::write(&file, bytes).expect("the file is writable");
     import_path(&file, options, server, status)
 }
 
@@ -92,7 +92,7 @@ fn keys_of(mut export: &[u8]) -> Vec<String> {
 /// Imports commands into an emptied server, and checks the summary and the resulting keys.
 #[track_caller]
 fn check_replay(server: &Program, commands: &str, summary: &str, keys: &[&str]) {
-    assert_eq!(Talk::to(server).ask("FLUSHALL"), "+OK");
+    assert_eq!(Connection::to(server).ask("FLUSHALL"), "+OK");
     let status = if summary.ends_with(" keys") { 0 } else { 5 };
     check_contains(&import(&requests(commands), server, status), &format!("{summary}\n"));
     assert_eq!(keys_of(&export(server)), keys);
@@ -105,13 +105,13 @@ fn a_snapshot_gives_its_strings_hashes_and_lists_and_reports_everything_else() {
     let expected = "imported 9 keys, and left out 1 function libraries, 2 keys of database 20 (ERR DB index is \
                     out of range), 2 sets, 2 sorted sets, 1 streams";
     check_contains(&import(SNAPSHOT, &server, 5), expected);
-    let mut talk = Talk::to(&server);
-    assert_eq!(talk.ask("DBSIZE"), ":8");
-    assert_eq!(talk.text("GET number"), "-70000");
-    assert_eq!(talk.text("GET long"), "ab".repeat(500));
-    assert_eq!(talk.ask("PEXPIRETIME ends"), ":33333333333333");
-    assert_eq!(talk.ask("SELECT 3"), "+OK");
-    assert_eq!(talk.text("GET three"), "3");
+    let mut connection = Connection::to(&server);
+    assert_eq!(connection.ask("DBSIZE"), ":8");
+    assert_eq!(connection.text("GET number"), "-70000");
+    assert_eq!(connection.text("GET long"), "ab".repeat(500));
+    assert_eq!(connection.ask("PEXPIRETIME ends"), ":33333333333333");
+    assert_eq!(connection.ask("SELECT 3"), "+OK");
+    assert_eq!(connection.text("GET three"), "3");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn directories_of_redis_8_and_valkey_9_import_as_those_servers_load_them() {
         assert!(expected.contains(&"0 renamed renewed PXAT 33333333333333".to_owned()));
         assert!(expected.contains(&"0 copied-hash a=1@33333333333333 b=2 c=3".to_owned()));
         for part in ["", "appendonly.aof.manifest", "appendonly.aof.2.incr.aof"] {
-            assert_eq!(Talk::to(&server).ask("FLUSHALL"), "+OK");
+            assert_eq!(Connection::to(&server).ask("FLUSHALL"), "+OK");
             let messages = import_path(&directory.join(part), &[], &server, 5);
             check_contains(
                 &messages,
@@ -161,7 +161,7 @@ fn invalid_input_changes_no_key() {
         let messages = import(&bytes, &server, 5);
         check_contains(&messages, expected);
         check_contains(&messages, "nothing was imported");
-        assert_eq!(Talk::to(&server).ask("DBSIZE"), ":0");
+        assert_eq!(Connection::to(&server).ask("DBSIZE"), ":0");
     }
 }
 
@@ -170,7 +170,7 @@ fn a_directory_needs_all_its_files_and_only_the_last_may_be_truncated() {
     let (scratch, parts) = (scratch(), scratch());
     let server = start(scratch.path(), &[]);
     let write =
-        |name: &str, bytes: &[u8]| fs::write(parts.path().join(name), bytes).expect("it can be written");
+        |name: &str, bytes: &[u8]| fs::write(parts.path().join(name), bytes).expect("the file is writable");
     let import = |status| import_path(parts.path(), &["--allow-truncated"], &server, status);
     check_contains(&import(5), "has no manifest");
     write("a.manifest", b"file old seq 1 type h\nfile base seq 2 type b\nfile log seq 1 type i\n");
@@ -194,7 +194,7 @@ fn an_export_without_its_end_is_refused_and_one_of_an_earlier_release_is_not() {
     let whole = export(&server);
     let cut = &whole[..whole.iter().rposition(|byte| *byte == b'*').expect("it has commands")];
     assert!(cut.ends_with(&released));
-    assert_eq!(Talk::to(&server).ask("FLUSHALL"), "+OK");
+    assert_eq!(Connection::to(&server).ask("FLUSHALL"), "+OK");
     check_contains(&import(cut, &server, 5), "has no end marker");
     import_with(cut, &["--check"], &server, 5);
     import_with(&whole, &["--check"], &server, 0);
@@ -238,10 +238,10 @@ fn commands_may_follow_a_snapshot_and_stay_in_their_database() {
     let messages = import(&[SNAPSHOT, &rest].concat(), &server, 5);
     check_contains(&messages, "imported 10 keys");
     check_contains(&messages, "3 keys of database 20");
-    let mut talk = Talk::to(&server);
-    assert_eq!((talk.text("GET count"), talk.text("GET plain")), ("2".into(), "value".into()));
-    assert_eq!(talk.ask("SELECT 3"), "+OK");
-    assert_eq!(talk.text("GET three"), "33");
+    let mut connection = Connection::to(&server);
+    assert_eq!((connection.text("GET count"), connection.text("GET plain")), ("2".into(), "value".into()));
+    assert_eq!(connection.ask("SELECT 3"), "+OK");
+    assert_eq!(connection.text("GET three"), "33");
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn keys_expire_only_after_the_whole_log() {
     check("COPY a b DB 20; SELECT 20; MOVE b 1; SWAPDB 1 2; SELECT 2; PERSIST b", &["2 b 1"]);
     check("SET a 2 KEEPTTL; SET b 2; RENAME b a", &["0 a 2"]);
     check("RPUSH list x; PEXPIREAT list 1000; SET a 2", &["0 a 2"]);
-    // Two keys whose second has passed, in a snapshot that commands follow.
+    // A snapshot with two keys that have already expired, followed by commands.
     let snapshot =
         b"REDIS0009\xfe\x01\xfd\x01\0\0\0\0\x04kept\x01x\xfd\x01\0\0\0\0\x04gone\x01x\xff\0\0\0\0\0\0\0\0";
     import(&[&snapshot[..], &requests("SELECT 1; PERSIST kept")].concat(), &server, 0);
@@ -322,19 +322,19 @@ fn collections_replace_the_keys_of_the_server_from_every_kind_of_export() {
     );
     import(&requests(&commands), &source, 0);
     let list: String = (0..3000).map(|number| format!(" [{number}]")).collect();
-    let asked = export(&source);
-    let expected = keys_of(&asked);
+    let from_server = export(&source);
+    let expected = keys_of(&from_server);
     assert_eq!(expected[0].matches('=').count(), 1500);
     assert!(expected[0].contains(" 2998=2999@33333333333333 "));
     assert_eq!(expected[1..], [&*format!("0 list{list} PXAT 44444444444444"), "2 short [a]", "2 string 1"]);
-    let mut talk = Talk::to(&source);
-    assert_eq!([talk.ask("RPUSH brief a"), talk.ask("PEXPIRE brief 1")], [":1", ":1"]);
+    let mut connection = Connection::to(&source);
+    assert_eq!([connection.ask("RPUSH brief a"), connection.ask("PEXPIRE brief 1")], [":1", ":1"]);
     assert_eq!(source.end(), Some(0));
-    let read = run(PROGRAM, &["export", scratch.path().to_str().expect("it is text")]);
+    let read = run(PROGRAM, &["export", scratch.path().to_str().expect("the text is UTF-8")]);
     check_contains(&String::from_utf8_lossy(&read.stderr), "exported 4 keys");
 
     let target = start(other.path(), &[]);
-    for file in [asked, read.stdout] {
+    for file in [from_server, read.stdout] {
         import(
             &requests("RPUSH list old; SET hash old; SELECT 2; HSET short a 1; PEXPIRE short 99999"),
             &target,
@@ -365,7 +365,7 @@ fn a_refused_collection_is_never_left_incomplete() {
     check_contains(&import(&requests(&large), &server, 5), "the server refused 1");
     assert!(keys_of(&export(&server)).is_empty());
     import(&requests("RPUSH small old"), &server, 0);
-    assert_eq!(Talk::to(&server).ask("CONFIG SET maxmemory 1"), "+OK");
+    assert_eq!(Connection::to(&server).ask("CONFIG SET maxmemory 1"), "+OK");
     check_contains(&import(&requests("RPUSH small new"), &server, 5), "OOM");
     assert_eq!(keys_of(&export(&server)), ["0 small [old]"]);
 }
@@ -388,35 +388,35 @@ fn a_list_that_is_evicted_between_its_parts_is_not_left_incomplete() {
     let server = start(scratch.path(), &options);
     let push = requests(&format!("RPUSH long {}", "x".repeat(10_000)));
     check_contains(&import(&push.repeat(600), &server, 5), "\"long\": it was evicted");
-    assert_eq!(Talk::to(&server).ask("EXISTS long"), ":0");
+    assert_eq!(Connection::to(&server).ask("EXISTS long"), ":0");
 }
 
 #[test]
-fn databases_travel_with_their_keys() {
+fn export_and_import_keep_keys_in_their_databases() {
     let (scratch, other) = (scratch(), scratch());
     let server = start(scratch.path(), &[]);
     import(&requests("SET a 0; SELECT 5; SET a 5; SET b 5; SELECT 15; SET a 15"), &server, 0);
-    let data = scratch.path().to_str().expect("a path of letters");
-    let asked = run(PROGRAM, &["export", server.value("resp")]);
+    let data = scratch.path().to_str().expect("the path is UTF-8");
+    let from_server = run(PROGRAM, &["export", server.value("resp")]);
     assert_eq!(server.end(), Some(0));
     let read = run(PROGRAM, &["export", data]);
-    for output in [asked, read] {
+    for output in [from_server, read] {
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         let server = start(&other.path().join("data"), &["--durability", "memory"]);
         assert!(import(&output.stdout, &server, 0).contains("imported 4 keys"));
-        let mut talk = Talk::to(&server);
+        let mut connection = Connection::to(&server);
         for (database, keys) in [(0, ":1"), (5, ":2"), (15, ":1")] {
-            assert_eq!(talk.ask(&format!("SELECT {database}")), "+OK");
-            assert_eq!((talk.text("GET a"), &*talk.ask("DBSIZE")), (database.to_string(), keys));
+            assert_eq!(connection.ask(&format!("SELECT {database}")), "+OK");
+            assert_eq!((connection.text("GET a"), &*connection.ask("DBSIZE")), (database.to_string(), keys));
         }
     }
 }
 
 #[test]
-fn a_redis_conf_is_understood_as_it_is() {
+fn an_unmodified_redis_conf_is_accepted() {
     let scratch = scratch();
     let serve = |file: &Path, text: &str| {
-        fs::write(file, text).expect("it can be written");
+        fs::write(file, text).expect("the file is writable");
         let mut command = Command::new(PROGRAM);
         command.args(["serve", "--port", "0", "--log-segment", "256kb", "--config"]).arg(file);
         command
@@ -429,14 +429,14 @@ fn a_redis_conf_is_understood_as_it_is() {
         data.display()
     );
     let server = Program::start(&mut serve(&file, &text));
-    let mut talk = Talk::to(&server);
-    assert!(talk.ask("GET a").starts_with("-NOAUTH"));
-    assert_eq!(talk.ask("AUTH sesame"), "+OK");
-    assert!(talk.text("INFO memory").contains("maxmemory:67108864"));
-    assert!(talk.text("INFO cluster").contains("cluster_enabled:0"));
+    let mut connection = Connection::to(&server);
+    assert!(connection.ask("GET a").starts_with("-NOAUTH"));
+    assert_eq!(connection.ask("AUTH sesame"), "+OK");
+    assert!(connection.text("INFO memory").contains("maxmemory:67108864"));
+    assert!(connection.text("INFO cluster").contains("cluster_enabled:0"));
     assert_eq!(server.end(), Some(0));
     assert!(data.exists());
-    let refused = serve(&file, "include other.conf\n").output().expect("it is built");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(2) && said.contains("include"), "{said}");
+    let refused = serve(&file, "include other.conf\n").output().expect("the program is built");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(2) && stderr.contains("include"), "{stderr}");
 }

@@ -3,7 +3,7 @@
 mod kept;
 
 use kept::program::{Program, TIMEOUT};
-use kept::{PROGRAM, Talk, scratch, start};
+use kept::{Connection, PROGRAM, scratch, start};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
@@ -30,9 +30,10 @@ impl Starting {
     fn new(data: &Path, options: &[&str]) -> Option<Self> {
         let mut command = Command::new(PROGRAM);
         command.args(["serve", "--port", "0", "--log-level", "debug", "--data"]).arg(data).args(options);
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it is built");
-        let mut log = BufReader::new(child.stderr.take().expect("it is piped"));
-        let out = BufReader::new(child.stdout.take().expect("it is piped"));
+        let mut child =
+            command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program is built");
+        let mut log = BufReader::new(child.stderr.take().expect("the stream is piped"));
+        let out = BufReader::new(child.stdout.take().expect("the stream is piped"));
         let server = Program { child, ready: String::new(), out };
         let mut addresses = Vec::new();
         loop {
@@ -48,7 +49,7 @@ impl Starting {
 
     fn connect(&self, index: usize) -> BufReader<TcpStream> {
         let stream = TcpStream::connect(&self.addresses[index]).expect("no connection is refused");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("it is a time");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is valid");
         BufReader::new(stream)
     }
 
@@ -90,11 +91,11 @@ fn with_large_data(mut test: impl FnMut(&Path) -> Option<()>) {
     let mut keys = 0;
     while keys < KEYS_MAX {
         let server = start(data.path(), &["--durability", "memory"]);
-        let mut talk = Talk::to(&server);
+        let mut connection = Connection::to(&server);
         for first in (keys..KEYS_MIN.max(2 * keys)).step_by(KEYS_PER_REQUEST) {
             keys = first + KEYS_PER_REQUEST;
             let pairs: String = (first..keys).map(|key| format!(" {key} v")).collect();
-            assert_eq!(talk.ask(&format!("MSET{pairs}")), "+OK");
+            assert_eq!(connection.ask(&format!("MSET{pairs}")), "+OK");
         }
         assert_eq!(server.end(), Some(0));
         if test(data.path()).is_some() {
@@ -108,7 +109,7 @@ fn with_large_data(mut test: impl FnMut(&Path) -> Option<()>) {
 fn check_open_server(data: &Path) -> Option<()> {
     let sockets = scratch();
     let socket = sockets.path().join("socket");
-    let mut starting = Starting::new(data, &["--unixsocket", socket.to_str().expect("it is text")])?;
+    let mut starting = Starting::new(data, &["--unixsocket", socket.to_str().expect("the text is UTF-8")])?;
     let mut plain: Vec<_> = (0..starting.addresses.len()).map(|index| starting.connect(index)).collect();
     let mut unix = BufReader::new(UnixStream::connect(&socket).expect("no connection is refused"));
     let mut stateful = [(); 3].map(|()| starting.connect(0));
@@ -147,8 +148,8 @@ fn check_open_server(data: &Path) -> Option<()> {
 fn check_password_and_shutdown(data: &Path) -> Option<()> {
     let files = scratch();
     let file = files.path().join("users");
-    std::fs::write(&file, "sesame\n").expect("it can be written");
-    let mut starting = Starting::new(data, &["--auth-file", file.to_str().expect("it is text")])?;
+    std::fs::write(&file, "sesame\n").expect("the file is writable");
+    let mut starting = Starting::new(data, &["--auth-file", file.to_str().expect("the text is UTF-8")])?;
     let mut stream = starting.connect(0);
     let refused = ask(&mut stream, &["AUTH wrong", "HELLO 3 AUTH default wrong", "HELLO 3", "INFO", "GET 1"]);
     assert_eq!(refused.matches("-NOAUTH").count(), 3, "{refused}");
@@ -158,9 +159,9 @@ fn check_password_and_shutdown(data: &Path) -> Option<()> {
     assert!(accepted.starts_with("+OK "), "{accepted}");
 
     starting.server.terminate();
-    assert_eq!(starting.server.child.wait().expect("it ends").code(), Some(0));
+    assert_eq!(starting.server.child.wait().expect("the process exits").code(), Some(0));
     let mut log = String::new();
-    starting.log.read_to_string(&mut log).expect("it is text");
+    starting.log.read_to_string(&mut log).expect("the text is UTF-8");
     (!log.contains("READY")).then_some(())
 }
 

@@ -1,6 +1,5 @@
-//! What somebody meets who is not root and may lock 8 MiB of memory, as on most systems: programs that run as several
-//! processes start, and do their work. The kernel counts what a user locks in all of them; so each test, if root runs
-//! it, is a user whom nobody else is.
+//! Runs the multi-process programs as an unprivileged user with the usual limit of 8 MiB of locked memory. The kernel
+//! counts locked memory per user, so under root each test uses its own user ID.
 #![cfg(all(feature = "faas", feature = "scheduler", feature = "waves"))]
 
 mod program;
@@ -17,7 +16,7 @@ use tempfile::TempDir;
 
 const MEMLOCK: &str = "--memlock=8388608:8388608";
 
-/// A user with a folder and a program that he may read.
+/// A user with a home directory and a readable copy of a program.
 struct User {
     id: Option<u32>,
     folder: TempDir,
@@ -27,17 +26,17 @@ struct User {
 impl User {
     fn new(number: u32, program: &str) -> Self {
         let pid = std::process::id();
-        let is_root = std::fs::metadata("/proc/self").is_ok_and(|about| about.uid() == 0);
+        let is_root = std::fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0);
         let id = is_root.then_some(2_000_000 + pid * 10 + number);
-        // Slots and jobs, which have users of their own, pass through it.
+        // Slots and jobs run as other users, who must be able to traverse this directory.
         let open = Permissions::from_mode(0o755);
         let folder = tempfile::Builder::new().permissions(open).tempdir().expect("a folder");
         let own = folder.path().join(Path::new(program).file_name().expect("a program has a name"));
-        // Where it was built may be closed to others.
+        // Other users may be unable to read the build directory.
         if std::fs::hard_link(program, &own).is_err() {
             std::fs::copy(program, &own).expect("a copy");
         }
-        chown(folder.path(), id, id).expect("root gives, and nobody else has to");
+        chown(folder.path(), id, id).expect("the owner changes only under root");
         Self { id, folder, program: own }
     }
 
@@ -51,29 +50,29 @@ impl User {
         command
     }
 
-    /// Starts it, and waits until it serves.
+    /// Starts the program and waits for its READY line.
     fn start(&self, words: &[&str]) -> Program {
         let running = Program::start(&mut self.command(words));
-        assert!(running.ready.starts_with("READY "), "{words:?} said {:?}", running.ready);
+        assert!(running.ready.starts_with("READY "), "{words:?} printed {:?}", running.ready);
         running
     }
 }
 
-/// The value of a key whose value is a text without quotes in it.
-fn word<'a>(json: &'a str, key: &str) -> &'a str {
+/// Extracts a JSON string field that contains no quotes.
+fn json_string<'a>(json: &'a str, key: &str) -> &'a str {
     let value = json.split(&format!("\"{key}\":\"")).nth(1).and_then(|rest| rest.split('"').next());
     value.unwrap_or_else(|| panic!("no {key} in {json}"))
 }
 
-/// A service with a task: `abs(-3)`, pickled.
+/// Submits the pickled task `abs(-3)` and returns its ID.
 fn task(faas: &Program) -> String {
     const ABS: &str = "gASVFAAAAAAAAACMCGJ1aWx0aW5zlIwDYWJzlJOULg==";
     const MINUS_THREE: &str = "gASVDAAAAAAAAABK/f///4WUfZSGlC4=";
     let body = format!("{{\"name\":\"abs\",\"payload\":\"{ABS}\"}}");
     let answer = faas.request("http", "POST", "/register_function", &body);
-    let function = word(&answer, "function_id");
+    let function = json_string(&answer, "function_id");
     let body = format!("{{\"function_id\":\"{function}\",\"payload\":\"{MINUS_THREE}\"}}");
-    word(&faas.request("http", "POST", "/execute_function", &body), "task_id").to_owned()
+    json_string(&faas.request("http", "POST", "/execute_function", &body), "task_id").to_owned()
 }
 
 #[test]
@@ -81,11 +80,11 @@ fn a_function_is_run() {
     let user = User::new(1, env!("CARGO_BIN_EXE_faas"));
     let faas = user.start(&["serve", "--port", "0", "--store", "memory"]);
     let result = faas.request("http", "GET", &format!("/result/{}?wait=50", task(&faas)), "");
-    assert_eq!(word(&result, "status"), "COMPLETED", "{result}");
+    assert_eq!(json_string(&result, "status"), "COMPLETED", "{result}");
 }
 
 #[test]
-fn who_waits_for_a_function_is_told_why_no_worker_comes() {
+fn status_and_workers_report_why_no_worker_starts() {
     let user = User::new(2, env!("CARGO_BIN_EXE_faas"));
     let faas = user.start(&["serve", "--port", "0", "--store", "memory", "--python", "/nowhere/python3"]);
     let task = task(&faas);
@@ -94,7 +93,7 @@ fn who_waits_for_a_function_is_told_why_no_worker_comes() {
         while !faas.request("http", "GET", &path, "").contains("cannot start --python /nowhere/python3") {
             assert!(
                 Instant::now() < until,
-                "{path} does not tell: {}",
+                "{path} lacks the reason: {}",
                 faas.request("http", "GET", &path, "")
             );
             std::thread::sleep(Duration::from_millis(20));
@@ -102,44 +101,50 @@ fn who_waits_for_a_function_is_told_why_no_worker_comes() {
     }
 }
 
-/// What a shell program printed that was sent with these options.
-fn printed(user: &User, cluster: &Program, program: &str, options: &[&str]) -> String {
+/// Submits a shell program with these options and returns its output.
+fn job_output(user: &User, cluster: &Program, program: &str, options: &[&str]) -> String {
     let words = ["submit", "--wait", "--interpreter", "sh", "--server", cluster.value("client"), "-"];
     let mut submit = user.command(&words);
     submit.args(options).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut submit = submit.spawn().expect("it is a program");
-    submit.stdin.take().expect("it is piped").write_all(program.as_bytes()).expect("it reads");
-    String::from_utf8(submit.wait_with_output().expect("it ends").stdout).expect("it is text")
+    let mut submit = submit.spawn().expect("the program is built");
+    submit
+        .stdin
+        .take()
+        .expect("the stream is piped")
+        .write_all(program.as_bytes())
+        .expect("the write succeeds");
+    String::from_utf8(submit.wait_with_output().expect("the process exits").stdout)
+        .expect("the text is UTF-8")
 }
 
 #[test]
 fn a_job_is_run_by_a_whole_cluster() {
     let user = User::new(3, env!("CARGO_BIN_EXE_scheduler"));
     let cluster = user.start(&["up", "--port", "0"]);
-    assert_eq!(printed(&user, &cluster, "echo $((6 * 7))", &[]), "42\n");
+    assert_eq!(job_output(&user, &cluster, "echo $((6 * 7))", &[]), "42\n");
 }
 
-/// Whoever started the cluster: also root, if it is root who runs this.
+/// This must hold for a cluster started by an ordinary user, and by root if the tests run as root.
 #[test]
-fn a_job_reads_neither_tokens_nor_what_others_sent() {
+fn a_job_reads_neither_tokens_nor_the_data_directory() {
     let ordinary = User::new(5, env!("CARGO_BIN_EXE_scheduler"));
     let mut ours = User::new(6, env!("CARGO_BIN_EXE_scheduler"));
     ours.id = None;
     for user in [ordinary, ours] {
-        // As an editor saves it: everybody may read it.
+        // The file is world-readable, as an editor would save it.
         let (tokens, data) = (user.folder.path().join("tokens"), user.folder.path().join("data"));
-        std::fs::write(&tokens, "a-secret\n").expect("there is room");
-        let place = |path: &Path| path.display().to_string();
-        let words = ["up", "--port", "0", "--auth-file", &place(&tokens), "--data", &place(&data)];
+        std::fs::write(&tokens, "a-secret\n").expect("the directory is writable");
+        let display = |path: &Path| path.display().to_string();
+        let words = ["up", "--port", "0", "--auth-file", &display(&tokens), "--data", &display(&data)];
         let cluster = user.start(&words);
-        let program = format!("cat {}; ls {}; cat {0}; echo done", place(&tokens), place(&data));
-        let said = printed(&user, &cluster, &program, &["--auth-file", &place(&tokens)]);
-        assert_eq!(said, "done\n", "as user {:?}", user.id);
+        let program = format!("cat {}; ls {}; cat {0}; echo done", display(&tokens), display(&data));
+        let output = job_output(&user, &cluster, &program, &["--auth-file", &display(&tokens)]);
+        assert_eq!(output, "done\n", "as user {:?}", user.id);
     }
 }
 
-/// What a user of that number is answered, by a shell's own sockets.
-fn answered(user: Option<u32>, at: &str, request: &str) -> String {
+/// Sends an HTTP request as the given user, through bash's `/dev/tcp`, and returns the response.
+fn request_as(user: Option<u32>, at: &str, request: &str) -> String {
     let (host, port) = at.rsplit_once(':').expect("an address with a port");
     let program = "exec 3<>/dev/tcp/$1/$2; printf '%s HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' \"$3\" >&3; cat <&3";
     let mut command = Command::new("bash");
@@ -147,12 +152,13 @@ fn answered(user: Option<u32>, at: &str, request: &str) -> String {
     if let Some(id) = user {
         command.uid(id).gid(id);
     }
-    String::from_utf8(command.output().expect("bash is there").stdout).expect("it is text")
+    String::from_utf8(command.output().expect("bash is installed").stdout).expect("the text is UTF-8")
 }
 
-/// What is asked for at these ports runs as whoever started the program. Without root there is no second user to ask.
+/// These ports run code as the user who started the program, so other users are refused. A second user is available
+/// only when the tests run as root.
 #[test]
-fn programs_are_run_for_their_own_user_alone() {
+fn other_local_users_are_refused() {
     let scheduler = User::new(7, env!("CARGO_BIN_EXE_scheduler"));
     let faas = User::new(8, env!("CARGO_BIN_EXE_faas"));
     let other = faas.id.map(|id| id + 1);
@@ -160,7 +166,7 @@ fn programs_are_run_for_their_own_user_alone() {
         let cluster = scheduler.start(&[&["up", "--port", "0"], open].concat());
         let functions =
             faas.start(&[&["serve", "--port", "0", "--store", "memory", "--mode", "pull"], open].concat());
-        let node = cluster.value("nodes").split(['-', ',']).next().expect("there is one");
+        let node = cluster.value("nodes").split(['-', ',']).next().expect("the cluster has a node");
         let expected = if open.is_empty() && other.is_some() { "HTTP/1.1 403 " } else { "HTTP/1.1 200 " };
         for (of, at, path) in [
             (&scheduler, cluster.value("client"), "/api/v1/jobs"),
@@ -168,12 +174,12 @@ fn programs_are_run_for_their_own_user_alone() {
             (&faas, functions.value("http"), "/functions"),
         ] {
             let request = format!("GET {path}");
-            let own = answered(of.id, at, &request);
+            let own = request_as(of.id, at, &request);
             assert!(own.starts_with("HTTP/1.1 200 "), "{at} {path}: {own}");
-            let others = answered(other, at, &request);
+            let others = request_as(other, at, &request);
             assert!(others.starts_with(expected), "{at} {path}: {others}");
         }
-        let metrics = answered(other, node, "GET /metrics");
+        let metrics = request_as(other, node, "GET /metrics");
         assert!(metrics.starts_with("HTTP/1.1 200 "), "{metrics}");
     }
 }

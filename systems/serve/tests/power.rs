@@ -1,10 +1,10 @@
-//! Power cuts of a real process: its journal of disk calls is taken under load, with snapshots going on; the directory
-//! is made again as a cut at some moment may have left it, the real program is started on it, and asked for everything
-//! that had been acknowledged before. `RINGWISE_CUTS` says how many cuts.
+//! Simulates power cuts for a real process. The test records the server's disk calls under load and during snapshots.
+//! It then reconstructs the directory as a cut at some moment could have left it, starts the real program on it, and
+//! checks every write that was acknowledged before that moment. `RINGWISE_CUTS` sets the number of cuts.
 
 mod kept;
 
-use kept::{PROGRAM, Reply, Talk, judge, load, scratch, start, times};
+use kept::{Connection, PROGRAM, WriterHistory, load, scratch, start, times, verify};
 use machine::{Rng, Seed};
 use reactor::log::calls::{self, Call};
 use reactor::log::power_cut::PowerCutDisk;
@@ -12,124 +12,132 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// Cuts of one journal.
+/// The default number of cuts per journal.
 const CUTS: usize = 60;
 
-/// A journal, and what writers heard while it was written.
-struct Worked {
+/// A journal of disk calls, and the writers' histories from the same run.
+struct Recording {
     journal: Vec<u8>,
     era: String,
-    said: Vec<Reply>,
+    histories: Vec<WriterHistory>,
 }
 
-fn worked(scratch: &Path, durability: &str) -> Worked {
+fn record(scratch: &Path, durability: &str) -> Recording {
     let (data, journal) = (scratch.join("data"), scratch.join("journal"));
     let calls = journal.display().to_string();
     let options = ["--durability", durability, "--log-calls", &calls, "--snapshot-after", "150kb"];
     let server = start(&data, &options);
-    let said = load(&server, Some(&journal), Duration::from_millis(800), false);
-    let told = Talk::to(&server).text("INFO persistence");
-    let saves = told.lines().find_map(|line| line.strip_prefix("rdb_saves:")).expect("it is told");
-    assert!(saves.trim().parse::<u64>().expect("a number") > 0, "no snapshot was made: {told}");
+    let histories = load(&server, Some(&journal), Duration::from_millis(800), false);
+    let info = Connection::to(&server).text("INFO persistence");
+    let saves = info.lines().find_map(|line| line.strip_prefix("rdb_saves:")).expect("INFO has the field");
+    assert!(saves.trim().parse::<u64>().expect("a number") > 0, "no snapshot was made: {info}");
     drop(server);
-    let journal = fs::read(&journal).expect("it was written");
-    let era = fs::read_dir(&data).expect("it is there").next().expect("an era").expect("it can be read");
-    Worked { journal, era: era.file_name().into_string().expect("a name"), said }
+    let journal = fs::read(&journal).expect("the file was written");
+    let era =
+        fs::read_dir(&data).expect("the path exists").next().expect("an era").expect("the path is readable");
+    Recording { journal, era: era.file_name().into_string().expect("a name"), histories }
 }
 
-/// Cuts the power so many times, each at a moment of its own, and starts the program on what is left. `heard` says how
-/// many of a writer's answers count at a cut. Gives the first complaint.
+/// Simulates `cuts` power cuts at random moments, and verifies the data after each. `required` returns how many of a
+/// writer's requests must survive a cut at a given moment. Returns the total number checked, or the first failure.
 fn cut_all(
-    worked: &Worked,
+    recording: &Recording,
     journal: &[u8],
     cuts: usize,
-    heard: &dyn Fn(&Reply, usize) -> usize,
+    required: &dyn Fn(&WriterHistory, usize) -> usize,
 ) -> Result<usize, String> {
-    let mut chance = Seed::new(7).stream("cuts");
-    let begun = worked.said.iter().filter_map(|said| said.heard.first()).min().expect("somebody heard");
+    let mut rng = Seed::new(7).stream("cuts");
+    let begun = recording
+        .histories
+        .iter()
+        .filter_map(|history| history.acknowledged.first())
+        .min()
+        .expect("a write was acknowledged");
     let mut moments: Vec<usize> =
-        (0..cuts).map(|_| chance.between(*begun, worked.journal.len() as u64) as usize).collect();
+        (0..cuts).map(|_| rng.between(*begun, recording.journal.len() as u64) as usize).collect();
     moments.sort_unstable();
-    let (mut platter, mut at, mut counted) = (PowerCutDisk::default(), 0, 0);
+    let (mut disk, mut at, mut counted) = (PowerCutDisk::default(), 0, 0);
     for (cut, moment) in moments.into_iter().enumerate() {
         while let Some((call, used)) = calls::read(&journal[at..])
             && at + used <= moment
         {
-            platter.take(&call);
+            disk.take(&call);
             at += used;
         }
         let here = format!("cut {cut} at byte {moment}");
         counted +=
-            one_cut(worked, &platter, &mut chance, moment, heard).map_err(|why| format!("{here}: {why}"))?;
+            one_cut(recording, &disk, &mut rng, moment, required).map_err(|why| format!("{here}: {why}"))?;
     }
     Ok(counted)
 }
 
 fn one_cut(
-    worked: &Worked,
-    platter: &PowerCutDisk,
-    chance: &mut Rng,
+    recording: &Recording,
+    disk: &PowerCutDisk,
+    rng: &mut Rng,
     moment: usize,
-    heard: &dyn Fn(&Reply, usize) -> usize,
+    required: &dyn Fn(&WriterHistory, usize) -> usize,
 ) -> Result<usize, String> {
-    // In memory, where there is such a place: what is proved is what a start makes of bytes, not how it writes.
+    // Use a tmpfs if there is one, because only recovery is tested here and not the writes.
     let memory = Path::new("/dev/shm");
-    let place = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
-    let left = tempfile::tempdir_in(place).expect("there is room");
-    let era = left.path().join(&worked.era);
-    fs::create_dir_all(&era).expect("it can be made");
-    platter.leave(&era, chance).expect("it can be made");
+    let parent = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
+    let left = tempfile::tempdir_in(parent).expect("the directory is writable");
+    let era = left.path().join(&recording.era);
+    fs::create_dir_all(&era).expect("the directory is writable");
+    disk.leave(&era, rng).expect("the directory is writable");
     let server = start(left.path(), &["--durability", "sync", "--snapshot-after", "0"]);
     if !server.ready.starts_with("READY") {
-        return Err(format!("it does not start: {:?}", server.ready));
+        return Err(format!("the server does not start: {:?}", server.ready));
     }
     let mut counted = 0;
-    for (writer, said) in worked.said.iter().enumerate() {
-        let heard = heard(said, moment);
-        counted += heard;
-        judge(&mut Talk::to(&server), writer, heard, said.sent)
+    for (writer, history) in recording.histories.iter().enumerate() {
+        let count = required(history, moment);
+        counted += count;
+        verify(&mut Connection::to(&server), writer, count, history.sent)
             .map_err(|why| format!("writer {writer}: {why}"))?;
     }
     Ok(counted)
 }
 
-fn acknowledged(said: &Reply, moment: usize) -> usize {
-    said.heard.partition_point(|length| *length <= moment as u64)
+fn acknowledged(history: &WriterHistory, moment: usize) -> usize {
+    history.acknowledged.partition_point(|length| *length <= moment as u64)
 }
 
 #[test]
-fn after_a_power_cut_at_any_moment_it_has_all_it_had_acknowledged() {
+fn under_sync_acknowledged_writes_survive_a_power_cut() {
     let scratch = scratch();
-    let worked = worked(scratch.path(), "sync");
+    let recording = record(scratch.path(), "sync");
     let cuts = times("RINGWISE_CUTS", CUTS);
     let counted =
-        cut_all(&worked, &worked.journal, cuts, &acknowledged).unwrap_or_else(|why| panic!("{why}"));
-    let heard: usize = worked.said.iter().map(|said| said.heard.len()).sum();
+        cut_all(&recording, &recording.journal, cuts, &acknowledged).unwrap_or_else(|why| panic!("{why}"));
+    let replies: usize = recording.histories.iter().map(|history| history.acknowledged.len()).sum();
     println!(
-        "{cuts} cuts of {} bytes of journal, {heard} answers; {counted} looked for",
-        worked.journal.len()
+        "{cuts} cuts of {} bytes of journal, {replies} replies; {counted} checked",
+        recording.journal.len()
     );
     assert!(counted > cuts, "nothing had been acknowledged");
 }
 
 #[test]
-fn under_batch_a_power_cut_takes_back_no_more_than_what_the_last_groups_held() {
+fn under_batch_a_power_cut_loses_at_most_the_last_groups() {
     let scratch = scratch();
-    let worked = worked(scratch.path(), "batch");
-    let groups = groups(&worked.journal);
+    let recording = record(scratch.path(), "batch");
+    let groups = groups(&recording.journal);
     // When a write is acknowledged, one group may be on its way to the disk and a second may wait for it. The sequencer may
     // close a third before the effects arrive from their core. The fourth group holds them.
     let is_old = |length: u64, moment: usize| {
         let next = groups.partition_point(|end| *end < length as usize);
         groups.get(next + 3).is_some_and(|end| *end <= moment)
     };
-    let safe = |said: &Reply, moment: usize| said.heard.partition_point(|length| is_old(*length, moment));
+    let safe = |history: &WriterHistory, moment: usize| {
+        history.acknowledged.partition_point(|length| is_old(*length, moment))
+    };
     let cuts = times("RINGWISE_CUTS", CUTS);
-    let counted = cut_all(&worked, &worked.journal, cuts, &safe).unwrap_or_else(|why| panic!("{why}"));
+    let counted = cut_all(&recording, &recording.journal, cuts, &safe).unwrap_or_else(|why| panic!("{why}"));
     assert!(counted > cuts, "nothing was old enough");
-    // It is not sync: judged by what was acknowledged, something is missing.
-    let complaint = cut_all(&worked, &worked.journal, 60, &acknowledged);
-    assert!(complaint.is_err(), "an answer before its time was not noticed");
+    // Unlike `sync`, `batch` must lose some acknowledged write. This shows that the check can fail.
+    let result = cut_all(&recording, &recording.journal, 60, &acknowledged);
+    assert!(result.is_err(), "no lost write was detected");
 }
 
 /// Returns the positions in the journal at which a group of the log became durable. Only core 0 writes the log.
@@ -151,21 +159,21 @@ fn groups(journal: &[u8]) -> Vec<usize> {
 #[test]
 fn a_sync_that_was_left_out_is_noticed() {
     let scratch = scratch();
-    let worked = worked(scratch.path(), "sync");
-    // A disk that says of every fifth group that it is safe, and has not begun.
-    let mut lying = Vec::new();
+    let recording = record(scratch.path(), "sync");
+    // Simulate a disk that falsely reports every fifth group as durable.
+    let mut faulty = Vec::new();
     let (mut at, mut count) = (0, 0);
-    while let Some((call, used)) = calls::read(&worked.journal[at..]) {
-        let mut entry = worked.journal[at..at + used].to_vec();
+    while let Some((call, used)) = calls::read(&recording.journal[at..]) {
+        let mut entry = recording.journal[at..at + used].to_vec();
         if matches!(call, Call::Wrote(_, _, true)) {
             count += 1;
-            // Written, and not safe.
+            // Turn every fifth durable write into an ordinary one.
             entry[0] = if count % 5 == 0 { 4 } else { 5 };
         }
-        lying.extend_from_slice(&entry);
+        faulty.extend_from_slice(&entry);
         at += used;
     }
-    let complaint = cut_all(&worked, &lying, 60, &acknowledged);
-    assert!(complaint.is_err(), "{count} groups, and nothing was missed");
+    let result = cut_all(&recording, &faulty, 60, &acknowledged);
+    assert!(result.is_err(), "{count} groups, but no lost write was detected");
     assert!(Path::new(PROGRAM).exists());
 }

@@ -1,4 +1,5 @@
-//! Programs that want the same port: of those that start at the same moment one gets it, and so does the next after a kill.
+//! Programs that compete for a port: exactly one of several simultaneous starts gets it, and a restart after a kill
+//! gets it immediately.
 #![cfg(all(feature = "dht", feature = "balancer", feature = "faas", feature = "waves"))]
 
 mod program;
@@ -8,7 +9,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
-/// A program and its words, up to the option that takes the contested port. All its other ports are free ones.
+/// A program and its arguments, ending with the option for the contested port. All its other ports are free ones.
 type Server = (&'static str, &'static str);
 
 const DHT: Server = (env!("CARGO_BIN_EXE_dht"), "serve --frame-port 0 --core-port 0 --metrics-port 0 --port");
@@ -27,11 +28,11 @@ fn spawn((program, words): Server, port: u16) -> Child {
     command.spawn().expect("the program is built")
 }
 
-/// Waits until it serves or has ended.
-fn settled(mut child: Child) -> Program {
-    let mut out = BufReader::new(child.stdout.take().expect("it is piped"));
+/// Waits until the program is ready or has exited.
+fn wait_for_start(mut child: Child) -> Program {
+    let mut out = BufReader::new(child.stdout.take().expect("the stream is piped"));
     let mut ready = String::new();
-    out.read_line(&mut ready).expect("it is text");
+    out.read_line(&mut ready).expect("the text is UTF-8");
     Program { child, ready, out }
 }
 
@@ -39,29 +40,35 @@ fn settled(mut child: Child) -> Program {
 fn of_programs_that_start_at_the_same_moment_one_gets_the_port() {
     for servers in [[DHT; 4], [BALANCER; 4], [FAAS; 4], [WAVES; 4], [DHT, BALANCER, FAAS, WAVES]] {
         let port = free_port();
-        let started = servers.map(|server| spawn(server, port)).map(settled);
+        let started = servers.map(|server| spawn(server, port)).map(wait_for_start);
         let (winners, losers): (Vec<_>, Vec<_>) =
             started.into_iter().partition(|one| one.ready.starts_with("READY"));
         assert_eq!(winners.len(), 1, "{servers:?}");
         for mut loser in losers {
-            let mut said = String::new();
-            loser.child.stderr.take().expect("it is piped").read_to_string(&mut said).expect("it is text");
-            assert_eq!(loser.child.wait().expect("it ends").code(), Some(4), "{said}");
-            assert!(said.contains(&format!(":{port}: another program listens there")), "{said}");
+            let mut stderr = String::new();
+            loser
+                .child
+                .stderr
+                .take()
+                .expect("the stream is piped")
+                .read_to_string(&mut stderr)
+                .expect("the text is UTF-8");
+            assert_eq!(loser.child.wait().expect("the process exits").code(), Some(4), "{stderr}");
+            assert!(stderr.contains(&format!(":{port}: another program listens there")), "{stderr}");
         }
     }
 }
 
 #[test]
-fn the_port_of_a_killed_program_can_be_had_at_once() {
+fn the_port_of_a_killed_program_can_be_bound_immediately() {
     let port = free_port();
     for _ in 0..3 {
-        let mut server = settled(spawn(DHT, port));
-        // A connection that outlives its server still has the port.
+        let mut server = wait_for_start(spawn(DHT, port));
+        // A connection that outlives its server still occupies the port.
         let mut client = server.connect("resp");
-        client.write_all(b"PING\r\n").expect("it reads");
-        client.read_exact(&mut [0; 7]).expect("it answers");
-        server.child.kill().expect("it runs");
-        server.child.wait().expect("it ends");
+        client.write_all(b"PING\r\n").expect("the write succeeds");
+        client.read_exact(&mut [0; 7]).expect("the server replies");
+        server.child.kill().expect("the process is running");
+        server.child.wait().expect("the process exits");
     }
 }

@@ -1,5 +1,5 @@
-//! The real program `waves`: the transcript of the simulated world once more, and what only a process has: its READY
-//! line, its exit status, its signals, its files.
+//! Tests the real `waves` process: replays the simulation's transcripts, and checks the READY line, exit statuses,
+//! signals and files.
 #![cfg(feature = "waves")]
 
 mod program;
@@ -15,7 +15,7 @@ fn start(options: &[&str]) -> Program {
 }
 
 #[test]
-fn the_interface_is_as_it_is_written_down_and_ends_by_a_signal() {
+fn matches_the_transcript_and_exits_on_sigterm() {
     let server = start(&["--family", "line", "--units", "3", "--balancer", "none"]);
     let text = include_str!("../../waves/transcripts/balancer.txt");
     server.check("balancer.txt", text, &["http", "units"]);
@@ -23,16 +23,16 @@ fn the_interface_is_as_it_is_written_down_and_ends_by_a_signal() {
 }
 
 #[test]
-fn messages_of_the_classic_exercise_are_understood() {
+fn matches_the_transcript_of_classic_messages() {
     let server = start(&["--family", "line", "--units", "3", "--balancer", "none"]);
     server.check("classic.txt", include_str!("../../waves/transcripts/classic.txt"), &["http", "units"]);
 }
 
-/// The page is at two ports; that somebody else has the second is no reason not to start.
+/// The main port serves the page too, so the program starts even if the page's own port is taken.
 #[test]
 fn a_page_port_that_is_taken_is_a_notice() {
     let taken = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    let port = taken.local_addr().expect("it has one").port().to_string();
+    let port = taken.local_addr().expect("the socket has an address").port().to_string();
     let server = start(&["--page-port", &port, "--unit-ports", "0"]);
     assert!(server.ready.starts_with("READY waves"), "{}", server.ready);
 }
@@ -44,18 +44,19 @@ fn help_names_the_families() {
 }
 
 #[test]
-fn what_is_generated_can_be_run() {
+fn a_generated_topology_can_be_run() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("topology.json");
-    let drawn = run(PROGRAM, &["generate", "--family", "barabasi-albert", "--units", "50", "--seed", "7"]);
-    assert_eq!(drawn.status.code(), Some(0));
-    std::fs::write(&file, &drawn.stdout).expect("a file");
-    let named = file.to_str().expect("a path of letters");
+    let generated =
+        run(PROGRAM, &["generate", "--family", "barabasi-albert", "--units", "50", "--seed", "7"]);
+    assert_eq!(generated.status.code(), Some(0));
+    std::fs::write(&file, &generated.stdout).expect("a file");
+    let named = file.to_str().expect("the path is UTF-8");
     let server = start(&["--topology", named, "--unit-ports", "0"]);
     assert!(server.ready.contains("units=none"), "{}", server.ready);
     drop(server);
     // As `>` writes it in Windows PowerShell.
-    let text = format!("\u{feff}{}", String::from_utf8_lossy(&drawn.stdout));
+    let text = format!("\u{feff}{}", String::from_utf8_lossy(&generated.stdout));
     let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&file, bytes).expect("a file");
     drop(start(&["--topology", named, "--unit-ports", "0"]));
@@ -64,23 +65,23 @@ fn what_is_generated_can_be_run() {
 }
 
 #[test]
-fn balancers_are_compared_and_drawn() {
+fn compare_prints_a_table_and_writes_a_chart() {
     let file = std::env::temp_dir().join(format!("ringwise-waves-{}.svg", std::process::id()));
-    let named = file.to_str().expect("a path of letters");
+    let named = file.to_str().expect("the path is UTF-8");
     let output =
         run(PROGRAM, &["compare", "--family", "grid", "--units", "64", "--seed", "1", "--svg", named]);
     let table = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(["greedy", "diffusion", "matching"].iter().all(|name| table.contains(name)), "{table}");
-    assert!(std::fs::read_to_string(&file).expect("it is drawn").starts_with("<svg"));
-    std::fs::remove_file(&file).expect("it is ours");
+    assert!(std::fs::read_to_string(&file).expect("the chart was written").starts_with("<svg"));
+    std::fs::remove_file(&file).expect("the test owns the file");
 }
 
 #[test]
-fn what_cannot_be_is_said_with_a_status() {
+fn startup_errors_have_a_message_and_a_status() {
     check_refusal(PROGRAM, &["up", "--listen", "0.0.0.0", "--port", "0"], 2, "--insecure-open");
     check_refusal(PROGRAM, &["up", "--port", "0", "--family", "pear"], 2, "barabasi-albert");
     check_refusal(PROGRAM, &["up", "--port", "0", "--topology", "/nowhere.json"], 2, "/nowhere.json");
     let taken = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    let port = taken.local_addr().expect("it has one").port().to_string();
+    let port = taken.local_addr().expect("the socket has an address").port().to_string();
     check_refusal(PROGRAM, &["up", "--port", &port, "--page-port", "0", "--unit-ports", "0"], 4, &port);
 }

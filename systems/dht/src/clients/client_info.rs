@@ -1,10 +1,10 @@
-//! What CLIENT LIST shows of a client, and which clients a CLIENT LIST or CLIENT KILL means.
+//! The client details that CLIENT LIST shows, and the filters of CLIENT LIST and CLIENT KILL.
 
 use crate::commands::server_command::ClientFilter;
 use machine::{Address, Instant};
 use std::net::SocketAddr;
 
-/// What is known of a client and seldom needed.
+/// Rarely used information about a client.
 #[derive(Debug)]
 pub(crate) struct ClientInfo {
     /// Unique on this node while it runs.
@@ -13,7 +13,7 @@ pub(crate) struct ClientInfo {
     /// The address of the listener.
     pub(crate) listener: Option<SocketAddr>,
     pub(crate) user: Box<str>,
-    /// What the client calls itself, and which library it uses.
+    /// The name from CLIENT SETNAME. The library's name and version come from CLIENT SETINFO.
     pub(crate) name: Box<[u8]>,
     pub(crate) library: Box<[u8]>,
     pub(crate) library_version: Box<[u8]>,
@@ -21,7 +21,7 @@ pub(crate) struct ClientInfo {
 }
 
 impl ClientInfo {
-    /// Whether the filter selects this client, unless it is the one that asks.
+    /// Whether the filter selects this client. The caller handles the client that sent the command.
     pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
         let is_text =
             |wanted: &Option<String>, text: String| wanted.as_ref().is_none_or(|wanted| *wanted == text);

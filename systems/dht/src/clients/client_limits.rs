@@ -1,7 +1,7 @@
-//! `maxclients`, and what the cores know of each other's clients for that and for `maxmemory-clients`.
+//! Enforces `maxclients`, and tracks the client load of other cores for it and for `maxmemory-clients`.
 //!
-//! Both hold for the whole node, while each core has its own clients. Asking the others before each would cost a round
-//! trip; so every core sends them its numbers whenever one has changed enough to matter.
+//! Both limits apply to the whole node, but each core has its own clients. Querying the other cores for every decision
+//! would cost a round trip, so each core broadcasts its numbers whenever they have changed significantly.
 
 use crate::config::Limits;
 use crate::message::ClientLoad;
@@ -11,17 +11,17 @@ use machine::{ConnId, Context, CoreId, ShardInfo};
 /// The interval between checks for idle and stuck clients. A client can exceed its timeout by this long.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A number is sent when it changed by this part of a core's share.
+/// A number is broadcast when it has changed by `1 / STEPS` of a core's share of the limit.
 const STEPS: usize = 64;
 
-/// The clients of the node, as this core knows.
+/// This core's view of the clients on the whole node.
 #[derive(Debug)]
 pub(crate) struct ClientCounts {
     /// By core, as last received.
     others: Vec<ClientLoad>,
     others_clients: usize,
     others_waiting: usize,
-    /// What was sent last.
+    /// The client count and waiting bytes that were last broadcast.
     published: (usize, usize),
 }
 
@@ -31,7 +31,7 @@ impl ClientCounts {
         Self { others, others_clients: 0, others_waiting: 0, published: (0, 0) }
     }
 
-    /// What another core has told.
+    /// Records the load that another core has reported.
     pub(crate) fn update(&mut self, core: CoreId, load: ClientLoad) {
         if let Some(known) = self.others.get_mut(core.index()) {
             self.others_clients = self.others_clients - known.clients as usize + load.clients as usize;
@@ -40,7 +40,7 @@ impl ClientCounts {
         }
     }
 
-    /// Whether one more client is too many, when this core has `own`.
+    /// Whether the node has reached `clients_max`, given that this core has `own` clients.
     pub(super) fn is_full(&self, own: usize, clients_max: u32) -> bool {
         own + self.others_clients >= clients_max as usize
     }
@@ -50,7 +50,7 @@ impl ClientCounts {
         self.others_waiting
     }
 
-    /// What to send now, if this core's clients and the bytes that wait for them have changed enough.
+    /// Returns the load to broadcast, if this core's client count or waiting bytes have changed significantly.
     #[inline]
     pub(super) fn take_unpublished(
         &mut self,
@@ -62,13 +62,13 @@ impl ClientCounts {
             return None;
         }
         let parts = STEPS * self.others.len();
-        // None at all is always worth a message.
-        let matters = |now: usize, before: usize, most: usize| {
-            now != before && (now == 0 || now.abs_diff(before) >= (most / parts).max(1))
+        // A change to zero is always broadcast.
+        let is_significant = |now: usize, before: usize, limit: usize| {
+            now != before && (now == 0 || now.abs_diff(before) >= (limit / parts).max(1))
         };
         let (clients_before, waiting_before) = self.published;
-        if !matters(clients, clients_before, limits.clients_max as usize)
-            && !matters(waiting, waiting_before, limits.clients_memory.of(limits.memory_max))
+        if !is_significant(clients, clients_before, limits.clients_max as usize)
+            && !is_significant(waiting, waiting_before, limits.clients_memory.of(limits.memory_max))
         {
             return None;
         }
@@ -110,12 +110,12 @@ mod tests {
         check(0, 0, 4, None);
         check(1, 0, 4, Some((1, 0)));
         check(1, 0, 4, None);
-        // Too few to matter.
+        // These changes are too small to be published.
         check(2, 0, 100_000, None);
         check(2, 1_000_000, 100_000, None);
         check(2, 1 << 20, 100_000, Some((2, 1 << 20)));
         check(800, 5, 100_000, Some((800, 5)));
-        // None is always published.
+        // Zero is always published.
         check(800, 0, 100_000, Some((800, 0)));
         check(0, 0, 100_000, Some((0, 0)));
         counts.update(CoreId(1), ClientLoad { clients: 3, waiting: 7 });

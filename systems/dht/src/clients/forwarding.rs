@@ -1,4 +1,5 @@
-//! The requests of one client that other cores execute: how many may be under way, and which ones its next send waits for.
+//! Flow control for the requests of one client that other cores execute: how many may be in flight, and which replies
+//! the next send waits for.
 //!
 //! The length of a reply is not known when its request is forwarded. So the number of outstanding requests starts small, grows with
 //! each reply, and shrinks when a reply is long.
@@ -7,7 +8,7 @@ use crate::commands::row::{COPIES, Command, FAST, READONLY};
 
 /// The requests that a new connection may have outstanding, and any connection after a command such as HGET.
 const WINDOW_FIRST: usize = 64;
-/// The same after a command such as LRANGE or HGETALL, whose reply can be as long as a whole collection.
+/// The window after a command such as LRANGE or HGETALL, whose reply can be as long as a whole collection.
 const WINDOW_SLOW: usize = 16;
 /// The window aims at this many bytes of outstanding replies. Blobs are shared with the table, so they do not count.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;

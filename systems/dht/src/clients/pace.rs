@@ -1,50 +1,52 @@
-//! How fast a client asks, and whether it reads.
+//! Limits how much of a client's input is read per turn, and detects clients that do not read their replies.
 //!
-//! A client may send a million requests at once: they are read in steps, between which the core serves others. And it may
-//! read nothing before it has sent them all: that it never will, because it is not read either, shows only in its taking
-//! nothing for long.
+//! A client may send a million requests at once. They are read in steps, between which the core serves other clients.
+//! Such a client may also read nothing until it has sent all requests. If the server has paused it, both sides are
+//! deadlocked, and the only sign of this is that the client accepts no bytes for a long time.
 
 use crate::config::output_limits::OutputLimit;
 use core::time::Duration;
 use machine::Instant;
 
-/// Bytes of requests that are read of one client in a turn of the core. They take up to a millisecond, for which others wait.
+/// The bytes of requests that are read from one client per turn of the event loop. They take up to a millisecond,
+/// during which other clients wait.
 const READ_PER_TURN: usize = 128 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The time of the turn in which requests were last read, and how many bytes more it may read.
+    /// The time of the turn in which requests were last read, and the bytes that may still be read in that turn.
     turn: Instant,
-    left: usize,
-    /// The event at hand ends when no more than this is left of its input.
-    rest: usize,
-    /// It is read on in the next turn.
+    budget: usize,
+    /// The current event stops reading when at most this many bytes of its input remain.
+    stop_at: usize,
+    /// The client is resumed in the next turn.
     pub(super) waits_for_turn: bool,
-    /// How many bytes of replies it had taken when it had to read, and since when it has taken no more.
+    /// While the client must read to make progress: the total bytes that it has accepted, and when that total last
+    /// changed.
     stuck: Option<(u64, Instant)>,
-    /// Since when more waits for it than the soft limit allows.
+    /// The time since which the client's waiting replies have exceeded the soft limit.
     over_since: Option<Instant>,
 }
 
 impl Pace {
-    /// An event has brought so many bytes of requests.
+    /// Starts an event that has `input` bytes of requests.
     #[inline]
     pub(super) fn begin_event(&mut self, input: usize, now: Instant) {
         if self.turn != now {
-            (self.turn, self.left) = (now, READ_PER_TURN);
+            (self.turn, self.budget) = (now, READ_PER_TURN);
         }
-        self.rest = input.saturating_sub(self.left);
+        self.stop_at = input.saturating_sub(self.budget);
     }
 
-    /// Whether this turn has read enough, when so many bytes are left.
+    /// Whether this turn's budget is used up, given that `unread` bytes of the event's input remain.
     #[inline]
     pub(super) fn has_read_enough(&self, unread: usize) -> bool {
-        unread <= self.rest
+        unread <= self.stop_at
     }
 
     #[inline]
     pub(super) fn end_event(&mut self, read: usize) {
-        self.left = self.left.saturating_sub(read);
+        self.budget = self.budget.saturating_sub(read);
     }
 
     /// Whether requests were read in this turn.
@@ -52,21 +54,21 @@ impl Pace {
         self.turn == now
     }
 
-    /// It need not read to get any further.
-    pub(super) fn goes_on(&mut self) {
+    /// Resets the stall timer, because the client can make progress without reading.
+    pub(super) fn clear_stuck(&mut self) {
         self.stuck = None;
     }
 
-    /// Whether it should have read, and has taken no byte for so long. `taken` counts them since it has connected.
-    pub(super) fn is_stuck(&mut self, now: Instant, taken: u64, patience: Duration) -> bool {
+    /// Whether a client that must read has accepted no bytes for `timeout`. `taken` is the total since it connected.
+    pub(super) fn is_stuck(&mut self, now: Instant, taken: u64, timeout: Duration) -> bool {
         let (_, since) = *self.stuck.insert(match self.stuck {
             Some(before) if before.0 == taken => before,
             _ => (taken, now),
         });
-        now.since(since) >= patience
+        now.since(since) >= timeout
     }
 
-    /// Whether more bytes have waited for it than the soft limit allows, for longer than that allows.
+    /// Whether the waiting bytes have exceeded the soft limit for longer than its time limit.
     pub(super) fn is_over(&mut self, now: Instant, waiting: usize, limit: OutputLimit) -> bool {
         if limit.soft == 0 || waiting as u64 <= limit.soft {
             self.over_since = None;
@@ -85,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_reads_so_much_in_however_many_events() {
+    fn events_of_one_turn_share_the_read_budget() {
         let mut pace = Pace::default();
         pace.begin_event(READ_PER_TURN - 1, at(1));
         assert!(!pace.has_read_enough(1), "all of it may be read");
@@ -100,21 +102,21 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_a_byte_is_not_stuck() {
+    fn a_client_that_accepts_a_byte_is_not_stuck() {
         let mut pace = Pace::default();
         let mut check = |second, taken| pace.is_stuck(at(second), taken, Duration::from_secs(10));
         assert!(!check(0, 5) && !check(9, 5) && !check(10, 6) && !check(19, 6) && check(20, 6));
-        pace.goes_on();
+        pace.clear_stuck();
         assert!(!pace.is_stuck(at(30), 6, Duration::from_secs(10)));
     }
 
     #[test]
-    fn the_soft_limit_allows_a_moment_above_it() {
+    fn the_soft_limit_may_be_exceeded_briefly() {
         let limit = OutputLimit { hard: 0, soft: 100, soft_seconds: 5 };
         let mut pace = Pace::default();
         let mut check = |second, waiting| pace.is_over(at(second), waiting, limit);
         assert!(!check(0, 101) && !check(5, 101) && check(6, 101));
         assert!(!check(7, 100) && !check(8, 101) && !check(13, 101) && check(14, 101));
-        assert!(!pace.is_over(at(99), 101, OutputLimit::default()), "there is none");
+        assert!(!pace.is_over(at(99), 101, OutputLimit::default()), "the default has no soft limit");
     }
 }

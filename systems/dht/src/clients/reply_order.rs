@@ -33,7 +33,7 @@ impl ReplyWriter {
         self.buffer.len() >= self.room
     }
 
-    /// Puts the reply that was appended from `start` on behind all earlier replies of the session.
+    /// Queues the reply that starts at `start` in the buffer, if earlier replies of the session are still missing.
     #[inline]
     pub(crate) fn keep_order(&mut self, session: &mut Session, start: Mark) {
         if !session.replies.is_idle() {

@@ -1,8 +1,8 @@
-//! A client's connection: its protocol, who the client is, and the replies it waits for.
+//! The state of a client's connection: its protocol, its user and its outstanding replies.
 //!
-//! Several reasons overlap for reading it, pausing it or closing it: outstanding replies, a full output, an end that
-//! either side asked for. Each has a field of its own; [`Session::is_blocked`], [`Session::can_resume`] and
-//! [`Session::is_finished`] combine them.
+//! Several independent conditions decide whether a connection is read, paused or closed, such as outstanding replies, a
+//! full output buffer, or a close that either side requested. Each has its own field, and [`Session::is_blocked`],
+//! [`Session::can_resume`] and [`Session::is_finished`] combine them.
 
 use super::Port;
 use crate::clients::client_info::ClientInfo;
@@ -25,20 +25,20 @@ use wire::resp::{self, Reader, Version};
 pub(crate) struct Session {
     pub(super) conn: ConnId,
     protocol: Protocol,
-    /// The order of its replies.
+    /// Keeps replies in the order of their requests.
     pub(super) replies: ReplyQueue,
-    /// Replies for which its output had no room.
+    /// Replies that did not fit into the connection's output buffer.
     pub(super) waiting: WaitingReplies,
     /// Replies that are next in order, and wait to be sent together with those of forwarded requests.
     pub(super) withheld: Vec<u8>,
     pub(crate) forwarding: Forwarding,
     pub(super) pace: Pace,
-    /// Nothing more is read, because too much is outstanding.
+    /// Reading is paused because too much is outstanding.
     pub(super) is_paused: bool,
-    /// Complete requests may be left in the input because the session was blocked. They come again after a resume, also
-    /// after the client has closed its side.
+    /// The input may contain complete requests that were left because the session was blocked. They are delivered again
+    /// after a resume, even if the client has closed its side.
     pub(super) has_unread: bool,
-    /// Bytes of input that the event at hand has brought, or that the last one left.
+    /// The bytes of input in the current event or, between events, the bytes that the last one left unread.
     unread: usize,
     /// Bytes that are still to be read after the shutdown has begun.
     unread_at_shutdown: usize,
@@ -46,17 +46,17 @@ pub(crate) struct Session {
     pub(super) is_read_closed: bool,
     /// Nothing more is read, and the connection is closed after its last reply.
     pub(crate) is_closing: bool,
-    /// A transaction of it is under way that a later request could overtake, so none is read.
+    /// One of the client's transactions is running. No request is read, because it could overtake the transaction.
     pub(crate) is_in_transaction: bool,
     /// The client's next request must not overtake a SAVE or a CONFIG SET, so none is read until all replies have arrived.
     pub(crate) is_at_barrier: bool,
-    /// The client is another node, and asks for keys of this one alone.
+    /// The client is another node. Its requests are for this node's keys and are never forwarded.
     pub(crate) is_node: bool,
     pub(crate) is_at_core_port: bool,
     /// The client has to authenticate before it can do anything else. Changed by
     /// [`require_authentication`](Self::require_authentication).
     pub(crate) must_authenticate: bool,
-    /// The database that it has selected.
+    /// The selected database.
     pub(crate) database: u8,
     pub(crate) multi: Option<Box<Multi>>,
     pub(crate) deferred: Option<Box<Deferred>>,
@@ -64,7 +64,7 @@ pub(crate) struct Session {
     pub(crate) reply_mode: ReplyMode,
     pub(crate) last_request_at: Instant,
     pub(crate) last_command: Option<&'static Command>,
-    /// Boxed, because a request does not touch it.
+    /// Boxed, because ordinary requests do not access it.
     pub(crate) info: Box<ClientInfo>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Multi {
     pub(crate) queued: Queued,
     /// The database that the next queued command uses.
     pub(crate) database: u8,
-    /// Those of the requests that are about the connection or the server.
+    /// The queued requests that concern the connection or the server and not keys.
     pub(crate) deferred: Buffer,
     /// Some command needs more than keys of this core.
     pub(crate) needs_transaction: bool,
@@ -88,11 +88,11 @@ pub(crate) struct Multi {
     pub(crate) has_failed: bool,
 }
 
-/// The commands about the connection or the server in an EXEC that is under way.
+/// The connection and server commands of a running EXEC.
 #[derive(Debug, Default)]
 pub(crate) struct Deferred {
     pub(crate) requests: Buffer,
-    /// The start of the next one.
+    /// The start of the next request.
     pub(crate) position: Mark,
 }
 
@@ -134,7 +134,7 @@ impl Session {
         }
     }
 
-    /// The reader of RESP; None for framed text.
+    /// Returns the RESP reader, or `None` for framed text.
     #[inline]
     pub(crate) fn resp_reader(&mut self) -> Option<&mut Reader> {
         match &mut self.protocol {
@@ -155,7 +155,7 @@ impl Session {
         (reader.is_at_start() && !self.must_authenticate).then(|| reader.limits())
     }
 
-    /// Whether nothing about the client changes what a request means.
+    /// Whether requests run normally: the client is authenticated, is not in MULTI, and has replies turned on.
     #[inline]
     pub(crate) fn is_ordinary(&self) -> bool {
         !self.must_authenticate && self.multi.is_none() && self.reply_mode == ReplyMode::On
@@ -187,7 +187,7 @@ impl Session {
         }
     }
 
-    /// CLIENT REPLY SKIP concerns the request after it.
+    /// Applies CLIENT REPLY SKIP, which affects the request that follows it.
     #[inline]
     pub(crate) fn begin_request(&mut self) {
         if self.reply_mode == ReplyMode::SkipNext {
@@ -231,7 +231,7 @@ impl Session {
         self.require_authentication(false);
     }
 
-    /// RESET: the connection is as new.
+    /// Executes RESET, which restores the state of a new connection.
     pub(crate) fn reset(&mut self, must_authenticate: bool) {
         self.database = 0;
         self.set_version(Version::Two);
@@ -241,7 +241,7 @@ impl Session {
         self.require_authentication(must_authenticate);
     }
 
-    /// An event has brought so many bytes, among them those that the last one left.
+    /// Starts an event with `input` bytes, including those that the previous event left unread.
     #[inline]
     pub(super) fn begin_reading(&mut self, input: usize, now: Instant) {
         (self.unread, self.has_unread) = (input, false);
@@ -249,19 +249,19 @@ impl Session {
         self.pace.begin_event(input, now);
     }
 
-    /// The event that brought `before` bytes has left `unread` of them.
+    /// Ends an event that had `before` bytes of input, of which `unread` remain.
     #[inline]
     pub(super) fn end_reading(&mut self, before: usize, unread: usize) {
         self.unread = unread;
         self.forwarding.end_reading();
         self.pace.end_event(before - unread);
-        // Without a block these bytes are only a part of a request.
+        // Unless the session was blocked, the remaining bytes are an incomplete request.
         let left = self.unread_at_shutdown.saturating_sub(before - unread);
         self.unread_at_shutdown = if self.has_unread { left } else { 0 };
     }
 
-    /// What was left because of a block is still read after the shutdown has begun; what comes later only if it comes
-    /// together with the last of that.
+    /// Marks the input that was left unread by a block, so that it is still read during the shutdown. Later input is
+    /// read only if it arrives together with the last of those bytes.
     pub(super) fn begin_shutdown(&mut self) {
         self.unread_at_shutdown = if self.has_unread { self.unread } else { 0 };
     }
@@ -280,7 +280,7 @@ impl Session {
         self.is_in_transaction || !self.replies.is_idle()
     }
 
-    /// Whether whatever comes is thrown away.
+    /// Whether further input is discarded.
     #[inline]
     pub(super) fn ignores_input(&self, is_shutting_down: bool) -> bool {
         self.is_closing || (is_shutting_down && self.unread_at_shutdown == 0)
@@ -295,7 +295,7 @@ impl Session {
         }
     }
 
-    /// Whether so much is outstanding that nothing more is read.
+    /// Whether reading must stop because too much is outstanding.
     #[inline]
     pub(super) fn is_blocked(&self, limits: &Limits) -> bool {
         self.is_paused
@@ -305,7 +305,7 @@ impl Session {
             || self.replies.buffered_bytes() >= limits.buffered_max
     }
 
-    /// Whether so little is outstanding that a paused connection is read again.
+    /// Whether enough outstanding work has completed for a paused connection to be resumed.
     pub(super) fn can_resume(&self, limits: &Limits) -> bool {
         !self.is_in_transaction
             && !self.is_at_barrier
@@ -322,7 +322,7 @@ impl Session {
                 || (is_shutting_down && self.unread_at_shutdown == 0))
     }
 
-    /// Bytes that it costs: itself, its names, and the replies that wait here.
+    /// Returns the memory used by the session, its names, its buffered replies and its queued commands, in bytes.
     pub(super) fn memory(&self) -> usize {
         let info = &self.info;
         let names = info.name.len() + info.library.len() + info.library_version.len();
@@ -334,7 +334,7 @@ impl Session {
         self.multi.as_ref().map_or(0, |multi| multi.queued.requests.len())
     }
 
-    /// Its line of CLIENT LIST, with the line end.
+    /// Returns the session's line of CLIENT LIST, including the line ending.
     pub(crate) fn describe(&self, now: Instant, core: u16) -> String {
         let info = &self.info;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -4,10 +4,10 @@ use crate::clients::session::Session;
 use crate::execution::transaction::WatchedKeys;
 use machine::ConnId;
 
-/// The sessions of a core, by the small index of their connections.
+/// The sessions of a core, indexed by [`ConnId::index`].
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
-    places: Vec<Option<Box<Session>>>,
+    entries: Vec<Option<Box<Session>>>,
     len: usize,
     waiting_bytes: usize,
     /// The watches of removed sessions, which have yet to be ended.
@@ -15,12 +15,12 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// How many there are, the one that is taken out for an event included.
+    /// Returns the number of sessions, including one that is taken out.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Bytes of replies that wait for all of them but the one that is taken out.
+    /// Returns the bytes of waiting replies of all sessions, except one that is taken out.
     #[inline]
     pub(super) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
@@ -28,23 +28,24 @@ impl Sessions {
 
     pub(super) fn insert(&mut self, session: Session) {
         let index = session.conn.index();
-        if index >= self.places.len() {
-            self.places.resize_with(index + 1, || None);
+        if index >= self.entries.len() {
+            self.entries.resize_with(index + 1, || None);
         }
-        if self.places[index].replace(Box::new(session)).is_none() {
+        if self.entries[index].replace(Box::new(session)).is_none() {
             self.len += 1;
         }
     }
 
     pub(super) fn get(&self, conn: ConnId) -> Option<&Session> {
-        self.places.get(conn.index())?.as_deref().filter(|session| session.conn == conn)
+        self.entries.get(conn.index())?.as_deref().filter(|session| session.conn == conn)
     }
 
-    /// Takes one out for an event; [`put_back`](Self::put_back) or [`remove`](Self::remove) must follow.
+    /// Takes a session out for an event. The caller must then call [`put_back`](Self::put_back) or
+    /// [`remove`](Self::remove).
     #[inline]
     pub(super) fn take(&mut self, conn: ConnId) -> Option<Box<Session>> {
-        let place = self.places.get_mut(conn.index())?;
-        let session = if place.as_ref()?.conn == conn { place.take()? } else { return None };
+        let entry = self.entries.get_mut(conn.index())?;
+        let session = if entry.as_ref()?.conn == conn { entry.take()? } else { return None };
         self.waiting_bytes -= session.waiting.bytes();
         Some(session)
     }
@@ -53,10 +54,10 @@ impl Sessions {
     pub(super) fn put_back(&mut self, session: Box<Session>) {
         let index = session.conn.index();
         self.waiting_bytes += session.waiting.bytes();
-        self.places[index] = Some(session);
+        self.entries[index] = Some(session);
     }
 
-    /// A session that was taken out does not come back.
+    /// Discards a session that was taken out.
     pub(super) fn remove(&mut self, session: Box<Session>) {
         if !session.watched.is_empty() {
             self.abandoned_watches.push((session.conn, session.watched));
@@ -65,11 +66,11 @@ impl Sessions {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Session> {
-        self.places.iter().flatten().map(|session| &**session)
+        self.entries.iter().flatten().map(|session| &**session)
     }
 
-    /// The connections for which this is true.
-    pub(super) fn conns(&self, wanted: impl Fn(&Session) -> bool) -> Vec<ConnId> {
-        self.iter().filter(|session| wanted(session)).map(|session| session.conn).collect()
+    /// Returns the connections of the sessions that match `predicate`.
+    pub(super) fn conns(&self, predicate: impl Fn(&Session) -> bool) -> Vec<ConnId> {
+        self.iter().filter(|session| predicate(session)).map(|session| session.conn).collect()
     }
 }

@@ -1,9 +1,9 @@
-//! Clients that read more slowly than they ask, or not before they have asked everything, as most libraries do with a
-//! pipeline.
+//! Handles clients that read replies more slowly than they send requests. Most libraries read nothing until they have
+//! sent a whole pipeline.
 //!
-//! Their requests are read and carried out all the same, and the replies wait in memory. At the limits a client is read
-//! no further until it reads. If it only would after its last request, each side waits for the other for good; so a
-//! client that then takes nothing for long is closed.
+//! Their requests are still executed, and the replies wait in memory. At the memory limits, a client is paused until it
+//! reads. If it will not read before it has sent everything, both sides are deadlocked, so a paused client that accepts
+//! no bytes for a long time is closed.
 
 use super::Clients;
 use super::session::Session;
@@ -13,11 +13,12 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::Context;
 
-/// Bytes of replies that one event writes before others have their turn; as many as the runtime takes for a connection.
+/// The bytes of replies that one event may write before other clients get a turn. The runtime buffers the same amount
+/// per connection.
 const REPLIES_PER_EVENT: usize = 256 * 1024;
-/// How long a client may take nothing while its requests wait for that.
+/// How long a paused client may accept no bytes before it is closed.
 const STUCK_MAX: Duration = Duration::from_secs(10);
-/// The same for whose replies the end of the process waits. It leaves half of the usual time for what follows.
+/// [`STUCK_MAX`] during a shutdown. It leaves half of the default drain timeout for the remaining steps.
 const STUCK_AT_SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
 impl Clients {
@@ -28,8 +29,9 @@ impl Clients {
         if room > 0 { room } else { self.waiting_room(session) }
     }
 
-    /// How many bytes more may wait here for a client. It gets at most three quarters of what all others leave, so those
-    /// for which most waits stop first, and one that is new always finds room.
+    /// Returns how many more bytes of replies may wait for this client. A client gets at most three quarters of the
+    /// memory that the others leave, so the clients with the largest backlogs are paused first and a new client always
+    /// finds room.
     #[cold]
     fn waiting_room(&self, session: &Session) -> usize {
         let all = self.limits.clients_memory.of(self.limits.memory_max);
@@ -38,8 +40,8 @@ impl Clients {
             0 => usize::MAX,
             hard => usize::try_from(hard).unwrap_or(usize::MAX),
         };
-        let most = hard.min(all.saturating_sub(others) / 4 * 3);
-        most.saturating_sub(session.waiting.bytes()).min(REPLIES_PER_EVENT)
+        let allowed = hard.min(all.saturating_sub(others) / 4 * 3);
+        allowed.saturating_sub(session.waiting.bytes()).min(REPLIES_PER_EVENT)
     }
 
     fn output_limit(&self, session: &Session) -> OutputLimit {
@@ -47,13 +49,14 @@ impl Clients {
         if session.is_node { limits.replica } else { limits.normal }
     }
 
-    /// Reads a paused client on: now, in the next turn if it had this one, or when it has read.
-    pub(super) fn read_on(&mut self, session: &mut Session, cx: &mut impl Context) {
+    /// Resumes a paused client. If it has already had this turn, it is resumed in the next. If there is no room for its
+    /// replies, it stays paused until it reads.
+    pub(super) fn try_resume(&mut self, session: &mut Session, cx: &mut impl Context) {
         if self.reply_room(session, cx) == 0 {
-            self.watch(cx);
+            self.arm_timer(cx);
         } else if !session.pace.had_turn(cx.now()) {
             session.is_paused = false;
-            session.pace.goes_on();
+            session.pace.clear_stuck();
             cx.resume(session.conn);
         } else if !core::mem::replace(&mut session.pace.waits_for_turn, true) {
             self.next_turn.push(session.conn);
@@ -61,18 +64,18 @@ impl Clients {
         }
     }
 
-    /// The timer: a new turn has begun.
+    /// Handles the next-turn timer by resuming the clients that were waiting for it.
     pub(crate) fn begin_turn(&mut self, cx: &mut impl Context) {
         for conn in core::mem::take(&mut self.next_turn) {
             if let Some(mut session) = self.sessions.take(conn) {
                 session.pace.waits_for_turn = false;
-                self.settle(session, cx);
+                self.release(session, cx);
             }
         }
     }
 
-    /// The timer: closes clients that do not read, and reads on those for which others have made room. Returns how many
-    /// were closed.
+    /// Closes clients that do not read, and resumes those for which there is room again. Called by the idle timer.
+    /// Returns the number of closed clients.
     pub(crate) fn close_stuck(&mut self, cx: &mut impl DhtContext) -> usize {
         let mut closed = Vec::new();
         for conn in self.sessions.conns(|session| session.is_paused || !session.waiting.is_empty()) {
@@ -82,7 +85,7 @@ impl Clients {
                 cx.abort(conn);
                 self.sessions.remove(session);
             } else {
-                self.settle(session, cx);
+                self.release(session, cx);
             }
         }
         if let (Some(warn), Some(first), false) = (self.warn, closed.first(), self.is_shutting_down) {
@@ -91,8 +94,8 @@ impl Clients {
                 others => format!(" and {others} others"),
             };
             warn(&format!(
-                "closed the client {first}{others}: who sends requests and does not read the replies is closed at the \
-                 limits client-output-buffer-limit and maxmemory-clients"
+                "closed the client {first}{others}: a client that sends requests and does not read the replies is closed at \
+                 the limits client-output-buffer-limit and maxmemory-clients"
             ));
         }
         closed.len()
@@ -106,10 +109,10 @@ impl Clients {
         let must_read = (session.is_paused && self.reply_room(session, cx) == 0)
             || (self.is_shutting_down && !session.waiting.is_empty());
         if !must_read {
-            session.pace.goes_on();
+            session.pace.clear_stuck();
             return false;
         }
-        let patience = if self.is_shutting_down { STUCK_AT_SHUTDOWN_MAX } else { STUCK_MAX };
-        session.pace.is_stuck(now, cx.progress(session.conn).taken, patience)
+        let timeout = if self.is_shutting_down { STUCK_AT_SHUTDOWN_MAX } else { STUCK_MAX };
+        session.pace.is_stuck(now, cx.progress(session.conn).taken, timeout)
     }
 }

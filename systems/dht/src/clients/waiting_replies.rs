@@ -1,7 +1,8 @@
-//! Replies that wait for their client to read. The runtime takes only so many bytes for a connection; the rest waits here.
+//! Buffers replies that a client has not read yet. The runtime accepts a limited number of bytes per connection, and
+//! the rest waits here.
 //!
-//! A million replies of five bytes must not cost a million entries: they wait in long pieces, each of which is moved to
-//! the runtime as it is, and freed when it is sent.
+//! Small replies are packed into large pieces, so that a million five-byte replies do not need a million entries. Each
+//! piece is moved to the runtime without a copy, and freed once it is sent.
 
 use machine::reply_queue::Piece;
 use machine::{Blob, ConnId, Context};
@@ -11,14 +12,14 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The most bytes that are copied to the runtime in one piece.
 const WRITE_MAX: usize = 1024 * 1024;
 
-/// The replies of one connection. None while nothing waits, which is the common case.
+/// The waiting replies of one connection. It holds `None` in the common case that nothing is waiting.
 #[derive(Debug, Default)]
 pub(super) struct WaitingReplies(Option<Box<Pieces>>);
 
 #[derive(Debug, Default)]
 struct Pieces {
     whole: VecDeque<Blob>,
-    /// What came after them.
+    /// The partly filled piece that follows `whole`.
     last: Vec<u8>,
     bytes: usize,
 }
@@ -33,12 +34,12 @@ impl WaitingReplies {
         self.0.as_ref().map_or(0, |pieces| pieces.bytes)
     }
 
-    /// In how many pieces they wait.
+    /// Returns the number of buffered pieces.
     pub(super) fn pieces(&self) -> usize {
         self.0.as_ref().map_or(0, |pieces| pieces.whole.len() + usize::from(!pieces.last.is_empty()))
     }
 
-    /// Sends a part of a reply, or keeps it behind those that wait.
+    /// Sends part of a reply, or queues it if there is no room or earlier replies are waiting.
     #[inline]
     pub(super) fn send(&mut self, conn: ConnId, piece: Piece<'_>, cx: &mut impl Context) {
         match piece {
@@ -46,15 +47,15 @@ impl WaitingReplies {
             // The runtime would disconnect a client for which too much is written at once.
             Piece::Bytes(bytes) if bytes.len() > WRITE_MAX => {
                 self.0.get_or_insert_default().push(piece);
-                self.send_on(conn, cx);
+                self.flush(conn, cx);
             }
             _ if self.is_empty() && cx.writable_bytes(conn) > 0 => cx.write_piece(conn, piece),
             _ => self.0.get_or_insert_default().push(piece),
         }
     }
 
-    /// Sends what waits, as far as there is room.
-    pub(super) fn send_on(&mut self, conn: ConnId, cx: &mut impl Context) {
+    /// Sends waiting replies for as long as the connection has room.
+    pub(super) fn flush(&mut self, conn: ConnId, cx: &mut impl Context) {
         while cx.writable_bytes(conn) > 0
             && let Some(pieces) = &mut self.0
         {
@@ -74,7 +75,7 @@ impl Pieces {
                 self.bytes += bytes.len();
                 while !bytes.is_empty() {
                     if self.last.is_empty() && !self.whole.is_empty() {
-                        // It will be full: growing bit by bit would leave it too large.
+                        // This piece will probably be filled. Growing it gradually would leave excess capacity.
                         self.last.reserve_exact(PIECE_BYTES);
                     }
                     let fits = bytes.len().min(PIECE_BYTES - self.last.len());

@@ -1,13 +1,13 @@
-//! Connections to other nodes, for requests of framed text about keys that those have.
+//! Connections to other nodes, for forwarding framed text requests.
 //!
-//! With static nodes on a ring a client may ask any node. Clients of RESP are redirected, as cluster clients expect.
-//! Framed text has no redirection, so this core asks the other node as a client would, over a connection that is
-//! dialled when it is first needed and then kept.
+//! With static nodes on a ring, a client may send a request to any node. RESP clients are redirected, as cluster
+//! clients expect. Framed text has no redirection, so this core forwards the request, acting as a client of the other
+//! node. The connection is opened on first use and then kept.
 //!
-//! When a connection is lost, the requests that wait on it get `FAILURE`, although the other node may have carried them
-//! out or may still do so. Two nodes with different lists could forward a request to each other for ever: so the first
-//! frame on such a connection is `nodes` with the fingerprint of the list, and credentials where there are users. A
-//! node with another list refuses, and what comes over such a connection is never forwarded.
+//! When a connection is lost, its pending requests get `FAILURE`, although the other node may have executed them or may
+//! still do so. Two nodes with different lists could forward a request to each other forever. To prevent this, the
+//! first frame on a connection is `nodes` with the list's fingerprint, and credentials if there are users. A node with
+//! a different list refuses the connection, and requests that arrive from another node are never forwarded again.
 
 use crate::config::Config;
 use crate::config::auth::Users;
@@ -20,9 +20,9 @@ use machine::{Address, Blob, ConnId, Context, Dial, Input, Instant, NodeId, Piec
 use std::collections::VecDeque;
 use wire::{Outcome, frame};
 
-/// How long a dial may take: longer than two lost packets of its handshake cost.
+/// The connection timeout. It allows for two lost handshake packets.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long another node may send nothing while it has requests. After that the connection is cut.
+/// How long a forwarded request may wait for its reply before the connection is aborted.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first word on a connection between nodes.
 const GREETING: &[u8] = b"nodes ";
@@ -30,16 +30,16 @@ const GREETING: &[u8] = b"nodes ";
 /// The connections from this core to the other nodes.
 #[derive(Debug)]
 pub(crate) struct NodeConnections {
-    /// By node; this node's own is never used. Empty when this node has all keys.
+    /// Indexed by node ID. This node's own entry is unused. Empty if this node has all keys.
     nodes: Vec<NodeConnection>,
-    /// Of the list of nodes.
+    /// The fingerprint of the list of nodes.
     fingerprint: u64,
-    /// What this node authenticates with.
+    /// The credentials that this node sends to the others.
     credentials: Option<Vec<u8>>,
-    /// Bytes of the longest frame.
+    /// The maximum length of a frame's text, in bytes.
     text_max: usize,
     has_timer: bool,
-    /// Requests that were forwarded, and those that a lost connection answered.
+    /// The number of forwarded requests, and of those that failed because their connection was lost.
     pub(crate) forwarded: u64,
     pub(crate) failed: u64,
 }
@@ -47,17 +47,17 @@ pub(crate) struct NodeConnections {
 #[derive(Debug)]
 struct NodeConnection {
     address: Address,
-    /// None when it has to be dialled.
+    /// `None` until the connection is opened, and after it is lost.
     conn: Option<ConnId>,
     /// The other node has accepted the greeting.
     is_accepted: bool,
-    /// Its output has no room.
+    /// The connection's output buffer is full.
     is_full: bool,
-    /// Requests without a reply, with when they were sent: at most `pending_max` of each client.
+    /// Unanswered requests and the times when they were sent. Each client has at most `pending_max` of them.
     pending: VecDeque<(ReplyTo, Instant)>,
 }
 
-/// A connection that was cut, with the requests that wait on it and the reply to all of them.
+/// The pending requests of an aborted connection, and the error reply that they all get.
 #[derive(Debug)]
 pub(crate) struct LostConnection {
     pub(crate) pending: Vec<ReplyTo>,
@@ -84,12 +84,12 @@ impl NodeConnections {
         }
     }
 
-    /// Whether some connection has no room: then no client of framed text may send more.
+    /// Whether any connection's output is full. Framed text clients must then be paused.
     pub(crate) fn is_full(&self) -> bool {
         self.nodes.iter().any(|node| node.is_full)
     }
 
-    /// Whether a node with this list may ask this one; if not, the reason.
+    /// Checks that a node with this fingerprint may forward requests here. The error is the reason for refusing.
     pub(crate) fn check_fingerprint(&self, theirs: u64) -> Result<(), &'static str> {
         if self.nodes.is_empty() {
             Err("this node has all keys and shares none")
@@ -100,7 +100,8 @@ impl NodeConnections {
         }
     }
 
-    /// Forwards the text of a request to another node. `value` is the end of that text again, if that is long.
+    /// Forwards a request to another node. If the request ends in a long value, `value` holds the same bytes as a blob,
+    /// which is sent without a copy.
     pub(crate) fn forward(
         &mut self,
         to: NodeId,
@@ -124,7 +125,7 @@ impl NodeConnections {
         }
     }
 
-    /// The connection to a node, dialled if there is none.
+    /// Returns the connection to a node, and opens it if necessary.
     fn connect(&mut self, index: usize, cx: &mut impl Context) -> ConnId {
         let node = &mut self.nodes[index];
         if let Some(conn) = node.conn {
@@ -143,8 +144,8 @@ impl NodeConnections {
         conn
     }
 
-    /// The next reply to a forwarded request, as the client gets it, or the end of the connection. None when there is no
-    /// more, or the connection is not one of these.
+    /// Reads the next reply to a forwarded request, or returns an error if the connection had to be aborted. Returns
+    /// `None` if no complete reply is available, or if `conn` is not a connection to a node.
     pub(crate) fn next_reply<'i>(
         &mut self,
         conn: ConnId,
@@ -183,29 +184,29 @@ impl NodeConnections {
                 }
                 Outcome::Fault(_) => "does not speak framed text".to_owned(),
             };
-            return Some(Err(self.cut(index, &why, cx)));
+            return Some(Err(self.disconnect(index, &why, cx)));
         }
     }
 
-    /// A connection has ended, or its node sends nothing more.
+    /// Handles a connection that has ended or whose peer has shut down its write side.
     pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) -> Option<LostConnection> {
-        self.index_of(conn).map(|index| self.cut(index, "cannot be reached", cx))
+        self.index_of(conn).map(|index| self.disconnect(index, "cannot be reached", cx))
     }
 
-    /// There is room again on a connection. Whether it is one of these.
+    /// Records that a connection is writable again. Returns whether it is a connection to a node.
     pub(crate) fn on_writable(&mut self, conn: ConnId) -> bool {
         let Some(index) = self.index_of(conn) else { return false };
         self.nodes[index].is_full = false;
         true
     }
 
-    /// The timer: cuts connections whose node was silent for too long.
+    /// Aborts the connections whose oldest request has timed out.
     pub(crate) fn on_timer(&mut self, cx: &mut impl Context) -> Vec<LostConnection> {
         let due = |node: &NodeConnection| node.pending.front().map(|(_, sent_at)| *sent_at + REPLY_TIMEOUT);
         let silent: Vec<usize> = (0..self.nodes.len())
             .filter(|index| due(&self.nodes[*index]).is_some_and(|due| due <= cx.now()))
             .collect();
-        let lost = silent.into_iter().map(|index| self.cut(index, "does not answer", cx)).collect();
+        let lost = silent.into_iter().map(|index| self.disconnect(index, "does not answer", cx)).collect();
         let next = self.nodes.iter().filter_map(due).min();
         self.has_timer = next.is_some();
         if next.is_some() {
@@ -214,7 +215,7 @@ impl NodeConnections {
         lost
     }
 
-    fn cut(&mut self, index: usize, why: &str, cx: &mut impl Context) -> LostConnection {
+    fn disconnect(&mut self, index: usize, why: &str, cx: &mut impl Context) -> LostConnection {
         let node = &mut self.nodes[index];
         (node.is_accepted, node.is_full) = (false, false);
         if let Some(conn) = node.conn.take() {
@@ -230,7 +231,7 @@ impl NodeConnections {
     }
 }
 
-/// The fingerprint and the credentials in a frame, if it is the greeting of a node.
+/// Parses a node's greeting into its fingerprint and credentials. Returns `None` for any other frame.
 pub(crate) fn parse_greeting(text: &[u8]) -> Option<(u64, &[u8])> {
     let (digits, line) = text.strip_prefix(GREETING)?.split_at_checked(16)?;
     let line = if line.is_empty() { line } else { line.strip_prefix(b" ")? };

@@ -1,16 +1,18 @@
-//! CLUSTER SLOTS, SHARDS, NODES and INFO: each core is shown as a node of its own with its own port, so that cluster
-//! clients ask the owner of a key directly and no request crosses cores.
+//! CLUSTER SLOTS, SHARDS, NODES and INFO. Each core is presented as a separate node with its own port, so that cluster
+//! clients connect directly to a key's owner and no request crosses cores.
 //!
-//! At the shared port every key is served and no client is redirected. It owns no slots; but tools look for the line of
-//! the node that they are connected to. So there, and only there, CLUSTER NODES lists it too. It appears as a
-//! replica of the first core, because its keys are those of the cores, and tools add up the keys of all masters.
+//! The shared port serves all of the node's keys without redirecting to a core. It owns no slots, but tools expect to
+//! find the node that they are connected to in CLUSTER NODES, so that command lists the shared port to the clients that
+//! use it. It appears as a replica of the first core, because tools add up the keys of all masters and would otherwise
+//! count keys twice.
 //!
-//! Static nodes know only each other's shared ports. There CLUSTER NODES lists whole nodes, so that all of them agree.
+//! Static nodes know only each other's shared ports. On those ports CLUSTER NODES lists whole nodes, so that all nodes
+//! give the same answer.
 //!
-//! A client is told the address by which it has reached this node, which may have several; so it can reach all cores.
+//! A node may have several addresses. Replies use the one that the client connected to, so that it can reach all cores.
 //!
-//! With several cores there are some 8,000 ranges of slots, and clients ask for them whenever they connect. So these
-//! replies are made once for each epoch of the placement and each such address.
+//! With several cores there are about 8,000 slot ranges, and clients request them whenever they connect. These replies
+//! are therefore cached per placement epoch and address.
 
 use crate::commands::server_command::ClusterQuery;
 use crate::config::{Announce, Config};
@@ -22,16 +24,16 @@ use state::{Member, Placement, Slot};
 use std::net::{IpAddr, SocketAddr};
 use wire::resp::{Version, Writer};
 
-/// Seeds the three parts of an id. Clients remember ids, so these never change.
+/// The hash seeds for the three parts of a node ID. They must never change, because clients remember IDs.
 const ID_SEEDS: [u64; 3] = [11, 12, 13];
 
-/// Characters of an id.
+/// The length of a node ID, in characters.
 const ID_LENGTH: usize = 40;
 
-/// Added to a port for that of the cluster bus, as in Redis.
+/// The cluster bus port is the client port plus this offset, as in Redis.
 const LINK_PORT_OFFSET: u16 = 10_000;
 
-/// The number of the shared port, where a core would have its own.
+/// The pseudo core number that stands for the shared port in node IDs.
 const SHARED: u16 = u16::MAX;
 
 /// The cluster as one connection sees it.
@@ -45,14 +47,15 @@ pub(super) struct View<'a> {
     pub(super) host: Option<IpAddr>,
 }
 
-/// What a reply depends on besides the placement: the query, the version of RESP, whether it came to a core's own port,
-/// and to which address.
+/// The cache key of a reply: the query, the RESP version, whether it arrived at a core's own port, and the address that
+/// the client connected to.
 type ReplyKey = (ClusterQuery<'static>, Version, bool, Option<IpAddr>);
 
-/// Replies that are kept, of up to 1 MiB each: all that one address has. The oldest gives way.
+/// The number of cached replies, each of up to 1 MiB. This covers all variants for one address. The oldest is evicted
+/// first.
 const REPLIES_MAX: usize = 12;
 
-/// Replies that were made in this epoch.
+/// The cached replies of the current placement epoch.
 #[derive(Debug, Default)]
 pub(super) struct ReplyCache {
     epoch: u64,
@@ -97,7 +100,7 @@ struct Owner {
     is_self: bool,
 }
 
-/// The id of a core, or with [`SHARED`] of a whole node: 40 hexadecimal digits, always the same.
+/// Returns the stable 40-digit hexadecimal ID of a core, or of a whole node if `core` is [`SHARED`].
 fn id(node: u16, core: u16) -> String {
     let name = [node.to_le_bytes(), core.to_le_bytes()].concat();
     let mut digits: String = ID_SEEDS.iter().map(|seed| format!("{:016x}", hash64(&name, *seed))).collect();
@@ -134,7 +137,7 @@ impl View<'_> {
         id(self.shard.node.0, core)
     }
 
-    /// The address of a core, and its number in ids; None for a node whose port is not known.
+    /// Returns a member's address and the core number for its ID, or `None` if the node's RESP port is unknown.
     fn address(&self, (node, core): Member, names_cores: bool) -> Option<(SocketAddr, u16)> {
         if node != self.shard.node {
             let node = self.config.nodes.get(usize::from(node.0))?;
@@ -146,7 +149,7 @@ impl View<'_> {
         }
     }
 
-    /// The IP address of a node for clients; an empty one means the host that they are connected to.
+    /// Returns the IP address that clients get for a node. An empty string means the host that they are connected to.
     fn ip(&self, node: u16, at: SocketAddr) -> String {
         let own = if node == self.shard.node.0 { self.config.announce_ip.or(self.host) } else { None };
         match own.unwrap_or(at.ip()) {
@@ -177,9 +180,9 @@ impl View<'_> {
         let own_id = self.own_id();
         let mut owners: Vec<Owner> = Vec::new();
         // By node and core, so that the owner of a range is found without comparing ids.
-        let mut places: Vec<(Member, Option<usize>)> = Vec::new();
+        let mut positions: Vec<(Member, Option<usize>)> = Vec::new();
         for member in self.placement.members() {
-            let place = self.address(*member, names_cores).map(|(at, core)| {
+            let position = self.address(*member, names_cores).map(|(at, core)| {
                 let id = id(member.0.0, core);
                 owners.iter().position(|owner| owner.id == id).unwrap_or_else(|| {
                     let (ip, is_self) = (self.ip(member.0.0, at), id == own_id);
@@ -187,11 +190,11 @@ impl View<'_> {
                     owners.len() - 1
                 })
             });
-            places.push((*member, place));
+            positions.push((*member, position));
         }
         for (first, last, member) in self.placement.ranges() {
-            let place = places.binary_search_by_key(&member, |(member, _)| *member);
-            let Some(owner) = place.ok().and_then(|place| places[place].1) else { continue };
+            let position = positions.binary_search_by_key(&member, |(member, _)| *member);
+            let Some(owner) = position.ok().and_then(|position| positions[position].1) else { continue };
             match owners[owner].ranges.last_mut() {
                 Some((_, before)) if before.number() + 1 == first.number() => *before = last,
                 _ => owners[owner].ranges.push((first, last)),

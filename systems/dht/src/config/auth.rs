@@ -1,7 +1,7 @@
-//! Authentication: the users with their passwords, as AUTH, HELLO and framed text check them.
+//! Users and passwords, as checked by AUTH, HELLO and framed text.
 //!
-//! The time of a refusal reveals nothing: credentials are compared with all users, and with all bytes of each.
-//! Passwords appear in no log and in no `Debug`.
+//! Credentials are compared in constant time with those of every user, so the timing of a refusal reveals nothing.
+//! Passwords never appear in logs or in `Debug` output.
 
 use core::fmt;
 use core::hint::black_box;
@@ -11,7 +11,7 @@ use wire::auth::{self, Credential, is_same};
 /// The user of a client that gives only a password.
 pub(crate) const DEFAULT: &str = "default";
 
-/// Bytes of a user's name or password.
+/// The maximum length of a user name or password, in bytes.
 pub(crate) const WORD_MAX: usize = 1024;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Users {
     /// passwords, on several lines.
     ///
     /// # Errors
-    /// A sentence about a line that is wrong, or when there is no user.
+    /// Returns a message if a line is invalid or there is no user.
     pub fn read(text: &str) -> Result<Self, String> {
         let mut users = Self::default();
         for Credential { line, whole, name, secret } in auth::read(text)? {
@@ -86,14 +86,16 @@ impl Users {
         Ok(())
     }
 
-    /// Checks credentials in the form of a line of that file, as framed text sends them. Returns the user.
+    /// Checks credentials in the format of a line for [`read`](Self::read), as framed text sends them. Returns the
+    /// user's name.
     pub(crate) fn check_line(&self, line: &[u8]) -> Option<Box<str>> {
         let found = auth::read(str::from_utf8(line).ok()?).ok()?;
         let name = found[0].name.unwrap_or(DEFAULT);
         self.check(name.as_bytes(), found[0].secret.as_bytes()).then(|| name.into())
     }
 
-    /// The first user as a line: the credentials of this node with others, which have the same file.
+    /// Returns the first plain-text credentials as a line. This node sends them to other nodes, which have the same
+    /// file.
     pub(crate) fn first_line(&self) -> Option<Vec<u8>> {
         self.all
             .iter()
@@ -116,9 +118,9 @@ impl Users {
     pub fn check(&self, name: &[u8], secret: &[u8]) -> bool {
         let hash = Sha256::digest(secret);
         self.all.iter().fold(false, |found, user| {
-            let shown = if user.is_hashed { &hash[..] } else { secret };
-            let is_one = is_same(user.name.as_bytes(), name) & is_same(&user.secret, shown);
-            black_box(found | is_one)
+            let given = if user.is_hashed { &hash[..] } else { secret };
+            let is_match = is_same(user.name.as_bytes(), name) & is_same(&user.secret, given);
+            black_box(found | is_match)
         })
     }
 }
@@ -129,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_line_is_a_user_with_a_password_or_a_password() {
-        let users = Users::read("# who may\nsesame\n\nalice:open:wide\nalice:second\n").expect("it is right");
+        let users = Users::read("# allowed users\nsesame\n\nalice:open:wide\nalice:second\n")
+            .expect("the file is valid");
         for (name, secret, expected) in [
             ("default", "sesame", true),
             ("alice", "open:wide", true),
@@ -147,7 +150,7 @@ mod tests {
         assert!(users.has("alice") && users.has("default") && !users.has("bob") && !users.is_open());
         assert_eq!(users.check_line(b"alice:open:wide").as_deref(), Some("alice"));
         assert_eq!(users.check_line(b"sesame").as_deref(), Some(DEFAULT));
-        assert_eq!(users.check_line(&users.first_line().expect("there is one")).as_deref(), Some(DEFAULT));
+        assert_eq!(users.check_line(&users.first_line().expect("a user exists")).as_deref(), Some(DEFAULT));
         for wrong in ["alice:sesame", "sesam", "", "#", "alice:"] {
             assert!(users.check_line(wrong.as_bytes()).is_none(), "{wrong}");
         }

@@ -2,7 +2,7 @@
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Keys drawn to choose one that is evicted, as in Redis.
+/// The number of keys that are sampled to choose one for eviction, as in Redis.
 pub(crate) const SAMPLES: usize = 5;
 
 macro_rules! policies {
@@ -14,10 +14,10 @@ macro_rules! policies {
         }
 
         impl EvictionPolicy {
-            /// All of them.
+            /// All policies.
             pub const ALL: [Self; 8] = [$(Self::$policy),*];
 
-            /// Its name in `maxmemory-policy`.
+            /// Returns the policy's name in `maxmemory-policy`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -35,27 +35,27 @@ macro_rules! policies {
 }
 
 policies! {
-    /// None: the write is refused.
+    /// Evicts nothing, and refuses the write.
     #[default]
     NoEviction = "noeviction",
-    /// Of some random keys, the least recently used one.
+    /// Evicts the least recently used key of a random sample.
     AllKeysLru = "allkeys-lru",
-    /// The same among keys that have an expiry.
+    /// Like `AllKeysLru`, but only among keys with an expiry.
     VolatileLru = "volatile-lru",
-    /// Of some random keys, the least frequently used one.
+    /// Evicts the least frequently used key of a random sample.
     AllKeysLfu = "allkeys-lfu",
-    /// The same among keys that have an expiry.
+    /// Like `AllKeysLfu`, but only among keys with an expiry.
     VolatileLfu = "volatile-lfu",
-    /// A random key.
+    /// Evicts a random key.
     AllKeysRandom = "allkeys-random",
-    /// A random key that has an expiry.
+    /// Evicts a random key with an expiry.
     VolatileRandom = "volatile-random",
-    /// Of some random keys that have an expiry, the one that expires first.
+    /// Evicts the key that expires first, from a random sample of keys with an expiry.
     VolatileTtl = "volatile-ttl",
 }
 
 impl EvictionPolicy {
-    /// The policy with that name, in any case of letters.
+    /// Returns the policy with this name, ignoring case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(name))

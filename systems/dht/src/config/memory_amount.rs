@@ -1,19 +1,19 @@
-//! Amounts of memory, as they are typed and shown.
+//! Parses and formats amounts of memory.
 
 use core::fmt;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::parse_bytes;
 
-/// An amount, or a part of `maxmemory`.
+/// A number of bytes or a percentage of `maxmemory`.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryShare {
-    /// So many bytes; 0 for no limit.
+    /// A number of bytes; 0 for no limit.
     Bytes(u64),
-    /// Such a part of `maxmemory`, of 100; without that there is no limit.
+    /// A percentage of `maxmemory`. There is no limit if `maxmemory` is 0.
     Percent(u8),
 }
 
-/// No share is smaller: a server that keeps no replies at all could not even be told so. As in Redis.
+/// The smallest effective limit, as in Redis. Without room for replies, a client could not even raise the limit again.
 const SHARE_MIN: u64 = 128 * 1024;
 
 impl MemoryShare {
@@ -26,7 +26,7 @@ impl MemoryShare {
         }
     }
 
-    /// The bytes of it when `memory_max` is all; `usize::MAX` for no limit.
+    /// Returns the limit in bytes for the given `maxmemory`, or `usize::MAX` for no limit.
     pub(crate) fn of(self, memory_max: u64) -> usize {
         let bytes = match self {
             Self::Bytes(bytes) => bytes,
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_an_amount_or_a_part_of_all_memory() {
+    fn parses_sizes_and_percentages() {
         for (text, share, shown) in [
             ("1gb", Some(1 << 30), "1073741824"),
             ("5%", Some(50 << 20), "5%"),
@@ -65,6 +65,10 @@ mod tests {
             assert_eq!(read.map(|read| read.of(1000 << 20)), share, "{text}");
             assert_eq!(read.map_or_else(String::new, |read| read.to_string()), shown, "{text}");
         }
-        assert_eq!(MemoryShare::Percent(5).of(0), usize::MAX, "a part of no limit");
+        assert_eq!(
+            MemoryShare::Percent(5).of(0),
+            usize::MAX,
+            "a percentage of unlimited memory is unlimited"
+        );
     }
 }

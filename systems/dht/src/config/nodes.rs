@@ -1,10 +1,10 @@
-//! Static nodes: a hash table that is spread over processes by a list, which all of them and their clients are given.
+//! Static nodes: a hash table spread over several processes by a fixed list, which all nodes and clients share.
 //!
-//! Nothing is agreed on at run time: the same list and the same rule always give the same node for a key. By
-//! [`Rule::Md5Mod`] clients compute the node themselves, and a node stores what arrives. By [`Rule::Ring`] slots are
-//! shared by all cores of all nodes as [`Placement`] proposes, so one more node moves few keys. If two nodes had
-//! different lists, each could believe that the other has a key; so nodes compare the [fingerprint] of their lists
-//! before one asks the other.
+//! Nodes negotiate nothing at run time, because the same list and rule always map a key to the same node. With
+//! [`Rule::Md5Mod`], clients compute the node and a node stores any key that it receives. With [`Rule::Ring`],
+//! [`Placement`] divides the slots among all cores of all nodes, so adding a node moves few keys. Two nodes with
+//! different lists could each consider the other to be a key's owner, so nodes compare the [fingerprint] of their lists
+//! before they forward requests.
 
 use core::fmt;
 use machine::{CoreId, NodeId};
@@ -13,29 +13,29 @@ use state::hash::hash64;
 use state::{Member, Placement, Refused, Slot};
 use std::net::SocketAddr;
 
-/// The most nodes of a list, with one core each.
+/// The maximum number of nodes in a list, if each has one core.
 pub const NODES_MAX: usize = state::placement::MEMBERS_MAX;
 
-/// Seeds the fingerprint. What it covers cannot change without a new number.
+/// The fingerprint's hash seed. Change it whenever the fingerprint's input changes.
 const FINGERPRINT_SEED: u64 = 1;
 
-/// One process.
+/// One process in the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its address for framed text.
+    /// The node's address for framed text.
     pub frame: SocketAddr,
-    /// Its address for RESP, if that is known: clients of RESP are redirected there.
+    /// The node's RESP address, if known. RESP clients are redirected to it.
     pub resp: Option<SocketAddr>,
-    /// How many cores it has: at least 1. Its share of the slots, by the ring.
+    /// The node's number of cores, at least 1. On a ring it determines the node's share of the slots.
     pub cores: u16,
 }
 
-/// Which node has a key.
+/// The rule that assigns keys to nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// `int(md5(key)) mod n`, the digest read as one number, its first byte the highest.
+    /// `int(md5(key)) mod n`, with the digest read as a big-endian number.
     Md5Mod,
-    /// The slot's owner by the placement over all cores of all nodes.
+    /// The node that owns the key's slot in the placement over all cores of all nodes.
     Ring,
 }
 
@@ -43,15 +43,15 @@ pub enum Rule {
 #[derive(Debug)]
 pub struct Nodes {
     nodes: Vec<Node>,
-    /// None by [`Rule::Md5Mod`].
+    /// `None` with [`Rule::Md5Mod`].
     ring: Option<Placement>,
 }
 
 impl Nodes {
-    /// The nodes, by id from 0.
+    /// Creates a list in which each node's ID is its index.
     ///
     /// # Errors
-    /// When there are none or too many, or too many cores for a ring.
+    /// Fails if there are no nodes, too many nodes, or too many cores for a ring.
     pub fn new(nodes: Vec<Node>, rule: Rule) -> Result<Self, Refused> {
         if nodes.is_empty() {
             return Err(Refused::Nobody);
@@ -72,17 +72,17 @@ impl Nodes {
         }
     }
 
-    /// All of them, by id.
+    /// Returns all nodes, indexed by ID.
     #[must_use]
     pub fn all(&self) -> &[Node] {
         &self.nodes
     }
 }
 
-/// How the cores of these nodes share the slots.
+/// Divides the slots among the cores of these nodes.
 ///
 /// # Errors
-/// When there are no cores or too many.
+/// Fails if there are no cores or too many.
 pub fn placement(nodes: &[Node]) -> Result<Placement, Refused> {
     let members: Vec<Member> = nodes
         .iter()
@@ -92,14 +92,14 @@ pub fn placement(nodes: &[Node]) -> Result<Placement, Refused> {
     Placement::propose(&members)
 }
 
-/// A number for what nodes must have in common before one asks the other: the address and share of each node.
+/// Returns a hash of each node's address and core count. Nodes must agree on it before they forward requests.
 #[must_use]
 pub fn fingerprint(nodes: &[Node]) -> u64 {
     let text: String = nodes.iter().map(|node| format!("{} {}\n", node.frame, node.cores)).collect();
     hash64(text.as_bytes(), FINGERPRINT_SEED)
 }
 
-/// `int(md5(key)) mod count`. It protects nothing: MD5 is used because clients compute it.
+/// Returns `int(md5(key)) mod count`. MD5 is used for compatibility with clients, not for security.
 fn md5_mod(key: &[u8], count: usize) -> u16 {
     let digest: [u8; 16] = Md5::digest(key).into();
     (u128::from_be_bytes(digest) % count as u128) as u16
@@ -124,10 +124,10 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_where_clients_compute_them_to_be() {
+    fn md5_mod_matches_what_clients_compute() {
         #[track_caller]
         fn check(key: &str, count: usize, expected: u16) {
-            let nodes = Nodes::new(nodes(&vec![1; count]), Rule::Md5Mod).expect("there are some");
+            let nodes = Nodes::new(nodes(&vec![1; count]), Rule::Md5Mod).expect("the list is valid");
             assert_eq!(nodes.node_of(key.as_bytes()), NodeId(expected), "{key} of {count}");
         }
         check("100000", 8, 3);
@@ -142,10 +142,10 @@ mod tests {
     }
 
     #[test]
-    fn on_the_ring_a_node_has_what_its_cores_own() {
+    fn on_the_ring_a_node_owns_the_slots_of_its_cores() {
         let all = nodes(&[1, 3]);
-        let of_cores = placement(&all).expect("there are some");
-        let ring = Nodes::new(all, Rule::Ring).expect("there are some");
+        let of_cores = placement(&all).expect("the list is valid");
+        let ring = Nodes::new(all, Rule::Ring).expect("the list is valid");
         let mut counts = [0, 0];
         for number in 100_000..110_000 {
             let key = number.to_string();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fingerprint_tells_lists_apart() {
+    fn different_lists_have_different_fingerprints() {
         let one = nodes(&[1, 1]);
         let mut moved = one.clone();
         moved.swap(0, 1);
@@ -166,11 +166,11 @@ mod tests {
         assert_ne!(fingerprint(&one), fingerprint(&moved));
         assert_ne!(fingerprint(&one), fingerprint(&nodes(&[1, 2])));
         assert_ne!(fingerprint(&one), fingerprint(&nodes(&[1])));
-        assert_eq!(fingerprint(&one), fingerprint(&with_resp), "the address for RESP is no part of it");
+        assert_eq!(fingerprint(&one), fingerprint(&with_resp), "the RESP address is not hashed");
     }
 
     #[test]
-    fn none_and_too_many_are_refused() {
+    fn empty_and_oversized_lists_are_refused() {
         assert_eq!(Nodes::new(Vec::new(), Rule::Md5Mod).err(), Some(Refused::Nobody));
         assert_eq!(Nodes::new(nodes(&vec![1; NODES_MAX + 1]), Rule::Md5Mod).err(), Some(Refused::TooMany));
         assert_eq!(Nodes::new(nodes(&[u16::MAX]), Rule::Ring).err(), Some(Refused::TooMany));

@@ -1,4 +1,4 @@
-//! How many bytes of replies may wait for one client (`client-output-buffer-limit`), by classes that are Redis'.
+//! Limits on the unread replies of one client (`client-output-buffer-limit`), with Redis's client classes.
 
 use core::fmt;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -7,27 +7,27 @@ use wire::parse_bytes;
 /// The limits of each class.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputLimits {
-    /// Everybody else.
+    /// Ordinary clients.
     pub normal: OutputLimit,
     /// Other nodes.
     pub replica: OutputLimit,
-    /// Nobody: there are no subscriptions.
+    /// Unused, because there are no subscriptions.
     pub pubsub: OutputLimit,
 }
 
 /// Limits of one client.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// From so many bytes on no more requests are read until some of the replies are; 0 for no limit.
+    /// At this many bytes of unread replies, the client is paused until it reads; 0 for no limit.
     pub hard: u64,
-    /// A client for which more bytes wait for longer than `soft_seconds` is closed; 0 for never.
+    /// A client is closed if its unread replies exceed this many bytes for longer than `soft_seconds`; 0 for never.
     pub soft: u64,
-    /// How long.
+    /// How long the soft limit may be exceeded, in seconds.
     pub soft_seconds: u32,
 }
 
 impl Default for OutputLimits {
-    /// Those of Redis.
+    /// Returns Redis's defaults.
     fn default() -> Self {
         let limit = |hard, soft| OutputLimit { hard, soft, soft_seconds: 60 };
         Self {
@@ -39,11 +39,11 @@ impl Default for OutputLimits {
 }
 
 impl OutputLimits {
-    /// The same with the changes of a text such as `normal 256mb 64mb 60`: class, hard limit, soft limit and its seconds,
-    /// as often as needed.
+    /// Returns these limits with the changes in `text`, such as `normal 256mb 64mb 60`. The text has any number of
+    /// groups of class, hard limit, soft limit and seconds.
     ///
     /// # Errors
-    /// The words of Redis.
+    /// Returns Redis's error message if the text is invalid.
     pub fn changed(mut self, text: &str) -> Result<Self, &'static str> {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
         let (changes, rest) = words.as_chunks();

@@ -94,12 +94,12 @@ pub(crate) fn all(
     all
 }
 
-/// Reads the arguments of `CONFIG SET name value …`. One error refuses all of it.
+/// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
 pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<ConfigChange>> {
     let known = all(config, EncodingParameters::default(), "");
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
-        // An error about a name shows it as typed; one about a value names the parameter in small letters.
+        // An error about a name repeats it as given. An error about a value uses the lowercase name.
         let shown = String::from_utf8_lossy(&word[..word.len().min(NAME_MAX)]);
         if IMMUTABLE.iter().any(|name| shown.eq_ignore_ascii_case(name)) {
             return Err(failed(&shown, "can't set immutable config"));
@@ -121,10 +121,10 @@ pub(crate) fn parse_changes(words: &[&[u8]], config: &Config) -> Result<Vec<Conf
     Ok(changes)
 }
 
-/// The most entries of a core's SLOWLOG: each has some hundred bytes, at most some thousand.
+/// The maximum length of a core's SLOWLOG. An entry usually takes a few hundred bytes, and at most a few thousand.
 const SLOW_MAX: u32 = 65_536;
 
-/// Bytes of a name that are read.
+/// Parameter names are truncated to this many bytes.
 const NAME_MAX: usize = 128;
 
 /// Returns `None` for a parameter that cannot change, if `value` is already in effect.
@@ -172,7 +172,7 @@ fn unknown_policy() -> Error {
     )
 }
 
-fn number<N>(name: &str, value: &[u8], least: N, most: N) -> Result<N>
+fn number<N>(name: &str, value: &[u8], min: N, max: N) -> Result<N>
 where
     N: TryFrom<i64> + PartialOrd + core::fmt::Display + Copy,
 {
@@ -180,8 +180,8 @@ where
         return Err(failed(name, "argument couldn't be parsed into an integer"));
     };
     match N::try_from(number) {
-        Ok(number) if (least..=most).contains(&number) => Ok(number),
-        _ => Err(failed(name, &format!("argument must be between {least} and {most} inclusive"))),
+        Ok(number) if (min..=max).contains(&number) => Ok(number),
+        _ => Err(failed(name, &format!("argument must be between {min} and {max} inclusive"))),
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
         }
         let both = vec![ConfigChange::MemoryMax(1 << 20), ConfigChange::Policy(EvictionPolicy::AllKeysLru)];
         check("maxmemory 1mb MAXMEMORY-policy AllKeys-LRU", Ok(both));
-        let output = OutputLimits::default().changed("normal 1mb 0 0").expect("it is right");
+        let output = OutputLimits::default().changed("normal 1mb 0 0").expect("the limits are valid");
         check(
             "client-output-buffer-limit normal\t1mb\t0\t0 maxmemory-clients 5%",
             Ok(vec![ConfigChange::Output(output), ConfigChange::ClientsMemory(MemoryShare::Percent(5))]),

@@ -1,7 +1,7 @@
 //! The framing of format 3. A record, or a part of a snapshot, is one byte for its kind followed by
 //! [effects](crate::keyspace::effect).
 //!
-//! The first byte of formats 1 and 2 is below 128, so the formats can be told apart. Effects that are too long for one record are
+//! The first byte of formats 1 and 2 is below 128, which distinguishes the formats. Effects that are too long for one record are
 //! split into pieces, which count only if the last piece is found.
 
 const WHOLE: u8 = 128;

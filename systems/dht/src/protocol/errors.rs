@@ -22,7 +22,7 @@ impl Error {
         Self::new("OOM command not allowed when used memory > 'maxmemory'.");
     pub(crate) const OVERFLOW: Self = Self::new("ERR increment or decrement would overflow");
     pub(crate) const REPLY_TOO_LONG: Self =
-        Self::new("ERR the values of this answer are too long together; ask for fewer keys at once");
+        Self::new("ERR the reply would be too long; ask for fewer keys at once");
     pub(crate) const SYNTAX: Self = Self::new("ERR syntax error");
     pub(crate) const VALUE_TOO_LONG: Self =
         Self::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");

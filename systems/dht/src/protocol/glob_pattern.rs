@@ -1,16 +1,16 @@
-//! Patterns of keys and names, as in Redis: `*`, `?`, `[a-z]`, `[^a]`, and `\` before a character that means itself.
+//! Glob patterns as in Redis: `*`, `?`, `[a-z]`, `[^a]`, and `\` to escape a character.
 //!
-//! Patterns come from clients, so their cost is bounded by pattern times text: matching only ever goes back to the last
-//! `*`, which is enough, because an earlier one need not match more than it must.
+//! Patterns come from clients, so matching takes at most O(pattern × text) steps. It backtracks only to the most recent
+//! `*`, which is sufficient because an earlier `*` never needs to match more than its minimum.
 
 /// Whether the pattern matches all of the text.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     if text.is_empty() {
-        // As in Redis, where `*` alone means "all", and no longer pattern matches the empty text.
+        // As in Redis, a lone `*` matches everything, but no other nonempty pattern matches the empty text.
         return pattern.is_empty() || pattern == b"*";
     }
     let (mut pattern_at, mut text_at) = (0, 0);
-    // Where to go on when what follows the last `*` does not match: after it, with one more byte matched by it.
+    // The pattern and text positions after the last `*`. On a mismatch, that `*` consumes one more byte.
     let mut retry: Option<(usize, usize)> = None;
     while text_at < text.len() {
         if pattern.get(pattern_at) == Some(&b'*') {
@@ -18,15 +18,15 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
             retry = Some((pattern_at, text_at));
             continue;
         }
-        match one(&pattern[pattern_at..], text[text_at]) {
+        match match_byte(&pattern[pattern_at..], text[text_at]) {
             Some(used) => {
                 pattern_at += used;
                 text_at += 1;
             }
             None => match &mut retry {
-                Some((behind, taken)) => {
+                Some((after_star, taken)) => {
                     *taken += 1;
-                    (pattern_at, text_at) = (*behind, *taken);
+                    (pattern_at, text_at) = (*after_star, *taken);
                 }
                 None => return false,
             },
@@ -35,8 +35,8 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     pattern[pattern_at..].iter().all(|byte| *byte == b'*')
 }
 
-/// How many bytes of the pattern match this one byte; none when it does not match.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+/// Matches the first element of `pattern` against `byte`. Returns the element's length, or `None` on a mismatch.
+fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),
@@ -49,8 +49,8 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether a class, read after its `[`, has the byte, and how long it is with its `]`. An unclosed one ends with the
-/// pattern.
+/// Matches `byte` against a character class, given without its `[`. Also returns the class's length including `]`. An
+/// unclosed class extends to the end of the pattern.
 fn in_class(class: &[u8], byte: u8) -> (bool, usize) {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_what_they_mean_to_redis() {
+    fn patterns_match_as_in_redis() {
         #[track_caller]
         fn check(pattern: &str, text: &str, expected: bool) {
             assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), expected, "{pattern:?} on {text:?}");

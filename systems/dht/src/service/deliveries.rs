@@ -34,7 +34,7 @@ impl Dht {
             while let Some(entry) = entries.next_if(|entry| entry.header.to.conn == conn) {
                 self.deliver_entry(&mut session, replies, entry, cx);
             }
-            self.clients.settle(session, cx);
+            self.clients.release(session, cx);
         }
     }
 

@@ -19,7 +19,7 @@ const GET: usize = id_of("get");
 const SET: usize = id_of("set");
 const DEL: usize = id_of("del");
 
-/// The longest text of a client that has not authenticated: a name, a password, and a word before them.
+/// The longest frame from an unauthenticated client: a command word, a user name and a password.
 const UNAUTHENTICATED_MAX: usize = 2 * WORD_MAX + 64;
 
 impl Dht {
@@ -112,7 +112,7 @@ impl Dht {
     ) -> Result {
         if let (frame::Request::Unknown, Some((fingerprint, credentials))) = (&request, parse_greeting(text))
         {
-            // Only a node with the same list of nodes may ask this one.
+            // Only a node with the same list of nodes may forward requests here.
             let authenticated =
                 if session.must_authenticate { self.authenticate_line(session, credentials) } else { Ok(()) };
             let accepted = authenticated.and_then(|()| Ok(self.nodes.check_fingerprint(fingerprint)?));
@@ -133,7 +133,7 @@ impl Dht {
         Ok(())
     }
 
-    /// Checks credentials in the form of a line of the file of users.
+    /// Authenticates a session with a line in the format of `--auth-file`.
     fn authenticate_line(&self, session: &mut Session, line: &[u8]) -> Result {
         session.authenticated(&self.config.users.check_line(line).ok_or(WRONGPASS)?);
         Ok(())

@@ -1,8 +1,8 @@
-//! How much time each command takes.
+//! Estimates the time spent on each command.
 //!
-//! The clock is not read between two requests. The runtime measures each event, which may hold many requests of a
-//! connection or of another core; its time is shared in equal parts. Sums are exact, and averages are as good as the
-//! requests were mixed with others.
+//! The clock is not read between requests. The runtime times each event, which may contain many requests from a
+//! connection or another core, and that time is divided equally among them. The total is exact, but a command's average
+//! is blurred when it shares events with other commands.
 
 use crate::commands::table::COMMANDS;
 use core::time::Duration;
@@ -11,7 +11,7 @@ use core::time::Duration;
 #[derive(Debug)]
 pub(super) struct CommandTimes {
     pub(super) nanos: Vec<u64>,
-    /// What was done in the event at hand, by command: requests that were read, and work for other cores.
+    /// The number of requests per command in the current event, including those executed for other cores.
     in_event: Vec<(u16, u64)>,
 }
 
@@ -25,7 +25,8 @@ impl CommandTimes {
         self.in_event.clear();
     }
 
-    /// Counts one command of the event at hand. An event has few different ones, and mostly one.
+    /// Counts a command in the current event. A linear search suffices, because most events have only one kind of
+    /// command.
     #[inline]
     pub(super) fn count(&mut self, command: u16) {
         match self.in_event.iter_mut().rev().find(|(known, _)| *known == command) {
@@ -34,7 +35,7 @@ impl CommandTimes {
         }
     }
 
-    /// Shares out the time of the event, which has ended. Returns how many commands it had, and the last one.
+    /// Divides the time of a finished event among its commands. Returns their number and the last command.
     #[inline]
     pub(super) fn end_event(&mut self, took: Duration) -> (u64, Option<usize>) {
         let nanos = took.as_nanos() as u64;
@@ -45,7 +46,7 @@ impl CommandTimes {
             return (of_last, Some(last));
         }
         let count = of_last + self.in_event.iter().map(|(_, count)| count).sum::<u64>();
-        // No event takes so long with so many commands that the product overflows.
+        // The product cannot overflow for any realistic duration and count.
         let share = |part: u64| nanos.saturating_mul(part) / count;
         self.nanos[last] += share(of_last);
         for (command, part) in self.in_event.drain(..) {
@@ -69,13 +70,13 @@ mod tests {
         times.count(set as u16);
         assert_eq!(times.end_event(Duration::from_nanos(1000)), (5, Some(set)));
         assert_eq!((times.nanos[get], times.nanos[set]), (600, 400));
-        assert_eq!(times.end_event(Duration::from_nanos(1000)), (0, None), "nothing more was done");
+        assert_eq!(times.end_event(Duration::from_nanos(1000)), (0, None), "the event had no commands");
         times.count(get as u16);
         assert_eq!(times.end_event(Duration::from_nanos(7)), (1, Some(get)));
         assert_eq!(times.nanos[get], 607);
         times.count(get as u16);
         times.reset();
-        assert_eq!(times.end_event(Duration::from_nanos(9)), (0, None), "what was reset takes no time");
+        assert_eq!(times.end_event(Duration::from_nanos(9)), (0, None), "a reset discards the current event");
         assert_eq!(times.nanos[get], 0);
     }
 }

@@ -1,4 +1,4 @@
-//! The counters of one core, as they are sent to the core that was asked for INFO.
+//! The counters of one core, which are sent to the core that executes INFO.
 
 use crate::commands::table::COMMANDS;
 use crate::keyspace::store::{Counters, Store};
@@ -6,7 +6,7 @@ use crate::stats::recent_traffic::RecentTraffic;
 use machine::CoreId;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// How many sizes of log groups are counted, each twice as large as the one before.
+/// The number of buckets in the histogram of log group sizes. Each covers twice the size of the previous one.
 pub(crate) const LOG_GROUPS: usize = 16;
 
 /// Counters and sizes of one core.
@@ -17,26 +17,26 @@ pub struct CoreStats {
     pub keys: u64,
     /// The keys of each database, and how many of them expire.
     pub databases: Vec<(u64, u64)>,
-    /// Bytes that keys and values cost.
+    /// The memory used by keys and values, in bytes.
     pub bytes: u64,
     pub connections: u64,
     pub accepted: u64,
-    /// Connections over the limit.
+    /// Connections that were rejected because of `maxclients`.
     pub rejected: u64,
-    /// Requests read that name no command.
+    /// Requests with an unknown command.
     pub unknown_commands: u64,
     pub hits: u64,
     pub misses: u64,
     pub expired: u64,
     pub expired_fields: u64,
-    /// Requests to other cores, those to other nodes, and of the latter those that failed on the way.
+    /// Requests forwarded to other cores, requests forwarded to other nodes, and those of the latter that failed.
     pub forwarded_to_core: u64,
     pub forwarded: u64,
     pub forward_failures: u64,
     /// Bytes of requests read.
     pub bytes_in: u64,
     pub recent: RecentTraffic,
-    /// Bytes that connections cost, with the replies that wait there.
+    /// The memory used by connections and their waiting replies, in bytes.
     pub client_bytes: u64,
     pub evicted: u64,
     /// Clients closed because they were idle.
@@ -62,20 +62,20 @@ pub struct CoreStats {
     /// Snapshots finished since the start, and the bytes of the last one.
     pub snapshots: u64,
     pub snapshot_bytes: u64,
-    /// Keys copied for the snapshot that is being taken or the last one; those of them that were about to change; and
-    /// the most memory that it took.
+    /// For the current or last snapshot: the keys copied, those copied early because they were about to change, and the
+    /// peak memory use.
     pub snapshot_keys: u64,
     pub snapshot_keys_ahead: u64,
     pub snapshot_memory: u64,
     /// Requests read, by command.
     pub by_command: Vec<u64>,
-    /// Of those, refused with an error before they were carried out.
+    /// Requests refused with an error before execution, by command.
     pub refused: Vec<u64>,
-    /// Of those, carried out with an error as their reply.
+    /// Requests that were executed and returned an error, by command.
     pub failed: Vec<u64>,
     /// Time that requests took, by command, in nanoseconds.
     pub nanos: Vec<u64>,
-    /// The most bytes that keys and values ever cost.
+    /// The peak memory used by keys and values, in bytes.
     pub bytes_peak: u64,
     /// Error replies, by their first word.
     pub errors: Vec<(String, u64)>,
@@ -98,7 +98,7 @@ impl StoreStats {
 }
 
 impl CoreStats {
-    /// Zeros, for each command too.
+    /// Creates counters that are all zero, with an entry for each command.
     pub(crate) fn new(core: CoreId) -> Self {
         let zeros = vec![0; COMMANDS.len()];
         Self {
@@ -118,7 +118,7 @@ impl CoreStats {
         }
     }
 
-    /// Requests read.
+    /// Returns the total number of requests read.
     pub(crate) fn commands(&self) -> u64 {
         self.by_command.iter().sum::<u64>() + self.unknown_commands
     }

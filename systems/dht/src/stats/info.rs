@@ -1,4 +1,4 @@
-//! INFO and MEMORY STATS: the state of the server, in the lines that tools read.
+//! Formats the replies to INFO and MEMORY STATS.
 
 use crate::commands::server_command::InfoSections;
 use crate::commands::table::COMMANDS;
@@ -11,11 +11,11 @@ use machine::Instant;
 use std::collections::BTreeMap;
 use wire::resp::Writer;
 
-/// What INFO shows of the process, whichever core is asked.
+/// The process-wide values that INFO shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
     pub(crate) pid: u32,
-    /// The port of RESP; 0 for none.
+    /// The RESP port; 0 for none.
     pub(crate) port: u16,
     pub(crate) uptime_seconds: u64,
     pub(crate) now: Instant,
@@ -27,25 +27,25 @@ pub(crate) struct ServerInfo {
     pub(crate) is_cluster: bool,
     /// The core that the client is connected to.
     pub(crate) core: u16,
-    /// What the runtime counts, if it was asked.
+    /// The runtime's counters, if the requested sections need them.
     pub(crate) runtime: Option<RuntimeStats>,
 }
 
-/// What INFO shows of snapshots.
+/// The snapshot values that INFO shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SnapshotInfo {
-    /// For how long a snapshot has been in progress, if one is.
+    /// The running time of the current snapshot, if there is one.
     pub(crate) running_seconds: Option<u64>,
-    /// When the last one was finished, or the server started, in seconds after 1970.
+    /// The Unix time in seconds at which the last snapshot finished, or else at which the server started.
     pub(crate) last_second: u64,
-    /// How many were finished since the start.
+    /// The number of snapshots finished since startup.
     pub(crate) finished: u64,
     pub(crate) last_took_ms: u64,
     pub(crate) has_last_failed: bool,
 }
 
 impl InfoSections {
-    /// Whether a section is asked for; `is_default` if it is shown without being named.
+    /// Whether a section was requested. `is_default` is true for sections that are shown without being named.
     pub(crate) fn has(&self, section: &str, is_default: bool) -> bool {
         match self {
             Self::Default => is_default,
@@ -56,13 +56,13 @@ impl InfoSections {
         }
     }
 
-    /// Whether they show what the runtime counts.
+    /// Whether any requested section needs the runtime's counters.
     pub(crate) fn need_runtime(&self) -> bool {
         ["memory", "stats", "cpu", "cores"].iter().any(|section| self.has(section, true))
     }
 }
 
-/// The text, with a blank line between sections.
+/// Returns the text of INFO, with a blank line between sections.
 pub(crate) fn text(sections: &InfoSections, info: &ServerInfo, mut cores: Vec<CoreStats>) -> String {
     cores.sort_unstable_by_key(|stats| stats.core);
     let mut text = String::new();
@@ -174,7 +174,7 @@ fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "log_facts_dropped", cores.iter().map(|stats| stats.log_undone).max().unwrap_or(0));
 }
 
-/// Groups of changes that became durable together, by their least size: `1=5,2=9,64=700`.
+/// Formats the histogram of the sizes of groups that became durable together, keyed by lower bound: `1=5,2=9,64=700`.
 fn group_sizes(cores: &[CoreStats]) -> String {
     let of = |kind| cores.iter().filter_map(|stats| stats.log_groups.get(kind)).sum::<u64>();
     let some = (0..LOG_GROUPS).map(|kind| (kind, of(kind))).filter(|(_, count)| *count > 0);
@@ -318,7 +318,7 @@ fn keyspace(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     }
 }
 
-/// MEMORY STATS, as far as it is known here.
+/// Writes the fields of MEMORY STATS that apply to this server.
 pub(crate) fn write_memory(cores: &[CoreStats], into: &mut Writer<'_>) {
     let (dataset, held) = (sum(cores, |stats| stats.bytes), sum(cores, |stats| stats.client_bytes));
     let keys = sum(cores, |stats| stats.keys);
@@ -337,7 +337,7 @@ pub(crate) fn write_memory(cores: &[CoreStats], into: &mut Writer<'_>) {
     }
 }
 
-/// Bytes for people.
+/// Formats a size with a unit, such as `1.50M`.
 fn human(bytes: u64) -> String {
     let units = [(30, "G"), (20, "M"), (10, "K")];
     match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {

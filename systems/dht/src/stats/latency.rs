@@ -1,5 +1,4 @@
-//! LATENCY: events that took longer than `latency-monitor-threshold`, by kind and second, in the words and forms of
-//! Redis.
+//! LATENCY: samples of events that reached `latency-monitor-threshold`, by kind and second, in Redis's reply formats.
 
 use crate::commands::server_command::LatencyQuery;
 use core::fmt::Write as _;
@@ -7,17 +6,17 @@ use machine::WallTime;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::resp::Writer;
 
-/// Samples of each series, as in Redis.
+/// The maximum number of samples per series, as in Redis.
 const SAMPLES_MAX: usize = 160;
 
 /// The samples of one kind of event.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct LatencySeries {
-    /// The kind, by Redis' name where it has one.
+    /// The kind of event, under Redis's name if there is one.
     pub event: String,
-    /// The longest ever.
+    /// The longest event ever sampled, in milliseconds.
     pub longest_ms: u64,
-    /// Seconds after 1970 with the longest event in each, in milliseconds; oldest first.
+    /// Pairs of a Unix time in seconds and the longest event of that second in milliseconds, oldest first.
     pub samples: Vec<(u64, u64)>,
 }
 
@@ -39,7 +38,7 @@ impl LatencySeries {
 /// The samples of this core.
 #[derive(Debug, Default)]
 pub(crate) struct LatencyMonitor {
-    /// 0 for never.
+    /// The sampling threshold; 0 disables sampling.
     pub(super) threshold_ms: u64,
     pub(crate) series: Vec<LatencySeries>,
 }
@@ -127,7 +126,7 @@ fn latest(all: &[LatencySeries], into: &mut Writer<'_>) {
     }
 }
 
-/// A column of `#` for each sample; the longest has the full height.
+/// Draws a column of `#` for each sample, scaled so that the longest has the full height.
 fn graph(series: &LatencySeries) -> String {
     let from = series.samples.len().saturating_sub(COLUMNS_MAX);
     let samples = &series.samples[from..];
@@ -140,7 +139,7 @@ fn graph(series: &LatencySeries) -> String {
         "-".repeat(COLUMNS_MAX)
     );
     for row in (1..=ROWS).rev() {
-        // A column reaches a row when it is over half of that row's part of the longest.
+        // A column fills a row if the sample exceeds the row's lower bound.
         let column = |took_ms: u64| if took_ms * ROWS * 2 > high * (row * 2 - 2) { '#' } else { ' ' };
         let line: String = took().map(column).collect();
         let _ = writeln!(text, "{}", line.trim_end());
@@ -172,8 +171,8 @@ fn report(threshold_ms: u64, all: &[LatencySeries]) -> String {
         );
     }
     text.push_str(
-        "\nSLOWLOG GET tells which requests took long; a line of the log and reactor_longest_us of /metrics tell what a \
-         core was at.\n",
+        "\nSLOWLOG GET lists the slow requests. The server's log and reactor_longest_us in /metrics show what a core was \
+         doing.\n",
     );
     text
 }
@@ -186,11 +185,11 @@ mod tests {
     fn reply(query: &LatencyQuery, all: &[LatencySeries]) -> String {
         let mut bytes = Vec::new();
         write(query, all, &mut Writer::new(&mut bytes, Version::Two));
-        String::from_utf8(bytes).expect("it is text")
+        String::from_utf8(bytes).expect("the reply is UTF-8")
     }
 
     #[test]
-    fn samples_are_shown_in_the_forms_of_redis() {
+    fn replies_have_the_formats_of_redis() {
         let series =
             LatencySeries { event: "command".into(), longest_ms: 90, samples: vec![(5, 10), (7, 40)] };
         let all = [series];
@@ -211,7 +210,7 @@ mod tests {
         assert!(reply(&LatencyQuery::Doctor { threshold_ms: 0 }, &[]).contains("disabled"));
     }
     #[test]
-    fn there_is_one_sample_a_second_and_cores_are_merged() {
+    fn there_is_one_sample_per_second_and_cores_are_merged() {
         let mut monitor = LatencyMonitor::default();
         for (second, took_ms) in [(1, 5), (1, 9), (2, 3)] {
             monitor.add("command", WallTime::from_millis(second * 1000), took_ms);

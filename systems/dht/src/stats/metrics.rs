@@ -4,7 +4,7 @@ use crate::commands::table;
 use crate::stats::core_stats::CoreStats;
 use machine::Metrics;
 
-/// Writes the counters of this core. Their names stay as they are: dashboards use them.
+/// Writes this core's metrics. Their names must not change, because dashboards use them.
 pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
     for entry in table::top_level() {
         let name = format!("ringwise_dht_commands_total{{command=\"{}\"}}", entry.name);
@@ -17,35 +17,35 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
     into.counter("ringwise_dht_hits_total", "look-ups that found a value", stats.hits);
     into.counter("ringwise_dht_misses_total", "look-ups that found no value", stats.misses);
     into.counter("ringwise_dht_expired_total", "keys that expired", stats.expired);
-    into.counter("ringwise_dht_evicted_total", "keys evicted for want of memory", stats.evicted);
+    into.counter("ringwise_dht_evicted_total", "keys evicted to free memory", stats.evicted);
     into.counter("ringwise_dht_idle_total", "clients disconnected because they were idle", stats.idle_closed);
     into.counter(
         "ringwise_dht_overfull_total",
-        "clients disconnected with too many unread answers",
+        "clients disconnected with too many unread replies",
         overfull,
     );
-    into.counter("ringwise_dht_errors_total", "errors answered", errors);
-    into.counter("ringwise_dht_forwarded_to_core_total", "commands that another core carried out", to_core);
+    into.counter("ringwise_dht_errors_total", "error replies sent", errors);
+    into.counter("ringwise_dht_forwarded_to_core_total", "commands that another core executed", to_core);
     into.counter(
         "ringwise_dht_hops_total",
         "ringwise_dht_forwarded_to_core_total under its earlier name",
         to_core,
     );
-    into.counter("ringwise_dht_forwarded_total", "requests passed to other nodes", stats.forwarded);
+    into.counter("ringwise_dht_forwarded_total", "requests forwarded to other nodes", stats.forwarded);
     into.counter(
         "ringwise_dht_forward_failures_total",
-        "requests passed to other nodes that failed on the way",
+        "requests to other nodes that failed because the connection was lost",
         failures,
     );
     into.counter(
         "ringwise_dht_rejected_total",
-        "clients turned away because there were too many",
+        "clients rejected because there were too many",
         stats.rejected,
     );
     into.gauge("ringwise_dht_keys", "keys owned", stats.keys as i64);
-    into.gauge("ringwise_dht_bytes", "bytes that keys and values take", stats.bytes as i64);
+    into.gauge("ringwise_dht_bytes", "bytes used by keys and values", stats.bytes as i64);
     into.gauge("ringwise_dht_connections", "clients connected", stats.connections as i64);
-    into.gauge("ringwise_dht_log_bytes", "bytes of log that a start would read", stats.log_bytes as i64);
+    into.gauge("ringwise_dht_log_bytes", "bytes of log that a restart would replay", stats.log_bytes as i64);
     into.counter("ringwise_dht_snapshots_total", "snapshots written", stats.snapshots);
     into.gauge("ringwise_dht_snapshot_bytes", "bytes of the last snapshot", stats.snapshot_bytes as i64);
     into.gauge("ringwise_dht_slots", "slots owned", stats.slots as i64);

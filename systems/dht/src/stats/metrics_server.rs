@@ -1,5 +1,5 @@
-//! The HTTP server for operators: a page, `/metrics` and `/healthz` on a port of their own. Every core serves them,
-//! with the metrics of all cores, which are collected only for a request.
+//! The HTTP server for operators, which serves the status page, `/metrics` and `/healthz` on a separate port. Any core
+//! can respond, and it collects the metrics of all cores on demand.
 
 use crate::stats::runtime_stats::RuntimeStats;
 use core::convert::Infallible;
@@ -13,7 +13,7 @@ const ASSETS: &[Asset] = &[
     Asset::js("/page.js", include_str!("../../page/page.js")),
 ];
 
-/// The metrics of a core that the page shows, with their names there.
+/// The per-core values on the status page: each JSON field and the metric that it comes from.
 const SHOWN: &[(&str, &str)] = &[
     ("hops", "ringwise_dht_hops_total"),
     ("hits", "ringwise_dht_hits_total"),
@@ -50,8 +50,8 @@ fn write_live(now: Now, cores: &[Metrics], into: &mut String) {
         for (name, metric) in SHOWN {
             let _ = write!(into, ",\"{name}\":{}", core.number(metric));
         }
-        let [median, late] = [runtime.hop_median_ns, runtime.hop_late_ns].map(|nanos| nanos as f64 / 1000.0);
-        let _ = write!(into, ",\"hop_p50_us\":{median:.2},\"hop_p99_us\":{late:.2}");
+        let [median, p99] = [runtime.hop_median_ns, runtime.hop_late_ns].map(|nanos| nanos as f64 / 1000.0);
+        let _ = write!(into, ",\"hop_p50_us\":{median:.2},\"hop_p99_us\":{p99:.2}");
         let _ = write!(into, ",\"longest_us\":{}}}", runtime.longest_us);
     }
     into.push_str("],\"commands\":{");
@@ -67,7 +67,7 @@ fn write_live(now: Now, cores: &[Metrics], into: &mut String) {
     into.push_str("}}");
 }
 
-/// How often a core has read each command.
+/// Returns the number of requests that a core has read, by command.
 fn commands(core: &Metrics) -> impl Iterator<Item = (&str, i64)> {
     core.entries().iter().filter_map(|entry| {
         let rest = entry.name.strip_prefix("ringwise_dht_commands_total{command=\"")?;

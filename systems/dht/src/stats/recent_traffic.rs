@@ -1,5 +1,5 @@
-//! How much was done in the last second or two. Each event adds to the second in which it ended, so this needs no timer,
-//! and an idle server does nothing for it.
+//! Measures traffic over the last one to two seconds. Each event is added to the second in which it ended, so no timer
+//! is needed and an idle server does no work.
 
 use core::ops::AddAssign;
 use machine::Instant;
@@ -7,7 +7,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// What a core did.
+/// The requests and bytes that a core handled in some period.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Requests read.
@@ -43,7 +43,7 @@ impl RecentTraffic {
         self.last += more;
     }
 
-    /// The traffic since the second before this one began.
+    /// Returns the traffic of the current and the previous second.
     fn recent(&self, now: Instant) -> Traffic {
         let mut recent = Traffic::default();
         match (now.nanos() / SECOND).saturating_sub(self.second) {
@@ -58,7 +58,7 @@ impl RecentTraffic {
     }
 }
 
-/// What all cores together do in a second, at present.
+/// Returns the current traffic per second of all cores together.
 pub(super) fn per_second(cores: impl Iterator<Item = RecentTraffic>, now: Instant) -> Traffic {
     let mut all = Traffic::default();
     cores.for_each(|core| all += core.recent(now));

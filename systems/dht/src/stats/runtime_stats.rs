@@ -1,5 +1,4 @@
-//! What the runtime counts of its cores and of the process, as INFO shows it. In the simulator, which counts less, the
-//! rest is zero.
+//! The runtime's counters for the cores and the process, as shown by INFO. Counters that the simulator lacks are zero.
 
 use machine::Metrics;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -7,12 +6,12 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Counters of all cores, and the memory of the process.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuntimeStats {
-    /// By core.
+    /// Indexed by core.
     pub cores: Vec<CoreRuntimeStats>,
     pub resident_bytes: u64,
     /// Bytes sent on all connections.
     pub sent_bytes: u64,
-    /// Processor time in microseconds, and that of the kernel for this process.
+    /// The process's user and system CPU time, in microseconds.
     pub cpu_user_us: u64,
     pub cpu_system_us: u64,
 }
@@ -22,19 +21,19 @@ pub struct RuntimeStats {
 pub struct CoreRuntimeStats {
     /// Turns of the event loop.
     pub turns: u64,
-    /// Events handled in them; a batch of messages is one.
+    /// Events handled. A batch of messages counts as one event.
     pub events: u64,
     /// System calls that entered the ring.
     pub enters: u64,
     pub completions: u64,
     pub parks: u64,
-    /// Batches of messages from other cores, and how long half of them, and 99 of 100, were on their way at most.
+    /// Batches of messages received from other cores, and the median and 99th percentile of their latency.
     pub hops: u64,
     pub hop_median_ns: u64,
     pub hop_late_ns: u64,
     /// Events and steps that took longer than the stall threshold.
     pub stalls: u64,
-    /// The longest of all, and which event or step that was.
+    /// The duration and the name of the longest event or step.
     pub longest_us: u64,
     pub longest_in: String,
 }
@@ -80,7 +79,7 @@ fn number(core: &Metrics, name: &str) -> u64 {
     u64::try_from(core.number(name)).unwrap_or(0)
 }
 
-/// The values of the labels in a name: `flush` of `x{step="flush",event=""}`.
+/// Joins the nonempty label values in a metric name. For `x{step="flush",event=""}` it returns `flush`.
 fn labels(name: &str) -> String {
     let values: Vec<&str> = name.split('"').skip(1).step_by(2).filter(|value| !value.is_empty()).collect();
     values.join("/")
@@ -91,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_counted_is_zero() {
+    fn missing_metrics_are_zero() {
         let mut core = Metrics::new();
         assert_eq!(
             RuntimeStats::read(&[core.clone()]),

@@ -1,40 +1,40 @@
-//! The request that SLOWLOG shows if the event at hand turns out to be slow: the one that was likely the slowest, which
-//! is the longest, or one on all keys. Its first bytes are copied while the event runs, and parsed only if they are
-//! needed.
+//! Chooses the request that SLOWLOG shows if the current event turns out to be slow. It picks the request that was
+//! probably the slowest: a command on all keys, or else the longest request. The first bytes are copied while the event
+//! runs, and parsed only if they are needed.
 
 use crate::commands::table::{COMMANDS, id_of};
 use machine::{ConnId, CoreId};
 
-/// Words of a request that are shown, and bytes of each, as in Redis.
+/// The maximum number of arguments shown, and of bytes per argument, as in Redis.
 const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
-/// Bytes copied of what a connection sent.
+/// The number of bytes copied from the start of a connection's input.
 const COPY_MAX: usize = 256;
-/// The same for a request that is likely to be slow.
+/// The number of bytes copied from a request that is likely to be slow.
 const LONG_COPY_MAX: usize = 8 * 1024;
-/// The weight of a request on all keys: more than any request is long.
+/// The weight of a command on all keys, which exceeds the length of any request.
 pub(super) const ALL_KEYS: usize = usize::MAX;
 
 const AUTH: usize = id_of("auth");
 const HELLO: usize = id_of("hello");
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Client(ConnId),
     Core(CoreId),
 }
 
-/// What the copied bytes are.
+/// The format of the copied bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
     Resp,
     Frame,
-    /// Words, each as its whole length, the length of what is copied, and that.
+    /// A sequence of arguments, each stored as its full length, the number of copied bytes, and those bytes.
     Words,
 }
 
-/// The heaviest request so far.
+/// The request with the highest weight in the current event.
 #[derive(Debug)]
 pub(crate) struct SlowRequest {
     weight: usize,
@@ -48,14 +48,14 @@ impl SlowRequest {
         Self { weight: 0, source: None, encoding: Encoding::Words, bytes: Vec::with_capacity(COPY_MAX) }
     }
 
-    /// A connection's bytes are about to be read.
+    /// Starts an event that reads a connection's input.
     #[inline]
     pub(crate) fn begin(&mut self, conn: ConnId, bytes: &[u8], is_framed: bool) {
         self.replace(Source::Client(conn), if is_framed { Encoding::Frame } else { Encoding::Resp }, 1);
         self.bytes.extend_from_slice(&bytes[..bytes.len().min(COPY_MAX)]);
     }
 
-    /// A request of that connection was read.
+    /// Considers a request of the current connection, and copies it if it has the highest weight so far.
     #[inline]
     pub(crate) fn weigh(&mut self, weight: usize, bytes: &[u8]) {
         if weight <= self.weight.max(COPY_MAX) {
@@ -66,10 +66,10 @@ impl SlowRequest {
         self.bytes.extend_from_slice(&bytes[..bytes.len().min(LONG_COPY_MAX)]);
     }
 
-    /// A request of another core is about to be executed.
+    /// Considers a request that another core has forwarded.
     #[inline]
     pub(super) fn weigh_work(&mut self, command: &str, arguments: &[&[u8]], from: CoreId, weight: usize) {
-        // Among short requests the first one stands for all.
+        // If all requests are short, the first one is shown.
         if self.source.is_none() || weight > self.weight.max(COPY_MAX) {
             self.replace(Source::Core(from), Encoding::Words, weight);
             self.word(command.as_bytes());
@@ -110,21 +110,21 @@ impl SlowRequest {
 }
 
 fn words(encoding: Encoding, bytes: &[u8]) -> Vec<Vec<u8>> {
-    let (mut words, whole) = match encoding {
+    let (mut words, total) = match encoding {
         Encoding::Resp => resp_words(bytes),
         Encoding::Frame => frame_words(bytes),
         Encoding::Words => copied_words(bytes),
     };
-    let more = whole.saturating_sub(if whole > WORDS_MAX { WORDS_MAX - 1 } else { words.len() });
+    let more = total.saturating_sub(if total > WORDS_MAX { WORDS_MAX - 1 } else { words.len() });
     if more > 0 {
         words.truncate(WORDS_MAX - 1);
-        let more = whole - words.len();
+        let more = total - words.len();
         words.push(format!("... ({more} more arguments)").into_bytes());
     }
     words
 }
 
-/// A word of `length` bytes of which this much was copied.
+/// Formats an argument of `length` bytes from its copied prefix, noting how many bytes are omitted.
 fn shown(copied: &[u8], length: usize) -> Vec<u8> {
     let first = &copied[..copied.len().min(WORD_BYTES_MAX)];
     let mut word = first.to_vec();
@@ -134,7 +134,7 @@ fn shown(copied: &[u8], length: usize) -> Vec<u8> {
     word
 }
 
-/// The words of a request that may be cut off, and how many it had.
+/// Parses a possibly truncated RESP request. Returns its arguments and their original number.
 fn resp_words(bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
     let line = |rest: &mut &[u8]| -> Option<Vec<u8>> {
         let end = rest.windows(2).position(|end| end == b"\r\n")?;
@@ -148,12 +148,12 @@ fn resp_words(bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
         let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
         let words = rest[..end].split(|byte| byte.is_ascii_whitespace()).filter(|word| !word.is_empty());
         let words: Vec<Vec<u8>> = words.map(|word| shown(word, word.len())).collect();
-        let whole = words.len();
-        return (words, whole);
+        let total = words.len();
+        return (words, total);
     }
-    let whole = line(&mut rest).and_then(|line| number(&line[1..])).unwrap_or(0);
+    let total = line(&mut rest).and_then(|line| number(&line[1..])).unwrap_or(0);
     let mut words = Vec::new();
-    while words.len() < whole.min(WORDS_MAX)
+    while words.len() < total.min(WORDS_MAX)
         && let Some(head) = line(&mut rest)
         && let Some(length) = head.get(1..).and_then(number)
     {
@@ -161,7 +161,7 @@ fn resp_words(bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
         words.push(shown(&rest[..here], length));
         rest = &rest[rest.len().min(length.saturating_add(2))..];
     }
-    (words, whole)
+    (words, total)
 }
 
 fn frame_words(bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
@@ -175,8 +175,8 @@ fn frame_words(bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
         let is_last = index + 1 == parts.len();
         words.push(shown(part, part.len() + if is_last { missing } else { 0 }));
     }
-    let whole = words.len();
-    (words, whole)
+    let total = words.len();
+    (words, total)
 }
 
 fn copied_words(mut bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
@@ -187,8 +187,8 @@ fn copied_words(mut bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
         words.push(shown(word, u64::from_le_bytes(*length) as usize));
         bytes = rest;
     }
-    let whole = words.len();
-    (words, whole)
+    let total = words.len();
+    (words, total)
 }
 
 #[cfg(test)]
@@ -231,9 +231,9 @@ mod tests {
         let copied = request.bytes.clone();
         for (encoding, bytes) in [(Encoding::Resp, resp), (Encoding::Frame, frame), (Encoding::Words, copied)]
         {
-            let whole = words(encoding, &bytes);
+            let total = words(encoding, &bytes);
             for cut in 0..bytes.len() {
-                assert!(words(encoding, &bytes[..cut]).len() <= whole.len() + 1, "{encoding:?} cut at {cut}");
+                assert!(words(encoding, &bytes[..cut]).len() <= total.len() + 1, "{encoding:?} cut at {cut}");
             }
         }
         let cut = &[b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000\r\n".as_slice(), &[b'v'; 5]].concat();

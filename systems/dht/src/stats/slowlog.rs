@@ -1,8 +1,8 @@
-//! SLOWLOG: events that took longer than `slowlog-log-slower-than`. An event may have held many requests; it is logged
-//! once, with its whole time and [the one](crate::stats::slow_request) that was likely the slowest.
+//! SLOWLOG: events that reached `slowlog-log-slower-than`. An event may contain many requests. It is logged once, with
+//! its total time and [the request](crate::stats::slow_request) that was probably the slowest.
 //!
-//! A command that several cores carry out costs each of them its part. A slow part is logged by the core that did it,
-//! which knows the core that sent it and not the client.
+//! A command that spans several cores is timed separately on each. A slow part is logged by the core that executed it,
+//! and the entry names the sending core instead of the client.
 
 use core::cmp::Reverse;
 use machine::ShardInfo;
@@ -15,10 +15,10 @@ use wire::resp::Writer;
 pub struct SlowEvent {
     /// Unique on this node.
     pub id: u64,
-    /// When it ended, in microseconds after 1970.
+    /// The time at which the event ended, in microseconds since the Unix epoch.
     pub at_us: u64,
     pub took_us: u64,
-    /// The words of a request in it.
+    /// The arguments of one of the event's requests.
     pub words: Vec<Vec<u8>>,
     /// The address of the client, or the core that sent the request.
     pub from: String,
@@ -33,7 +33,7 @@ pub(crate) struct Slowlog {
     /// Newest last.
     pub(crate) events: VecDeque<SlowEvent>,
     created: u64,
-    /// A negative number for never.
+    /// A negative threshold disables the log.
     threshold_us: i64,
     len_max: usize,
 }
@@ -53,7 +53,7 @@ impl Slowlog {
         u64::try_from(self.threshold_us).is_ok_and(|threshold| took_us >= threshold)
     }
 
-    /// Adds an event; its id is given here.
+    /// Assigns an ID to an event and adds it.
     pub(super) fn add(&mut self, event: SlowEvent) {
         let id = self.created * u64::from(self.shard.cores) + u64::from(self.shard.core.0);
         self.created += 1;
@@ -61,7 +61,7 @@ impl Slowlog {
         self.truncate();
     }
 
-    /// The newest events, at most so many.
+    /// Returns the `count` newest events, newest first.
     pub(crate) fn newest(&self, count: usize) -> Vec<SlowEvent> {
         self.events.iter().rev().take(count).cloned().collect()
     }

@@ -1,8 +1,9 @@
-//! The number of INCRBYFLOAT: 64 bits of mantissa, as the x87 has them, because Redis adds `long double`s.
+//! The number type of INCRBYFLOAT: an x87 `long double` with a 64-bit mantissa, as Redis uses.
 //!
-//! Rust has no such type, and with 53 bits `0.1 + 0.2` would read `0.30000000000000004`. So decimal text is read,
-//! added and written here, each rounded once to the nearest, ties to even (IEEE 754, "double extended"). Texts may have
-//! 5,119 digits or mean 2^16383: their digits are kept as a [`BigNatural`].
+//! Rust has no such type, and with the 53 bits of an `f64`, `0.1 + 0.2` would print as `0.30000000000000004`. This
+//! module therefore implements parsing, addition and formatting. Each rounds once, to nearest with ties to even (IEEE
+//! 754 double extended). An input may have 5,119 digits or be as large as 2^16383, so its digits are held in a
+//! [`BigNatural`].
 
 mod big_natural;
 
@@ -12,19 +13,19 @@ use big_natural::BigNatural;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct LongDouble {
     negative: bool,
-    /// Its leading bit is set, except for zero; its unit is 2^`exponent`.
+    /// The magnitude is `mantissa` × 2^`exponent`. The top bit is set unless the number is zero.
     mantissa: u64,
     exponent: i32,
     infinite: bool,
 }
 
-/// Bytes of the longest text, as in Redis.
+/// The maximum length of an input in bytes, as in Redis.
 const TEXT_MAX: usize = 5119;
-/// Numbers from 2^16384 on are infinite.
+/// Numbers of at least 2^16384 overflow.
 const TOP_MAX: i32 = 16_384;
-/// Numbers under 2^-16446 are read as 0.
+/// Numbers below 2^-16446 underflow.
 const TOP_MIN: i32 = -16_446;
-/// Beyond this exponent the digits no longer matter, as there are at most `TEXT_MAX`.
+/// A decimal exponent beyond this limit is out of range for any digits, because there are at most `TEXT_MAX` of them.
 const POWER_MAX: i64 = 20_000;
 /// Digits written after the point.
 const DIGITS: u32 = 17;
@@ -32,8 +33,8 @@ const DIGITS: u32 = 17;
 impl LongDouble {
     const ZERO: Self = Self { negative: false, mantissa: 0, exponent: 0, infinite: false };
 
-    /// Reads a number in decimal, in hexadecimal after `0x`, or `inf`. None for any other text, for one out of range,
-    /// and for one that is not 0 but would be read as 0.
+    /// Parses a decimal number, a hexadecimal number with the prefix `0x`, or `inf`. Returns `None` for any other text,
+    /// and for a number that overflows or underflows.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > TEXT_MAX {
             return None;
@@ -53,7 +54,7 @@ impl LongDouble {
         Some(Self { negative, ..magnitude })
     }
 
-    /// The sum. None when it is not a finite number.
+    /// Returns the sum, or `None` if it is not finite.
     pub(crate) fn plus(self, other: Self) -> Option<Self> {
         if self.infinite || other.infinite {
             return None;
@@ -66,8 +67,8 @@ impl LongDouble {
                 (_, _) => self,
             });
         }
-        // Both leading bits are set, so the one with the higher exponent is the greater. 62 more bits hold the other
-        // one's lower places, and the last of them stands for all that is lower still.
+        // Both mantissas are normalized, so a higher exponent means a larger magnitude. 62 extra bits hold the low bits
+        // of the smaller operand, and the last of them is a sticky bit.
         let (high, low) = if self.exponent >= other.exponent { (self, other) } else { (other, self) };
         let above = u128::from(high.mantissa) << 62;
         let below = shifted_right(u128::from(low.mantissa) << 62, (high.exponent - low.exponent) as u32);
@@ -85,7 +86,7 @@ impl LongDouble {
         Self::rounded(sum, exponent).map(|number| Self { negative, ..number })
     }
 
-    /// As Redis writes it: 17 digits after the point, without the zeros at the end; never an exponent.
+    /// Formats the number as Redis does: 17 decimal places with trailing zeros removed, and never an exponent.
     pub(crate) fn text(self) -> String {
         let sign = if self.negative && (self.mantissa != 0 || self.infinite) { "-" } else { "" };
         if self.infinite {
@@ -96,7 +97,7 @@ impl LongDouble {
             whole.shift_left(self.exponent as u32);
             return format!("{sign}{}", whole.decimal());
         }
-        // Under 2^121, and so exact.
+        // The product is below 2^121, so it is exact.
         let scaled = u128::from(self.mantissa) * 10_u128.pow(DIGITS);
         let rounded = rounded_right(scaled, self.exponent.unsigned_abs());
         let digits = format!("{rounded:0>width$}", width = DIGITS as usize + 1);
@@ -109,8 +110,8 @@ impl LongDouble {
         }
     }
 
-    /// The nearest number to `bits` times 2^`exponent`; the last bit may stand for lower ones that were cut off.
-    /// None when it is out of range. `bits` is not 0.
+    /// Rounds `bits` × 2^`exponent` to the nearest number, or returns `None` if it is out of range. `bits` must not be
+    /// 0, and its last bit may be a sticky bit.
     fn rounded(bits: u128, exponent: i32) -> Option<Self> {
         let length = 128 - bits.leading_zeros() as i32;
         let (mantissa, exponent) = if length <= 64 {
@@ -120,7 +121,7 @@ impl LongDouble {
             let rounded = rounded_right(bits, cut);
             match u64::try_from(rounded) {
                 Ok(mantissa) => (mantissa, exponent + cut as i32),
-                // It went up to the next power of two.
+                // Rounding carried into the next power of two.
                 Err(_) => (1 << 63, exponent + cut as i32 + 1),
             }
         };
@@ -134,16 +135,16 @@ impl LongDouble {
     }
 }
 
-/// Shifts right; the last bit is also set if any bit that fell out was.
+/// Shifts right, and sets the last (sticky) bit if any nonzero bit was shifted out.
 fn shifted_right(bits: u128, by: u32) -> u128 {
     if by >= 127 {
         return u128::from(bits != 0);
     }
-    let fell = bits & ((1 << by) - 1);
-    (bits >> by) | u128::from(fell != 0)
+    let dropped = bits & ((1 << by) - 1);
+    (bits >> by) | u128::from(dropped != 0)
 }
 
-/// Shifts right to the nearest, ties to even.
+/// Shifts right, rounding to nearest with ties to even.
 fn rounded_right(bits: u128, by: u32) -> u128 {
     if by == 0 {
         return bits;
@@ -151,11 +152,11 @@ fn rounded_right(bits: u128, by: u32) -> u128 {
     if by > 127 {
         return 0;
     }
-    let (whole, fell, half) = (bits >> by, bits & ((1 << by) - 1), 1 << (by - 1));
-    whole + u128::from(fell > half || (fell == half && whole & 1 == 1))
+    let (whole, dropped, half) = (bits >> by, bits & ((1 << by) - 1), 1 << (by - 1));
+    whole + u128::from(dropped > half || (dropped == half && whole & 1 == 1))
 }
 
-/// The digits around a point and the exponent after them.
+/// The digits before and after the point, and the exponent.
 struct Parts<'a> {
     whole: &'a [u8],
     fraction: &'a [u8],
@@ -180,7 +181,7 @@ fn parts(text: &[u8], is_digit: fn(&u8) -> bool, mark: u8) -> Option<Parts<'_>> 
     Some(Parts { whole, fraction, power })
 }
 
-/// An exponent, at most twice `POWER_MAX`.
+/// Parses an exponent, clamping its magnitude to twice `POWER_MAX`.
 fn power(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),

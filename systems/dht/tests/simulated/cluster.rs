@@ -1,4 +1,4 @@
-//! What clients are told of cluster and load, in simulations without faults.
+//! The cluster mode and the load figures that clients see, in simulations without faults.
 
 use crate::{ask, check, config};
 use dht::{Dht, Limits};
@@ -10,7 +10,7 @@ fn simulation(limits: Limits) -> Simulation<Dht> {
 }
 
 #[test]
-fn a_standalone_server_tells_of_no_cluster() {
+fn a_standalone_server_reports_no_cluster() {
     const DISABLED: &str = "-ERR This instance has cluster support disabled";
     let mut simulation = simulation(Limits { cluster_enabled: false, ..Limits::default() });
     let client = simulation.client();
@@ -31,7 +31,7 @@ fn a_standalone_server_tells_of_no_cluster() {
 }
 
 #[test]
-fn info_tells_the_rates_of_the_last_seconds() {
+fn info_reports_recent_rates() {
     fn operations(simulation: &mut Simulation<Dht>, client: Client) -> u64 {
         let info = ask(simulation, client, "INFO stats", "\r\n\r\n");
         let found = info.lines().find_map(|line| line.strip_prefix("instantaneous_ops_per_sec:"));
@@ -45,7 +45,7 @@ fn info_tells_the_rates_of_the_last_seconds() {
     }
     simulation.take_received(client);
     let busy = operations(&mut simulation, client);
-    assert!((80..=120).contains(&busy), "{busy} of 100 a second");
+    assert!((80..=120).contains(&busy), "{busy} instead of 100 per second");
     simulation.run_for(Duration::from_secs(3));
     assert_eq!(operations(&mut simulation, client), 0);
 }

@@ -56,7 +56,7 @@ fn a_snapshot_replaces_the_log_and_there_is_one_at_a_time() {
 }
 
 #[test]
-fn databases_are_found_as_they_were_left() {
+fn all_databases_survive_a_power_cut() {
     for saves in [false, true] {
         let mut simulation = calm_simulation(4, 2, Durability::Sync);
         let client = simulation.client();

@@ -15,23 +15,23 @@ const OVERHEAD: i64 = 64 << 10;
 
 /// The writes and reads of one round, and the two replies that each may get.
 fn round(
-    draw: &mut Rng,
+    rng: &mut Rng,
     policy: EvictionPolicy,
     model: &mut BTreeMap<String, String>,
 ) -> (Vec<u8>, Vec<[Vec<u8>; 2]>) {
     let (mut requests, mut allowed) = (Vec::new(), Vec::new());
     for number in 0..200 {
         // Few slots, so that their tables need little memory beside the entries.
-        let key = draw.below(4_000);
+        let key = rng.below(4_000);
         let key = format!("{{{}}}key{key}", key % 32);
-        if draw.below(4) == 0 {
+        if rng.below(4) == 0 {
             wire::resp::write_request(&mut requests, &[b"GET", key.as_bytes()]);
             let nothing = b"$-1\r\n".to_vec();
             let value = model.get(&key).map(|value| format!("${}\r\n{value}\r\n", value.len()).into_bytes());
             allowed.push([value.unwrap_or_else(|| nothing.clone()), nothing]);
             continue;
         }
-        let length = if draw.below(50) == 0 { draw.below(40_000) } else { draw.below(600) };
+        let length = if rng.below(50) == 0 { rng.below(40_000) } else { rng.below(600) };
         let value = format!("{number}:{}", "v".repeat(length as usize));
         let expiry: &[&[u8]] = if policy.is_volatile() { &[b"EX", b"100000"] } else { &[] };
         let words = [&[b"SET", key.as_bytes(), value.as_bytes()], expiry].concat();
@@ -43,7 +43,7 @@ fn round(
     (requests, allowed)
 }
 
-/// Which of the allowed replies each request got, up to the first that got another one; and what is received from there.
+/// Returns which allowed reply each request got, up to the first unexpected reply, and the remaining bytes.
 fn outcomes<'r>(mut received: &'r [u8], allowed: &[[Vec<u8>; 2]]) -> (Vec<usize>, &'r [u8]) {
     let next = |allowed: &[Vec<u8>; 2]| {
         let which = allowed.iter().position(|reply| received.starts_with(reply))?;
@@ -56,10 +56,10 @@ fn outcomes<'r>(mut received: &'r [u8], allowed: &[[Vec<u8>; 2]]) -> (Vec<usize>
 
 /// Returns how many keys were evicted.
 fn run(seed: u64) -> i64 {
-    let mut draw = Seed::new(seed).stream("setup");
-    let cores = 1 + draw.below(4) as u16;
-    let policy = EvictionPolicy::ALL[1 + draw.below(EvictionPolicy::ALL.len() as u64 - 1) as usize];
-    let memory_max = u64::from(cores) * draw.between(150 << 10, 400 << 10);
+    let mut rng = Seed::new(seed).stream("setup");
+    let cores = 1 + rng.below(4) as u16;
+    let policy = EvictionPolicy::ALL[1 + rng.below(EvictionPolicy::ALL.len() as u64 - 1) as usize];
+    let memory_max = u64::from(cores) * rng.between(150 << 10, 400 << 10);
     let config = config(Limits { memory_max, policy, ..Limits::default() });
     let setup = Setup::new(config).cores(cores).faults(Faults::rough());
     let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);

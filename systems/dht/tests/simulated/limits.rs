@@ -62,7 +62,7 @@ fn a_reply_above_the_limit_is_refused_and_the_next_request_works() {
     let received = ask(&mut simulation, client, &text, &format!("{value}\r\n"));
     assert!(received.starts_with("+OK\r\n*3\r\n$300\r\n"), "{received}");
     let received = ask(&mut simulation, client, "MGET a b c d e\r\nPING", "+PONG\r\n");
-    assert!(received.starts_with("-ERR the values of this answer are too long together"), "{received}");
+    assert!(received.starts_with("-ERR the reply would be too long"), "{received}");
 }
 
 #[test]

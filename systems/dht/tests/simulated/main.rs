@@ -1,5 +1,5 @@
-//! The distributed hash table in simulations that are made from seeds.
-//! All tests are one program, because the service is compiled anew for each program that simulates it.
+//! Tests the distributed hash table in seeded simulations. All tests are in one binary, because each test binary would
+//! compile the simulated service again.
 
 mod against_model;
 mod cluster;
@@ -31,12 +31,12 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
 
-/// A node for clients of RESP.
+/// Returns the configuration of a node that serves RESP.
 fn config(limits: Limits) -> Config {
     Config { resp: Some(([127, 0, 0, 1], 6379).into()), limits, ..Config::default() }
 }
 
-/// The same with framed text at its second listener.
+/// Like [`config`], with framed text on the second listener.
 fn config_with_frames(limits: Limits) -> Config {
     Config { frame: Some(([127, 0, 0, 1], 5050).into()), ..config(limits) }
 }
@@ -94,7 +94,7 @@ fn check(simulation: &mut Simulation<Dht>, client: Client, dialog: &[(&str, &str
     }
 }
 
-/// Sends a request and returns what is received once that ends like this.
+/// Sends a request, and returns the received text once it ends with `end`.
 #[track_caller]
 fn ask(simulation: &mut Simulation<Dht>, client: Client, request: &str, end: &str) -> String {
     simulation.send(client, format!("{request}\r\n"));

@@ -8,7 +8,7 @@ use sim::{Client, Faults, Setup, Simulation, for_seeds};
 const SEEDS: u64 = 60;
 const ROUNDS: usize = 40;
 
-/// Sends a request and returns the reply, which has so many lines.
+/// Sends a request and returns its reply, which has the given number of lines.
 fn ask(simulation: &mut Simulation<Dht>, client: Client, request: impl AsRef<[u8]>, lines: usize) -> String {
     simulation.send(client, request);
     let count = |received: &[u8]| received.iter().filter(|byte| **byte == b'\n').count();

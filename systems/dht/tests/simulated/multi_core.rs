@@ -12,9 +12,9 @@ const WRITERS: usize = 3;
 const READERS: usize = 3;
 
 /// Requests of a writer; each names keys of several cores.
-fn write_requests(writer: usize, draw: &mut machine::Rng) -> String {
-    let value = draw.below(1_000_000);
-    match draw.below(6) {
+fn write_requests(writer: usize, rng: &mut machine::Rng) -> String {
+    let value = rng.below(1_000_000);
+    match rng.below(6) {
         0 | 1 => format!("MSET a {value} b {value} c {value} d {value} e {value}\r\n"),
         2 => format!(
             "SET token{writer} 1\r\nRENAME token{writer} moved{writer}\r\nCOPY moved{writer} copy REPLACE\r\n"
@@ -111,7 +111,7 @@ fn a_transaction_of_a_closed_client_leaves_no_lock() {
             simulation.run_for(Duration::from_micros(pause));
             simulation.reset(closed);
         }
-        // What was sent before a reset may still arrive.
+        // Requests that were sent before a reset may still arrive.
         simulation.run_for(Duration::from_secs(5));
         let client = simulation.client();
         simulation.send(client, "MSET a 5 b 5 c 5 d 5 e 5\r\nMGET a b c d e\r\nDEL a b c d e\r\nDBSIZE\r\n");

@@ -1,9 +1,9 @@
 //! Static nodes on a ring: clients of framed text ask any node, and nodes forward requests for keys of others, while
 //! connections are reset, dials fail, and nodes are killed and restarted.
 //!
-//! Checked is what the protocol guarantees. Replies come in the order of requests: each value contains its key and a
-//! number, so that a wrong one is noticed. A request that failed, or whose client lost its connection, may have been
-//! executed or not, or may be later; the result of any other is known.
+//! The tests check the protocol's guarantees. Replies must come in request order; each value contains its key and a
+//! number, so a misplaced reply is detected. A request that failed, or whose client lost its connection, may have been
+//! executed, or may still be executed later. The outcome of every other request is known.
 
 use crate::{ask_for_a_second as ask, check};
 use dht::nodes::{Node, fingerprint, placement};
@@ -82,13 +82,13 @@ impl Session {
         Self { index, client, received: Vec::new(), pending: VecDeque::new(), keys, number: 0, failures: 0 }
     }
 
-    fn request(&mut self, draw: &mut Rng, requests: &mut Vec<u8>) {
-        let key = format!("{}:{}", self.index, draw.below(KEYS));
+    fn request(&mut self, rng: &mut Rng, requests: &mut Vec<u8>) {
+        let key = format!("{}:{}", self.index, rng.below(KEYS));
         self.number += 1;
-        let request = match draw.below(5) {
+        let request = match rng.below(5) {
             0..2 => Request::Get,
             2..4 => {
-                let length = if draw.below(12) == 0 { 40_000 } else { 0 };
+                let length = if rng.below(12) == 0 { 40_000 } else { 0 };
                 let mut value = format!("{key} {}", self.number).into_bytes();
                 value.resize(value.len() + length, b'.');
                 Request::Put(value)
@@ -191,12 +191,12 @@ fn connect(simulation: &mut Simulation<Dht>) -> Client {
     }
 }
 
-/// One simulation: requests with faults, then a time without, in which every request must succeed.
+/// Runs one simulation: first with faults, and then without them, when every request must succeed.
 fn run(seed: u64, faults: Faults, broken: BrokenGuarantees) -> Result<(u64, u64, Counts), String> {
     let shape = seed % 6;
     let can_vanish = faults.kill;
     let mut setup = setup(2 + (shape % 3) as u16, 1 + (shape / 3) as u16).faults(faults).lies(broken);
-    // So little that connections to other nodes are full now and then.
+    // Make the output buffers so small that connections to other nodes sometimes fill up.
     setup.limits.output_high = 500 + 97 * (seed % 50) as usize;
     setup.limits.output_low = setup.limits.output_high / 4;
     let mut simulation = Simulation::<Dht>::new(seed, setup);
@@ -282,7 +282,7 @@ fn requests_are_forwarded_and_answered() {
     counts.assert_all(&["on_open dialled", "on_peer parcel", "on_bytes held", "on_room"]);
 }
 
-/// Returns how many requests fail in all simulations with these faults, and what happens there.
+/// Runs all seeds with these faults. Returns the number of failed requests and the counts of simulated events.
 fn run_all(faults: &Faults) -> (u64, Counts) {
     let (mut failed, mut counts) = (0, Counts::new());
     for_seeds(SEEDS, |seed| {

@@ -20,7 +20,7 @@ fn metric(simulation: &Simulation<Dht>, name: &str) -> i64 {
     simulation.metrics(NODE).number(&format!("ringwise_dht_{name}"))
 }
 
-/// Asks for so many replies of 100 bytes and reads none of them.
+/// Requests `count` replies of about 100 bytes and reads none of them.
 fn ask_without_reading(simulation: &mut Simulation<Dht>, count: usize) -> Client {
     let client = simulation.client();
     simulation.stall(client);
@@ -44,7 +44,7 @@ fn field_of_other(simulation: &mut Simulation<Dht>, client: Client, name: &str) 
 #[test]
 fn a_pipeline_is_carried_out_before_anything_is_read() {
     const PAIRS: usize = 150_000;
-    // One request of each pair is for one core alone, the other is answered at once.
+    // In each pair, one request goes to the key's core and the other is answered immediately.
     let mut resp = (String::new(), Vec::new());
     let mut framed = (Vec::new(), Vec::new());
     for number in 0..PAIRS {
@@ -95,8 +95,10 @@ fn a_client_that_never_reads_is_closed_at_the_limit() {
         assert!(simulation.is_closed(client));
         assert_eq!(metric(&simulation, "overfull_total"), 1);
         let info = ask(&mut simulation, other, "INFO memory", "\r\n\r\n");
-        let held =
-            info.lines().find_map(|line| line.strip_prefix("mem_clients_normal:")).expect("it is told");
+        let held = info
+            .lines()
+            .find_map(|line| line.strip_prefix("mem_clients_normal:"))
+            .expect("INFO has the field");
         assert!(held.parse::<usize>().expect("a number") < 10_000, "{held} bytes are still held");
     }
 }
@@ -112,7 +114,7 @@ fn a_client_that_reads_slowly_gets_everything() {
 }
 
 #[test]
-fn those_for_whom_most_waits_stop_first() {
+fn the_client_with_the_largest_backlog_is_paused_first() {
     let mut simulation =
         simulation(2, Limits { clients_memory: MemoryShare::Bytes(4 << 20), ..Limits::default() });
     let greedy = ask_without_reading(&mut simulation, 100_000);
@@ -138,7 +140,7 @@ fn the_soft_limit_closes_after_its_seconds() {
 }
 
 #[test]
-fn a_shutdown_does_not_wait_for_who_never_reads() {
+fn a_shutdown_does_not_wait_for_a_client_that_never_reads() {
     let mut simulation = simulation(2, Limits::default());
     ask_without_reading(&mut simulation, 30_000);
     simulation.run_for(Duration::from_secs(1));

@@ -73,7 +73,7 @@ fn slowlog_has_work_for_other_cores() {
     let line =
         info.lines().find(|line| line.starts_with("cmdstat_set:calls=20,usec=")).expect("it is counted");
     let usec: u64 = line.split(['=', ',']).nth(3).and_then(|usec| usec.parse().ok()).expect("a number");
-    // Each took 0.2 to 20 microseconds on the client's core, and as much on the key's core where that is another.
+    // Each SET takes 0.2 to 20 microseconds on the client's core, and as much again if another core owns the key.
     assert!((4..=800).contains(&usec), "{line}");
     assert!(!line.contains("usec_per_call=0.00"), "{line}");
 }

@@ -1,8 +1,8 @@
-//! Where the access log of all cores goes: a file or standard output, written by a thread of its own, so that a slow disk
-//! or a reader that has stopped (`| less`) holds up no request.
+//! Writes the access log of all cores to a file or to standard output. A dedicated thread does the writing, so that a
+//! slow disk or a stalled reader (`| less`) does not delay requests.
 //!
-//! Cores leave lines in a queue with a bound. What does not fit is lost, counted, and told of. A file that log rotation
-//! has moved away is left for a new one when the next line comes.
+//! Cores append lines to a bounded queue. Lines that do not fit are dropped, counted, and reported in a warning. If log
+//! rotation has moved the file, it is reopened before the next write.
 //!
 //! The output of containers goes to standard error in the same way.
 
@@ -20,11 +20,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::Builder;
 use std::time::Duration;
 
-/// Lines that wait for the disk: half a second's at a hundred thousand requests a second. More are lost.
+/// The capacity of the queue: about half a second of lines at 100,000 requests per second. Further lines are dropped.
 const WAITING_BYTES_MAX: usize = 16 << 20;
-/// Between two warnings about lines that were lost.
+/// The interval between warnings about dropped lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-/// For the last lines, when the program ends. A reader that has stopped does not get them.
+/// How long the program waits at exit for the last lines to be written. A stalled reader does not receive them.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(1);
 
 type Sink = dyn Fn(&[u8]) + Send + Sync;
@@ -32,8 +32,8 @@ type Sink = dyn Fn(&[u8]) + Send + Sync;
 static WRITERS: Mutex<Writers> = Mutex::new(Writers { is_running: false, all: Vec::new() });
 
 struct Writers {
-    /// Signals are blocked, so that threads may start. One that started earlier would be ended by them, and the program
-    /// with it.
+    /// Whether the runtime has blocked signals, so that threads may start. A thread that started earlier could receive
+    /// a signal, which would kill the process.
     is_running: bool,
     all: Vec<Writer>,
 }
@@ -41,20 +41,20 @@ struct Writers {
 struct Writer {
     sink: Weak<Sink>,
     queue: Arc<Queue>,
-    /// Until its thread starts.
+    /// Held here until the thread starts and takes it.
     output: Option<Output>,
     /// Disconnected when its thread has ended.
     ended: Option<Receiver<()>>,
 }
 
-/// What `--access-log` names: a file, which is opened for appending, or `-`, standard output. The same name gives the same
-/// sink as long as that is used.
+/// Returns the sink for the value of `--access-log`: a file, which is opened for appending, or `-` for standard output.
+/// Calls with the same name return the same sink for as long as it is in use.
 ///
 /// # Errors
-/// Status 2 when it cannot be opened.
-pub(super) fn sink(named: &str) -> Result<LogSink, ExitError> {
-    register(&format!("the access log {named}"), || Output::open(named))
-        .map_err(|error| ExitError::misuse(format!("--access-log {named} cannot be opened: {error}")))
+/// Status 2 if the file cannot be opened.
+pub(super) fn sink(name: &str) -> Result<LogSink, ExitError> {
+    register(&format!("the access log {name}"), || Output::open(name))
+        .map_err(|error| ExitError::misuse(format!("--access-log {name} cannot be opened: {error}")))
 }
 
 /// Returns a sink that writes the output of containers to standard error.
@@ -70,16 +70,16 @@ pub(super) fn container_sink() -> Result<LogSink, ExitError> {
         .map_err(|error| ExitError::machine(format!("cannot duplicate standard error: {error}")))
 }
 
-/// Returns the sink that warnings call `named`, and opens its output if the sink does not exist yet.
-fn register(named: &str, open: impl FnOnce() -> io::Result<Output>) -> io::Result<LogSink> {
+/// Returns the sink that warnings call `name`, and opens its output if the sink does not exist yet.
+fn register(name: &str, open: impl FnOnce() -> io::Result<Output>) -> io::Result<LogSink> {
     let mut writers = lock(&WRITERS);
     writers.all.retain(|writer| writer.sink.strong_count() > 0);
-    let known = writers.all.iter().find(|writer| &*writer.queue.named == named);
+    let known = writers.all.iter().find(|writer| &*writer.queue.name == name);
     if let Some(sink) = known.and_then(|writer| writer.sink.upgrade()) {
         return Ok(LogSink(sink));
     }
     let output = open()?;
-    let queue = Arc::new(Queue::new(named));
+    let queue = Arc::new(Queue::new(name));
     let feed = Feed(queue.clone());
     let sink: Arc<Sink> = Arc::new(move |lines: &[u8]| feed.push(lines));
     let mut writer = Writer { sink: Arc::downgrade(&sink), queue, output: Some(output), ended: None };
@@ -90,19 +90,19 @@ fn register(named: &str, open: impl FnOnce() -> io::Result<Output>) -> io::Resul
     Ok(LogSink(sink))
 }
 
-/// Lets threads write, from now on. To be called when the runtime has blocked signals, such as in `on_ready`.
+/// Starts the writer threads. Call it after the runtime has blocked signals, for example in `on_ready`.
 pub(super) fn start() {
     let mut writers = lock(&WRITERS);
     writers.is_running = true;
     writers.all.iter_mut().for_each(Writer::start);
 }
 
-/// Waits until the last lines are written. To be called when no core runs any more.
+/// Waits until the last lines are written. Call it after all cores have stopped.
 pub(super) fn finish() {
     for writer in &lock(&WRITERS).all {
         writer.queue.end();
         let ended = writer.ended.as_ref().map(|ended| ended.recv_timeout(FINISH_TIME_MAX));
-        // Who reads neither may not read warnings either.
+        // Skip the warning if the writer is stuck, because standard error may be blocked by the same reader.
         if let (Some(Err(RecvTimeoutError::Disconnected)), Some(warning)) = (ended, writer.queue.warning()) {
             logs::say(Level::Warn, &warning);
         }
@@ -123,7 +123,7 @@ impl Writer {
             }
         };
         let queue = Arc::downgrade(&self.queue);
-        // Not the thread that writes, which may be held up just then.
+        // Warnings need their own thread, because the writer may be blocked just when lines are dropped.
         let warn = move || {
             while let Some(queue) = queue.upgrade() {
                 if let Some(warning) = queue.warning() {
@@ -136,56 +136,56 @@ impl Writer {
         let threads = Builder::new().name("access-log".into()).spawn(write);
         let threads = threads.and_then(|_| Builder::new().name("access-log-warn".into()).spawn(warn));
         if let Err(error) = threads {
-            logs::say(Level::Warn, &format!("no thread for the access log: {error}"));
+            logs::say(Level::Warn, &format!("cannot start a thread for the access log: {error}"));
         }
     }
 }
 
 /// Lines of all cores that are not written yet.
 struct Queue {
-    named: Box<str>,
+    name: Box<str>,
     state: Mutex<State>,
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    pieces: VecDeque<Vec<u8>>,
+    chunks: VecDeque<Vec<u8>>,
     bytes: usize,
     has_ended: bool,
     /// Lines that were lost since the last warning.
     lost: usize,
-    /// What went wrong last since then.
+    /// The most recent error since the last warning.
     problem: Option<String>,
 }
 
 impl Queue {
-    fn new(named: &str) -> Self {
-        Self { named: named.into(), state: Mutex::default(), changed: Condvar::new() }
+    fn new(name: &str) -> Self {
+        Self { name: name.into(), state: Mutex::default(), changed: Condvar::new() }
     }
 
     fn push(&self, lines: &[u8]) {
-        // Copied before the lock is taken, which is held for some instructions only.
-        let piece = lines.to_vec();
+        // Copy before locking, so that the lock is held only briefly.
+        let chunk = lines.to_vec();
         let mut state = lock(&self.state);
-        if state.bytes + piece.len() > WAITING_BYTES_MAX {
+        if state.bytes + chunk.len() > WAITING_BYTES_MAX {
             drop(state);
             return self.lose(lines, "it is written more slowly than lines arrive".to_owned());
         }
-        state.bytes += piece.len();
-        state.pieces.push_back(piece);
+        state.bytes += chunk.len();
+        state.chunks.push_back(chunk);
         drop(state);
         self.changed.notify_one();
     }
 
-    /// Waits for lines; none when no more will come.
+    /// Waits for the next chunk of lines. Returns `None` once the queue is closed and empty.
     fn next(&self) -> Option<Vec<u8>> {
-        let is_idle = |state: &mut State| state.pieces.is_empty() && !state.has_ended;
+        let is_idle = |state: &mut State| state.chunks.is_empty() && !state.has_ended;
         let waited = self.changed.wait_while(lock(&self.state), is_idle);
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
-        let piece = state.pieces.pop_front()?;
-        state.bytes -= piece.len();
-        Some(piece)
+        let chunk = state.chunks.pop_front()?;
+        state.bytes -= chunk.len();
+        Some(chunk)
     }
 
     fn end(&self) {
@@ -200,16 +200,16 @@ impl Queue {
         state.problem = Some(problem);
     }
 
-    /// What went wrong since the last one, if anything did.
+    /// Returns a warning if lines were dropped since the previous call.
     fn warning(&self) -> Option<String> {
         let mut state = lock(&self.state);
         let problem = state.problem.take()?;
         let lost = std::mem::take(&mut state.lost);
-        Some(format!("{} lost {lost} lines: {problem}", self.named))
+        Some(format!("{} lost {lost} lines: {problem}", self.name))
     }
 }
 
-/// What a sink holds: when no core and no configuration has it any more, its thread ends.
+/// The sending end of a queue, owned by a sink. Dropping the last reference to the sink ends the writer thread.
 struct Feed(Arc<Queue>);
 
 impl Feed {
@@ -229,15 +229,15 @@ struct Output {
     /// `None` for a standard stream.
     path: Option<PathBuf>,
     file: File,
-    /// A full disk has cut a line, which must not become one with the next.
+    /// A failed write left a partial line, which must be terminated before the next line is written.
     is_line_cut: bool,
 }
 
 impl Output {
-    fn open(named: &str) -> io::Result<Self> {
-        let (path, file) = match named {
+    fn open(name: &str) -> io::Result<Self> {
+        let (path, file) = match name {
             "-" => (None, io::stdout().as_fd().try_clone_to_owned()?.into()),
-            _ => (Some(named.into()), append_to(Path::new(named))?),
+            _ => (Some(name.into()), append_to(Path::new(name))?),
         };
         Ok(Self { path, file, is_line_cut: false })
     }
@@ -249,7 +249,7 @@ impl Output {
         }
     }
 
-    /// Leaves what is written in `left`, so that it is known what a failure has cost.
+    /// Writes `left` and advances it, so that after an error it holds the bytes that were not written.
     fn write_all(&mut self, left: &mut &[u8]) -> io::Result<()> {
         if self.is_line_cut {
             self.file.write_all(b"\n")?;
@@ -269,12 +269,12 @@ impl Output {
         Ok(())
     }
 
-    /// Opens the file anew when another one, or none, has its name.
+    /// Reopens the file if its path now refers to another file, or to none.
     fn follow_rotation(&mut self) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
         let identity = |file: Metadata| (file.dev(), file.ino());
         let is_same = match path.metadata() {
-            Ok(named) => identity(named) == identity(self.file.metadata()?),
+            Ok(name) => identity(name) == identity(self.file.metadata()?),
             Err(_) => false,
         };
         if !is_same {
@@ -302,9 +302,9 @@ mod tests {
     fn lines_are_written_to_the_end_and_a_name_has_one_sink() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("access.log");
-        let named = path.display().to_string();
-        let first = sink(&named).unwrap();
-        assert!(first == sink(&named).unwrap());
+        let name = path.display().to_string();
+        let first = sink(&name).unwrap();
+        assert!(first == sink(&name).unwrap());
         (first.0)(b"one\n");
         start();
         (first.0)(b"two\n");
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_moved_away_is_left_for_a_new_one() {
+    fn a_rotated_file_is_reopened() {
         let folder = tempfile::tempdir().unwrap();
         let [path, moved] = ["access.log", "access.log.1"].map(|name| folder.path().join(name));
         let queue = Queue::new("the access log access.log");
@@ -331,7 +331,7 @@ mod tests {
         assert_eq!(fs::read_to_string(&moved).unwrap(), "one\ntwo\n");
         assert_eq!(fs::read_to_string(&path).unwrap(), "three\n");
         assert_eq!(queue.warning(), None);
-        // Its folder is gone, too.
+        // Remove the directory as well, so that reopening fails.
         drop(folder);
         output.write(b"four\nfive\n", &queue);
         assert!(queue.warning().unwrap().starts_with("the access log access.log lost 2 lines: "));
@@ -339,17 +339,17 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_lost_and_counted() {
+    fn lines_that_overflow_the_queue_are_dropped_and_counted() {
         let queue = Queue::new("the access log -");
-        let piece = [b"line\n".repeat(1000), vec![b'x'; WAITING_BYTES_MAX / 2]].concat();
+        let chunk = [b"line\n".repeat(1000), vec![b'x'; WAITING_BYTES_MAX / 2]].concat();
         for _ in 0..3 {
-            queue.push(&piece);
+            queue.push(&chunk);
         }
         let warning = "the access log - lost 2000 lines: it is written more slowly than lines arrive";
         assert_eq!(queue.warning().as_deref(), Some(warning));
         queue.end();
-        // Not printed when it is not: it is long.
-        assert!(queue.next() == Some(piece));
+        // `assert_eq!` would print megabytes on failure.
+        assert!(queue.next() == Some(chunk));
         assert_eq!(queue.next(), None);
     }
 }

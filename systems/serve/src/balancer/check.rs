@@ -1,5 +1,5 @@
-//! `balancer check FILE`: whether `balancer serve --config FILE` would start, and what would run. It opens no port and no
-//! log and starts nothing, so it can be asked beside a balancer that runs.
+//! `balancer check FILE` reports whether `balancer serve --config FILE` would start, and what it would run. It opens no
+//! port or log and starts no process, so it is safe to use while a balancer is running.
 
 use super::options::{Action, Cli, Serve};
 use crate::logs::{self, Level};
@@ -13,15 +13,16 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Prints what would run. What may be otherwise when it starts, such as a name that does not resolve, is a warning.
+/// Prints a summary of the configuration. Problems that may be gone at startup, such as a host name that does not
+/// resolve, are only warnings.
 ///
 /// # Errors
-/// Status 2, with the sentence that `serve` would end with, and the line that it is about where that is known.
+/// Status 2, with the error that `serve` would report and, if known, the line of the file that causes it.
 pub(super) fn run(file: &Path) -> Result<(), ExitError> {
-    let summary = read(file).and_then(|asked| {
-        logs::want(asked.common.log_level, asked.common.log_format);
-        let config = check(&asked)?;
-        Ok(summary(&asked, &config))
+    let summary = read(file).and_then(|args| {
+        logs::want(args.common.log_level, args.common.log_format);
+        let config = check(&args)?;
+        Ok(summary(&args, &config))
     });
     summary.map(|summary| logs::print(&format!("{summary}\n"))).map_err(|why| options::placed(file, why))
 }
@@ -29,55 +30,55 @@ pub(super) fn run(file: &Path) -> Result<(), ExitError> {
 fn read(file: &Path) -> Result<Serve, ExitError> {
     let mut named = OsString::from("--config=");
     named.push(file);
-    let typed: [OsString; 3] = ["balancer".into(), "serve".into(), named];
-    match options::parse_words::<Cli>(&typed)?.what {
-        Action::Serve(asked) => Ok(*asked),
+    let words: [OsString; 3] = ["balancer".into(), "serve".into(), named];
+    match options::parse_words::<Cli>(&words)?.what {
+        Action::Serve(args) => Ok(*args),
         Action::Replica(_) | Action::Sweep(_) | Action::Check { .. } | Action::Doctor => {
-            unreachable!("serve was typed")
+            unreachable!("the subcommand is `serve`")
         }
     }
 }
 
-fn check(asked: &Serve) -> Result<Config, ExitError> {
-    let common = &asked.common;
-    asked.check_guard()?;
-    let traffic = SocketAddr::new(common.listen, asked.port);
-    let operators = SocketAddr::new(asked.admin_listen, asked.admin_port);
-    if traffic == operators && asked.port > 0 {
+fn check(args: &Serve) -> Result<Config, ExitError> {
+    let common = &args.common;
+    args.check_guard()?;
+    let traffic = SocketAddr::new(common.listen, args.port);
+    let admin = SocketAddr::new(args.admin_listen, args.admin_port);
+    if traffic == admin && args.port > 0 {
         return Err(ExitError::misuse(format!("--port and --admin-port are both {traffic}")));
     }
-    let config = asked.settings(traffic, operators, reactor::core_count(&common.cores()))?.config;
+    let config = args.settings(traffic, admin, reactor::core_count(&common.cores()))?.config;
     match &config.driver {
         Driver::Process { command, .. } => find_program(&command[0])?,
         Driver::Static(addresses) => addresses.iter().for_each(look_up),
         Driver::Docker(_) => {
-            if let Err(why) = asked.replica.engine.sweep().find_engine() {
+            if let Err(why) = args.replica.engine.sweep().find_engine() {
                 logs::say(Level::Warn, &why.sentence);
             }
         }
     }
-    match &asked.log.access_log {
+    match &args.log.access_log {
         Some(named) if named != "-" => find_folder(named)?,
         Some(_) | None => {}
     }
     Ok(config)
 }
 
-/// Whether a program is there and may be run; a name without a slash is looked up in PATH.
+/// Checks that the program exists and is executable. A name without a slash is looked up in `PATH`.
 fn find_program(program: &str) -> Result<(), ExitError> {
-    let may_run = |path: PathBuf| {
-        path.metadata().is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
+    let is_executable = |path: PathBuf| {
+        path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
     };
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let (is_there, place) = match program.contains('/') {
-        true => (may_run(program.into()), ""),
-        false => (std::env::split_paths(&path).any(|folder| may_run(folder.join(program))), " in PATH"),
+    let (exists, place) = match program.contains('/') {
+        true => (is_executable(program.into()), ""),
+        false => (std::env::split_paths(&path).any(|folder| is_executable(folder.join(program))), " in PATH"),
     };
     let sentence = || format!("--replica-command names {program}, and there is no such program{place}");
-    is_there.then_some(()).ok_or_else(|| ExitError::misuse(sentence()))
+    exists.then_some(()).ok_or_else(|| ExitError::misuse(sentence()))
 }
 
-/// Names are looked up again while the balancer serves, so one that has no address now may have one then.
+/// Warns if a host name does not resolve. This is not an error, because the balancer resolves names periodically.
 fn look_up(address: &Address) {
     if let Address::Name(name, _) = address
         && let Err(why) = values::host(name)
@@ -100,10 +101,10 @@ fn find_folder(log: &str) -> Result<(), ExitError> {
     Err(ExitError::misuse(format!("--access-log {log}: {why}")))
 }
 
-/// Such as "3 replicas by `gunicorn ...`, clients at 127.0.0.1:8000, operators at 127.0.0.1:5001".
-fn summary(asked: &Serve, config: &Config) -> String {
+/// Returns a line such as "3 replicas by `gunicorn ...`, clients at 127.0.0.1:8000, operators at 127.0.0.1:5001".
+fn summary(args: &Serve, config: &Config) -> String {
     let counted = |count: usize| format!("{count} replica{}", if count == 1 { "" } else { "s" });
-    let replicas = match (&config.driver, &asked.replica.replica_command) {
+    let replicas = match (&config.driver, &args.replica.replica_command) {
         (Driver::Process { .. }, Some(command)) => format!("{} by `{command}`", counted(config.replicas)),
         (Driver::Process { .. }, None) if config.replicas == 1 => "1 replica that says hello".to_owned(),
         (Driver::Process { .. }, None) => format!("{} that say hello", counted(config.replicas)),
@@ -111,11 +112,11 @@ fn summary(asked: &Serve, config: &Config) -> String {
             format!("{} in containers of {}", counted(config.replicas), docker.image)
         }
         (Driver::Static(addresses), _) => {
-            let named: Vec<&str> = asked.addresses().collect();
+            let named: Vec<&str> = args.addresses().collect();
             format!("{} at {}", counted(addresses.len()), named.join(", "))
         }
     };
-    let clients = SocketAddr::new(asked.common.listen, asked.port);
-    let operators = SocketAddr::new(asked.admin_listen, asked.admin_port);
-    format!("{replicas}, clients at {clients}, operators at {operators}")
+    let clients = SocketAddr::new(args.common.listen, args.port);
+    let admin = SocketAddr::new(args.admin_listen, args.admin_port);
+    format!("{replicas}, clients at {clients}, operators at {admin}")
 }

@@ -1,8 +1,8 @@
-//! What a balancer leaves at a Docker engine when it is killed: containers that nobody stops, and their network.
+//! Removes the Docker containers and the network that a killed balancer leaves behind.
 //!
-//! It exists because a program that is killed cannot stop what the engine runs for it; so its keeper, which outlives
-//! it, does this as its last act, and whoever wants to clean up can do it by hand. The hard thing is to touch nothing
-//! else: only what carries the balancer's label with the network's name goes.
+//! A killed process cannot stop its containers, so the supervisor process, which outlives it, runs this cleanup before
+//! it exits. Operators can also run it as `balancer sweep`. Only objects whose [`LABEL`] has the network's name as its
+//! value are removed.
 
 use crate::http::{self, escaped};
 use reactor::ExitError;
@@ -13,14 +13,14 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What marks containers and networks as ours; its value is the network's name.
+/// The label that marks the balancer's containers and networks. Its value is the network's name.
 pub const LABEL: &str = "ringwise.balancer";
 
-/// Until the engine has done what one call asks for; removing what runs takes it a moment.
-const ANSWER: Duration = Duration::from_secs(10);
+/// The timeout for reads and writes on the engine's socket. Removing a running container can take a while.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A container that was being created when its balancer was killed appears a moment later: looked for again after this.
-const LATECOMERS: Duration = Duration::from_millis(200);
+/// The pause between rounds. A container that was being created when the balancer was killed appears a moment later.
+const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often containers and networks are listed before the sweep gives up on those that remain.
 const ROUNDS_MAX: usize = 25;
@@ -28,10 +28,10 @@ const ROUNDS_MAX: usize = 25;
 /// Containers that appear after this many rounds belong to a balancer that is running.
 const LATECOMER_ROUNDS: usize = 10;
 
-/// Bytes of an answer.
-const ANSWER_MAX: u64 = 4 << 20;
+/// The maximum size of a response body.
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
-/// Whose leftovers, and where.
+/// Identifies the Docker Engine and the balancer whose containers are removed.
 #[derive(Clone, Debug)]
 pub struct Sweep {
     /// The engine's socket.
@@ -77,58 +77,58 @@ impl Sweep {
             }
             failure = None;
             for id in ids {
-                failure = failure.or(self.done("DELETE", &path_of(&id)).err());
+                failure = failure.or(self.call("DELETE", &path_of(&id)).err());
                 seen.insert(id);
             }
-            std::thread::sleep(LATECOMERS);
+            std::thread::sleep(ROUND_INTERVAL);
         }
         failure.map_or(Ok(seen.len()), Err)
     }
 
     fn ids(&self, path: &str) -> Result<Vec<String>, ExitError> {
-        let said = self.done("GET", path)?;
-        let ids = said.as_array().into_iter().flatten().filter_map(|each| each["Id"].as_str());
+        let response = self.call("GET", path)?;
+        let ids = response.as_array().into_iter().flatten().filter_map(|each| each["Id"].as_str());
         let is_id = |id: &&str| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         Ok(ids.filter(is_id).map(str::to_owned).collect())
     }
 
-    /// A call that must succeed; that what should go is gone already is as good.
-    fn done(&self, method: &str, path: &str) -> Result<Value, ExitError> {
-        let (status, said) = self.ask(method, path).map_err(|error| self.absent(&error))?;
+    /// Sends a request and returns the JSON body. Status 404 counts as success, because the object is already gone.
+    fn call(&self, method: &str, path: &str) -> Result<Value, ExitError> {
+        let (status, response) = self.ask(method, path).map_err(|error| self.unreachable_error(&error))?;
         match status {
-            200..=299 | 404 => Ok(said),
+            200..=299 | 404 => Ok(response),
             _ => Err(ExitError::machine(format!(
                 "the Docker Engine at {} answered {status}: {}",
                 self.socket.display(),
-                said["message"].as_str().unwrap_or("no reason")
+                response["message"].as_str().unwrap_or("no reason")
             ))),
         }
     }
 
-    /// Whether an engine is there.
+    /// Checks that the engine's socket accepts connections.
     ///
     /// # Errors
-    /// Status 3 with a sentence when it is not.
+    /// Status 3 if it does not.
     pub fn find_engine(&self) -> Result<(), ExitError> {
-        UnixStream::connect(&self.socket).map(drop).map_err(|error| self.absent(&error))
+        UnixStream::connect(&self.socket).map(drop).map_err(|error| self.unreachable_error(&error))
     }
 
-    fn absent(&self, error: &io::Error) -> ExitError {
+    fn unreachable_error(&self, error: &io::Error) -> ExitError {
         ExitError::machine(format!(
-            "no Docker Engine answers at {}: {error}; start it, or say where it is by --docker-socket",
+            "no Docker Engine answers at {}: {error}; start it, or set its path with --docker-socket",
             self.socket.display()
         ))
     }
 
-    /// One call: the status, and the body if it is JSON.
+    /// Sends one request. Returns the status and the body, which is `Null` unless it is JSON.
     fn ask(&self, method: &str, path: &str) -> io::Result<(u16, Value)> {
         let engine = UnixStream::connect(&self.socket)?;
-        engine.set_read_timeout(Some(ANSWER))?;
-        engine.set_write_timeout(Some(ANSWER))?;
+        engine.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        engine.set_write_timeout(Some(REQUEST_TIMEOUT))?;
         let (status, answer) =
             http::ask(engine, &format!("{method} {path} HTTP/1.0\r\nHost: docker\r\n"), "")?;
         let mut body = Vec::new();
-        answer.take(ANSWER_MAX).read_to_end(&mut body)?;
+        answer.take(RESPONSE_BYTES_MAX).read_to_end(&mut body)?;
         Ok((status, serde_json::from_slice(&body).unwrap_or(Value::Null)))
     }
 }

@@ -1,4 +1,4 @@
-//! Values of the balancer as people type them, each with a reader whose error says what would do.
+//! Parsers for the balancer's option values. Each error message describes the values that are accepted.
 
 use crate::values;
 use balancer::config::{KeyFrom, Network};
@@ -59,11 +59,11 @@ pub(super) fn key(text: &str) -> Result<KeyFrom, String> {
         None if text == "path" => Ok(KeyFrom::Path),
         None if text == "client-ip" => Ok(KeyFrom::ClientIp),
         Some(("header", name)) if is_header_name(name.trim()) => Ok(KeyFrom::Header(name.trim().into())),
-        _ => Err(format!("{text:?} is none of request-id, path, client-ip, header:NAME")),
+        _ => Err(format!("{text:?} is not one of request-id, path, client-ip, header:NAME")),
     }
 }
 
-/// In thousandths.
+/// Reads a load factor and returns it in thousandths.
 pub(super) fn factor(text: &str) -> Result<u32, String> {
     let wrong = || format!("{text:?} is neither 0 nor a number from 1 to 1000, such as 1.25");
     let number: f64 = text.parse().map_err(|_| wrong())?;
@@ -78,7 +78,7 @@ pub(super) fn ports(text: &str) -> Result<(u16, u16), String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse::<u16>(), last.parse::<u16>()) {
         (Ok(first), Ok(last)) if 0 < first && first <= last => Ok((first, last)),
-        _ => Err(format!("{text:?} is no range of ports such as 20000-29999")),
+        _ => Err(format!("{text:?} is not a range of ports such as 20000-29999")),
     }
 }
 
@@ -90,28 +90,28 @@ pub(super) fn signal(text: &str) -> Result<Signal, String> {
         "HUP" => Ok(Signal::HangUp),
         "USR1" => Ok(Signal::User1),
         "USR2" => Ok(Signal::User2),
-        _ => Err(format!("{text:?} is none of INT, TERM, KILL, HUP, USR1, USR2")),
+        _ => Err(format!("{text:?} is not one of INT, TERM, KILL, HUP, USR1, USR2")),
     }
 }
 
-/// A path that is asked for, with its query: what may stand in the first line of a request.
+/// Reads a path with an optional query. It must be valid in an HTTP request line.
 pub(super) fn path(text: &str) -> Result<Box<str>, String> {
     match text.starts_with('/') && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
         true => Ok(text.into()),
-        false => Err(format!("{text:?} is no path such as /health")),
+        false => Err(format!("{text:?} is not a path such as /health")),
     }
 }
 
-/// What may stand in `Host`: a name or an address, with a port or without.
+/// Reads a value for the `Host` header: a name or an address, with an optional port.
 pub(super) fn health_host(text: &str) -> Result<Box<str>, String> {
-    let is_right = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
-    match !text.is_empty() && text.bytes().all(is_right) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+    match !text.is_empty() && text.bytes().all(is_allowed) {
         true => Ok(text.into()),
-        false => Err(format!("{text:?} is no name of a host such as www.example.com")),
+        false => Err(format!("{text:?} is not a host name such as www.example.com")),
     }
 }
 
-/// Statuses of HTTP: ranges, each by its first and its last.
+/// Inclusive ranges of HTTP status codes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Statuses(pub(super) Vec<(u16, u16)>);
 
@@ -125,10 +125,10 @@ pub(super) fn statuses(text: &str) -> Result<Statuses, String> {
     let ranges: Option<Vec<(u16, u16)>> = text.split(',').map(range).collect();
     ranges
         .map(Statuses)
-        .ok_or_else(|| format!("{text:?} is no status, no range such as 200-399, and no list of them"))
+        .ok_or_else(|| format!("{text:?} is not a status, a range such as 200-399, or a list of these"))
 }
 
-/// A command line as words: split at spaces, but for what stands in quotes.
+/// Splits a command line at whitespace outside quotes.
 pub(super) fn words(text: &str) -> Result<Vec<Box<str>>, String> {
     let (mut words, mut word): (Vec<Box<str>>, Option<String>) = (Vec::new(), None);
     let mut quote = None;
@@ -146,7 +146,7 @@ pub(super) fn words(text: &str) -> Result<Vec<Box<str>>, String> {
     }
     words.extend(word.map(Into::into));
     match (quote, words.is_empty()) {
-        (Some(_), _) => Err(format!("{text:?} has a quote that does not end")),
+        (Some(_), _) => Err(format!("{text:?} has an unterminated quote")),
         (None, true) => Err("the command of a replica is empty".into()),
         (None, false) => Ok(words),
     }
@@ -156,7 +156,7 @@ pub(super) fn words(text: &str) -> Result<Vec<Box<str>>, String> {
 pub(super) fn network(text: &str) -> Result<Network, String> {
     let Some((ip, prefix)) = text.split_once('/') else { return values::host(text).map(Network::from) };
     let network = ip.parse().ok().zip(prefix.parse().ok()).and_then(|(ip, prefix)| Network::new(ip, prefix));
-    network.ok_or_else(|| format!("{text:?} is no network such as 10.0.0.0/8"))
+    network.ok_or_else(|| format!("{text:?} is not a network such as 10.0.0.0/8"))
 }
 
 #[cfg(test)]
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_command_is_split_at_spaces_outside_quotes() {
         let check = |text: &str, expected: &[&str]| {
-            let found = words(text).expect("it is right");
+            let found = words(text).expect("the command is valid");
             assert_eq!(found.iter().map(|word| &**word).collect::<Vec<_>>(), expected, "{text}");
         };
         check("python3 -m http.server {port}", &["python3", "-m", "http.server", "{port}"]);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_what_they_say_or_a_sentence() {
+    fn valid_values_parse_and_invalid_ones_are_refused() {
         assert_eq!(key("header:X-User"), Ok(KeyFrom::Header("X-User".into())));
         assert_eq!(key("path"), Ok(KeyFrom::Path));
         assert!(key("header:").is_err() && key("cookie").is_err());

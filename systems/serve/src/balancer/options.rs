@@ -1,5 +1,4 @@
-//! What is typed after `balancer`: its commands and their options. What the options of `serve` mean stands in
-//! `settings.rs`.
+//! The subcommands and options of `balancer`. `settings.rs` turns the options of `serve` into a configuration.
 
 use super::container_cleanup::Sweep;
 use super::option_values::{
@@ -19,7 +18,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Replicas at first, where nobody says how many.
+/// The default number of replicas.
 pub(super) const REPLICAS: usize = 3;
 
 #[derive(Parser)]
@@ -47,7 +46,7 @@ pub(super) enum Action {
     Doctor,
 }
 
-/// Where containers are.
+/// Options that select the Docker Engine and network.
 #[derive(Args, Clone)]
 pub(super) struct Engine {
     /// Socket of the Docker Engine, for --driver docker
@@ -63,7 +62,7 @@ impl Engine {
         Sweep { socket: self.docker_socket.clone().into(), network: self.docker_network.clone() }
     }
 
-    /// What the keeper does when the program is gone, whoever ended it.
+    /// Returns the command that the supervisor runs after the balancer has exited or been killed.
     pub(super) fn last_act(&self) -> Result<Command, ExitError> {
         let words =
             ["sweep", "--docker-socket", &self.docker_socket, "--docker-network", &self.docker_network];
@@ -149,7 +148,7 @@ pub(super) struct Serve {
     pub(super) log: AccessLogOptions,
 }
 
-/// Who runs replicas, and how.
+/// Options for how replicas are run.
 #[derive(Args, Clone)]
 pub(super) struct ReplicaOptions {
     /// How replicas are run: as child processes, as Docker containers, or externally (static) [default: static with
@@ -186,7 +185,7 @@ pub(super) struct ReplicaOptions {
     pub(super) stop_signal: Signal,
 }
 
-/// When a replica is healthy.
+/// Options for health checks and ejection.
 #[derive(Args, Clone)]
 pub(super) struct HealthOptions {
     /// Path to request in health checks. Without it, a replica is healthy if it accepts connections
@@ -224,7 +223,7 @@ pub(super) struct HealthOptions {
     pub(super) eject_time: Duration,
 }
 
-/// How long things may take.
+/// Timeout options.
 #[derive(Args, Clone)]
 pub(super) struct TimeoutOptions {
     /// Timeout for receiving a request head, from its first byte to its last; 0 for no limit
@@ -263,7 +262,7 @@ pub(super) struct TimeoutOptions {
     pub(super) websocket_drain_timeout: Option<Duration>,
 }
 
-/// What replicas are told of clients.
+/// Options for forwarding headers and for the limits of a request head.
 #[derive(Args, Clone)]
 pub(super) struct HeaderOptions {
     /// Add X-Forwarded-For, -Proto and -Host
@@ -284,7 +283,7 @@ pub(super) struct HeaderOptions {
     pub(super) headers_max: usize,
 }
 
-/// A line for each request.
+/// Options for the access log.
 #[derive(Args, Clone)]
 pub(super) struct AccessLogOptions {
     /// Write a line for each request to this file, or to standard output (-)
@@ -305,7 +304,7 @@ const LOG_FORMATS: &[(&str, &str, AccessLogFormat)] = &[
 
 const SWITCH: &[(&str, &str, bool)] = &[("on", "", true), ("off", "", false)];
 
-/// Which hash functions the ring of 512 slots uses is an option of its own.
+/// The values of `--ring`. The hash functions of `slots512` are selected separately, with `--slots512-pair`.
 const RINGS: &[(&str, &str, Algorithm)] = &[
     ("rendezvous", "", Algorithm::Rendezvous),
     ("maglev", "", Algorithm::Maglev),

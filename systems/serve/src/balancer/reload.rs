@@ -1,4 +1,5 @@
-//! Reloads, on SIGHUP or `POST /reload`: the same command line and environment, with the current configuration file.
+//! Reloads the configuration on SIGHUP or `POST /reload`, by parsing the original command line and environment with the
+//! current configuration file.
 //!
 //! Most settings change immediately. Settings that belong to sockets, threads or the way replicas are started keep their
 //! values, and each of those that the file changes is reported as held back.
@@ -34,23 +35,23 @@ impl Reloader {
 
     /// Reads the configuration and returns the settings that can take effect.
     pub(super) fn reload(&mut self) -> Result<Settings, ExitError> {
-        let Action::Serve(mut asked) = options::again::<Cli>()?.what else {
+        let Action::Serve(mut args) = options::again::<Cli>()?.what else {
             return Err(ExitError::misuse("this program was not started to serve"));
         };
         let first = &mut self.first;
-        let drivers = [first.driver_name()?, asked.driver_name()?];
-        let mut held_back = asked.held_back(first, drivers);
-        // The driver stays as a whole, so that a replacement is like the other replicas.
-        let addresses = if drivers[0] == drivers[1] { &asked.replica } else { &first.replica };
-        let signal = if drivers[0] == DriverName::Docker { &first.replica } else { &asked.replica };
-        asked.replica = ReplicaOptions {
+        let drivers = [first.driver_name()?, args.driver_name()?];
+        let mut held_back = args.held_back(first, drivers);
+        // Keep all driver options, so that a restarted replica matches the others.
+        let addresses = if drivers[0] == drivers[1] { &args.replica } else { &first.replica };
+        let signal = if drivers[0] == DriverName::Docker { &first.replica } else { &args.replica };
+        args.replica = ReplicaOptions {
             driver: Some(drivers[0]),
             replica_address: addresses.replica_address.clone(),
-            resolve_interval: asked.replica.resolve_interval,
+            resolve_interval: args.replica.resolve_interval,
             stop_signal: signal.stop_signal,
             ..first.replica.clone()
         };
-        let mut settings = asked.settings(self.traffic, self.admin, self.cores)?;
+        let mut settings = args.settings(self.traffic, self.admin, self.cores)?;
         let config = &mut settings.config;
         if drivers[0] != DriverName::Static {
             // With the same options, a container's description can differ only in the text of the seccomp profile.
@@ -63,9 +64,9 @@ impl Reloader {
         }
         config.needs_restart = held_back;
         // This comes last, because it opens a file.
-        config.access_log = asked.access_log()?;
+        config.access_log = args.access_log()?;
         // These addresses stay if the next reload asks for another driver.
-        first.replica.replica_address = asked.replica.replica_address;
+        first.replica.replica_address = args.replica.replica_address;
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);
         }
@@ -75,10 +76,10 @@ impl Reloader {
 }
 
 impl Serve {
-    /// What differs from how the program was started and cannot change before the next start.
+    /// Returns a warning for each option that differs from `first` but cannot change until the next start.
     fn held_back(&self, first: &Self, drivers: [DriverName; 2]) -> Vec<Box<str>> {
-        let (mine, theirs) = (&self.common, &first.common);
-        let cores = [theirs, mine].map(Common::cores);
+        let (new, old) = (&self.common, &first.common);
+        let cores = [old, new].map(Common::cores);
         let engines = [&first.replica.engine, &self.replica.engine];
         let (images, drains) = ([first, self].map(Self::image), [first, self].map(Self::websocket_drain));
         let commands =
@@ -89,15 +90,15 @@ impl Serve {
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
         let values: [(&str, &dyn Debug, &dyn Debug); 19] = [
-            ("listen", &theirs.listen, &mine.listen),
+            ("listen", &old.listen, &new.listen),
             ("port", &first.port, &self.port),
             ("admin-listen", &first.admin_listen, &self.admin_listen),
             ("admin-port", &first.admin_port, &self.admin_port),
             ("cores", &cores[0], &cores[1]),
-            ("tcp-keepalive", &theirs.tcp_keepalive, &mine.tcp_keepalive),
-            ("spin-us", &theirs.spin_us, &mine.spin_us),
-            ("log-level", &theirs.log_level, &mine.log_level),
-            ("log-format", &theirs.log_format, &mine.log_format),
+            ("tcp-keepalive", &old.tcp_keepalive, &new.tcp_keepalive),
+            ("spin-us", &old.spin_us, &new.spin_us),
+            ("log-level", &old.log_level, &new.log_level),
+            ("log-format", &old.log_format, &new.log_format),
             ("websocket-drain-timeout", &drains[0], &drains[1]),
             ("driver", &drivers[0], &drivers[1]),
             ("replica-command", &commands[0], &commands[1]),

@@ -1,5 +1,4 @@
-//! What the options of `balancer serve` mean: the configuration of the service, or a sentence about options that cannot
-//! be together.
+//! Builds the balancer's configuration from the options of `balancer serve`, and rejects options that conflict.
 
 use super::access_log;
 use super::container_cleanup::LABEL;
@@ -21,10 +20,10 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The image of our own replica, which `scripts/image` makes.
+/// The image of the demo replica, built by `scripts/image`.
 const OWN_IMAGE: &str = "ringwise-replica";
 
-/// Statuses of a healthy page, where nobody says which: a redirection to a login is as good as the page.
+/// The default range of statuses that pass a health check. It includes redirects, such as one to a login page.
 const HEALTHY: (u16, u16) = (200, 399);
 
 /// The shortest default timeout of an application's health check. A health page may query a database.
@@ -36,15 +35,16 @@ const DEMO_RESTART_AFTER: Duration = Duration::from_secs(1);
 /// The part of a shutdown that is left after the stop timeout, for SIGKILL and for removing containers.
 const KILL_TIME: Duration = Duration::from_secs(2);
 
-/// How long a replica may take to start: one of ours, and an application, which may have much to load.
+/// The default start timeouts of a demo replica and of an application, which may have much to load.
 const START_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
-/// What marks variables that are options of ours: a replica is not asked for them, and might be a program of ours.
+/// The prefix of the variables that set Ringwise options. Replicas do not inherit them, because a replica may be a
+/// Ringwise program itself.
 const OWN_VARIABLES: &str = "RINGWISE_";
 
 impl DriverName {
-    /// How it is asked for, and who runs replicas then.
-    const fn described(self) -> (&'static str, &'static str) {
+    /// Returns the option that selects this driver, and a phrase for messages that describes who runs the replicas.
+    const fn description(self) -> (&'static str, &'static str) {
         match self {
             Self::Process => ("--driver process", "the balancer starts"),
             Self::Docker => ("--driver docker", "a Docker Engine runs"),
@@ -54,7 +54,7 @@ impl DriverName {
 }
 
 impl Serve {
-    /// The given options that have a meaning for one driver alone.
+    /// Returns the options that were given and apply to only one driver.
     fn options_of_drivers(&self) -> impl Iterator<Item = (&'static str, DriverName)> {
         let replica = &self.replica;
         let given = [
@@ -66,7 +66,7 @@ impl Serve {
         given.into_iter().filter(|(_, _, is_given)| *is_given).map(|(option, driver, _)| (option, driver))
     }
 
-    /// Who runs replicas: as is said, or as an option tells that has a meaning for one driver alone.
+    /// Returns the value of `--driver`, or else the driver that the driver-specific options imply.
     pub(super) fn driver_name(&self) -> Result<DriverName, ExitError> {
         if let Some(driver) = self.replica.driver {
             return Ok(driver);
@@ -77,22 +77,22 @@ impl Serve {
             None => Ok(driver),
             Some((option, other)) => Err(ExitError::misuse(format!(
                 "{option} is for replicas that {}, and {first} for replicas that {}: leave one of them out",
-                other.described().1,
-                driver.described().1
+                other.description().1,
+                driver.description().1
             ))),
         }
     }
 
-    /// Says which options have no meaning, because another driver was asked for.
+    /// Warns about options that are ignored because they belong to another driver.
     fn warn_of_ignored(&self, driver: DriverName) {
         for (option, other) in self.options_of_drivers().filter(|(_, other)| *other != driver) {
-            let (asked, whose) = (driver.described().0, other.described().1);
-            let sentence = format!("{option} is for replicas that {whose}, and is ignored with {asked}");
+            let (chosen, runner) = (driver.description().0, other.description().1);
+            let sentence = format!("{option} is for replicas that {runner}, and is ignored with {chosen}");
             logs::say(Level::Warn, &sentence);
         }
     }
 
-    /// Addresses of replicas, without the one that an empty list or variable is read as.
+    /// Returns the replica addresses, skipping the empty string that an empty list or variable is parsed as.
     pub(super) fn addresses(&self) -> impl Iterator<Item = &str> {
         self.replica.replica_address.iter().map(String::as_str).filter(|text| !text.is_empty())
     }
@@ -129,7 +129,7 @@ impl Serve {
         }
     }
 
-    /// Refuses addresses that strangers can reach where nothing guards them; gives what does.
+    /// Refuses to listen on a public address without authentication. Returns the guard for binding the ports.
     pub(super) fn check_guard(&self) -> Result<Guard, ExitError> {
         let (ports, guard) = (Ports::new(&self.common), Guard::Token(self.auth_file.is_some()));
         ports.check("--admin-listen", self.admin_listen, guard)?;
@@ -141,7 +141,7 @@ impl Serve {
         self.replica.docker_image.as_deref().unwrap_or(OWN_IMAGE)
     }
 
-    /// Whether replicas are the program's own, which alone is known to answer heartbeats.
+    /// Whether the replicas are demo replicas, the only ones known to answer heartbeats.
     fn has_own_replicas(&self, driver: &Driver) -> bool {
         match driver {
             Driver::Process { .. } => self.replica.replica_command.is_none(),
@@ -166,7 +166,7 @@ impl Serve {
                     .map_or_else(|| vec![HEALTHY], |named| named.0.clone()),
             }),
             (None, Some((option, _))) => Err(ExitError::misuse(format!(
-                "{option} is for a page that replicas are asked for: say which by --health-path"
+                "{option} applies to HTTP health checks, so it requires --health-path"
             ))),
             (None, None) if self.has_own_replicas(driver) => Ok(HealthCheck::heartbeat()),
             (None, None) => Ok(HealthCheck::Connect),
@@ -185,7 +185,7 @@ impl Serve {
 
     fn timeouts(&self, driver: &Driver) -> Timeouts {
         let timeouts = &self.timeouts;
-        // Where somebody else starts replicas, it bounds how long `/add` waits for one.
+        // With static replicas, the start timeout only limits how long `/add` waits.
         let is_application = !matches!(driver, Driver::Static(_)) && !self.has_own_replicas(driver);
         let start = if is_application { START_TIMEOUTS.1 } else { START_TIMEOUTS.0 };
         Timeouts {
@@ -284,8 +284,8 @@ impl Serve {
         config.key = self.key.clone();
         config.algorithm = self.algorithm();
         // A load limit would move a client with several open requests away from its session.
-        let usual_factor = if self.key.identifies_client() { 0 } else { config.load_factor };
-        config.load_factor = self.load_factor.unwrap_or(usual_factor);
+        let default_factor = if self.key.identifies_client() { 0 } else { config.load_factor };
+        config.load_factor = self.load_factor.unwrap_or(default_factor);
         config.replicas = self.replicas;
         config.replica_max = self.replica_max;
         config.start_batch = usize::from(self.start_batch);
@@ -321,7 +321,7 @@ impl Serve {
         has_containers.then(access_log::container_sink).transpose()
     }
 
-    /// The access log, with its file open. It starts a thread.
+    /// Opens the access log, if one is configured. This may start its writer thread.
     pub(super) fn access_log(&self) -> Result<Option<AccessLogConfig>, ExitError> {
         let Some(named) = &self.log.access_log else { return Ok(None) };
         let (format, sample) = (self.log.access_log_format, self.log.access_log_sample);
@@ -333,7 +333,7 @@ fn misuse(option: &str, why: &str) -> ExitError {
     ExitError::misuse(format!("{option}: {why}"))
 }
 
-/// The program's own environment, in which an application finds its settings. A variable that is no UTF-8 is left out.
+/// Returns the environment that replicas inherit. Ringwise's own variables and those that are not UTF-8 are omitted.
 fn replica_env() -> Vec<(Box<str>, Box<str>)> {
     let text = |text: OsString| text.into_string().ok().map(String::into_boxed_str);
     let all = std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?)));
@@ -341,7 +341,7 @@ fn replica_env() -> Vec<(Box<str>, Box<str>)> {
     all.filter(|(name, _)| !is_own(name)).collect()
 }
 
-/// A profile of system calls as the engine takes it: the text itself.
+/// Returns the contents of a seccomp profile, because the Docker Engine expects the JSON itself and not a path.
 fn seccomp(named: &str) -> Result<Box<str>, ExitError> {
     if named == "unconfined" {
         return Ok(named.into());
@@ -350,13 +350,13 @@ fn seccomp(named: &str) -> Result<Box<str>, ExitError> {
         .map_err(|error| ExitError::misuse(format!("--docker-seccomp {named}: {error}")))?;
     match serde_json::from_str::<serde_json::Value>(&text) {
         Ok(profile) => Ok(profile.to_string().into()),
-        Err(error) => {
-            Err(ExitError::misuse(format!("--docker-seccomp {named} is no profile of system calls: {error}")))
-        }
+        Err(error) => Err(ExitError::misuse(format!(
+            "--docker-seccomp {named} is not a valid seccomp profile: {error}"
+        ))),
     }
 }
 
-/// The command that starts a replica of ours.
+/// Returns the command that starts a demo replica.
 fn own_replica() -> Result<Vec<Box<str>>, ExitError> {
     let words = ["replica", "--listen", "{host}", "--port", "{port}", "--id", "{id}"];
     Ok(std::iter::once(options::own_program()?).chain(words.map(Into::into)).collect())

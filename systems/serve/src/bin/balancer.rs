@@ -3,7 +3,7 @@
 mod allocator;
 
 fn main() -> ! {
-    // Bodies pass in pieces of all sizes, and the allocator would keep a second's worth of them.
+    // Bodies are forwarded in chunks of all sizes, and by default the allocator would retain a second's worth of them.
     allocator::set_purge_delay_ms(10);
     serve::balancer::main()
 }

@@ -1,4 +1,4 @@
-//! The program `faas`: its subcommands, and nothing else.
+//! The `faas` program: parses the command line and runs the subcommand.
 
 use clap::{Parser, Subcommand};
 use serve::doctor::{self, Start};
@@ -27,9 +27,9 @@ enum Action {
 }
 
 fn main() -> ! {
-    options::run("faas", |typed: Cli| match typed.what {
-        Action::Serve(asked) => faas::serve::serve(&asked),
-        Action::Worker(asked) => faas::worker::work(&asked),
+    options::run("faas", |cli: Cli| match cli.what {
+        Action::Serve(args) => faas::serve::serve(&args),
+        Action::Worker(args) => faas::worker::work(&args),
         Action::Doctor(python) => {
             let start = Start::on_all_cores(faas::CLIENTS);
             // Each core has a worker of its own.

@@ -1,4 +1,4 @@
-//! The program `waves`: options, and nothing else.
+//! The `waves` program: parses the options and starts the network.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, RuntimeConfig};
@@ -23,16 +23,16 @@ use waves::{Config, Waves};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Clients for which `doctor` asks whether the machine can.
+/// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 1000;
 
-/// How many units there are, where nobody says it.
+/// The default number of units.
 const UNITS: u32 = 8;
 
-/// How long units that are processes may take to listen, before READY is said all the same.
-const UNITS_START: Duration = Duration::from_secs(10);
+/// How long to wait for unit processes to listen. After this time, READY is printed anyway.
+const UNITS_START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The files that are read where they are, when nobody names others.
+/// The default files, which are read from the current directory if they exist.
 const TOPOLOGY: &str = "topology.json";
 const SETTINGS: &str = "config.json";
 
@@ -51,40 +51,40 @@ struct Cli {
 enum Action {
     /// Run a network in the foreground until SIGTERM
     Up(Box<Up>),
-    /// Be one unit of `up --processes`: what it is, it reads from standard input
+    /// Run one unit of `up --processes`, reading its configuration from standard input
     #[command(hide = true)]
     Unit,
-    /// Write a topology.json drawn from a seed
-    Generate(Drawn),
-    /// Run the balancers side by side on one graph and one seed
+    /// Print a topology.json generated from a seed
+    Generate(GraphOptions),
+    /// Compare the balancing algorithms on the same graph and seed
     Compare(Compare),
     /// Check this machine's requirements, and print the command that fixes each problem
     Doctor,
 }
 
-/// A graph from a seed.
+/// Options for generating a graph from a seed.
 #[derive(Args, Clone)]
-struct Drawn {
+struct GraphOptions {
     #[arg(long, env = "RINGWISE_FAMILY", default_value = "balanced", value_parser = family)]
     #[arg(help = format!("The family of graphs: {}", families()))]
-    family: Named,
-    /// How many units
+    family: NamedFamily,
+    /// Number of units
     #[arg(long, env = "RINGWISE_UNITS", default_value_t = UNITS, value_parser = clap::value_parser!(u32).range(1..=UNITS_MAX as i64))]
     units: u32,
     /// Seed for all random choices
     #[arg(long, env = "RINGWISE_SEED", default_value_t = 1)]
     seed: u64,
-    /// Processors of each unit
+    /// Number of CPUs of each unit
     #[arg(long, env = "RINGWISE_CPU", default_value_t = 4)]
     cpu: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Named(&'static str, Family);
+struct NamedFamily(&'static str, Family);
 
-fn family(text: &str) -> Result<Named, String> {
+fn family(text: &str) -> Result<NamedFamily, String> {
     let found = Family::ALL.iter().find(|(name, _)| *name == text);
-    found.map(|(name, family)| Named(name, *family)).ok_or_else(|| format!("one of {}", families()))
+    found.map(|(name, family)| NamedFamily(name, *family)).ok_or_else(|| format!("one of {}", families()))
 }
 
 fn families() -> String {
@@ -104,30 +104,30 @@ enum Balancing {
 struct Up {
     #[command(flatten)]
     common: Common,
-    /// The main port, for the page and the HTTP interface; 0 takes free ports for all, and READY tells them
+    /// Port for the page and the HTTP interface; 0 picks free ports for everything, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value_t = 7999)]
     port: u16,
     /// A second port for the page; 0 for none [default: 3000, or none with --port 0]
     #[arg(long, env = "RINGWISE_PAGE_PORT")]
     page_port: Option<u16>,
-    /// How many units have a port of their own
+    /// Number of units that get their own port
     #[arg(long, env = "RINGWISE_UNIT_PORTS", default_value_t = 256)]
     unit_ports: usize,
     /// The units and links, as a tree or a graph [default: topology.json, if there is one and no --family]
     #[arg(long, env = "RINGWISE_TOPOLOGY", value_name = "FILE.json", conflicts_with = "family")]
     topology: Option<PathBuf>,
-    /// max_cpu, task_time and rebalance_interval [default: config.json, if there is one]
+    /// File that sets max_cpu, task_time and rebalance_interval [default: config.json, if there is one]
     #[arg(long, env = "RINGWISE_SETTINGS", value_name = "FILE.json")]
     settings: Option<PathBuf>,
-    /// Run each unit as a process of its own, up to 60
+    /// Run each unit in its own process, for up to 60 units
     #[arg(long, env = "RINGWISE_PROCESSES")]
     processes: bool,
     #[command(flatten)]
-    drawn: Drawn,
-    /// How tasks are moved every rebalance_interval seconds
+    graph: GraphOptions,
+    /// Algorithm that moves tasks every rebalance_interval seconds
     #[arg(long, env = "RINGWISE_BALANCER", value_enum, default_value = "greedy")]
     balancer: Balancing,
-    /// Pages of other origins that may start waves and read answers
+    /// Other origins whose pages may start waves and read responses (CORS)
     #[arg(long, env = "RINGWISE_ORIGINS", value_delimiter = ',', default_value = "http://localhost:3000")]
     origins: Vec<String>,
     /// Hosts, by name or address, to which results of waves may be sent; local clients may always name this machine
@@ -136,10 +136,10 @@ struct Up {
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN, or as a browser's password
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// How long a neighbour may be silent in a wave before it is given up
+    /// Time after which a wave continues without a neighbour that does not respond
     #[arg(long, env = "RINGWISE_EDGE_TIMEOUT", default_value = "1s", value_parser = values::span)]
     edge_timeout: Duration,
-    /// How long a wave may last
+    /// Maximum duration of a wave
     #[arg(long, env = "RINGWISE_WAVE_MAX", default_value = "30s", value_parser = values::span)]
     wave_max: Duration,
 }
@@ -147,202 +147,204 @@ struct Up {
 #[derive(Args)]
 struct Compare {
     #[command(flatten)]
-    drawn: Drawn,
-    /// How many rounds
+    graph: GraphOptions,
+    /// Number of rounds
     #[arg(long, default_value_t = 200)]
     rounds: u32,
-    /// Tasks a processor on average; at first they all lie on a tenth of the units
+    /// Average number of tasks per CPU; initially all tasks are on a tenth of the units
     #[arg(long, default_value_t = 8)]
     tasks: u32,
-    /// Draw discrepancy over rounds into this file
+    /// Write a chart of the discrepancy in each round to this file
     #[arg(long, value_name = "FILE.svg")]
     svg: Option<PathBuf>,
 }
 
 fn main() -> ! {
-    options::run("waves", |typed: Cli| match typed.what {
-        Action::Up(asked) => up(&asked),
+    options::run("waves", |cli: Cli| match cli.what {
+        Action::Up(args) => up(&args),
         Action::Unit => unit(),
-        Action::Generate(drawn) => network(&drawn).map(|network| logs::print(&file::write(&network))),
-        Action::Compare(asked) => compare(&asked),
+        Action::Generate(graph) => network(&graph).map(|network| logs::print(&file::write(&network))),
+        Action::Compare(args) => compare(&args),
         Action::Doctor => {
-            // With --processes each unit is one, and there is one for all.
+            // With --processes, there is one process per unit and one for the balancer.
             let start = Start::on_all_cores(CLIENTS);
             doctor::show(Start { children: (UNITS as usize + 1).saturating_sub(start.cores), ..start })
         }
     })
 }
 
-fn network(drawn: &Drawn) -> Result<Network, ExitError> {
-    let links = drawn.family.1.links(drawn.units, machine::Seed::new(drawn.seed));
-    let units = plain_units(drawn.units as usize, drawn.cpu);
-    Network::new(units, &links).map_err(|flaw| ExitError::misuse(flaw.to_string()))
+fn network(graph: &GraphOptions) -> Result<Network, ExitError> {
+    let links = graph.family.1.links(graph.units, machine::Seed::new(graph.seed));
+    let units = plain_units(graph.units as usize, graph.cpu);
+    Network::new(units, &links).map_err(|error| ExitError::misuse(error.to_string()))
 }
 
-fn compare(asked: &Compare) -> Result<(), ExitError> {
-    let Drawn { family, units, seed, cpu: _ } = asked.drawn;
-    let plan = compare::Scenario { family: family.1, units, tasks: asked.tasks, rounds: asked.rounds, seed };
-    let courses = compare::run(&plan, &compare::all_balancers());
-    let title = format!("{} of {units} units, {} tasks a processor, seed {seed}", family.0, asked.tasks);
-    let beside = matching_bound::measure(&plan);
-    logs::print(&format!("{title}\n{}\n{beside}\n", compare::table(&courses)));
-    let Some(file) = &asked.svg else { return Ok(()) };
-    std::fs::write(file, chart::svg(&title, &courses))
+fn compare(args: &Compare) -> Result<(), ExitError> {
+    let GraphOptions { family, units, seed, cpu: _ } = args.graph;
+    let plan = compare::Scenario { family: family.1, units, tasks: args.tasks, rounds: args.rounds, seed };
+    let results = compare::run(&plan, &compare::all_balancers());
+    let title = format!("{} of {units} units, {} tasks a processor, seed {seed}", family.0, args.tasks);
+    let bound = matching_bound::measure(&plan);
+    logs::print(&format!("{title}\n{}\n{bound}\n", compare::table(&results)));
+    let Some(file) = &args.svg else { return Ok(()) };
+    std::fs::write(file, chart::svg(&title, &results))
         .map_err(|error| ExitError::misuse(format!("{}: {error}", file.display())))
 }
 
-/// A file that was named, or else the one that is read where it is.
-fn text(named: Option<&Path>, usual: Option<&str>) -> Result<Option<(PathBuf, String)>, ExitError> {
-    let path = match (named, usual.map(Path::new).filter(|usual| usual.exists())) {
+/// Reads the file `named`, or else the default file if it exists. Returns its path and text.
+fn text(named: Option<&Path>, default: Option<&str>) -> Result<Option<(PathBuf, String)>, ExitError> {
+    let path = match (named, default.map(Path::new).filter(|default| default.exists())) {
         (Some(named), _) => named,
-        (None, Some(usual)) => usual,
+        (None, Some(default)) => default,
         (None, None) => return Ok(None),
     };
-    let wrong = |why: String| ExitError::misuse(format!("{}: {why}", path.display()));
-    let length = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
+    let invalid = |why: String| ExitError::misuse(format!("{}: {why}", path.display()));
+    let length = std::fs::metadata(path).map_err(|error| invalid(error.to_string()))?.len();
     if length > file::FILE_MAX as u64 {
-        return Err(wrong(format!("has more than {} bytes", file::FILE_MAX)));
+        return Err(invalid(format!("has more than {} bytes", file::FILE_MAX)));
     }
-    let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    let text = file::decode(&bytes).map_err(|error| wrong(error.to_string()))?;
+    let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+    let text = file::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
     Ok(Some((path.to_owned(), text)))
 }
 
-/// The network that was meant, and how it was made.
-fn meant(asked: &Up) -> Result<(Network, String), ExitError> {
-    let is_drawn = std::env::args().any(|word| word.starts_with("--family") || word.starts_with("--units"));
-    match text(asked.topology.as_deref(), Some(TOPOLOGY).filter(|_| !is_drawn))? {
+/// Reads or generates the network. Also returns a label that describes its source.
+fn load_network(args: &Up) -> Result<(Network, String), ExitError> {
+    let is_generated =
+        std::env::args().any(|word| word.starts_with("--family") || word.starts_with("--units"));
+    match text(args.topology.as_deref(), Some(TOPOLOGY).filter(|_| !is_generated))? {
         Some((path, text)) => {
             let network = file::read(&text);
             let network =
-                network.map_err(|wrong| ExitError::misuse(format!("{}: {wrong}", path.display())))?;
+                network.map_err(|invalid| ExitError::misuse(format!("{}: {invalid}", path.display())))?;
             let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
             Ok((network, format!("topology={name}")))
         }
         None => {
-            let Drawn { family, units, seed, cpu } = &asked.drawn;
+            let GraphOptions { family, units, seed, cpu } = &args.graph;
             let label = format!("family={}&units={units}&seed={seed}&cpu={cpu}", family.0);
-            Ok((network(&asked.drawn)?, label))
+            Ok((network(&args.graph)?, label))
         }
     }
 }
 
-fn settings(asked: &Up) -> Result<Settings, ExitError> {
-    let Some((path, text)) = text(asked.settings.as_deref(), Some(SETTINGS))? else {
+fn settings(args: &Up) -> Result<Settings, ExitError> {
+    let Some((path, text)) = text(args.settings.as_deref(), Some(SETTINGS))? else {
         return Ok(Settings::default());
     };
-    settings::read(&text).map_err(|wrong| ExitError::misuse(format!("{}: {wrong}", path.display())))
+    settings::read(&text).map_err(|invalid| ExitError::misuse(format!("{}: {invalid}", path.display())))
 }
 
-/// The doors of the first units; where any free port will do, units are named by the ports that were found.
-fn unit_doors(
-    asked: &Up,
+/// Binds the ports of the first `--unit-ports` units. With `--port 0`, free ports are chosen and written into the
+/// returned network, because a unit is identified by its port.
+fn bind_unit_ports(
+    args: &Up,
     network: Network,
     (ports, guard): (&Ports, Guard),
 ) -> Result<(Network, Vec<SocketAddr>), ExitError> {
-    let count = asked.unit_ports.min(network.units().len());
-    let at = |port| SocketAddr::new(asked.common.listen, port);
-    if asked.port != 0 {
+    let count = args.unit_ports.min(network.units().len());
+    let at = |port| SocketAddr::new(args.common.listen, port);
+    if args.port != 0 {
         let bind = |unit: &UnitSpec| ports.bind("--listen", "unit", at(unit.port), guard);
         let found: Result<Vec<_>, _> = network.units()[..count].iter().map(bind).collect();
         return Ok((network, found?));
     }
-    let found = ports.bind_each("unit", asked.common.listen, 0, count, guard)?;
+    let found = ports.bind_each("unit", args.common.listen, 0, count, guard)?;
     let mut units: Vec<UnitSpec> = network.units().to_vec();
     for (unit, at) in units.iter_mut().zip(&found) {
         unit.port = at.port();
     }
     let links: Vec<(u32, u32)> = network.links().iter().map(|(a, b)| (a.0, b.0)).collect();
-    let network = Network::new(units, &links).map_err(|flaw| ExitError::misuse(flaw.to_string()))?;
+    let network = Network::new(units, &links).map_err(|error| ExitError::misuse(error.to_string()))?;
     Ok((network, found))
 }
 
-fn up(asked: &Up) -> Result<(), ExitError> {
-    let common = &asked.common;
+fn up(args: &Up) -> Result<(), ExitError> {
+    let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let tokens = auth::tokens(asked.auth_file.as_deref())?;
+    let tokens = auth::tokens(args.auth_file.as_deref())?;
     let (ports, guard) = (Ports::new(common), Guard::Token(!tokens.is_empty()));
     ports.check("--listen", common.listen, guard)?;
-    let settings = settings(asked)?;
-    let (network, label) = meant(asked)?;
-    if asked.processes && network.units().len() > multiprocess::PROCESSES_MAX {
+    let settings = settings(args)?;
+    let (network, label) = load_network(args)?;
+    if args.processes && network.units().len() > multiprocess::PROCESSES_MAX {
         let units = network.units().len();
-        let most = multiprocess::PROCESSES_MAX;
+        let max = multiprocess::PROCESSES_MAX;
         return Err(ExitError::misuse(format!(
-            "--processes is for up to {most} units, and these are {units}"
+            "--processes is for up to {max} units, but the network has {units}"
         )));
     }
-    // Before the first thread: it is a fork.
-    let keeper = asked.processes.then(|| ProcessSupervisor::fork(1)).transpose()?;
-    let cores = if asked.processes { 1 } else { reactor::core_count(&common.cores()) };
+    // The supervisor must be forked before any thread is started.
+    let supervisor = args.processes.then(|| ProcessSupervisor::fork(1)).transpose()?;
+    let cores = if args.processes { 1 } else { reactor::core_count(&common.cores()) };
     doctor::before_start(cores, CLIENTS)?;
     let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
-    let at = bind("http", asked.port)?;
-    let page_port = asked.page_port.unwrap_or(if asked.port == 0 { 0 } else { 3000 });
+    let at = bind("http", args.port)?;
+    let page_port = args.page_port.unwrap_or(if args.port == 0 { 0 } else { 3000 });
     let mut http = vec![at];
-    // Half the world's development servers are at 3000, and the page is at the other port anyway.
+    // Port 3000 is often taken by a development server. That is not fatal, because the main port serves the page too.
     let mut notice = None;
     if page_port != 0 {
         match bind("page", page_port) {
             Ok(page) => http.push(page),
-            Err(error) => notice = Some(format!("the page is served at {at} alone: {}", error.sentence)),
+            Err(error) => notice = Some(format!("the page is served only at {at}: {}", error.sentence)),
         }
     }
-    // The ports of units that are processes are theirs to take: here they are only tried.
-    let tried = Ports::new(common);
-    let unit_ports = if asked.processes { &tried } else { &ports };
-    let (network, units) = unit_doors(asked, network, (unit_ports, guard))?;
-    drop(tried);
+    // Unit processes bind their own ports, so in that mode the ports are only tested here and then released.
+    let probe = Ports::new(common);
+    let unit_ports = if args.processes { &probe } else { &ports };
+    let (network, units) = bind_unit_ports(args, network, (unit_ports, guard))?;
+    drop(probe);
     let listed = if units.is_empty() { "none".to_owned() } else { ports::listed(&units) };
     let ready = format!("READY waves http={at} units={listed} pid={}", std::process::id());
-    // After READY, which is the first line that others read.
-    let say_ready = move || {
+    // The notice follows READY, because scripts expect READY on the first line.
+    let announce_ready = move || {
         logs::announce(&ready);
         notice.iter().for_each(|notice| logs::say(logs::Level::Info, notice));
     };
     let max_cpu = settings.max_cpu;
-    let doors = ports.into_addresses();
+    let addresses = ports.into_addresses();
     let config = Config {
         tokens,
         network: Arc::new(network),
         settings,
-        balancer: match asked.balancer {
+        balancer: match args.balancer {
             Balancing::Greedy => Some(Balancer::Greedy { max_cpu }),
             Balancing::Diffusion => Some(Balancer::Diffusion),
             Balancing::Matching => Some(Balancer::Matching),
             Balancing::None => None,
         },
         limits: WaveLimits {
-            edge_timeout: asked.edge_timeout,
-            wave_max: asked.wave_max,
+            edge_timeout: args.edge_timeout,
+            wave_max: args.wave_max,
             ..WaveLimits::default()
         },
         http,
         units,
-        origins: asked.origins.iter().map(|origin| origin.as_str().into()).collect(),
+        origins: args.origins.iter().map(|origin| origin.as_str().into()).collect(),
         host_names: common.host_names(),
-        receiver_hosts: asked.receiver_hosts.iter().map(|host| host.as_str().into()).collect(),
-        is_multiprocess: asked.processes,
+        receiver_hosts: args.receiver_hosts.iter().map(|host| host.as_str().into()).collect(),
+        is_multiprocess: args.processes,
         label,
     };
-    if let Some(keeper) = keeper {
-        return up_multiprocess(asked, config, at, doors, keeper, say_ready);
+    if let Some(supervisor) = supervisor {
+        return up_multiprocess(args, config, at, addresses, supervisor, announce_ready);
     }
-    let mut plan = common.runtime("waves", config, doors);
-    plan.on_ready = Box::new(say_ready);
+    let mut plan = common.runtime("waves", config, addresses);
+    plan.on_ready = Box::new(announce_ready);
     reactor::run::<Waves>(plan).map(drop)
 }
 
-/// The balancer's process of a network whose units are processes of their own.
+/// Runs the balancer process of a network in which each unit is a separate process.
 fn up_multiprocess(
-    asked: &Up,
+    args: &Up,
     config: Config,
     balancer_at: SocketAddr,
-    doors: ListenAddresses,
-    keeper: ProcessSupervisor,
-    say_ready: impl FnOnce() + Send + 'static,
+    addresses: ListenAddresses,
+    supervisor: ProcessSupervisor,
+    announce_ready: impl FnOnce() + Send + 'static,
 ) -> Result<(), ExitError> {
-    let common = &asked.common;
+    let common = &args.common;
     let units = config.units.clone();
     let member = MemberConfig {
         member: 0,
@@ -355,34 +357,35 @@ fn up_multiprocess(
         warn: |line| logs::say(logs::Level::Warn, line),
         config,
     };
-    let mut plan = common.runtime("waves", member, doors);
-    plan.supervisor = Some(keeper);
+    let mut plan = common.runtime("waves", member, addresses);
+    plan.supervisor = Some(supervisor);
     plan.use_one_core(&common.cores(), 0);
     plan.on_ready = Box::new(move || {
         std::thread::spawn(move || {
-            // Ready is who can be asked, and so each of them is.
-            let patience = std::time::Instant::now() + UNITS_START;
+            // READY promises that every unit accepts connections, so try each of them.
+            let deadline = std::time::Instant::now() + UNITS_START_TIMEOUT;
             let is_up = |at: &SocketAddr| std::net::TcpStream::connect(at).is_ok();
             while !units.iter().all(is_up) {
-                if std::time::Instant::now() > patience {
+                if std::time::Instant::now() > deadline {
                     let missing = units.iter().filter(|at| !is_up(at)).count();
-                    let line = format!("{missing} of {} units do not listen; why is told above", units.len());
+                    let line =
+                        format!("{missing} of {} units do not listen; see the errors above", units.len());
                     logs::say(logs::Level::Warn, &line);
                     break;
                 }
                 std::thread::sleep(Duration::from_millis(10));
             }
-            say_ready();
+            announce_ready();
         });
     });
     reactor::run::<MemberProcess>(plan).map(drop)
 }
 
-/// One unit, as its balancer tells it on standard input.
+/// Runs one unit, with the configuration that the balancer process writes to its standard input.
 fn unit() -> Result<(), ExitError> {
-    let mut told = String::new();
-    let _ = std::io::stdin().take(file::FILE_MAX as u64).read_to_string(&mut told);
-    let member = MemberConfig::read(&told);
+    let mut input = String::new();
+    let _ = std::io::stdin().take(file::FILE_MAX as u64).read_to_string(&mut input);
+    let member = MemberConfig::read(&input);
     let member =
         member.ok_or_else(|| ExitError::misuse("`waves unit` is started by `waves up --processes`"))?;
     doctor::before_start(1, 0)?;

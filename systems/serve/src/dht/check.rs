@@ -1,5 +1,5 @@
-//! `dht check`: whether what a directory keeps can be read, and what there is of it. Changes nothing, and is for a
-//! program that does not run.
+//! `dht check` verifies that a data directory is readable and summarizes its contents. It changes nothing. The server
+//! must be stopped.
 
 use clap::Args;
 use dht::export::Restored;
@@ -8,7 +8,7 @@ use reactor::ExitError;
 use std::io::Write as _;
 use std::path::PathBuf;
 
-/// What is typed about it.
+/// The options of `dht check`.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// The data directory, as given to --data
@@ -19,33 +19,36 @@ pub struct Options {
     id: u16,
 }
 
-/// Reads everything, as a start would; a line on standard output for each core's log, and what it comes to.
+/// Replays the logs as a server would at startup. Prints one line per log and then the totals.
 ///
 /// # Errors
-/// Status 5, with a sentence, for what cannot be read.
-pub fn run(asked: &Options) -> Result<(), ExitError> {
+/// Status 5 if the directory has no logs or its data cannot be read.
+pub fn run(args: &Options) -> Result<(), ExitError> {
     let mut restored = Restored::default();
     let mut take = |_: u16, stored: Recovered<'_>| restored.take(stored);
-    let looked = reactor::inspect_logs(&asked.data, NodeId(asked.id), "dht", dht::LOG_VERSION, &mut take)?;
-    if looked.is_empty() {
-        let sentence = format!("{} holds no logs: name what --data named", asked.data.display());
+    let logs = reactor::inspect_logs(&args.data, NodeId(args.id), "dht", dht::LOG_VERSION, &mut take)?;
+    if logs.is_empty() {
+        let sentence =
+            format!("{} holds no logs: pass the directory that was given to --data", args.data.display());
         return Err(ExitError::unreadable(sentence));
     }
     let mut out = std::io::stdout();
-    for log in &looked {
-        let torn = if log.replayed.is_torn { ", behind them an unfinished write" } else { "" };
+    for log in &logs {
+        let torn = if log.replayed.is_torn { ", followed by an unfinished write" } else { "" };
         let (parts, records) = (log.replayed.parts, log.replayed.records);
-        // Whoever asked may not care to read it all.
+        // Ignore write errors, because the reader may have closed the pipe.
         let _ =
             writeln!(out, "{} core {}: {parts} snapshot parts, {records} records{torn}", log.era, log.core);
     }
-    let unread = restored.end();
+    let unknown = restored.end();
     let number = restored
         .last_snapshot()
         .map_or("no snapshot".to_owned(), |number| format!("the last snapshot is number {number}"));
     let _ = writeln!(out, "{} keys in all; {number}", restored.len());
-    if unread > 0 {
-        return Err(ExitError::unreadable(format!("{unread} records hold what this program does not know")));
+    if unknown > 0 {
+        return Err(ExitError::unreadable(format!(
+            "{unknown} records have a format that this version cannot read"
+        )));
     }
     Ok(())
 }

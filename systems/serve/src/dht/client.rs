@@ -1,9 +1,9 @@
-//! `dht client`: a prompt for the table, which also takes commands from a pipe.
+//! `dht client`: an interactive prompt that also reads commands from a pipe.
 //!
-//! A plain program of one thread and blocking sockets: it asks, waits, and shows the answer, as the classic client
-//! did, so that its figures are those of one request in flight. It knows one server, or a list of nodes among which it
-//! finds each key's own. The hard thing is to be honest in a pipe: a command that nobody answered is a sentence on
-//! standard error and an exit status, never a silent gap among the answers.
+//! The client has one thread and uses blocking sockets. It waits for each reply before it sends the next request, so
+//! its benchmark measures one request in flight. It connects to a single server, or routes each key to its node in a
+//! list. A piped command that gets no reply causes a message on standard error and a nonzero exit status, so that a
+//! missing reply cannot go unnoticed.
 
 mod benchmark;
 mod command;
@@ -27,10 +27,10 @@ use std::time::Duration;
 use prompt::Prompt;
 use servers::Servers;
 
-/// Bytes of a benchmark's value when nobody says otherwise: those of the published figures.
+/// The default size of a benchmark's values, in bytes.
 const VALUE_SIZE: usize = 20;
 
-/// What `dht client` can be told.
+/// The options of `dht client`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = command::HELP)]
 pub struct Options {
@@ -60,48 +60,48 @@ pub struct Options {
 /// Runs until `exit` or the end of the input.
 ///
 /// # Errors
-/// Status 1 when a command of a pipe met a server that cannot be reached, 2 when one meant nothing or the options do
-/// not.
+/// Status 1 if a piped command could not reach its server. Status 2 if a piped command or an option is invalid.
 pub fn run(options: &Options) -> Result<(), ExitError> {
     let mut servers = match &options.nodes {
-        Some(file) => whole_table(nodes_file::read(file)?, options.placement)?,
+        Some(file) => cluster_servers(nodes_file::read(file)?, options.placement)?,
         None => Servers::one(&options.host, options.port),
     };
-    servers.within = options.timeout;
+    servers.timeout = options.timeout;
     servers.credentials = options.auth_file.as_deref().map(auth::first_credentials).transpose()?;
     let is_pipe = !stdin().is_terminal();
     let shows_prompt = !is_pipe && stdout().is_terminal();
     let mut prompt = Prompt::new(servers, options.value_size, shows_prompt);
-    prompt.talk(stdin().lock(), stdout().lock());
-    // To whom sits before a terminal everything was said already.
-    if is_pipe { prompt.verdict() } else { Ok(()) }
+    prompt.run(stdin().lock(), stdout().lock());
+    // An interactive user has already seen each error.
+    if is_pipe { prompt.exit_status() } else { Ok(()) }
 }
 
-/// Starts the prompt of a server on a thread of its own, about its whole table: all nodes of the list, or itself. At
-/// its end the server is ended as by SIGTERM. Call it when the server serves.
+/// Starts the server's own prompt (`--prompt`) on a new thread. The prompt addresses all nodes in the list, or only
+/// this server if there is no list. When the prompt ends, the server shuts down as on SIGTERM. Call this once the
+/// server is ready.
 pub fn start_in_server(own: SocketAddr, this: Option<This>, credentials: Option<Credentials>) {
-    let converse = move || {
+    let run_prompt = move || {
         let servers = match this {
-            Some(this) => whole_table(this.nodes, this.placement),
+            Some(this) => cluster_servers(this.nodes, this.placement),
             None => Ok(Servers::one(&own.ip().to_string(), own.port())),
         };
         let shows_prompt = stdin().is_terminal() && stdout().is_terminal();
         match servers {
-            // Not the lock of standard output: others may have a word there too.
+            // Do not hold the lock on standard output, because other threads write to it too.
             Ok(mut servers) => {
                 servers.credentials = credentials;
-                Prompt::new(servers, VALUE_SIZE, shows_prompt).talk(stdin().lock(), stdout());
+                Prompt::new(servers, VALUE_SIZE, shows_prompt).run(stdin().lock(), stdout());
             }
             Err(why) => logs::say(Level::Error, &why.sentence),
         }
         reactor::terminate();
     };
-    if let Err(error) = std::thread::Builder::new().name("prompt".into()).spawn(converse) {
-        logs::say(Level::Error, &format!("no thread for the prompt: {error}"));
+    if let Err(error) = std::thread::Builder::new().name("prompt".into()).spawn(run_prompt) {
+        logs::say(Level::Error, &format!("cannot start a thread for the prompt: {error}"));
     }
 }
 
-fn whole_table(nodes: Vec<Node>, placement: Rule) -> Result<Servers, ExitError> {
+fn cluster_servers(nodes: Vec<Node>, placement: Rule) -> Result<Servers, ExitError> {
     let nodes = Nodes::new(nodes, placement);
     nodes.map(Servers::table).map_err(|refused| ExitError::misuse(format!("the list of nodes: {refused}")))
 }

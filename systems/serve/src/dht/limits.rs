@@ -1,4 +1,4 @@
-//! The bounds of `dht serve`, and who may come in: what is typed becomes what is meant, or a sentence.
+//! The options of `dht serve` for limits, durability and authentication.
 
 use crate::values::{bytes, one_of};
 use clap::Args;
@@ -9,11 +9,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The greatest --max-key and --max-value: what a request with both still has room for.
+/// The largest values of `--max-key` and `--max-value`. A request with both must still fit the request size limit.
 const KEY_MAX: u64 = 1 << 20;
 const VALUE_MAX: u64 = 32 << 20;
 
-/// What is typed about it.
+/// Options for limits, durability and authentication.
 #[derive(Args, Clone, Debug)]
 pub struct LimitOptions {
     /// Maximum number of connected clients, across all cores. Further clients get an error and are disconnected
@@ -69,14 +69,14 @@ pub struct LimitOptions {
     /// more often; 0 for never
     #[arg(long, env = "RINGWISE_SNAPSHOT_AFTER", default_value = "256mb", value_name = "BYTES", value_parser = bytes)]
     pub snapshot_after: u64,
-    /// Where to note what the disk is asked, for tests of power cuts
+    /// Record disk operations in this file, for power failure tests
     #[arg(long, hide = true, value_name = "FILE")]
     pub log_calls: Option<PathBuf>,
     /// Credentials that clients must authenticate with. Each line is user:password, or only a password for the default
     /// user
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub auth_file: Option<PathBuf>,
-    /// The default user's password, for configuration files: on a command line everybody on the machine can read it
+    /// The default user's password. Meant for configuration files, because other users can read a command line
     #[arg(long, hide = true, value_name = "PASSWORD")]
     pub requirepass: Option<String>,
     /// Which ports are advertised to cluster clients: each core's own port, or the node's shared port
@@ -104,7 +104,7 @@ const DURABILITIES: &[(&str, &str, Durability)] = &[
 ];
 
 impl LimitOptions {
-    /// The same as the shards know them.
+    /// Converts the options into the server's [`Limits`].
     #[must_use]
     pub fn limits(&self) -> Limits {
         Limits {
@@ -116,17 +116,17 @@ impl LimitOptions {
             clients_memory: self.max_memory_clients,
             policy: self.max_memory_policy,
             snapshot_after: self.snapshot_after,
-            // A part of a second would be rounded to no bound at all.
+            // Round up, because 0 would turn the timeout off.
             idle_max_s: u32::try_from(self.timeout.as_millis().div_ceil(1000)).unwrap_or(u32::MAX),
             pending_max: if self.strict_pipelines { 1 } else { Limits::default().pending_max },
             ..Limits::default()
         }
     }
 
-    /// Who may come in; nobody stands there when everybody may.
+    /// Returns the users that may connect. The list is empty if no authentication is required.
     ///
     /// # Errors
-    /// Status 2 when the file cannot be read or names nobody.
+    /// Status 2 if `--auth-file` is unreadable or has no entry, or if `requirepass` is invalid.
     pub fn users(&self) -> Result<Users, ExitError> {
         if let Some(file) = &self.auth_file {
             return crate::auth::read_file(file, Users::read);
@@ -146,13 +146,13 @@ impl LimitOptions {
 
 fn share(text: &str) -> Result<MemoryShare, String> {
     MemoryShare::parse(text)
-        .ok_or_else(|| format!("{text:?} is neither an amount such as 100mb nor a part such as 5%"))
+        .ok_or_else(|| format!("{text:?} is neither a size such as 100mb nor a percentage such as 5%"))
 }
 
-/// A list in the configuration file has commas.
+/// Parses output buffer limits. Commas count as spaces, because arrays in the configuration file are joined by commas.
 fn output(text: &str) -> Result<OutputLimits, String> {
-    let wrong = |why| format!("{why} Such as \"normal 256mb 64mb 60\"");
-    OutputLimits::default().changed(&text.replace(',', " ")).map_err(wrong)
+    let explain = |why| format!("{why} Such as \"normal 256mb 64mb 60\"");
+    OutputLimits::default().changed(&text.replace(',', " ")).map_err(explain)
 }
 
 fn segment(text: &str) -> Result<u64, String> {
@@ -164,13 +164,13 @@ fn segment(text: &str) -> Result<u64, String> {
 
 fn policy(text: &str) -> Result<EvictionPolicy, String> {
     let names = || EvictionPolicy::ALL.map(EvictionPolicy::name).join(", ");
-    EvictionPolicy::named(text).ok_or_else(|| format!("there are {}", names()))
+    EvictionPolicy::named(text).ok_or_else(|| format!("expected one of {}", names()))
 }
 
-fn between(text: &str, most: u64) -> Result<usize, String> {
+fn between(text: &str, max: u64) -> Result<usize, String> {
     match bytes(text)? {
-        size if (1..=most).contains(&size) => Ok(size as usize),
-        _ => Err(format!("it must be between 1 and {most}")),
+        size if (1..=max).contains(&size) => Ok(size as usize),
+        _ => Err(format!("it must be between 1 and {max}")),
     }
 }
 
@@ -183,20 +183,20 @@ mod tests {
     #[derive(Parser)]
     struct Cli {
         #[command(flatten)]
-        bounds: LimitOptions,
+        options: LimitOptions,
     }
 
-    /// What these words mean; an underscore stands for a space within one.
-    fn bounds(words: &str) -> Result<LimitOptions, String> {
-        let typed = std::iter::once("x".to_owned())
+    /// Parses a command line in which `_` stands for a space inside an argument.
+    fn parse_limits(words: &str) -> Result<LimitOptions, String> {
+        let args = std::iter::once("x".to_owned())
             .chain(words.split_whitespace().map(|word| word.replace('_', " ")));
-        Cli::try_parse_from(typed).map(|typed| typed.bounds).map_err(|error| error.to_string())
+        Cli::try_parse_from(args).map(|args| args.options).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn what_is_typed_is_what_holds() {
-        assert_eq!(bounds("").expect("it is right").limits(), Limits::default());
-        let typed = "--max-memory 1gb --max-memory-policy allkeys-lru --max-key 1kb --max-value 1mb --timeout 1500ms \
+    fn options_become_limits() {
+        assert_eq!(parse_limits("").expect("the options are valid").limits(), Limits::default());
+        let args = "--max-memory 1gb --max-memory-policy allkeys-lru --max-key 1kb --max-value 1mb --timeout 1500ms \
              --maxmemory-clients 5% --client-output-buffer-limit normal_1kb_0_0,replica_0_1kb_5";
         let expected = Limits {
             memory_max: 1 << 30,
@@ -212,15 +212,15 @@ mod tests {
             },
             ..Limits::default()
         };
-        assert_eq!(bounds(typed).expect("it is right").limits(), expected);
+        assert_eq!(parse_limits(args).expect("the options are valid").limits(), expected);
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_values_are_refused() {
         #[track_caller]
-        fn check(typed: &str, words: &str) {
-            let said = bounds(typed).expect_err(typed);
-            assert!(said.contains(words), "{typed}: {said}");
+        fn check(args: &str, words: &str) {
+            let message = parse_limits(args).expect_err(args);
+            assert!(message.contains(words), "{args}: {message}");
         }
         check("--max-memory much", "100mb");
         check("--max-memory-policy lru", "allkeys-lru");
@@ -230,7 +230,7 @@ mod tests {
         check("--max-key 0", "between 1 and");
         check("--max-clients 0", "0");
         check("--cluster-announce all", "core");
-        let missing = bounds("--auth-file /nowhere/users").expect("it is read later").users();
-        assert!(missing.expect_err("there is none").sentence.contains("/nowhere/users"));
+        let missing = parse_limits("--auth-file /nowhere/users").expect("the file is not read yet").users();
+        assert!(missing.expect_err("the file does not exist").sentence.contains("/nowhere/users"));
     }
 }

@@ -1,10 +1,10 @@
-//! The file that lists static nodes, the same for every node and client:
+//! Reads the file that lists the static nodes. All nodes and clients use the same file:
 //! `{"0": {"ip": "127.0.0.1", "port": 5050}, "1": {"ip": "127.0.0.1", "port": 5051}}`.
 //!
-//! The port is that of framed text. A node may also have `"resp"`, its RESP port, to which RESP clients of other nodes
-//! are sent, and `"cores"`, the number of cores it runs on (1 when it is not given): with placement `ring` both are
-//! what the others count on, with `md5-mod` neither matters. The hard thing is that a list which is a little wrong
-//! would not fail but lose keys, so everything that cannot be meant is refused with a sentence.
+//! `"port"` is the port for framed text. A node may also have `"resp"`, its RESP port, to which other nodes redirect
+//! clients, and `"cores"`, its number of cores (default 1). Other nodes rely on both with `ring` placement; with
+//! `md5-mod` neither matters. Validation is strict, because a slightly wrong list would misplace keys without any
+//! error.
 
 use dht::nodes::{NODES_MAX, Node, Rule};
 use reactor::ExitError;
@@ -14,7 +14,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-/// Which node has a key, as it is typed.
+/// The values of `--placement`.
 pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
     (
         "md5-mod",
@@ -28,31 +28,31 @@ pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
     ),
 ];
 
-/// The nodes of a file, by id.
+/// Reads a list of nodes, indexed by ID.
 ///
 /// # Errors
-/// Status 2 with the file's name and what is wrong with it.
+/// Status 2 if the file is unreadable or invalid.
 pub fn read(file: &Path) -> Result<Vec<Node>, ExitError> {
-    let wrong = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
-    parse(&text).map_err(wrong)
+    let invalid = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
+    let text = std::fs::read_to_string(file).map_err(|error| invalid(error.to_string()))?;
+    parse(&text).map_err(invalid)
 }
 
-/// Which node has this address.
+/// Returns the ID of the node that serves framed text at `at`.
 ///
 /// # Errors
-/// Status 2 when none has.
+/// Status 2 if no node has this address.
 pub fn own_id(nodes: &[Node], at: SocketAddr) -> Result<u16, ExitError> {
     let found = nodes.iter().position(|node| node.frame == at);
     found.and_then(|id| u16::try_from(id).ok()).ok_or_else(|| {
         ExitError::misuse(format!(
             "no node of the list has {at}, where this one would serve framed text (--listen and --frame-port); \
-             say which one it is with --id N"
+             select this node with --id N"
         ))
     })
 }
 
-/// What a list looks like, for those who wrote none.
+/// Appended to syntax errors.
 const EXAMPLE: &str = r#"a list of nodes looks like {"0": {"ip": "127.0.0.1", "port": 5050}, "1": …}"#;
 
 fn parse(text: &str) -> Result<Vec<Node>, String> {
@@ -61,30 +61,30 @@ fn parse(text: &str) -> Result<Vec<Node>, String> {
         return Err(format!("it names no node; {EXAMPLE}"));
     }
     if entries.len() > NODES_MAX {
-        return Err(format!("it names {} nodes, and {NODES_MAX} is the most there may be", entries.len()));
+        return Err(format!("it names {} nodes, but the maximum is {NODES_MAX}", entries.len()));
     }
     let mut nodes: Vec<Option<Node>> = vec![None; entries.len()];
     for (id, entry) in &entries {
         let number: Option<usize> = id.parse().ok().filter(|number: &usize| number.to_string() == *id);
-        let Some(place) = number.and_then(|number| nodes.get_mut(number)) else {
+        let Some(slot) = number.and_then(|number| nodes.get_mut(number)) else {
             return Err(format!(
-                "its {} nodes must have the ids 0 to {}; {id:?} is none of them",
+                "its {} nodes must have the ids 0 to {}; {id:?} is not one of them",
                 entries.len(),
                 entries.len() - 1
             ));
         };
-        if place.replace(entry.node(id)?).is_some() {
-            return Err(format!("node {id} stands there twice"));
+        if slot.replace(entry.node(id)?).is_some() {
+            return Err(format!("node {id} is listed twice"));
         }
     }
-    // As many different ids as places, all in range: none is missing.
+    // There are as many distinct IDs as slots and all are in range, so every slot is filled.
     let nodes: Vec<Node> = nodes.into_iter().flatten().collect();
-    distinct(&nodes)?;
+    check_distinct(&nodes)?;
     Ok(nodes)
 }
 
-/// No two listeners at one address.
-fn distinct(nodes: &[Node]) -> Result<(), String> {
+/// Checks that no two listeners have the same address.
+fn check_distinct(nodes: &[Node]) -> Result<(), String> {
     let mut all: Vec<(SocketAddr, usize)> = nodes
         .iter()
         .enumerate()
@@ -98,7 +98,7 @@ fn distinct(nodes: &[Node]) -> Result<(), String> {
     }
 }
 
-/// One node as it is written.
+/// One node's entry in the file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
@@ -111,7 +111,7 @@ struct Entry {
 impl Entry {
     fn node(&self, id: &str) -> Result<Node, String> {
         if self.port == 0 || self.resp == Some(0) {
-            return Err(format!("node {id} has port 0; others must know where it is"));
+            return Err(format!("node {id} has port 0; other nodes and clients need a fixed port"));
         }
         match self.cores.unwrap_or(1) {
             0 => Err(format!("node {id} has no cores")),
@@ -124,7 +124,7 @@ impl Entry {
     }
 }
 
-/// The entries in the order in which they stand, so that an id that comes twice is seen.
+/// The entries in file order. A map would hide duplicate IDs.
 struct List(Vec<(String, Entry)>);
 
 impl<'de> Deserialize<'de> for List {
@@ -152,27 +152,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_read_by_id_whatever_its_order() {
+    fn nodes_are_sorted_by_id() {
         let nodes = parse(
             r#"{"1": {"ip": "::1", "port": 5051, "cores": 2},
                 "0": {"port": 5050, "ip": "127.0.0.1", "resp": 6379}}"#,
         );
-        let nodes = nodes.expect("it is right");
+        let nodes = nodes.expect("the list is valid");
         assert_eq!(nodes[0].frame, SocketAddr::from(([127, 0, 0, 1], 5050)));
         assert_eq!(nodes[0].resp, Some(SocketAddr::from(([127, 0, 0, 1], 6379))));
         assert_eq!((nodes[0].cores, nodes[1].cores), (1, 2));
         assert_eq!(own_id(&nodes, nodes[1].frame).ok(), Some(1));
-        let nobody = own_id(&nodes, SocketAddr::from(([127, 0, 0, 1], 5051))).unwrap_err();
-        assert_eq!(nobody.status, 2);
-        assert!(nobody.sentence.contains("127.0.0.1:5051") && nobody.sentence.contains("--id"), "{nobody}");
+        let error = own_id(&nodes, SocketAddr::from(([127, 0, 0, 1], 5051))).unwrap_err();
+        assert_eq!(error.status, 2);
+        assert!(error.sentence.contains("127.0.0.1:5051") && error.sentence.contains("--id"), "{error}");
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused_with_a_sentence() {
+    fn invalid_lists_are_refused_with_the_cause() {
         #[track_caller]
         fn check(text: &str, words: &str) {
-            let said = parse(text).expect_err(text);
-            assert!(said.contains(words), "{text}\nsaid: {said}");
+            let message = parse(text).expect_err(text);
+            assert!(message.contains(words), "{text}\nerror: {message}");
         }
         let node = |id: &str, port: u16| format!(r#""{id}": {{"ip": "127.0.0.1", "port": {port}}}"#);
         check("", "EOF while parsing");
@@ -185,10 +185,10 @@ mod tests {
         check(r#"{"0": {"ip": "127.0.0.1", "port": 1, "cores": 0}}"#, "node 0 has no cores");
         check(r#"{"0": {"ip": "127.0.0.1", "port": 0}}"#, "port 0");
         check(r#"{"0": {"ip": "127.0.0.1", "port": 1, "resp": 1}}"#, "node 0 has 127.0.0.1:1 twice");
-        check(&format!("{{{}, {}}}", node("0", 1), node("2", 2)), "ids 0 to 1; \"2\" is none");
-        check(&format!("{{{}, {}}}", node("0", 1), node("a", 2)), "\"a\" is none");
-        check(&format!("{{{}, {}}}", node("0", 1), node("01", 2)), "\"01\" is none");
-        check(&format!("{{{}, {}}}", node("0", 1), node("0", 2)), "node 0 stands there twice");
+        check(&format!("{{{}, {}}}", node("0", 1), node("2", 2)), "ids 0 to 1; \"2\" is not one");
+        check(&format!("{{{}, {}}}", node("0", 1), node("a", 2)), "\"a\" is not one");
+        check(&format!("{{{}, {}}}", node("0", 1), node("01", 2)), "\"01\" is not one");
+        check(&format!("{{{}, {}}}", node("0", 1), node("0", 2)), "node 0 is listed twice");
         check(&format!("{{{}, {}}}", node("0", 1), node("1", 1)), "nodes 0 and 1 both have 127.0.0.1:1");
     }
 }

@@ -1,7 +1,8 @@
-//! `dht serve` as one of several static nodes: which of them it is, and what the list promises of it to the others.
+//! Runs `dht serve` as one of several static nodes: finds this node in the list and checks the options against its
+//! entry.
 //!
-//! The hard thing is that the promises are kept elsewhere: other nodes count on this one's address, and on the ring
-//! on its number of cores. So a command line that says otherwise than the list is refused, not half believed.
+//! Other nodes rely on the listed address and, with `ring` placement, on the listed number of cores. A command line
+//! that contradicts the list is therefore refused.
 
 use crate::dht::nodes_file::{self, PLACEMENTS};
 use crate::values::one_of;
@@ -12,7 +13,7 @@ use reactor::ExitError;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-/// What is typed about it.
+/// Options for running as one of several static nodes.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// Run as one of the nodes in this file: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}. A node may also have
@@ -32,23 +33,23 @@ pub struct Options {
     pub prompt: bool,
 }
 
-/// One of several nodes.
+/// This node's identity in a list of static nodes.
 #[derive(Clone, Debug)]
 pub struct This {
-    /// Which.
+    /// This node's ID, which is its index in `nodes`.
     pub id: NodeId,
-    /// All of them.
+    /// All nodes, including this one.
     pub nodes: Vec<Node>,
-    /// Which of them has a key.
+    /// How keys are assigned to nodes.
     pub placement: Rule,
 }
 
 impl Options {
-    /// Which node this is; none when no list was given. `frame_port` is what was typed, or else where framed text is
-    /// by default.
+    /// Finds this node in the list, or returns `None` without `--nodes`. `frame_port` is the value of `--frame-port` or
+    /// its default.
     ///
     /// # Errors
-    /// Status 2 when the list cannot be read or this is none of its nodes.
+    /// Status 2 if the list is invalid or does not contain this node.
     pub fn this(&self, listen: IpAddr, frame_port: u16) -> Result<Option<This>, ExitError> {
         let Some(file) = &self.nodes else { return Ok(None) };
         let nodes = nodes_file::read(file)?;
@@ -58,7 +59,7 @@ impl Options {
             Some(id) => {
                 let last = nodes.len() - 1;
                 return Err(ExitError::misuse(format!(
-                    "--id {id} is no node of {}: 0 to {last} are",
+                    "--id {id} is not in {}, whose IDs are 0 to {last}",
                     file.display()
                 )));
             }
@@ -68,13 +69,13 @@ impl Options {
 }
 
 impl This {
-    /// As the list has it.
+    /// Returns this node's entry in the list.
     #[must_use]
     pub fn node(&self) -> &Node {
         &self.nodes[usize::from(self.id.0)]
     }
 
-    /// The nodes among which the shards share the keys; none where the client picks the node.
+    /// Returns the nodes that share the key space. The list is empty with `md5-mod`, where the client picks the node.
     #[must_use]
     pub fn sharing(&self) -> Vec<Node> {
         match self.placement {
@@ -83,11 +84,11 @@ impl This {
         }
     }
 
-    /// The cores to run on; empty where nobody chose. On the ring as many as the list says: the chosen ones, or the first
-    /// that are allowed.
+    /// Returns the cores to run on. With `md5-mod` these are the `chosen` cores, and an empty list means the default.
+    /// With `ring` their number must match the node's entry; if none were chosen, the first `allowed` cores are used.
     ///
     /// # Errors
-    /// Status 2 when there are more or fewer.
+    /// Status 2 if the wrong number of cores was chosen, or too few are allowed.
     pub fn cores(&self, chosen: Vec<usize>, allowed: Vec<usize>) -> Result<Vec<usize>, ExitError> {
         let count = usize::from(self.node().cores);
         let id = self.id.0;
@@ -105,18 +106,18 @@ impl This {
         }
     }
 
-    /// The RESP port: what was typed, else the list's, else none.
+    /// Returns the RESP port given on the command line, or else the one in the list, if any.
     ///
     /// # Errors
-    /// Status 2 when both are there and differ: others would send clients to the wrong one.
-    pub fn resp_port(&self, typed: Option<u16>) -> Result<Option<u16>, ExitError> {
+    /// Status 2 if the two differ, because other nodes would redirect clients to the wrong port.
+    pub fn resp_port(&self, given_port: Option<u16>) -> Result<Option<u16>, ExitError> {
         let listed = self.node().resp.map(|at| at.port());
-        match (typed, listed) {
-            (Some(typed), Some(listed)) if typed != listed => Err(ExitError::misuse(format!(
-                "the list says that node {} serves RESP at port {listed}, and --port says {typed}",
+        match (given_port, listed) {
+            (Some(given_port), Some(listed)) if given_port != listed => Err(ExitError::misuse(format!(
+                "the list says that node {} serves RESP at port {listed}, and --port says {given_port}",
                 self.id.0
             ))),
-            (typed, listed) => Ok(typed.or(listed)),
+            (given_port, listed) => Ok(given_port.or(listed)),
         }
     }
 }
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_runs_on_as_many_cores_as_the_others_believe() {
+    fn core_count_must_match_the_list_on_a_ring() {
         let check = |placement, cores, chosen: &[usize], expected: Result<&[usize], &str>| {
             let found = this(placement, None, cores).cores(chosen.to_vec(), vec![4, 5]);
             match (found, expected) {
@@ -150,8 +151,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_serves_resp_where_the_others_send_clients() {
-        let port = |listed, typed| this(Rule::Ring, listed, 1).resp_port(typed).ok();
+    fn resp_port_must_match_the_list() {
+        let port = |listed, given_port| this(Rule::Ring, listed, 1).resp_port(given_port).ok();
         assert_eq!(port(None, None), Some(None));
         assert_eq!(port(None, Some(7)), Some(Some(7)));
         assert_eq!(port(Some(6), None), Some(Some(6)));

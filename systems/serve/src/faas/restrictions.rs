@@ -1,7 +1,7 @@
 //! The finding of `doctor` about functions: whether a task runs, and which sandbox restrictions are available.
 
 use super::trial;
-use super::worker::{Python, Worker, look_at_python};
+use super::worker::{Python, Worker, check_python};
 use crate::temporary::TemporaryFolder;
 use crate::user_namespaces;
 use clap::Parser;
@@ -22,13 +22,13 @@ struct Defaults {
 /// Runs a trial task with the default Python. Missing restrictions are listed, but only a failed task is a problem.
 #[must_use]
 pub fn finding() -> Finding {
-    describe(try_out(None))
+    describe(run_trial(None))
 }
 
 /// Like [`finding`], with the given Python.
 #[must_use]
 pub fn finding_for(python: Python) -> Finding {
-    describe(try_out(Some(python)))
+    describe(run_trial(Some(python)))
 }
 
 fn describe(outcome: Result<(PythonInfo, Passed), ExitError>) -> Finding {
@@ -36,22 +36,22 @@ fn describe(outcome: Result<(PythonInfo, Passed), ExitError>) -> Finding {
         Ok((facts, passed)) => (true, user_namespaces::explained(sentence(&facts, passed))),
         Err(why) => (false, why.sentence),
     };
-    let mend = "install Python 3.8 or newer, or choose another with --python PROGRAM".to_owned();
-    Finding { name: "functions", ok, found, mend: Some(mend) }
+    let fix = "install Python 3.8 or newer, or choose another with --python PROGRAM".to_owned();
+    Finding { name: "functions", ok, found, mend: Some(fix) }
 }
 
 fn sentence(facts: &PythonInfo, passed: Passed) -> String {
-    let held = restrictions_of(facts.restrictions).join(", ");
+    let available = restrictions_of(facts.restrictions).join(", ");
     let others = if facts.remarks.is_empty() { String::new() } else { format!("; not: {}", facts.remarks) };
     let pickler = if passed.has_cloudpickle {
         ""
     } else {
         "; the Python client also needs `pip install cloudpickle` there"
     };
-    format!("Python {} ran a trial task, with {held}{others}{pickler}", facts.python)
+    format!("Python {} ran a trial task, with {available}{others}{pickler}", facts.python)
 }
 
-fn try_out(python: Option<Python>) -> Result<(PythonInfo, Passed), ExitError> {
+fn run_trial(python: Option<Python>) -> Result<(PythonInfo, Passed), ExitError> {
     let folder = TemporaryFolder::new("ringwise-worker-", 0o711)?;
     let mut worker =
         Defaults::try_parse_from(["worker"]).map_err(|error| ExitError::misuse(error.to_string()))?.worker;
@@ -59,7 +59,7 @@ fn try_out(python: Option<Python>) -> Result<(PythonInfo, Passed), ExitError> {
         worker.python = python;
     }
     let config = Config { is_unrestricted: true, ..worker.config(folder.path())? };
-    look_at_python(&config)?;
+    check_python(&config)?;
     trial::run(&config)
         .map_err(|why| ExitError::machine(format!("--python {} cannot run tasks: {why}", config.python)))
 }

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What the service can be told.
+/// The options of `faas serve`.
 #[derive(Args)]
 pub struct Serve {
     #[command(flatten)]
@@ -42,9 +42,9 @@ pub struct Serve {
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
     #[command(flatten)]
-    compatibility: Spoken,
+    compatibility: CompatibilityOptions,
     #[command(flatten)]
-    bounds: Bounds,
+    limits: LimitOptions,
     /// Python interpreter of local workers, 3.8 or newer. Functions pickled by value need the version that pickled them
     /// [default: python3]
     #[arg(long, env = "RINGWISE_PYTHON", value_name = "PROGRAM")]
@@ -72,9 +72,9 @@ pub struct Serve {
     worker_args: Vec<String>,
 }
 
-/// How clients are answered.
+/// Options for the details of API responses.
 #[derive(Args)]
-struct Spoken {
+struct CompatibilityOptions {
     /// API behavior: strict follows the specification exactly; lax responds with 200 instead of 201 and accepts any
     /// payload as a function
     #[arg(long, alias = "profile", env = "RINGWISE_API_PROFILE", default_value = "strict", value_parser = one_of(PROFILES))]
@@ -96,9 +96,9 @@ struct Spoken {
     completed_word: &'static str,
 }
 
-/// How much of everything.
+/// Options for size, count and time limits.
 #[derive(Args)]
-struct Bounds {
+struct LimitOptions {
     /// Maximum size of a request body; a larger one gets status 413
     #[arg(long, env = "RINGWISE_BODY_MAX", default_value = "48mb", value_name = "BYTES", value_parser = values::size)]
     body_max: usize,
@@ -152,7 +152,7 @@ const FAILURES: &[(&str, &str, FailureFormat)] =
     &[("exception", "", FailureFormat::Exception), ("string", "", FailureFormat::Text)];
 const COMPLETED: &[(&str, &str, &str)] = &[("COMPLETED", "", "COMPLETED"), ("COMPLETE", "", "COMPLETE")];
 
-/// What outlives the process.
+/// The value of `--store`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Store {
     Memory,
@@ -164,62 +164,60 @@ fn store(text: &str) -> Result<Store, String> {
         None if text == "memory" => Ok(Store::Memory),
         None if text == "log" => Ok(Store::Log(None)),
         Some(("log", dir)) if !dir.is_empty() => Ok(Store::Log(Some(dir.into()))),
-        Some(("redis", _)) => Err("this build has no store in Redis; memory, log or log:DIR".to_owned()),
-        _ => Err("memory, log or log:DIR".to_owned()),
+        Some(("redis", _)) => Err("this build has no store in Redis; use memory, log or log:DIR".to_owned()),
+        _ => Err("expected memory, log or log:DIR".to_owned()),
     }
 }
 
 impl Serve {
     fn compatibility(&self) -> ApiCompatibility {
-        let spoken = &self.compatibility;
-        let profile = spoken.api_profile;
+        let given = &self.compatibility;
+        let profile = given.api_profile;
         ApiCompatibility {
-            created_status: spoken.created_status.unwrap_or(profile.created_status),
-            unknown_status: spoken.unknown_status.unwrap_or(profile.unknown_status),
-            pending_status: spoken.pending_status.unwrap_or(profile.pending_status),
-            completed_word: spoken.completed_word,
-            failure_format: spoken.failure_as,
+            created_status: given.created_status.unwrap_or(profile.created_status),
+            unknown_status: given.unknown_status.unwrap_or(profile.unknown_status),
+            pending_status: given.pending_status.unwrap_or(profile.pending_status),
+            completed_word: given.completed_word,
+            failure_format: given.failure_as,
             ..profile
         }
     }
 
-    /// Bounds of the whole are shared by the cores.
+    /// Returns the limits for one core. The limits on tasks, bytes and results are divided among the cores.
     fn limits(&self, cores: usize) -> Limits {
-        let bounds = &self.bounds;
-        let share = |whole: usize| whole.div_ceil(cores.max(1));
+        let limits = &self.limits;
+        let share = |total: usize| total.div_ceil(cores.max(1));
         Limits {
-            body_max: bounds.body_max,
-            tasks_max: share(bounds.tasks_max),
-            bytes_max: share(bounds.bytes_max),
-            data_max: bounds.data_max,
-            data_bytes_max: bounds.data_bytes_max,
-            data_memory_max: bounds.data_memory_max,
-            functions_max: bounds.functions_max,
-            batch_max: bounds.batch_max,
-            result_ttl: bounds.result_ttl,
-            results_max: share(bounds.results_max),
-            task_timeout: bounds.task_timeout,
-            retries: RetryPolicy { attempts_max: bounds.max_attempts, ..Limits::default().retries },
-            heartbeat_timeout: bounds.heartbeat_timeout,
+            body_max: limits.body_max,
+            tasks_max: share(limits.tasks_max),
+            bytes_max: share(limits.bytes_max),
+            data_max: limits.data_max,
+            data_bytes_max: limits.data_bytes_max,
+            data_memory_max: limits.data_memory_max,
+            functions_max: limits.functions_max,
+            batch_max: limits.batch_max,
+            result_ttl: limits.result_ttl,
+            results_max: share(limits.results_max),
+            task_timeout: limits.task_timeout,
+            retries: RetryPolicy { attempts_max: limits.max_attempts, ..Limits::default().retries },
+            heartbeat_timeout: limits.heartbeat_timeout,
             ..Limits::default()
         }
     }
 
-    /// Where the log is kept; none for memory.
+    /// Creates and returns the log's directory, or returns `None` with `--store memory`.
     fn data(&self) -> Result<Option<PathBuf>, ExitError> {
         let Store::Log(dir) = &self.store else { return Ok(None) };
         let dir = dir.clone().or_else(|| self.common.data.clone()).or_else(|| options::usual_data("faas"));
         let dir = dir.ok_or_else(|| {
-            ExitError::misuse(
-                "there is no home to keep the log in: say where with --data DIR, or --store memory",
-            )
+            ExitError::misuse("there is no home directory for the log: set --data DIR, or use --store memory")
         })?;
         reactor::create_private_folder(&dir)
             .map_err(|error| ExitError::unreadable(format!("cannot use {}: {error}", dir.display())))?;
         Ok(Some(dir))
     }
 
-    /// Our workers, which reach us by sockets in `folder`.
+    /// Returns the configuration of the local workers, which connect through Unix sockets in `folder`.
     fn local(&self, cores: usize, folder: &Path, data: Option<&Path>) -> Result<LocalWorkers, ExitError> {
         let path = folder.join("core");
         let mut args: Vec<Box<str>> = vec!["worker".into()];
@@ -231,9 +229,9 @@ impl Serve {
         for (name, values) in named {
             args.extend(values.iter().flat_map(|value| [name.into(), value.as_str().into()]));
         }
-        // Functions see neither what others sent nor the way to us.
+        // Functions must not read other clients' data or connect to the service's sockets.
         let hidden = [Some(folder), data].into_iter().flatten();
-        args.extend(hidden.map(|place| format!("--hide-whole={}", place.display()).into()));
+        args.extend(hidden.map(|path| format!("--hide-whole={}", path.display()).into()));
         args.extend(self.auth_file.iter().map(|file| format!("--auth-file={}", file.display()).into()));
         for folder in &self.mount {
             let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.clone());
@@ -260,34 +258,37 @@ impl Serve {
     }
 }
 
-/// Serves until it is told to stop.
-pub fn serve(asked: &Serve) -> Result<(), ExitError> {
-    let common = &asked.common;
+/// Runs the service until it receives SIGTERM.
+pub fn serve(cli: &Serve) -> Result<(), ExitError> {
+    let common = &cli.common;
     logs::want(common.log_level, common.log_format);
-    let (ports, guard) = (Ports::new(common), Guard::Token(asked.auth_file.is_some()));
+    let (ports, guard) = (Ports::new(common), Guard::Token(cli.auth_file.is_some()));
     ports.check("--listen", common.listen, guard)?;
-    let tokens = auth::tokens(asked.auth_file.as_deref())?;
-    if asked.bounds.body_max < 1024 || asked.bounds.body_max > 2 * dispatch::PAYLOAD_MAX {
-        return Err(ExitError::misuse(format!("--body-max is from 1024 to {}", 2 * dispatch::PAYLOAD_MAX)));
+    let tokens = auth::tokens(cli.auth_file.as_deref())?;
+    if cli.limits.body_max < 1024 || cli.limits.body_max > 2 * dispatch::PAYLOAD_MAX {
+        return Err(ExitError::misuse(format!(
+            "--body-max must be from 1024 to {}",
+            2 * dispatch::PAYLOAD_MAX
+        )));
     }
     let count = reactor::core_count(&common.cores());
-    let data = asked.data()?;
-    // Before any thread: children live with it, and end with us.
-    let keeper = match asked.mode {
+    let data = cli.data()?;
+    // Fork before any thread is started. The supervisor owns the workers and stops them when this process exits.
+    let supervisor = match cli.mode {
         Mode::Local => Some(ProcessSupervisor::fork(count)?),
         Mode::Pull | Mode::Push => None,
     };
     doctor::before_start(count, super::CLIENTS)?;
     let bind = |name, port| ports.bind("--listen", name, SocketAddr::new(common.listen, port), guard);
-    let http = bind("http", asked.port)?;
-    let (at, dispatch, sockets) = match asked.mode {
+    let http = bind("http", cli.port)?;
+    let (at, dispatch, sockets) = match cli.mode {
         Mode::Local => {
             let folder = TemporaryFolder::new("ringwise-faas-", 0o700)?;
-            let local = asked.local(count, folder.path(), data.as_deref())?;
+            let local = cli.local(count, folder.path(), data.as_deref())?;
             (format!("unix:{}-0", local.socket_path), Workers::Local(local), Some(folder))
         }
         Mode::Pull | Mode::Push => {
-            let port = asked.dispatch_port.unwrap_or(if asked.port == 0 { 0 } else { 5555 });
+            let port = cli.dispatch_port.unwrap_or(if cli.port == 0 { 0 } else { 5555 });
             let at = bind("dispatch", port)?;
             (at.to_string(), Workers::External(at.into()), None)
         }
@@ -295,21 +296,21 @@ pub fn serve(asked: &Serve) -> Result<(), ExitError> {
     let config = Config {
         http: http.into(),
         workers: dispatch,
-        mode: asked.mode,
-        compatibility: asked.compatibility(),
+        mode: cli.mode,
+        compatibility: cli.compatibility(),
         tokens: Tokens::new(tokens),
         allows_other_users: common.insecure_open,
         host_names: common.host_names(),
-        limits: asked.limits(count),
+        limits: cli.limits(count),
         is_durable: data.is_some(),
         log_line: |line| logs::say(Level::Info, line),
     };
     let mut plan = common.runtime("faas", config, ports.into_addresses());
-    plan.supervisor = keeper;
+    plan.supervisor = supervisor;
     plan.data = data;
     plan.recovery = RecoveryScope::All;
-    // Data leaves in one piece.
-    plan.limits.output_max = asked.bounds.data_max.saturating_add(64 * 1024 * 1024).max(256 * 1024 * 1024);
+    // A large argument or result is queued for sending as a whole, so it must fit the output limit.
+    plan.limits.output_max = cli.limits.data_max.saturating_add(64 * 1024 * 1024).max(256 * 1024 * 1024);
     plan.on_ready = Box::new(move || {
         let ready = format!("READY faas http={http} dispatch={at} pid={}", std::process::id());
         logs::ready(&ready);
@@ -330,24 +331,24 @@ mod tests {
         Serve(Serve),
     }
 
-    /// What local workers are started with, by this configuration file.
-    fn worker_words(text: &str) -> String {
+    /// Returns the arguments that local workers get with this configuration file.
+    fn worker_command_line(text: &str) -> String {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(&file, text).expect("it is written");
-        let typed = ["faas".into(), "serve".into(), "--config".into(), file.path().into()];
-        let Cli::Serve(asked) = options::parse_words(&typed).expect("it is right");
-        asked.local(1, Path::new("/sockets"), None).expect("the program is there").args.join(" ")
+        std::fs::write(&file, text).expect("the file is writable");
+        let words = ["faas".into(), "serve".into(), "--config".into(), file.path().into()];
+        let Cli::Serve(cli) = options::parse_words(&words).expect("the configuration is valid");
+        cli.local(1, Path::new("/sockets"), None).expect("the executable exists").args.join(" ")
     }
 
     #[test]
-    fn arrays_and_strings_of_a_file_reach_local_workers_alike() {
+    fn config_arrays_and_strings_give_the_same_worker_arguments() {
         let expected = "worker --pythonpath /c --pythonpath /d --preload math --preload json --hide-whole=/sockets \
                         --mount=/a --mount=/b --slot-cpu 1h";
         let arrays = "mount = ['/a', '/b']\npythonpath = ['/c', '/d']\npreload = ['math', 'json']\n\
                       worker-args = ['--slot-cpu', '1h']";
         let strings =
             "mount = '/a:/b'\npythonpath = '/c:/d'\npreload = 'math,json'\nworker-args = '--slot-cpu 1h'";
-        assert_eq!(worker_words(arrays), expected);
-        assert_eq!(worker_words(strings), expected);
+        assert_eq!(worker_command_line(arrays), expected);
+        assert_eq!(worker_command_line(strings), expected);
     }
 }

@@ -34,7 +34,7 @@ enum Event {
 pub(super) fn run(config: &Config) -> Result<(PythonInfo, Passed), String> {
     let errors = Path::new(&*config.directory).join("errors");
     let (mut child, events) = start(config, &errors).map_err(|error| error.to_string())?;
-    let outcome = converse(config, &mut child, &events);
+    let outcome = drive_zygote(config, &mut child, &events);
     // The kernel ends a slot with its zygote.
     let _ = child.kill();
     let _ = child.wait();
@@ -76,7 +76,7 @@ fn start(config: &Config, errors: &Path) -> io::Result<(Child, Receiver<Event>)>
     Ok((child, events))
 }
 
-fn converse(
+fn drive_zygote(
     config: &Config,
     child: &mut Child,
     events: &Receiver<Event>,

@@ -20,10 +20,10 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most slots of one worker: each is two processes, and a connection.
+/// The maximum number of slots per worker. Each slot takes two processes and a connection.
 const SLOTS_MAX: i64 = 1024;
 
-/// What a worker can be told.
+/// The options of `faas worker`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("mode").args(["pull", "push"])))]
 pub struct Worker {
@@ -42,7 +42,7 @@ pub struct Worker {
     #[command(flatten)]
     pub(super) python: Python,
     #[command(flatten)]
-    jail: SandboxLimits,
+    sandbox: SandboxLimits,
     /// CPU for the worker process, as the kernel numbers it; slots run on any CPU
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     cores: Option<Cores>,
@@ -82,7 +82,7 @@ pub struct Python {
     pythonpath: Vec<String>,
 }
 
-/// What functions may use. Where a number is 0 there is no bound.
+/// Limits on the resources of functions. A value of 0 means no limit.
 #[derive(Args)]
 struct SandboxLimits {
     /// Limit on the writable memory of each process, in MiB
@@ -114,7 +114,7 @@ struct SandboxLimits {
     /// separate them with colons
     #[arg(long, env = "RINGWISE_HIDE", value_delimiter = ':', value_name = "PATH")]
     hide: Vec<PathBuf>,
-    /// One more such place, in whose name colons are colons
+    /// Like --hide, but takes a single path, which may contain colons
     #[arg(long, hide = true, value_name = "PLACE")]
     hide_whole: Vec<PathBuf>,
     /// Run functions even if they could read the tokens, or all files
@@ -126,7 +126,7 @@ struct SandboxLimits {
     slot_users: u32,
 }
 
-/// Where the service is, as it is typed.
+/// Parses the address of the service.
 fn address(text: &str) -> Result<Address, String> {
     if let Some(path) = text.strip_prefix("unix:") {
         let path = path.strip_prefix("//").unwrap_or(path);
@@ -145,19 +145,19 @@ impl Worker {
         const MIB: u64 = 1024 * 1024;
         let text = |text: &String| -> Box<str> { text.as_str().into() };
         let inherited = std::env::var("PYTHONPATH").unwrap_or_default();
-        let inherited = inherited.split(':').filter(|place| !place.is_empty()).map(str::to_owned);
-        // Slots run in directories of their own, so what is relative to ours is said in full.
-        let place = |place: String| {
-            let whole = std::path::absolute(&place).unwrap_or_else(|_| PathBuf::from(&place));
+        let inherited = inherited.split(':').filter(|path| !path.is_empty()).map(str::to_owned);
+        // Slots run in their own directories, so relative paths must be made absolute.
+        let absolute_path = |path: String| {
+            let whole = std::path::absolute(&path).unwrap_or_else(|_| PathBuf::from(&path));
             whole.display().to_string().into()
         };
-        let jail = &self.jail;
+        let sandbox = &self.sandbox;
         let hidden = self
             .auth_file
             .iter()
-            .chain(&jail.hide)
-            .chain(&jail.hide_whole)
-            .map(|path| place(path.display().to_string()));
+            .chain(&sandbox.hide)
+            .chain(&sandbox.hide_whole)
+            .map(|path| absolute_path(path.display().to_string()));
         Ok(Config {
             mode: if self.push { WorkerMode::Push } else { WorkerMode::Pull },
             slots: self.slots,
@@ -165,22 +165,22 @@ impl Worker {
             token: self.token()?,
             python: self.python.python.as_str().into(),
             preload: self.python.preload.iter().map(text).collect(),
-            pythonpath: self.python.pythonpath.iter().cloned().chain(inherited).map(place).collect(),
+            pythonpath: self.python.pythonpath.iter().cloned().chain(inherited).map(absolute_path).collect(),
             directory: directory.display().to_string().into(),
             files: Arc::new(WorkerFiles),
-            data_bytes_max: jail.data_cache_mib.saturating_mul(MIB),
+            data_bytes_max: sandbox.data_cache_mib.saturating_mul(MIB),
             slot_limits: SlotLimits {
-                memory: jail.slot_memory_mib.saturating_mul(MIB),
-                file_size: jail.slot_file_mib.saturating_mul(MIB),
-                cpu: jail.slot_cpu,
-                processes: jail.slot_processes,
-                output: jail.slot_output_kib.saturating_mul(1024),
+                memory: sandbox.slot_memory_mib.saturating_mul(MIB),
+                file_size: sandbox.slot_file_mib.saturating_mul(MIB),
+                cpu: sandbox.slot_cpu,
+                processes: sandbox.slot_processes,
+                output: sandbox.slot_output_kib.saturating_mul(1024),
             },
-            is_networked: jail.allow_network,
-            mounts: jail.mount.iter().map(|path| place(path.display().to_string())).collect(),
+            is_networked: sandbox.allow_network,
+            mounts: sandbox.mount.iter().map(|path| absolute_path(path.display().to_string())).collect(),
             hidden: hidden.collect(),
-            is_unrestricted: jail.allow_unrestricted,
-            user_base: jail.slot_users,
+            is_unrestricted: sandbox.allow_unrestricted,
+            user_base: sandbox.slot_users,
             pid: std::process::id(),
             log_line: |line| logs::say(Level::Info, line),
         })
@@ -192,43 +192,45 @@ impl Worker {
     }
 }
 
-/// Works until it is told to stop.
-pub fn work(asked: &Worker) -> Result<(), ExitError> {
-    logs::want(asked.log_level, asked.log_format);
-    // For sockets and for what functions write. Slots are other users where root runs the worker: they pass through to
-    // their own.
+/// Runs the worker until it receives SIGTERM.
+pub fn work(cli: &Worker) -> Result<(), ExitError> {
+    logs::want(cli.log_level, cli.log_format);
+    // This directory holds sockets and the files that functions write. If root starts the worker, slots run as other
+    // users, who must be able to traverse it to reach their own subdirectories.
     let directory = TemporaryFolder::new("ringwise-worker-", 0o711)?;
-    let config = asked.config(directory.path())?;
+    let config = cli.config(directory.path())?;
     make_data_folder(directory.path())?;
-    // Before there is a thread.
-    let keeper = ProcessSupervisor::fork(1)?;
+    // Fork before any thread is started.
+    let supervisor = ProcessSupervisor::fork(1)?;
     doctor::before_start(1, 0)?;
-    look_at_python(&config)?;
-    // Else each report interrupts the slot that has sent it and has more tasks: a quarter of the rate of short ones.
+    check_python(&config)?;
+    // Otherwise each report would preempt the slot that sent it, even if the slot has more tasks. That costs a quarter
+    // of the throughput for short tasks.
     reactor::wake_without_preempting();
-    run(asked, config, keeper)
+    run(cli, config, supervisor)
 }
 
-/// Makes the folder for large arguments. Who knows the name of one may read it, and nobody sees the names.
+/// Creates the directory for large arguments. It cannot be listed, so a slot can read only the files whose names it
+/// knows.
 fn make_data_folder(directory: &Path) -> Result<(), ExitError> {
     let folder = directory.join("data");
-    let made = std::fs::create_dir(&folder)
+    let created = std::fs::create_dir(&folder)
         .and_then(|()| std::fs::set_permissions(&folder, Permissions::from_mode(0o711)));
-    made.map_err(|error| ExitError::machine(format!("cannot make {}: {error}", folder.display())))
+    created.map_err(|error| ExitError::machine(format!("cannot create {}: {error}", folder.display())))
 }
 
-fn run(asked: &Worker, config: Config, keeper: ProcessSupervisor) -> Result<(), ExitError> {
+fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<(), ExitError> {
     let (slots, service) = (config.slots, config.service.clone());
     let mode = if config.mode == WorkerMode::Push { "push" } else { "pull" };
     let mut plan = RuntimeConfig::new("worker", config);
-    match &asked.cores {
+    match &cli.cores {
         Some(cores) => plan.use_one_core(&cores.0, 0),
-        // Workers of one machine spread over its cores.
+        // Use the process ID to spread the workers of one machine over its cores.
         None => plan.use_one_core(&[], std::process::id() as usize),
     }
-    plan.supervisor = Some(keeper);
-    plan.shutdown_timeout = asked.drain_timeout;
-    plan.spin = Duration::from_micros(asked.spin_us);
+    plan.supervisor = Some(supervisor);
+    plan.shutdown_timeout = cli.drain_timeout;
+    plan.spin = Duration::from_micros(cli.spin_us);
     plan.warn = |sentence| logs::say(Level::Warn, sentence);
     plan.limits.output_max = 256 * 1024 * 1024;
     plan.on_ready = Box::new(move || {
@@ -241,8 +243,8 @@ fn run(asked: &Worker, config: Config, keeper: ProcessSupervisor) -> Result<(), 
     Ok(())
 }
 
-/// Asks a Python for its version, and imports what is named in the first argument from the places in the others.
-const LOOK: &str = "import sys
+/// Checks Python's version and imports the modules in the first argument. Further arguments are added to `sys.path`.
+const CHECK_SCRIPT: &str = "import sys
 if sys.version_info < (3, 8):
     sys.exit('Python %s is too old: 3.8 is the oldest that can run slots' % sys.version.split()[0])
 sys.path[:0] = sys.argv[2:]
@@ -250,12 +252,12 @@ for name in sys.argv[1].split(','):
     __import__(name)
 ";
 
-/// Whether the Python that was named can do the work; an operator wants to know that before anything else.
-pub(super) fn look_at_python(config: &Config) -> Result<(), ExitError> {
+/// Checks that the configured Python can run slots, so that a wrong interpreter is reported at startup.
+pub(super) fn check_python(config: &Config) -> Result<(), ExitError> {
     let mut names = vec!["sys".to_owned()];
     names.extend(config.preload.iter().map(ToString::to_string));
     let mut command = Command::new(&*config.python);
-    command.args(["-c", LOOK, &names.join(",")]).args(config.pythonpath.iter().map(|place| &**place));
+    command.args(["-c", CHECK_SCRIPT, &names.join(",")]).args(config.pythonpath.iter().map(|path| &**path));
     let output = command
         .stdin(Stdio::null())
         .output()
@@ -263,12 +265,12 @@ pub(super) fn look_at_python(config: &Config) -> Result<(), ExitError> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let last = said.lines().last().unwrap_or("it says nothing");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let last = stderr.lines().last().unwrap_or("it printed no error");
     Err(ExitError::machine(format!("--python {} cannot run slots: {last}", config.python)))
 }
 
-/// The Python side must fit into one variable of a program's environment.
+/// The Python source is passed in one environment variable, whose size Linux limits.
 const _: () = assert!(python::SOURCE.len() < 120 * 1024);
 
 #[cfg(test)]
@@ -276,8 +278,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_named_by_its_address() {
-        let ip = Address::Ip("127.0.0.1:5555".parse().expect("it is one"));
+    fn parses_service_addresses() {
+        let ip = Address::Ip("127.0.0.1:5555".parse().expect("the address is valid"));
         assert_eq!(address("tcp://127.0.0.1:5555"), Ok(ip.clone()));
         assert_eq!(address("127.0.0.1:5555"), Ok(ip));
         assert_eq!(address("tcp://host:1"), Ok(Address::Name("host".into(), 1)));

@@ -7,13 +7,13 @@ mod acl;
 mod file;
 
 use clap::{Arg, Command};
-pub(super) use file::{is_one, read};
+pub(super) use file::{is_redis_syntax, read};
 use std::net::IpAddr;
 
-/// The program whose users come from Redis.
+/// The only program that accepts Redis's settings.
 const PROGRAM: &str = "dht";
 
-/// Options that Redis calls otherwise.
+/// Redis's names for options, each followed by the option's own name.
 const ALIASES: &[(&str, &str)] = &[
     ("bind", "listen"),
     ("dir", "data"),
@@ -73,20 +73,20 @@ const REDIS_FILES: &str = "redis-files";
 /// Limits for which Redis allows more than the option does, with the option's maximum. Larger values are reduced to it.
 const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 32 << 20), ("slowlog-max-len", 65_536)];
 
-/// The [plain name](plain_name) of one, and its value.
+/// A setting's [plain name](plain_name) and its value.
 pub(super) type Setting = (String, String);
 
-/// A name in the letters that options have: `Port`, `MAX_MEMORY`.
+/// Normalizes a name such as `Port` or `MAX_MEMORY` to the lowercase, hyphenated form of options.
 pub(super) fn plain_name(name: &str) -> String {
     name.to_ascii_lowercase().replace('_', "-")
 }
 
-/// Whether that is the program for which these words are understood.
+/// Whether this program accepts Redis's settings.
 pub(super) fn is_for(command: &Command) -> bool {
     command.get_name() == PROGRAM
 }
 
-/// The same command, whose options have Redis' names too.
+/// Adds Redis's names as aliases of the options.
 pub(super) fn with_aliases(command: Command) -> Command {
     let named = |arg: Arg| {
         let names = ALIASES.iter().filter(|(_, option)| arg.get_long() == Some(option));
@@ -146,7 +146,7 @@ pub(super) fn options(
     Ok((options, ignored))
 }
 
-/// What the settings ask Redis to store.
+/// The persistence that the settings would give in Redis.
 enum Persistence {
     /// `appendonly yes`, with the corresponding `--durability`.
     Log(&'static str),
@@ -252,8 +252,8 @@ fn is_misspelling(name: &str, known: &str) -> bool {
 }
 
 fn is_without_option(name: &str) -> bool {
-    let today = name.replace("slave", "replica").replace("ziplist", "listpack");
-    WITHOUT_OPTION.split_whitespace().any(|known| known == today)
+    let current_name = name.replace("slave", "replica").replace("ziplist", "listpack");
+    WITHOUT_OPTION.split_whitespace().any(|known| known == current_name)
 }
 
 fn is_yes(name: &str, word: &str) -> Result<bool, String> {

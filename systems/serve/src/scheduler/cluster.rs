@@ -1,30 +1,31 @@
-//! The nodes of a cluster as they are typed: `1=10.0.0.1:3002`, `5=10.0.0.2:3003/log`, each with where it is linked if
-//! that is not the page's port and 10,000: `1=10.0.0.1:3002/13002`.
+//! Parses the nodes of `--cluster`, such as `1=10.0.0.1:3002` or `5=10.0.0.2:3003/log`. A node's link port is its HTTP
+//! port plus 10,000, unless it is given as in `1=10.0.0.1:3002/13002`.
 
 use crate::values;
 use reactor::ExitError;
 use scheduler::{Member, NodeKind};
 use std::net::SocketAddr;
 
-/// A link port is this far from the page's.
+/// The default distance from a node's HTTP port to its link port.
 const LINK_OFFSET: u16 = 10_000;
 
-/// One node.
+/// One entry of `--cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct One {
+pub(super) struct ClusterNode {
     pub(super) id: u16,
     pub(super) kind: NodeKind,
     pub(super) http: SocketAddr,
     pub(super) link: SocketAddr,
-    /// The link port at the further addresses of its name. The node may listen at any of them, because its own resolver decides.
+    /// The link port on the other addresses that the host name resolves to. The node may listen on any of them, because
+    /// its own resolver decides.
     pub(super) other_links: Vec<SocketAddr>,
 }
 
 /// Reads one node.
-pub(super) fn one(text: &str) -> Result<One, String> {
+pub(super) fn parse_node(text: &str) -> Result<ClusterNode, String> {
     let wrong = || {
         format!(
-            "{text:?} is no node such as 1=127.0.0.1:3002, 1=127.0.0.1:3002/13002 or 5=127.0.0.1:3003/log"
+            "{text:?} is not a node such as 1=127.0.0.1:3002, 1=127.0.0.1:3002/13002 or 5=127.0.0.1:3003/log"
         )
     };
     let (id, rest) = text.split_once('=').ok_or_else(wrong)?;
@@ -42,11 +43,11 @@ pub(super) fn one(text: &str) -> Result<One, String> {
     let link = link.or_else(|| http.port().checked_add(LINK_OFFSET)).ok_or_else(wrong)?;
     let id = id.trim().parse().ok().filter(|id| *id > 0 && *id < u16::MAX).ok_or_else(wrong)?;
     let other_links = all[1..].iter().map(|at| SocketAddr::new(at.ip(), link)).collect();
-    Ok(One { id, kind, http, link: SocketAddr::new(http.ip(), link), other_links })
+    Ok(ClusterNode { id, kind, http, link: SocketAddr::new(http.ip(), link), other_links })
 }
 
-impl One {
-    /// How people know it.
+impl ClusterNode {
+    /// Returns the name that logs and pages show.
     pub(super) fn name(&self) -> String {
         match self.kind {
             NodeKind::Server => format!("node-{}", self.id),
@@ -54,8 +55,8 @@ impl One {
         }
     }
 
-    /// As it is typed.
-    pub(super) fn typed(&self) -> String {
+    /// Formats the node as an entry of `--cluster`.
+    pub(super) fn to_argument(&self) -> String {
         let log = if self.kind == NodeKind::Log { "/log" } else { "" };
         format!("{}={}/{}{log}", self.id, self.http, self.link.port())
     }
@@ -75,8 +76,8 @@ impl One {
     }
 }
 
-/// Refuses a list that cannot be a cluster.
-pub(super) fn checked(nodes: &[One]) -> Result<(), ExitError> {
+/// Checks that the IDs are unique and that at least one node can run jobs.
+pub(super) fn validate(nodes: &[ClusterNode]) -> Result<(), ExitError> {
     for (at, node) in nodes.iter().enumerate() {
         if nodes[..at].iter().any(|other| other.id == node.id) {
             return Err(ExitError::misuse(format!("--cluster names node {} twice", node.id)));
@@ -84,7 +85,7 @@ pub(super) fn checked(nodes: &[One]) -> Result<(), ExitError> {
     }
     match nodes.iter().any(|node| node.kind == NodeKind::Server) {
         true => Ok(()),
-        false => Err(ExitError::misuse("--cluster names no node that can work")),
+        false => Err(ExitError::misuse("--cluster names no node that can run jobs")),
     }
 }
 
@@ -93,8 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_read_as_it_is_written_or_refused() {
-        let check = |text: &str, expected: &str| assert_eq!(one(text).unwrap().typed(), expected, "{text}");
+    fn parses_valid_nodes_and_refuses_others() {
+        let check = |text: &str, expected: &str| {
+            assert_eq!(parse_node(text).unwrap().to_argument(), expected, "{text}")
+        };
         check("1=127.0.0.1:3002", "1=127.0.0.1:3002/13002");
         check("5=[::1]:3003/7/log", "5=[::1]:3003/7/log");
         check("5=127.0.0.1:3003/log", "5=127.0.0.1:3003/13003/log");
@@ -102,7 +105,7 @@ mod tests {
         for wrong in
             ["", "1", "0=127.0.0.1:1", "x=127.0.0.1:1", "1=127.0.0.1", "1=127.0.0.1:60000", "1=127.0.0.1:1/x"]
         {
-            assert!(one(wrong).is_err(), "{wrong}");
+            assert!(parse_node(wrong).is_err(), "{wrong}");
         }
     }
 }

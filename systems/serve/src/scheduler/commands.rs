@@ -1,5 +1,5 @@
-//! The words that talk to a cluster: each is a request or a few, to any node or the client page, and what came back as
-//! people read it.
+//! The client subcommands. Each sends one or more HTTP requests to a node or the client page, and prints the response
+//! in a readable form.
 
 mod follow;
 mod lists;
@@ -19,22 +19,22 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a node may be silent: longer than it waits for a majority.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The timeout for connecting and reading. It must be longer than the time that a node waits for a majority.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Between two looks at a job that is waited for.
-const LOOK: Duration = Duration::from_millis(100);
+/// The interval at which a job is polled while waiting for it.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// After so many looks in a row whoever waits for a job that has no worker is told why.
-const LOOKS_SILENT: u32 = 20;
+/// The number of consecutive polls that must find a job unassigned before the reason is printed.
+const SILENT_POLLS: u32 = 20;
 
-/// Where to ask.
+/// Options for connecting to a cluster.
 #[derive(Args)]
 pub(super) struct Server {
-    /// A node, or the client page
+    /// Address of a node or of the client page
     #[arg(long, env = "RINGWISE_SERVER", default_value = "127.0.0.1:3001", value_name = "ADDR:PORT")]
     server: String,
-    /// A file of tokens; the first is sent
+    /// File of tokens; the client authenticates with the first
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
 }
@@ -43,9 +43,9 @@ pub(super) struct Server {
 pub(super) struct Job {
     #[command(flatten)]
     server: Server,
-    /// Which job
+    /// ID of the job
     id: String,
-    /// Wait until it has ended
+    /// Wait until the job has ended
     #[arg(long)]
     wait: bool,
 }
@@ -54,7 +54,7 @@ pub(super) struct Job {
 pub(super) struct Output {
     #[command(flatten)]
     job: Job,
-    /// Print what it prints while it runs, until it has ended
+    /// Stream the job's output until it ends
     #[arg(long)]
     follow: bool,
 }
@@ -74,12 +74,12 @@ pub(super) struct Logs {
 }
 
 impl Server {
-    /// Sends a request to that address: the answer's status, and its body to come.
+    /// Sends a request to `at`. Returns the status and a reader for the body.
     fn ask(
         &self,
         at: &str,
         request: &str,
-        fields: &str,
+        headers: &str,
         body: &str,
     ) -> Result<(u16, BufReader<TcpStream>), ExitError> {
         let wrong = |error: std::io::Error| {
@@ -88,35 +88,35 @@ impl Server {
             ))
         };
         let stream =
-            at.to_socket_addrs().and_then(|all| crate::connect::to_any(all, PATIENCE)).map_err(wrong)?;
-        stream.set_read_timeout(Some(PATIENCE)).map_err(wrong)?;
-        let mut head = format!("{request} HTTP/1.0\r\nHost: {at}\r\n{fields}");
+            at.to_socket_addrs().and_then(|all| crate::connect::to_any(all, TIMEOUT)).map_err(wrong)?;
+        stream.set_read_timeout(Some(TIMEOUT)).map_err(wrong)?;
+        let mut head = format!("{request} HTTP/1.0\r\nHost: {at}\r\n{headers}");
         if let Some(path) = &self.auth_file {
             head += &format!("Authorization: Bearer {}\r\n", crate::auth::first_credentials(path)?.token);
         }
         http::ask(stream, &head, body).map_err(wrong)
     }
 
-    /// The answer of whoever has it, with its address: a node that has not names the one that has.
+    /// Sends a request and follows one redirect. Also returns the address of the node that responded.
     fn answer(
         &self,
         request: &str,
-        fields: &str,
+        headers: &str,
         body: &str,
     ) -> Result<(String, u16, BufReader<TcpStream>), ExitError> {
         let mut at = self.server.trim_start_matches("http://").trim_end_matches('/').to_owned();
-        let (mut status, mut answer) = self.ask(&at, request, fields, body)?;
+        let (mut status, mut answer) = self.ask(&at, request, headers, body)?;
         if status == 307 {
             let named = read_json(&at, 200, answer)?;
             named["address"].as_str().unwrap_or_default().clone_into(&mut at);
-            (status, answer) = self.ask(&at, request, fields, body)?;
+            (status, answer) = self.ask(&at, request, headers, body)?;
         }
         Ok((at, status, answer))
     }
 
-    /// The answer to a request as JSON, or the sentence with which it was refused.
-    fn json(&self, request: &str, fields: &str, body: &str) -> Result<Value, ExitError> {
-        let (at, status, answer) = self.answer(request, fields, body)?;
+    /// Sends a request and parses the response as JSON. An error status becomes an error with the server's message.
+    fn json(&self, request: &str, headers: &str, body: &str) -> Result<Value, ExitError> {
+        let (at, status, answer) = self.answer(request, headers, body)?;
         read_json(&at, status, answer)
     }
 
@@ -128,7 +128,7 @@ impl Server {
 fn read_json(at: &str, status: u16, mut answer: BufReader<TcpStream>) -> Result<Value, ExitError> {
     let mut text = Vec::new();
     answer.read_to_end(&mut text).map_err(|error| ExitError::machine(format!("{at}: {error}")))?;
-    // What is no JSON is the sentence of a refusal.
+    // A body that is not JSON is a plain-text error message.
     let value = serde_json::from_slice(&text)
         .unwrap_or_else(|_| json!({ "error": String::from_utf8_lossy(&text).trim() }));
     if matches!(status, 200..=299) {
@@ -136,70 +136,70 @@ fn read_json(at: &str, status: u16, mut answer: BufReader<TcpStream>) -> Result<
     }
     let sentence = match value["error"].as_str() {
         Some(why) => format!("{status}: {why}"),
-        None => format!("the answer was {status}"),
+        None => format!("the server responded with status {status}"),
     };
     Err(ExitError { status: 1, sentence })
 }
 
-/// Where a job is. Without an id that would be the place of all jobs.
-fn place(id: &str) -> Result<String, ExitError> {
+/// Returns a job's API path. An empty ID is refused, because its path would address all jobs.
+fn job_path(id: &str) -> Result<String, ExitError> {
     if id.is_empty() {
         return Err(ExitError::misuse("the id of a job is missing: scheduler list shows all of them"));
     }
     Ok(format!("/api/v1/jobs/{}", escaped(id)))
 }
 
-/// The job, once it has ended. A cluster that changes its leader meanwhile is asked again.
+/// Polls a job until it has ended, and returns it. Failed requests are retried, because the leader may be changing.
 fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
-    let place = place(id)?;
-    let (mut misses, mut looks_waiting) = (0, 0);
+    let job_path = job_path(id)?;
+    let (mut failures, mut polls_waiting) = (0, 0);
     loop {
-        match server.get(&place) {
+        match server.get(&job_path) {
             Ok(job) if !matches!(job["state"].as_str(), Some("accepted" | "assigned" | "running")) => {
                 return Ok(job);
             }
             Ok(job) => {
-                misses = 0;
-                reason_to_tell(&job, &mut looks_waiting).into_iter().for_each(follow::note);
+                failures = 0;
+                reason_to_report(&job, &mut polls_waiting).into_iter().for_each(follow::note);
             }
             Err(why) if why.sentence.starts_with("404") => return Err(why),
-            Err(why) if misses > 100 => return Err(out_of_reach(id, why)),
-            Err(_) => misses += 1,
+            Err(why) if failures > 100 => return Err(unreachable_error(id, why)),
+            Err(_) => failures += 1,
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Why a job waits, at the last of so many looks in a row that found it waiting.
-fn reason_to_tell<'a>(job: &'a Value, looks_waiting: &mut u32) -> Option<&'a str> {
+/// Returns the reason why a job is waiting, once, when [`SILENT_POLLS`] consecutive polls have found it waiting.
+fn reason_to_report<'a>(job: &'a Value, polls_waiting: &mut u32) -> Option<&'a str> {
     let why = job["waits"].as_str();
-    *looks_waiting = if why.is_some() { *looks_waiting + 1 } else { 0 };
-    why.filter(|_| *looks_waiting == LOOKS_SILENT)
+    *polls_waiting = if why.is_some() { *polls_waiting + 1 } else { 0 };
+    why.filter(|_| *polls_waiting == SILENT_POLLS)
 }
 
-/// For who has waited for a job and can no longer ask: the job is not gone with its node.
-fn out_of_reach(id: &str, why: ExitError) -> ExitError {
+/// Adds a hint to a connection error that the job still exists and how to wait for it again.
+fn unreachable_error(id: &str, why: ExitError) -> ExitError {
     let sentence =
         format!("{}\nThe job is kept. When a node answers again: scheduler result --wait {id}", why.sentence);
     ExitError { sentence, ..why }
 }
 
-/// What an ended job has printed, with its exit status as ours.
+/// Prints the output of a job that has ended, and returns its exit status.
 fn print_result(server: &Server, job: &Value) -> Result<(), ExitError> {
     let printed = match &job["result"] {
         Value::Null => {
-            let place = place(job["id"].as_str().unwrap_or_default())?;
-            &server.get(&format!("{place}/output")).unwrap_or_default()
+            let job_path = job_path(job["id"].as_str().unwrap_or_default())?;
+            &server.get(&format!("{job_path}/output")).unwrap_or_default()
         }
         result => result,
     };
-    // Whoever reads may have had enough.
+    // Ignore write errors, because the reader may have closed the pipe.
     let _ = print_output(printed);
     report_missing(printed);
     exit_status(job)
 }
 
-/// Prints both streams of an answer byte for byte, which need not be text. Fails when nobody reads standard output.
+/// Prints both output streams of a response as raw bytes. Fails if standard output cannot be written.
 fn print_output(answer: &Value) -> std::io::Result<()> {
     let bytes = |stream: &str| {
         let encoded = answer[format!("{stream}_base64")].as_str();
@@ -231,11 +231,11 @@ fn report_missing(answer: &Value) {
     }
 }
 
-/// The exit status of an ended job as ours.
+/// Converts the outcome of a job that has ended into this program's exit status.
 fn exit_status(job: &Value) -> Result<(), ExitError> {
     let result = &job["result"];
     if result.is_null() {
-        return Err(ended_otherwise(job));
+        return Err(unexpected_end(job));
     }
     if job["state"] == "finished" {
         return Ok(());
@@ -248,51 +248,52 @@ fn exit_status(job: &Value) -> Result<(), ExitError> {
     })
 }
 
-/// That a job has ended in another way than was wished for, and why.
-fn ended_otherwise(job: &Value) -> ExitError {
+/// Returns the error for a job that ended in an unexpected state, with the reason from its history.
+fn unexpected_end(job: &Value) -> ExitError {
     let state = job["state"].as_str().unwrap_or_default();
     let last = job["history"].as_array().and_then(|all| all.last()).and_then(|event| event["why"].as_str());
     ExitError { status: 1, sentence: format!("the job is {state}: {}", last.unwrap_or_default()) }
 }
 
-pub(super) fn result(asked: &Output) -> Result<(), ExitError> {
-    let Output { job: Job { server, id, wait: is_waiting }, follow: is_followed } = asked;
+pub(super) fn result(args: &Output) -> Result<(), ExitError> {
+    let Output { job: Job { server, id, wait: is_waiting }, follow: is_followed } = args;
     if *is_followed {
         return follow::follow(server, id);
     }
-    let place = place(id)?;
+    let job_path = job_path(id)?;
     if *is_waiting {
         return wait(server, id).and_then(|job| print_result(server, &job));
     }
-    let job = server.get(&place)?;
+    let job = server.get(&job_path)?;
     match job["state"].as_str() {
         Some(state @ ("accepted" | "assigned" | "running")) => {
             let why = job["waits"].as_str().map(|why| format!(" ({why})")).unwrap_or_default();
-            let sentence = format!("the job is {state}{why}: there is no result yet (--wait waits)");
+            let sentence =
+                format!("the job is {state}{why}: there is no result yet (add --wait to wait for it)");
             Err(ExitError { status: 1, sentence })
         }
         _ => print_result(server, &job),
     }
 }
 
-pub(super) fn show(asked: &Job) -> Result<(), ExitError> {
-    let place = place(&asked.id)?;
-    let job = if asked.wait { wait(&asked.server, &asked.id)? } else { asked.server.get(&place)? };
+pub(super) fn show(args: &Job) -> Result<(), ExitError> {
+    let job_path = job_path(&args.id)?;
+    let job = if args.wait { wait(&args.server, &args.id)? } else { args.server.get(&job_path)? };
     print(&format!("{job:#}\n"));
     report_truncation(&job["result"]);
     Ok(())
 }
 
-pub(super) fn change(asked: &Job, what: &str) -> Result<(), ExitError> {
-    let place = place(&asked.id)?;
-    let mut job = asked.server.json(&format!("POST {place}/{what}"), "", "")?;
-    if asked.wait {
-        job = wait(&asked.server, &asked.id)?;
-        if what != "cancel" {
-            return print_result(&asked.server, &job);
+pub(super) fn change(args: &Job, action: &str) -> Result<(), ExitError> {
+    let job_path = job_path(&args.id)?;
+    let mut job = args.server.json(&format!("POST {job_path}/{action}"), "", "")?;
+    if args.wait {
+        job = wait(&args.server, &args.id)?;
+        if action != "cancel" {
+            return print_result(&args.server, &job);
         }
         if job["state"].as_str() != Some("cancelled") {
-            return Err(ended_otherwise(&job));
+            return Err(unexpected_end(&job));
         }
     }
     print(&format!(
@@ -303,35 +304,35 @@ pub(super) fn change(asked: &Job, what: &str) -> Result<(), ExitError> {
     Ok(())
 }
 
-pub(super) fn logs(asked: &Logs) -> Result<(), ExitError> {
-    match &asked.id {
-        Some(id) if asked.follow => return follow::follow(&asked.server, id),
+pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
+    match &args.id {
+        Some(id) if args.follow => return follow::follow(&args.server, id),
         Some(id) => {
-            let attempt = asked.attempt.map(|number| format!("?attempt={number}")).unwrap_or_default();
-            let output = asked.server.get(&format!("{}/output{attempt}", place(id)?))?;
+            let attempt = args.attempt.map(|number| format!("?attempt={number}")).unwrap_or_default();
+            let output = args.server.get(&format!("{}/output{attempt}", job_path(id)?))?;
             let _ = print_output(&output);
             report_missing(&output);
             return Ok(());
         }
         None => {}
     }
-    let all = asked.server.get("/api/v1/nodes")?;
+    let all = args.server.get("/api/v1/nodes")?;
     let mut nodes = all["nodes"].as_array().into_iter().flatten();
     let log = nodes
         .find(|node| node["id"].as_str().is_some_and(|id| id.starts_with("log")))
         .and_then(|node| node["address"].as_str())
         .ok_or_else(|| ExitError { status: 1, sentence: "this cluster has no event log".to_owned() })?;
-    let (status, mut answer) = asked.server.ask(log, "GET /logging?follow=1", "", "")?;
+    let (status, mut answer) = args.server.ask(log, "GET /logging?follow=1", "", "")?;
     if status != 200 {
         return read_json(log, status, answer).map(drop);
     }
     let wrong = |error: std::io::Error| ExitError::machine(format!("{log}: {error}"));
-    // What there is comes at once.
-    let patience = (!asked.follow).then_some(Duration::from_millis(500));
-    answer.get_ref().set_read_timeout(patience).map_err(wrong)?;
+    // The existing log arrives immediately, so a short pause marks its end.
+    let timeout = (!args.follow).then_some(Duration::from_millis(500));
+    answer.get_ref().set_read_timeout(timeout).map_err(wrong)?;
     match std::io::copy(&mut answer, &mut std::io::stdout()) {
-        // Whoever reads may have had enough.
-        Err(error) if asked.follow && error.kind() != ErrorKind::BrokenPipe => Err(wrong(error)),
+        // A broken pipe only means that the reader has exited.
+        Err(error) if args.follow && error.kind() != ErrorKind::BrokenPipe => Err(wrong(error)),
         Ok(_) | Err(_) => Ok(()),
     }
 }
@@ -341,18 +342,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_has_an_id() {
-        assert_eq!(place("0a").expect("it is one"), "/api/v1/jobs/0a");
-        assert_eq!(place("").expect_err("it is none").status, 2);
+    fn an_empty_job_id_is_refused() {
+        assert_eq!(job_path("0a").expect("the ID is valid"), "/api/v1/jobs/0a");
+        assert_eq!(job_path("").expect_err("the ID is empty").status, 2);
     }
 
     #[test]
-    fn who_waits_is_told_why_once_whenever_the_job_begins_to_wait() {
+    fn the_reason_is_reported_once_each_time_a_job_waits() {
         let (running, waiting) =
             (json!({"state": "running"}), json!({"state": "accepted", "waits": "no room"}));
-        let mut looks = 0;
-        let mut told = |job, times| (0..times).filter_map(|_| reason_to_tell(job, &mut looks)).count();
-        assert_eq!((told(&waiting, LOOKS_SILENT - 1), told(&running, 7)), (0, 0));
-        assert_eq!((told(&waiting, LOOKS_SILENT - 1), told(&waiting, 1), told(&waiting, 99)), (0, 1, 0));
+        let mut polls = 0;
+        let mut reports = |job, times| (0..times).filter_map(|_| reason_to_report(job, &mut polls)).count();
+        assert_eq!((reports(&waiting, SILENT_POLLS - 1), reports(&running, 7)), (0, 0));
+        assert_eq!(
+            (reports(&waiting, SILENT_POLLS - 1), reports(&waiting, 1), reports(&waiting, 99)),
+            (0, 1, 0)
+        );
     }
 }

@@ -1,6 +1,6 @@
-//! How busy this machine is, line by line, for the node that started this: thousandths of processor time in use, of
-//! memory in use, and of time in which something waited (`/proc/pressure`). After them stands `cgroup` where a control group can hold
-//! the memory of each job.
+//! Reports the machine's load to the parent node, one line per sample. A line has three numbers in thousandths: CPU
+//! use, memory use, and the share of time in which some task was stalled (`/proc/pressure`). The word `cgroup` follows
+//! if control groups can limit the memory of each job.
 
 use reactor::ExitError;
 use reactor::cgroup::ContainerLimits;
@@ -8,16 +8,16 @@ use reactor::supervisor::MemoryGroups;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// A leader counts what it gives away itself, so this is soon enough; and it is all that an idle node does here.
-const EVERY: Duration = Duration::from_secs(2);
+/// The sampling interval. It can be long because the leader tracks its own assignments, which keeps idle nodes quiet.
+const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Prints until nobody reads.
+/// Prints samples until standard output is closed.
 pub(super) fn run() -> Result<(), ExitError> {
-    let mut before = processor_time();
+    let mut before = cpu_time();
     let limit = if MemoryGroups::of_this_process().is_some() { " cgroup" } else { "" };
     loop {
-        std::thread::sleep(EVERY);
-        let now = processor_time();
+        std::thread::sleep(INTERVAL);
+        let now = cpu_time();
         let (busy, all) = (now.0.saturating_sub(before.0), now.1.saturating_sub(before.1));
         before = now;
         let cpu = (busy * 1000).checked_div(all).unwrap_or_default();
@@ -30,8 +30,8 @@ pub(super) fn run() -> Result<(), ExitError> {
     }
 }
 
-/// Busy and all time of all processors, in ticks.
-fn processor_time() -> (u64, u64) {
+/// Returns the busy time and the total time of all CPUs, in ticks.
+fn cpu_time() -> (u64, u64) {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let first = text.lines().next().unwrap_or_default();
     let times: Vec<u64> =
@@ -41,13 +41,13 @@ fn processor_time() -> (u64, u64) {
     (all - idle, all)
 }
 
-/// What programs may use here in all, in KiB: the machine's memory, or less where a container has a limit.
+/// Returns the machine's memory or the container's limit, whichever is lower, in KiB.
 pub(super) fn memory_total() -> u64 {
     let limit = ContainerLimits::of_this_process().memory.map_or(u64::MAX, |bytes| bytes / 1024);
     kib(&meminfo(), "MemTotal:").min(limit)
 }
 
-/// Thousandths of memory that is not available.
+/// Returns the share of memory that is not available, in thousandths.
 fn memory() -> u64 {
     let text = meminfo();
     let (total, available) = (kib(&text, "MemTotal:"), kib(&text, "MemAvailable:"));
@@ -58,15 +58,15 @@ fn meminfo() -> String {
     std::fs::read_to_string("/proc/meminfo").unwrap_or_default()
 }
 
-/// A line of /proc/meminfo, in KiB; 0 where it is not there.
+/// Returns a field of `/proc/meminfo` in KiB, or 0 if it is missing.
 fn kib(text: &str, name: &str) -> u64 {
     let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_default();
     line.split_whitespace().nth(1).and_then(|word| word.parse().ok()).unwrap_or_default()
 }
 
-/// Thousandths of the last ten seconds in which some waited for that.
-fn pressure(what: &str) -> Option<u64> {
-    let text = std::fs::read_to_string(format!("/proc/pressure/{what}")).ok()?;
+/// Returns the share of the last ten seconds in which some task was stalled on `resource`, in thousandths.
+fn pressure(resource: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/pressure/{resource}")).ok()?;
     let some = text.lines().find(|line| line.starts_with("some"))?;
     let percent = some.split("avg10=").nth(1)?.split_whitespace().next()?;
     percent.parse::<f64>().ok().map(|percent| (percent * 10.0) as u64)

@@ -1,8 +1,8 @@
-//! One node: what is typed becomes what is meant.
+//! `scheduler node` and `scheduler log`: the options and startup of one node.
 
 pub(super) mod isolation;
 
-use super::cluster::{self, One};
+use super::cluster::{self, ClusterNode};
 use super::{CLIENTS, Work, load_monitor};
 use crate::options::{self, Common};
 use crate::ports::{Guard, Ports};
@@ -17,58 +17,59 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The version of what nodes say to each other. From 2 on a node tells what limits the memory of its jobs. From 3 on Raft
-/// messages carry the cluster's identity and member IDs.
+/// The version of the protocol between nodes. Since version 2, a node reports how the memory of its jobs is limited.
+/// Since version 3, Raft messages carry the cluster's identity and member IDs.
 const VERSION: u16 = 3;
 
 #[derive(Args)]
 pub(super) struct NodeOptions {
     #[command(flatten)]
     pub(super) common: Common,
-    /// Which of the nodes of --cluster this is
+    /// ID of this node in --cluster
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
     pub(super) id: u16,
     /// All nodes: `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs may not
-    #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', required = true, value_name = "NODES", value_parser = cluster::one)]
-    pub(super) cluster: Vec<One>,
+    #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', required = true, value_name = "NODES", value_parser = cluster::parse_node)]
+    pub(super) cluster: Vec<ClusterNode>,
     /// File with the secret key by which the nodes of a cluster authenticate each other
     #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) work: Work,
-    /// Where it is noted that a node has died at --crash, so that no other does
+    /// File that the first node to reach --crash creates, so that no other node crashes
     #[arg(long, hide = true, value_name = "FILE")]
     pub(super) crash_token: Option<PathBuf>,
-    /// Where nothing is for jobs, besides the tokens, the key and the data
+    /// Directory to hide from jobs, in addition to the tokens, the key and the data
     #[arg(long, hide = true, value_name = "DIR")]
     pub(super) hide: Vec<PathBuf>,
 }
 
 impl NodeOptions {
-    /// Who is believed to be a node has programs run on all others: a token for clients guards nothing beside that.
+    /// Refuses `--auth-file` without `--key-file`. Anyone who can pose as a node can run programs on all other nodes,
+    /// so client tokens alone would protect nothing.
     fn refuse_open_links(&self) -> Result<(), ExitError> {
         if self.work.auth_file.is_none() || self.key_file.is_some() {
             return Ok(());
         }
         Err(ExitError::misuse(
-            "with --auth-file clients show a token, but whoever reaches the link port could pass for a node and need \
-             none: give all nodes the same --key-file, of 32 random bytes",
+            "--auth-file requires a token from clients, but anyone who reaches the link port could pose as a node without \
+             one: give all nodes the same --key-file, with 32 random bytes",
         ))
     }
 }
 
-static TOKEN: OnceLock<PathBuf> = OnceLock::new();
+static CRASH_TOKEN: OnceLock<PathBuf> = OnceLock::new();
 
-/// Dies, unless somebody of this cluster has died of the same before.
-fn die(point: CrashPoint) {
-    let is_first = TOKEN.get().is_none_or(|token| std::fs::File::create_new(token).is_ok());
+/// Aborts the process, unless another node of this cluster has already crashed at `--crash`.
+fn crash_once(point: CrashPoint) {
+    let is_first = CRASH_TOKEN.get().is_none_or(|token| std::fs::File::create_new(token).is_ok());
     if is_first {
         let _ = writeln!(std::io::stderr(), "this process kills itself: {}", point.name());
         std::process::abort();
     }
 }
 
-fn refuse(why: &str) {
+fn exit_unreadable(why: &str) {
     fatal::exit(ExitError::unreadable(why));
 }
 
@@ -84,52 +85,56 @@ fn key(path: &Path) -> Result<Key, ExitError> {
         .ok_or_else(|| wrong("it is too short for a key: put 32 random bytes there".into()))
 }
 
-pub(super) fn run(asked: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
-    let common = &asked.common;
+pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
+    let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    cluster::checked(&asked.cluster)?;
-    let Some(me) = asked.cluster.iter().find(|node| node.id == asked.id) else {
-        return Err(ExitError::misuse(format!("--cluster has no node {}", asked.id)));
+    cluster::validate(&args.cluster)?;
+    let Some(me) = args.cluster.iter().find(|node| node.id == args.id) else {
+        return Err(ExitError::misuse(format!("--cluster has no node {}", args.id)));
     };
     if me.kind != kind {
-        let word = if me.kind == NodeKind::Log { "log" } else { "node" };
+        let subcommand = if me.kind == NodeKind::Log { "log" } else { "node" };
         return Err(ExitError::misuse(format!(
-            "node {} of --cluster is started by: scheduler {word}",
+            "node {} of --cluster must be started with: scheduler {subcommand}",
             me.id
         )));
     }
     let ports = Ports::new(common);
-    let (guard, link_guard) = (asked.work.guard(), Guard::Key(asked.key_file.is_some()));
+    let (guard, link_guard) = (args.work.guard(), Guard::Key(args.key_file.is_some()));
     ports.check("--cluster", me.http.ip(), guard)?;
     ports.check("--cluster", me.link.ip(), link_guard)?;
-    asked.refuse_open_links()?;
-    let tokens = auth::tokens(asked.work.auth_file.as_deref())?;
-    let key = asked.key_file.as_deref().map(key).transpose()?;
+    args.refuse_open_links()?;
+    let tokens = auth::tokens(args.work.auth_file.as_deref())?;
+    let key = args.key_file.as_deref().map(key).transpose()?;
     let Some(data) = &common.data else {
-        return Err(ExitError::misuse("a node keeps what it promises: say where with --data DIR"));
+        return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
     };
     doctor::before_start(1, CLIENTS)?;
-    // Before anything is opened, and before there is a thread.
+    // The supervisor must be forked before any file is opened or any thread is started.
     let isolation =
-        if kind == NodeKind::Log { Isolation::default() } else { isolation::of_node(asked, data)? };
-    let keeper = ProcessSupervisor::fork_with_isolation(1, isolation)?;
+        if kind == NodeKind::Log { Isolation::default() } else { isolation::of_node(args, data)? };
+    let supervisor = ProcessSupervisor::fork_with_isolation(1, isolation)?;
     let http = ports.bind("--cluster", "http", me.http, guard)?;
     let link = ports.bind("--cluster", "link", me.link, link_guard)?;
-    if let Some(token) = &asked.crash_token {
-        let _ = TOKEN.set(token.clone());
+    if let Some(token) = &args.crash_token {
+        let _ = CRASH_TOKEN.set(token.clone());
     }
-    // Each job has a folder in it, and perhaps a user who has to pass through.
+    // Each job gets a subdirectory. A job may run as another user, who must be able to traverse this directory.
     let folder = TemporaryFolder::new("ringwise-jobs-", 0o711)?;
-    let config = Config { tokens, allow_other_users: common.insecure_open, ..config(asked, folder.path())? };
-    let others = asked.cluster.iter().filter(|node| node.id != me.id);
+    let config = Config { tokens, allow_other_users: common.insecure_open, ..config(args, folder.path())? };
+    let others = args.cluster.iter().filter(|node| node.id != me.id);
     let mut plan = common.runtime("scheduler", config, ports.into_addresses());
     plan.node = machine::NodeId(me.id);
-    // The replicated log is one order of entries, so a node runs on one core.
+    // The replicated log is sequential, so a node runs on one core.
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
     plan.data = Some(data.clone());
-    plan.supervisor = Some(keeper);
-    plan.cluster =
-        Some(Neighbours { at: link, version: VERSION, nodes: others.flat_map(One::links).collect(), key });
+    plan.supervisor = Some(supervisor);
+    plan.cluster = Some(Neighbours {
+        at: link,
+        version: VERSION,
+        nodes: others.flat_map(ClusterNode::links).collect(),
+        key,
+    });
     plan.limits.buffers = 1024;
     plan.stall_threshold = Duration::from_millis(100);
     let ready = format!("READY scheduler {}={http} link={link} pid={}", me.name(), std::process::id());
@@ -137,19 +142,19 @@ pub(super) fn run(asked: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> 
     reactor::run::<Scheduler>(plan).map(drop)
 }
 
-fn config(asked: &NodeOptions, folder: &Path) -> Result<Config, ExitError> {
-    let work = &asked.work;
-    let mut config = Config::new(asked.cluster.iter().map(One::member).collect());
-    let servers = asked.cluster.iter().filter(|node| node.kind == NodeKind::Server);
+fn config(args: &NodeOptions, folder: &Path) -> Result<Config, ExitError> {
+    let work = &args.work;
+    let mut config = Config::new(args.cluster.iter().map(ClusterNode::member).collect());
+    let servers = args.cluster.iter().filter(|node| node.kind == NodeKind::Server);
     config.first_leader = servers.map(|node| node.id).min().map(machine::NodeId);
-    config.resources = room(work, 1);
+    config.resources = resources(work, 1);
     config.work_dir = folder.to_string_lossy().into();
     config.pid = std::process::id();
     config.result_ttl = work.result_ttl;
     config.snapshot_every = work.snapshot_every.max(100);
     config.crash_point = work.crash;
-    config.host_names = asked.common.host_names();
-    config.hooks = ProcessHooks { print_line: line, crash: die, fail: refuse };
+    config.host_names = args.common.host_names();
+    config.hooks = ProcessHooks { print_line: line, crash: crash_once, fail: exit_unreadable };
     config.load_sensor = Some(machine::Command {
         program: options::own_program()?,
         args: vec!["sense".into()],
@@ -159,11 +164,12 @@ fn config(asked: &NodeOptions, folder: &Path) -> Result<Config, ExitError> {
     Ok(config)
 }
 
-/// What a node may give to jobs, where `nodes` share this machine.
-pub(super) fn room(work: &Work, nodes: u64) -> (u64, u64) {
-    /// Most programs wait more than they compute.
-    const OVER: f64 = 2.0;
-    let cpus = work.cpu.unwrap_or_else(|| (default_cores().len() as f64 * OVER).max(4.0));
+/// Returns the CPUs (in thousandths) and the memory (in MiB) that a node offers to jobs when `nodes` nodes share this
+/// machine.
+pub(super) fn resources(work: &Work, nodes: u64) -> (u64, u64) {
+    /// CPUs are overcommitted, because most programs spend more time waiting than computing.
+    const OVERCOMMIT: f64 = 2.0;
+    let cpus = work.cpu.unwrap_or_else(|| (default_cores().len() as f64 * OVERCOMMIT).max(4.0));
     let memory = work.memory_mb.unwrap_or_else(|| load_monitor::memory_total() / 1024 / nodes.max(1));
     ((cpus * 1000.0) as u64, memory)
 }

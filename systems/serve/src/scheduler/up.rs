@@ -1,10 +1,10 @@
-//! A whole cluster on one machine, and the client page, alone or with it.
+//! `scheduler up` runs a whole cluster on one machine, and `scheduler client` runs only the client page.
 //!
-//! The hard thing is ports: every node must know all others before any of them runs. So they are found here, and given
-//! back just before the nodes take them; free ones are taken from below those that the kernel gives to connections, so
-//! that a node that is started again finds its own free.
+//! Every node must know the ports of all others before it starts. This process therefore chooses the ports, and
+//! releases them for the nodes to bind. Free ports are chosen below the kernel's ephemeral range, so that no outgoing
+//! connection takes the port of a node that is restarting.
 
-use super::cluster::One;
+use super::cluster::ClusterNode;
 use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node};
 use crate::options::{self, Common};
 use crate::ports::{self, Guard, Ports as Bound};
@@ -20,12 +20,12 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Free ports are looked for from here on, below those of outgoing connections.
+/// The start of the range in which free ports are chosen. The range lies below the ephemeral ports.
 const FREE_FIRST: u16 = 10_240;
 const FREE_COUNT: u16 = 20_000;
 
-/// How much longer than its nodes this process may take to end: they end before it.
-const AFTER_NODES: Duration = Duration::from_secs(2);
+/// Added to this process's shutdown timeout, because its nodes must exit first.
+const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct Up {
@@ -34,7 +34,7 @@ pub(super) struct Up {
     /// Number of workers. One more node starts as the leader; any of them can be elected later
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
-    /// The port of the client page; 0 takes free ones for everything, and READY tells them
+    /// Port for the client page; 0 picks free ports for everything, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
     port: u16,
     /// The port of the first leader. Workers use consecutive ports from this one plus 2 [default: 3002]
@@ -43,13 +43,13 @@ pub(super) struct Up {
     /// The port of the event log [default: 3003]
     #[arg(long, env = "RINGWISE_LOG_PORT", value_name = "PORT")]
     log_port: Option<u16>,
-    /// Processors and MiB of each node in turn, as CPU:MIB,…, for nodes of different sizes
-    #[arg(long, alias = "rooms", env = "RINGWISE_NODE_RESOURCES", value_delimiter = ',', value_name = "CPU:MIB", value_parser = room)]
+    /// CPUs and memory of each node in turn, as CPU:MIB,…, for nodes of different sizes
+    #[arg(long, alias = "rooms", env = "RINGWISE_NODE_RESOURCES", value_delimiter = ',', value_name = "CPU:MIB", value_parser = resources)]
     node_resources: Vec<(f64, u64)>,
-    /// How long a node that has died stays dead before it is started again
+    /// Delay before a node that has died is restarted
     #[arg(long, env = "RINGWISE_RESTART_AFTER", default_value = "3s", value_parser = values::span)]
     restart_after: Duration,
-    /// Never start a node again that has died
+    /// Never restart a node that has died
     #[arg(long, env = "RINGWISE_NO_RESTART")]
     no_restart: bool,
     #[command(flatten)]
@@ -60,7 +60,7 @@ pub(super) struct Up {
 pub(super) struct ClientOptions {
     #[command(flatten)]
     common: Common,
-    /// The port of the page; 0 takes a free one, and READY tells it
+    /// Port for the page; 0 picks a free port, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
     port: u16,
     /// The HTTP addresses of the nodes, which are tried in turn
@@ -71,8 +71,8 @@ pub(super) struct ClientOptions {
     auth_file: Option<PathBuf>,
 }
 
-fn room(text: &str) -> Result<(f64, u64), String> {
-    let wrong = || format!("{text:?} is no room such as 2:4096");
+fn resources(text: &str) -> Result<(f64, u64), String> {
+    let wrong = || format!("{text:?} is not of the form CPU:MIB, such as 2:4096");
     let (cpu, memory) = text.split_once(':').ok_or_else(wrong)?;
     let cpu = cpu.parse::<f64>().ok().filter(|cpu| *cpu > 0.0).ok_or_else(wrong)?;
     Ok((cpu, memory.parse().map_err(|_| wrong())?))
@@ -86,7 +86,7 @@ fn ready() {
     }
 }
 
-/// Ports for everything, none of which anybody listens on.
+/// Finds unused ports for the cluster.
 struct Ports {
     listen: IpAddr,
     next: u16,
@@ -109,34 +109,34 @@ impl Ports {
         Err(ExitError::taken(format!("no free port from {FREE_FIRST} on")))
     }
 
-    /// That port, if nobody listens there; a free one for none.
+    /// Checks that `port` is unused, or picks a free port for `None`.
     fn fixed_or_free(&mut self, port: Option<u16>) -> Result<SocketAddr, ExitError> {
         let Some(port) = port else { return self.free() };
-        // It is tried for a second, as a program that was just killed may hold its port a moment longer. The node that
-        // takes it looks at its guard.
+        // Binding is retried for a second, because a process that was just killed may still hold the port. The node
+        // checks the guard when it binds the port itself.
         Bound::of_child().bind("--listen", "node", SocketAddr::new(self.listen, port), Guard::Token(false))
     }
 }
 
-/// Where everything of a cluster is kept.
-struct Place {
+/// The directory that holds the data of all nodes.
+struct DataDirectory {
     dir: PathBuf,
-    /// Where nobody said where: it goes with us.
+    /// Set if the directory is temporary, so that it is removed at exit.
     _temporary: Option<TemporaryFolder>,
 }
 
-impl Place {
-    fn of(asked: &Up) -> Result<Self, ExitError> {
-        let (dir, temporary) = match (&asked.common.data, asked.port) {
+impl DataDirectory {
+    fn of(args: &Up) -> Result<Self, ExitError> {
+        let (dir, temporary) = match (&args.common.data, args.port) {
             (Some(dir), _) => (dir.clone(), None),
             (None, 0) => {
                 let folder = TemporaryFolder::new("ringwise-scheduler-", 0o700)?;
                 (folder.path().to_owned(), Some(folder))
             }
             (None, _) => {
-                let state = options::usual_data(&format!("scheduler-{}", asked.workers));
+                let state = options::usual_data(&format!("scheduler-{}", args.workers));
                 let state = state.ok_or_else(|| {
-                    ExitError::misuse("there is no home to keep the jobs in: say where with --data DIR")
+                    ExitError::misuse("there is no home directory for the jobs: set --data DIR")
                 })?;
                 (state, None)
             }
@@ -146,7 +146,7 @@ impl Place {
         Ok(Self { dir, _temporary: temporary })
     }
 
-    /// The key of the cluster, made the first time. Its name says nothing to who cannot read it.
+    /// Returns the path of the cluster's key file, and creates it on first use. Only its owner can read it.
     fn key(&self) -> Result<PathBuf, ExitError> {
         use std::os::unix::fs::OpenOptionsExt as _;
         let path = self.dir.join("cluster.key");
@@ -162,15 +162,16 @@ impl Place {
         Ok(path)
     }
 
-    /// Refuses data of a cluster of other members: a majority of these is none of those.
-    fn is_of(&self, nodes: &[One]) -> Result<(), ExitError> {
+    /// Records the members at the first start, and later refuses data from different members, whose quorums would not
+    /// match.
+    fn check_members(&self, nodes: &[ClusterNode]) -> Result<(), ExitError> {
         let path = self.dir.join("members");
-        let ids: Vec<String> = nodes.iter().map(One::name).collect();
+        let ids: Vec<String> = nodes.iter().map(ClusterNode::name).collect();
         let wanted = ids.join(" ");
         match std::fs::read_to_string(&path) {
             Ok(found) if found.trim() == wanted => Ok(()),
             Ok(found) => Err(ExitError::unreadable(format!(
-                "{} keeps a cluster of {}, and this one has {wanted}: give another --data DIR, or as many --workers",
+                "{} keeps a cluster of {}, and this one has {wanted}: give another --data DIR, or the same number of --workers",
                 self.dir.display(),
                 found.trim()
             ))),
@@ -185,58 +186,64 @@ fn node_address(text: &str) -> Result<machine::Address, String> {
     values::socket(text).and(values::address(text))
 }
 
-/// The nodes: a first leader, workers, and the event log.
-fn nodes(asked: &Up, ports: &mut Ports) -> Result<Vec<One>, ExitError> {
-    let fixed = |port: Option<u16>, usual: u16| port.or((asked.port != 0).then_some(usual));
-    let first = fixed(asked.node_port, 3002);
-    let workers = (0..asked.workers).map(|worker| first.map(|first| first.saturating_add(2 + worker)));
-    let wanted = std::iter::once(first).chain(workers).chain([fixed(asked.log_port, 3003)]);
+/// Assigns IDs and ports to the initial leader, the workers and the event log.
+fn nodes(args: &Up, ports: &mut Ports) -> Result<Vec<ClusterNode>, ExitError> {
+    let fixed = |port: Option<u16>, default: u16| port.or((args.port != 0).then_some(default));
+    let first = fixed(args.node_port, 3002);
+    let workers = (0..args.workers).map(|worker| first.map(|first| first.saturating_add(2 + worker)));
+    let wanted = std::iter::once(first).chain(workers).chain([fixed(args.log_port, 3003)]);
     let http = wanted.map(|port| ports.fixed_or_free(port)).collect::<Result<Vec<_>, _>>()?;
     let node = |(id, http): (u16, SocketAddr)| {
-        let kind = if id == asked.workers + 2 { NodeKind::Log } else { NodeKind::Server };
-        let usual = http.port().checked_add(10_000).filter(|_| asked.port != 0);
-        ports.fixed_or_free(usual).map(|link| One { id, kind, http, link, other_links: Vec::new() })
+        let kind = if id == args.workers + 2 { NodeKind::Log } else { NodeKind::Server };
+        let default = http.port().checked_add(10_000).filter(|_| args.port != 0);
+        ports.fixed_or_free(default).map(|link| ClusterNode { id, kind, http, link, other_links: Vec::new() })
     };
     (1..).zip(http).map(node).collect()
 }
 
-/// How a node is started.
-fn node_spec(asked: &Up, node: &One, all: &[One], place: &Place, key: &Path) -> Result<NodeSpec, ExitError> {
-    let servers = usize::from(asked.workers) + 1;
+/// Returns the command that starts a node.
+fn node_spec(
+    args: &Up,
+    node: &ClusterNode,
+    all: &[ClusterNode],
+    directory: &DataDirectory,
+    key: &Path,
+) -> Result<NodeSpec, ExitError> {
+    let servers = usize::from(args.workers) + 1;
     let (cpu, memory) =
-        match asked.node_resources.get((usize::from(node.id) - 1) % asked.node_resources.len().max(1)) {
+        match args.node_resources.get((usize::from(node.id) - 1) % args.node_resources.len().max(1)) {
             Some((cpu, memory)) => ((cpu * 1000.0) as u64, *memory),
-            None => node::room(&asked.work, servers as u64),
+            None => node::resources(&args.work, servers as u64),
         };
-    let typed: Vec<String> = all.iter().map(One::typed).collect();
-    let common = &asked.common;
+    let entries: Vec<String> = all.iter().map(ClusterNode::to_argument).collect();
+    let common = &args.common;
     let mut words: Vec<String> = vec![
         if node.kind == NodeKind::Log { "log" } else { "node" }.into(),
         format!("--id={}", node.id),
-        format!("--cluster={}", typed.join(",")),
-        format!("--data={}", place.dir.join(node.name()).display()),
+        format!("--cluster={}", entries.join(",")),
+        format!("--data={}", directory.dir.join(node.name()).display()),
         format!("--key-file={}", key.display()),
         format!("--listen={}", common.listen),
         format!("--cpu={}", cpu as f64 / 1000.0),
         format!("--memory-mb={memory}"),
-        format!("--result-ttl={}s", asked.work.result_ttl.as_secs().max(1)),
-        format!("--snapshot-every={}", asked.work.snapshot_every),
+        format!("--result-ttl={}s", args.work.result_ttl.as_secs().max(1)),
+        format!("--snapshot-every={}", args.work.snapshot_every),
         format!("--spin-us={}", common.spin_us),
         format!("--drain-timeout={}ms", common.drain_timeout.as_millis()),
-        format!("--hide={}", place.dir.display()),
+        format!("--hide={}", directory.dir.display()),
         format!("--tcp-keepalive={}ms", common.tcp_keepalive.as_millis()),
     ];
-    words.extend(asked.work.allow_unrestricted.then(|| "--allow-unrestricted".into()));
+    words.extend(args.work.allow_unrestricted.then(|| "--allow-unrestricted".into()));
     words.extend(common.insecure_open.then(|| "--insecure-open".into()));
     words.extend(common.host_names.iter().map(|name| format!("--host-name={name}")));
     let cores: Vec<String> = common.cores().iter().map(ToString::to_string).collect();
     words.extend((!cores.is_empty()).then(|| format!("--cores={}", cores.join(","))));
-    if let Some(file) = &asked.work.auth_file {
+    if let Some(file) = &args.work.auth_file {
         let file = std::fs::canonicalize(file).unwrap_or_else(|_| file.clone());
         words.push(format!("--auth-file={}", file.display()));
     }
-    if let Some(point) = asked.work.crash {
-        let token = place.dir.join(format!("crashed-{}", std::process::id()));
+    if let Some(point) = args.work.crash {
+        let token = directory.dir.join(format!("crashed-{}", std::process::id()));
         words.push(format!("--crash={}", point.name()));
         words.push(format!("--crash-token={}", token.display()));
     }
@@ -250,34 +257,34 @@ fn node_spec(asked: &Up, node: &One, all: &[One], place: &Place, key: &Path) -> 
     Ok(NodeSpec { name: node.name().into(), command })
 }
 
-pub(super) fn up(asked: &Up) -> Result<(), ExitError> {
-    let common = &asked.common;
+pub(super) fn up(args: &Up) -> Result<(), ExitError> {
+    let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let (bound, guard) = (Bound::new(common), asked.work.guard());
-    // Before anything listens: free ports are found by trying them.
+    let (bound, guard) = (Bound::new(common), args.work.guard());
+    // Check first, because the search for free ports binds them.
     bound.check("--listen", common.listen, guard)?;
-    let tokens = auth::tokens(asked.work.auth_file.as_deref())?;
+    let tokens = auth::tokens(args.work.auth_file.as_deref())?;
     if tokens.is_empty() {
         super::node::isolation::warn_of_root();
     }
     doctor::before_start(1, CLIENTS)?;
-    // Before anything is opened, and before there is a thread.
-    let keeper = ProcessSupervisor::fork(1)?;
+    // The supervisor must be forked before any file is opened or any thread is started.
+    let supervisor = ProcessSupervisor::fork(1)?;
     let mut ports = Ports::new(common.listen);
-    let wanted = if asked.port == 0 { ports.free()? } else { SocketAddr::new(common.listen, asked.port) };
+    let wanted = if args.port == 0 { ports.free()? } else { SocketAddr::new(common.listen, args.port) };
     let client = bound.bind("--listen", "client", wanted, guard)?;
-    let all = nodes(asked, &mut ports)?;
-    let place = Place::of(asked)?;
-    place.is_of(&all)?;
-    let key = place.key()?;
+    let all = nodes(args, &mut ports)?;
+    let directory = DataDirectory::of(args)?;
+    directory.check_members(&all)?;
+    let key = directory.key()?;
     let mut config = ClientPageConfig::new(
         client.into(),
         all.iter().map(|node| (node.name().into(), node.http.into())).collect(),
     );
     for node in &all {
-        config.local_nodes.push(node_spec(asked, node, &all, &place, &key)?);
+        config.local_nodes.push(node_spec(args, node, &all, &directory, &key)?);
     }
-    config.restart_after = (!asked.no_restart).then_some(asked.restart_after);
+    config.restart_after = (!args.no_restart).then_some(args.restart_after);
     config.tokens = tokens;
     config.allow_other_users = common.insecure_open;
     config.host_names = common.host_names();
@@ -290,21 +297,21 @@ pub(super) fn up(asked: &Up) -> Result<(), ExitError> {
         std::process::id()
     );
     let _ = READY.set(line);
-    serve(common, config, bound.into_addresses(), Some(keeper))
+    serve(common, config, bound.into_addresses(), Some(supervisor))
 }
 
-pub(super) fn client(asked: &ClientOptions) -> Result<(), ExitError> {
-    let common = &asked.common;
+pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
+    let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    if asked.nodes.is_empty() {
+    if args.nodes.is_empty() {
         return Err(ExitError::misuse("--nodes is empty: name at least one node as HOST:PORT"));
     }
-    let tokens = auth::tokens(asked.auth_file.as_deref())?;
+    let tokens = auth::tokens(args.auth_file.as_deref())?;
     doctor::before_start(1, CLIENTS)?;
     let bound = Bound::new(common);
-    let at = SocketAddr::new(common.listen, asked.port);
+    let at = SocketAddr::new(common.listen, args.port);
     let at = bound.bind("--listen", "client", at, Guard::Token(!tokens.is_empty()))?;
-    let nodes = asked.nodes.iter().map(|at| (at.to_string().into(), at.clone())).collect();
+    let nodes = args.nodes.iter().map(|at| (at.to_string().into(), at.clone())).collect();
     let mut config = ClientPageConfig::new(at.into(), nodes);
     config.tokens = tokens;
     config.allow_other_users = common.insecure_open;
@@ -316,25 +323,25 @@ pub(super) fn client(asked: &ClientOptions) -> Result<(), ExitError> {
 fn serve(
     common: &Common,
     mut config: ClientPageConfig,
-    doors: ListenAddresses,
-    keeper: Option<ProcessSupervisor>,
+    addresses: ListenAddresses,
+    supervisor: Option<ProcessSupervisor>,
 ) -> Result<(), ExitError> {
     config.print_line = node::line;
-    let has_nodes = keeper.is_some();
+    let has_nodes = supervisor.is_some();
     if has_nodes {
         config.on_ready = ready;
         config.fail = |status, why| fatal::exit(ExitError { status, sentence: why.to_owned() });
     }
-    let named = common.cores();
-    let count = if named.is_empty() { allowed_cores().len() } else { named.len() };
-    let mut plan = common.runtime("scheduler", config, doors);
-    // The page is one conversation; the last core, for the first node is on the first.
-    plan.use_one_core(&named, count.saturating_sub(1));
-    plan.supervisor = keeper;
+    let chosen = common.cores();
+    let count = if chosen.is_empty() { allowed_cores().len() } else { chosen.len() };
+    let mut plan = common.runtime("scheduler", config, addresses);
+    // The page needs only one core. It takes the last one, because the first node runs on the first.
+    plan.use_one_core(&chosen, count.saturating_sub(1));
+    plan.supervisor = supervisor;
     plan.limits.buffers = 1024;
     plan.stall_threshold = Duration::from_millis(100);
     if has_nodes {
-        plan.shutdown_timeout += AFTER_NODES;
+        plan.shutdown_timeout += EXTRA_SHUTDOWN_TIME;
     } else {
         plan.on_ready = Box::new(ready);
     }

@@ -1,7 +1,7 @@
-//! A real hash table under writers that know what they were told, and the question afterwards whether it is there.
+//! Runs writers against a real `dht`, records which requests were acknowledged, and later verifies the data.
 //!
-//! The hard thing is to be strict where answers were heard and fair where none was: a request that was sent and not
-//! answered may have happened or not, but what several cores do as one never in part.
+//! An acknowledged request must have taken effect. A request that was sent but not acknowledged may or may not have,
+//! but a command that spans cores must never be applied in part.
 
 #![allow(dead_code, reason = "each test that has this module uses a part of it")]
 
@@ -21,20 +21,20 @@ use tempfile::TempDir;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_dht");
 pub(crate) const WRITERS: usize = 4;
-/// Requests sent before their answers are read.
-const AHEAD: usize = 12;
-/// Answers that each writer hears before anything ends: on a busy machine that takes longer than was meant.
-pub(crate) const HEARD_MIN: usize = 2 * AHEAD;
-const HEARD_WITHIN: Duration = Duration::from_secs(30);
-/// Keys asked for before the answers are read.
-const ASKED: usize = 400;
+/// The number of requests that a writer sends before it reads their replies.
+const PIPELINE_DEPTH: usize = 12;
+/// The number of replies that each writer must receive before the load ends. On a busy machine this extends the run.
+pub(crate) const REPLIES_MIN: usize = 2 * PIPELINE_DEPTH;
+const REPLIES_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of keys that are fetched in one pipeline.
+const GET_BATCH: usize = 400;
 
-/// A directory of its own, removed at the end.
+/// Creates a temporary directory.
 pub(crate) fn scratch() -> TempDir {
-    tempfile::tempdir().expect("there is room")
+    tempfile::tempdir().expect("the directory is writable")
 }
 
-/// What starts the program on that data.
+/// Returns the command that starts `dht` on this data directory.
 pub(crate) fn command(data: &Path, options: &[&str]) -> Command {
     let mut command = Command::new(PROGRAM);
     command
@@ -48,19 +48,19 @@ pub(crate) fn start(data: &Path, options: &[&str]) -> Program {
     Program::start(&mut command(data, options))
 }
 
-pub(crate) struct Talk {
+pub(crate) struct Connection {
     pub(crate) stream: TcpStream,
     reader: BufReader<TcpStream>,
 }
 
-impl Talk {
+impl Connection {
     pub(crate) fn to(server: &Program) -> Self {
         let stream = server.connect("resp");
         stream.set_nodelay(true).expect("it is a TCP stream");
         Self { reader: BufReader::new(stream.try_clone().expect("a descriptor is left")), stream }
     }
 
-    /// One line of an answer; none when the server is gone.
+    /// Reads one line of a reply. Returns `None` if the server is gone.
     pub(crate) fn line(&mut self) -> Option<String> {
         let mut line = String::new();
         match self.reader.read_line(&mut line) {
@@ -69,29 +69,29 @@ impl Talk {
         }
     }
 
-    /// Says one line, and hears one.
+    /// Sends an inline request and returns the first line of its reply.
     pub(crate) fn ask(&mut self, words: &str) -> String {
-        self.stream.write_all(format!("{words}\r\n").as_bytes()).expect("it reads");
-        self.line().expect("it answers")
+        self.stream.write_all(format!("{words}\r\n").as_bytes()).expect("the write succeeds");
+        self.line().expect("the server replies")
     }
 
-    /// A section of INFO, or any other long answer.
+    /// Sends an inline request and returns its bulk reply.
     pub(crate) fn text(&mut self, words: &str) -> String {
         let head = self.ask(words);
         let length: usize = head[1..].parse().unwrap_or_else(|_| panic!("{words}: {head}"));
         let mut text = vec![0; length + 2];
-        self.reader.read_exact(&mut text).expect("it is whole");
-        String::from_utf8(text).expect("it is a text").trim_end().to_owned()
+        self.reader.read_exact(&mut text).expect("the reply is complete");
+        String::from_utf8(text).expect("the text is UTF-8").trim_end().to_owned()
     }
 
-    /// The values of those keys that are there.
+    /// Returns the values of the keys that exist.
     pub(crate) fn get_all(&mut self, keys: &[String]) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
-        for some in keys.chunks(ASKED) {
-            let text: String = some.iter().map(|key| format!("GET {key}\r\n")).collect();
-            self.stream.write_all(text.as_bytes()).expect("it reads");
-            for key in some {
-                match &*self.line().expect("it answers") {
+        for batch in keys.chunks(GET_BATCH) {
+            let text: String = batch.iter().map(|key| format!("GET {key}\r\n")).collect();
+            self.stream.write_all(text.as_bytes()).expect("the write succeeds");
+            for key in batch {
+                match &*self.line().expect("the server replies") {
                     "$-1" => {}
                     head if head.starts_with('$') => {
                         found.insert(key.clone(), self.line().expect("a value"));
@@ -104,13 +104,13 @@ impl Talk {
     }
 }
 
-/// What one writer sent and heard. Request number n is, by turns, an INCR, a SET of a new key, an MSET of four new
-/// keys, and a RENAME of the key that the last SET made.
+/// The requests that one writer sent and got replies to. A writer cycles through an INCR, a SET of a new key, an MSET
+/// of four new keys, and a RENAME of the key from the last SET.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reply {
+pub(crate) struct WriterHistory {
     pub(crate) sent: usize,
-    /// For each answered request: how long the journal of disk calls was when the answer had come.
-    pub(crate) heard: Vec<u64>,
+    /// For each acknowledged request, the length of the journal of disk calls when its reply arrived.
+    pub(crate) acknowledged: Vec<u64>,
 }
 
 fn request(writer: usize, number: usize) -> String {
@@ -138,61 +138,69 @@ fn keys(writer: usize, sent: usize) -> Vec<String> {
     std::iter::once(format!("count{writer}")).chain((0..sent).flat_map(of)).collect()
 }
 
-/// Writes until told to stop or nobody answers; counts in `heard` as well.
+/// Writes until `stop` is set or the server is gone. Publishes its number of replies in `acknowledged`.
 fn write(
     server: &Program,
     writer: usize,
     journal: Option<&Path>,
     stop: &AtomicBool,
-    heard: &AtomicUsize,
-) -> Reply {
-    let mut talk = Talk::to(server);
-    let mut said = Reply::default();
+    acknowledged: &AtomicUsize,
+) -> WriterHistory {
+    let mut connection = Connection::to(server);
+    let mut history = WriterHistory::default();
     let length = || journal.map_or(0, |path| fs::metadata(path).map_or(0, |found| found.len()));
     while !stop.load(Ordering::Relaxed) {
-        let text: String = (said.sent..said.sent + AHEAD).map(|number| request(writer, number)).collect();
-        said.sent += AHEAD;
-        if talk.stream.write_all(text.as_bytes()).is_err() {
-            return said;
+        let text: String =
+            (history.sent..history.sent + PIPELINE_DEPTH).map(|number| request(writer, number)).collect();
+        history.sent += PIPELINE_DEPTH;
+        if connection.stream.write_all(text.as_bytes()).is_err() {
+            return history;
         }
-        for _ in 0..AHEAD {
-            let Some(line) = talk.line() else { return said };
-            assert!(line == "+OK" || line.starts_with(':'), "request {}: {line}", said.heard.len());
-            said.heard.push(length());
-            heard.store(said.heard.len(), Ordering::Relaxed);
+        for _ in 0..PIPELINE_DEPTH {
+            let Some(line) = connection.line() else { return history };
+            assert!(line == "+OK" || line.starts_with(':'), "request {}: {line}", history.acknowledged.len());
+            history.acknowledged.push(length());
+            acknowledged.store(history.acknowledged.len(), Ordering::Relaxed);
         }
     }
-    said
+    history
 }
 
-/// Whether what is there is what came of the first `heard` requests and perhaps of others of those sent.
-pub(crate) fn judge(talk: &mut Talk, writer: usize, heard: usize, sent: usize) -> Result<(), String> {
-    let found = talk.get_all(&keys(writer, sent));
+/// Checks that the data reflects the first `acknowledged` requests, and possibly others of the `sent` requests.
+pub(crate) fn verify(
+    connection: &mut Connection,
+    writer: usize,
+    acknowledged: usize,
+    sent: usize,
+) -> Result<(), String> {
+    let found = connection.get_all(&keys(writer, sent));
     let get = |key: String| found.get(&key).map(String::as_str);
     let fails = |is_wrong: bool, what: &dyn Fn() -> String| if is_wrong { Err(what()) } else { Ok(()) };
     let count: usize = get(format!("count{writer}")).map_or(0, |text| text.parse().expect("a number"));
-    let (least, most) = (heard.div_ceil(4), sent.div_ceil(4));
-    fails(!(least..=most).contains(&count), &|| format!("INCR: {count}, and {least} were acknowledged"))?;
+    let (min, max) = (acknowledged.div_ceil(4), sent.div_ceil(4));
+    fails(!(min..=max).contains(&count), &|| format!("INCR: {count}, and {min} were acknowledged"))?;
     for number in 0..sent {
-        let is_heard = number < heard;
+        let is_acknowledged = number < acknowledged;
         match number % 4 {
             1 => {
                 let one = get(format!("one{writer}.{number}"));
                 let moved = get(format!("moved{writer}.{number}"));
                 fails(one.is_some() && moved.is_some(), &|| format!("{number} is in two places"))?;
                 let value = moved.or(one);
-                let is_right = |value: &str| value.starts_with(&format!("{number}."));
-                fails(is_heard && value.is_none(), &|| format!("SET {number} was acknowledged and is gone"))?;
-                fails(!value.is_none_or(is_right), &|| format!("SET {number} is {value:?}"))?;
-                fails(moved.is_none() && number + 2 < heard, &|| {
+                let is_expected = |value: &str| value.starts_with(&format!("{number}."));
+                fails(is_acknowledged && value.is_none(), &|| {
+                    format!("SET {number} was acknowledged and is gone")
+                })?;
+                fails(!value.is_none_or(is_expected), &|| format!("SET {number} is {value:?}"))?;
+                fails(moved.is_none() && number + 2 < acknowledged, &|| {
                     format!("RENAME {number} was acknowledged and is undone")
                 })?;
             }
             2 => {
-                let there =
+                let present =
                     (0..4).filter(|key| get(format!("four{writer}.{number}.{key}")).is_some()).count();
-                fails(there != 4 && (there != 0 || is_heard), &|| {
-                    format!("MSET {number}: {there} of 4 are there, acknowledged: {is_heard}")
+                fails(present != 4 && (present != 0 || is_acknowledged), &|| {
+                    format!("MSET {number}: {present} of 4 are there, acknowledged: {is_acknowledged}")
                 })?;
             }
             _ => {}
@@ -201,41 +209,48 @@ pub(crate) fn judge(talk: &mut Talk, writer: usize, heard: usize, sent: usize) -
     Ok(())
 }
 
-/// All writers at work for so long, and until each heard [`HEARD_MIN`] answers, with snapshots asked for meanwhile; then
-/// they stop, or the server is killed.
-pub(crate) fn load(server: &Program, journal: Option<&Path>, span: Duration, kills: bool) -> Vec<Reply> {
+/// Runs all writers for `span`, and until each has [`REPLIES_MIN`] replies, while requesting snapshots. Then kills the
+/// server if `kills` is set, or else stops the writers.
+pub(crate) fn load(
+    server: &Program,
+    journal: Option<&Path>,
+    span: Duration,
+    kills: bool,
+) -> Vec<WriterHistory> {
     let stop = AtomicBool::new(false);
-    let heard = [const { AtomicUsize::new(0) }; WRITERS];
+    let acknowledged = [const { AtomicUsize::new(0) }; WRITERS];
     std::thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
-                let (stop, heard) = (&stop, &heard[writer]);
-                scope.spawn(move || write(server, writer, journal, stop, heard))
+                let (stop, acknowledged) = (&stop, &acknowledged[writer]);
+                scope.spawn(move || write(server, writer, journal, stop, acknowledged))
             })
             .collect();
-        let mut talk = Talk::to(server);
+        let mut connection = Connection::to(server);
         for _ in 0..4 {
             std::thread::sleep(span / 4);
-            let begun = talk.ask("BGSAVE");
+            let begun = connection.ask("BGSAVE");
             assert!(begun.starts_with("+Background") || begun.starts_with("-ERR Background"), "{begun}");
         }
-        let until = Instant::now() + HEARD_WITHIN;
-        while heard.iter().any(|heard| heard.load(Ordering::Relaxed) < HEARD_MIN) {
-            assert!(Instant::now() < until, "the server does not answer: {heard:?}");
+        let until = Instant::now() + REPLIES_TIMEOUT;
+        while acknowledged.iter().any(|acknowledged| acknowledged.load(Ordering::Relaxed) < REPLIES_MIN) {
+            assert!(Instant::now() < until, "the server does not answer: {acknowledged:?}");
             std::thread::sleep(Duration::from_millis(5));
         }
         match kills {
             true => {
                 let pid = server.child.id().to_string();
-                assert!(Command::new("kill").args(["-9", &pid]).status().expect("kill is there").success());
+                assert!(
+                    Command::new("kill").args(["-9", &pid]).status().expect("kill is installed").success()
+                );
             }
             false => stop.store(true, Ordering::Relaxed),
         }
-        writers.into_iter().map(|writer| writer.join().expect("it wrote")).collect()
+        writers.into_iter().map(|writer| writer.join().expect("the writer did not panic")).collect()
     })
 }
 
-/// How often a test is to be done: what the environment says, or else this.
-pub(crate) fn times(variable: &str, few: usize) -> usize {
-    std::env::var(variable).map_or(few, |text| text.parse().expect("a number of times"))
+/// Returns the number of repetitions from an environment variable, or else `default`.
+pub(crate) fn times(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a number of times"))
 }

@@ -1,4 +1,4 @@
-//! Programs as tests start them: on free ports, until the READY line.
+//! Starts programs for tests and waits for their READY line.
 #![allow(dead_code, reason = "each test that has this module uses a part of it")]
 
 use sim::transcript::{Transcript, run_real};
@@ -8,24 +8,24 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
 
-/// For everything that is waited for; a test that holds waits for far less.
+/// An upper bound for all waits. A passing test needs far less.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A running program; killed if it was not ended.
+/// A running program, which is killed on drop.
 pub(crate) struct Program {
     pub(crate) child: Child,
     pub(crate) ready: String,
-    /// What it says after that.
+    /// The standard output after the READY line.
     pub(crate) out: BufReader<ChildStdout>,
 }
 
 impl Program {
-    /// Starts it, and waits until it serves or has ended.
+    /// Starts a program and waits until it is ready or has exited.
     pub(crate) fn start(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program is built");
-        let mut out = BufReader::new(child.stdout.take().expect("it is piped"));
+        let mut out = BufReader::new(child.stdout.take().expect("the stream is piped"));
         let mut ready = String::new();
-        out.read_line(&mut ready).expect("it says READY");
+        out.read_line(&mut ready).expect("standard output is readable");
         Self { child, ready, out }
     }
 
@@ -35,50 +35,50 @@ impl Program {
         found.unwrap_or_else(|| panic!("no {key}= in {:?}", self.ready))
     }
 
-    /// The address that the READY line names so; of several ports the first.
+    /// Returns the address under `key` in the READY line. If there are several ports, returns the first.
     pub(crate) fn at(&self, key: &str) -> SocketAddr {
         let first = self.value(key).split([',', '-']).next();
         first.and_then(|first| first.parse().ok()).unwrap_or_else(|| panic!("no address in {:?}", self.ready))
     }
 
     pub(crate) fn connect(&self, key: &str) -> TcpStream {
-        let stream = TcpStream::connect(self.at(key)).expect("it listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("it is a time");
+        let stream = TcpStream::connect(self.at(key)).expect("the server is listening");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is valid");
         stream
     }
 
-    /// That it answers as a transcript says, whose listeners the READY line names so.
+    /// Checks the program against a transcript. `keys` names its listeners in the READY line.
     pub(crate) fn check(&self, name: &str, text: &str, keys: &[&str]) {
         let transcript = Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"));
         let listeners: Vec<SocketAddr> = keys.iter().map(|key| self.at(key)).collect();
         run_real(&transcript, &listeners, TIMEOUT).unwrap_or_else(|mismatch| panic!("{mismatch}"));
     }
 
-    /// The body of the answer to a request.
+    /// Sends an HTTP request and returns the response body.
     pub(crate) fn request(&self, key: &str, method: &str, path: &str, body: &str) -> String {
         let mut stream = self.connect(key);
         let head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close");
-        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("it reads");
+        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("the write succeeds");
         let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("it answers");
+        stream.read_to_string(&mut answer).expect("the server replies");
         answer.split_once("\r\n\r\n").expect("a head and a body").1.to_owned()
     }
 
     pub(crate) fn terminate(&self) {
         let kill = Command::new("kill").arg(self.child.id().to_string()).status();
-        assert!(kill.expect("kill is there").success());
+        assert!(kill.expect("kill is installed").success());
     }
 
-    /// SIGTERM, and the exit status.
+    /// Sends SIGTERM and returns the exit status.
     pub(crate) fn end(mut self) -> Option<i32> {
         self.terminate();
-        self.child.wait().expect("it ends").code()
+        self.child.wait().expect("the process exits").code()
     }
 }
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // Nothing to do for one that has ended.
+        // These calls fail harmlessly if the program has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -88,17 +88,17 @@ pub(crate) fn run(program: &str, arguments: &[impl AsRef<OsStr>]) -> Output {
     Command::new(program).args(arguments).output().expect("the program is built")
 }
 
-/// That it ends with this status and a sentence that has these words.
+/// Runs a program, and checks its exit status and that standard error contains `words`.
 #[track_caller]
 pub(crate) fn check_refusal(program: &str, arguments: &[&str], status: i32, words: &str) {
     let output = run(program, arguments);
-    let sentence = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(status), "{arguments:?}: {sentence}");
-    assert!(sentence.contains(words), "{arguments:?}: {sentence:?}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(status), "{arguments:?}: {stderr}");
+    assert!(stderr.contains(words), "{arguments:?}: {stderr:?}");
 }
 
-/// The kernel's timer of the server's end of a connection, and in how many hundredths of a second it is due: 2 is the one
-/// that asks the silent, 0 none (Linux, Documentation/networking/proc_net_tcp).
+/// Returns the kernel's timer for the server's end of a connection: its kind (2 for keep-alive, 0 for none) and the
+/// hundredths of a second until it fires. See Documentation/networking/proc_net_tcp in Linux.
 pub(crate) fn timer_of(client: &TcpStream) -> Option<(u8, u32)> {
     let port = |at: std::io::Result<SocketAddr>| format!(":{:04X}", at.expect("it is connected").port());
     let ends = [port(client.peer_addr()), port(client.local_addr())];

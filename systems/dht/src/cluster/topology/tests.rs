@@ -15,16 +15,16 @@ fn reply(config: &Config, is_at_core_port: bool, query: ClusterQuery<'_>) -> Str
     reply_at(None, config, is_at_core_port, query)
 }
 
-/// The same for a client that has connected to this address.
+/// Like `reply`, for a client that has connected to `host`.
 fn reply_at(host: Option<IpAddr>, config: &Config, is_at_core_port: bool, query: ClusterQuery<'_>) -> String {
     let placement = Cluster::new(config, SHARD).placement;
     let mut bytes = Vec::new();
     let view = View { placement: &placement, config, shard: SHARD, is_at_core_port, host };
     view.write(query, &mut Writer::new(&mut bytes, Version::Two));
-    String::from_utf8(bytes).expect("it is text")
+    String::from_utf8(bytes).expect("the reply is UTF-8")
 }
 
-/// The lines of CLUSTER NODES as id, address, flags, and how many slots there are.
+/// Returns the ID, address, flags and slot count of each line of CLUSTER NODES.
 fn lines(config: &Config, is_at_core_port: bool) -> Vec<(String, String, String, usize)> {
     let text = reply(config, is_at_core_port, ClusterQuery::Nodes);
     let lines = text.lines().skip(1).filter(|line| !line.is_empty());
@@ -77,23 +77,23 @@ fn a_node_that_hides_its_cores_owns_all_slots() {
 }
 
 #[test]
-fn a_client_is_told_the_address_that_it_has_connected_to() {
+fn replies_use_the_address_that_the_client_connected_to() {
     #[track_caller]
     fn check(listen: &str, host: Option<&str>, announced: Option<&str>, expected: &str) {
         let ip = |text: &str| -> IpAddr { text.parse().expect("an address") };
         let resp = Some(SocketAddr::new(ip(listen), 6379));
         let config = Config { resp, announce_ip: announced.map(ip), ..config(Announce::Node) };
-        let told = |query| reply_at(host.map(ip), &config, false, query);
-        assert!(told(ClusterQuery::Nodes).contains(&format!(" {expected}:6379@16379 myself")));
+        let reply_to = |query| reply_at(host.map(ip), &config, false, query);
+        assert!(reply_to(ClusterQuery::Nodes).contains(&format!(" {expected}:6379@16379 myself")));
         let bulk = format!("${}\r\n{expected}\r\n", expected.len());
-        assert!(told(ClusterQuery::Slots).contains(&format!("{bulk}:6379\r\n")));
-        assert!(told(ClusterQuery::Shards).contains(&format!("$8\r\nendpoint\r\n{bulk}")));
+        assert!(reply_to(ClusterQuery::Slots).contains(&format!("{bulk}:6379\r\n")));
+        assert!(reply_to(ClusterQuery::Shards).contains(&format!("$8\r\nendpoint\r\n{bulk}")));
     }
     check("0.0.0.0", Some("192.168.1.5"), None, "192.168.1.5");
     check("::", Some("fd00::5"), None, "fd00::5");
     check("127.0.0.1", Some("127.0.0.1"), None, "127.0.0.1");
     check("0.0.0.0", Some("192.168.1.5"), Some("10.0.0.7"), "10.0.0.7");
-    // Where it is not known, an empty host means the one that was asked.
+    // If the address is unknown, an empty host stands for the one that the client connected to.
     check("0.0.0.0", None, None, "");
     check("127.0.0.1", None, None, "127.0.0.1");
 }
@@ -108,7 +108,7 @@ fn a_redirection_names_the_address_as_redis_does() {
 }
 
 #[test]
-fn replies_about_slots_are_made_once() {
+fn replies_about_slots_are_cached() {
     let config = config(Announce::Cores);
     let placement = Cluster::new(&config, SHARD).placement;
     let mut cache = ReplyCache::default();

@@ -8,7 +8,7 @@ use crate::config::DATABASES;
 use machine::{CoreId, WallTime};
 use state::Slot;
 
-/// The number of slots, as bytes of one bit each.
+/// The size of a bitmap of all slots, in bytes.
 pub(super) const SLOT_BYTES: usize = 16_384 / 8;
 
 /// A change to one key, or to all keys of some slots.
@@ -16,9 +16,9 @@ pub(super) const SLOT_BYTES: usize = 16_384 / 8;
 pub enum KeyChange<'a> {
     /// The key has this value and this expiry.
     Put { key: &'a [u8], value: &'a [u8], expiry: Option<WallTime> },
-    /// The key, which existed, has another value and the same expiry.
+    /// An existing key has a new value and keeps its expiry.
     Value { key: &'a [u8], value: &'a [u8] },
-    /// These bytes were written into its value from an offset on, which is the value's length where they were appended.
+    /// These bytes were written into the value at `offset`. For an append, the offset is the value's previous length.
     Patch { key: &'a [u8], offset: u64, bytes: &'a [u8] },
     /// The key has this expiry.
     Expiry { key: &'a [u8], expiry: Option<WallTime> },
@@ -26,11 +26,11 @@ pub enum KeyChange<'a> {
     Del { key: &'a [u8] },
     /// All keys of these slots are removed.
     Flush(Slots<'a>),
-    /// The keys of these slots are exchanged with those that another database has there.
+    /// The keys in these slots are swapped with those of another database.
     Swap { with: u8, slots: Slots<'a> },
 }
 
-/// Slots, a bit for each.
+/// A bitmap of slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slots<'a>(pub(super) &'a [u8]);
 
@@ -43,14 +43,14 @@ impl Slots<'_> {
     }
 }
 
-/// Which transaction.
+/// Identifies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransactionId {
-    /// A number that the coordinating core drew when it started.
+    /// A random number that the coordinating core chose at startup.
     pub incarnation: u64,
-    /// That core.
+    /// The coordinating core.
     pub core: u16,
-    /// The command, as that core numbers it.
+    /// The command's sequence number on that core.
     pub command: u64,
 }
 
@@ -61,27 +61,27 @@ pub enum LogEntry<'a> {
     Change(KeyChange<'a>),
     /// A core's part of a transaction.
     Part {
-        /// Which.
+        /// The transaction.
         id: TransactionId,
-        /// How many parts there are, each in the log of another core.
+        /// The number of parts. Each is in the log of a different core.
         parts: u16,
-        /// Whose log this is.
+        /// The core that wrote this part.
         at: CoreId,
         /// The entries of the part.
         entries: &'a [u8],
     },
     /// A recovery found this transaction incomplete and undid it.
     Undone(TransactionId),
-    /// A snapshot with this number began here, on all cores at one moment.
+    /// Marks the point at which a snapshot began, simultaneously on all cores.
     SnapshotPoint {
-        /// Its number.
+        /// The snapshot's number.
         number: u64,
-        /// Whose log this is.
+        /// The core that wrote this entry.
         core: CoreId,
     },
     /// Marks the start of a snapshot.
     Snapshot {
-        /// Its number.
+        /// The snapshot's number.
         number: u64,
     },
 }
@@ -96,17 +96,19 @@ pub(super) const PART: u8 = 7;
 pub(super) const SNAPSHOT_POINT: u8 = 8;
 pub(super) const SNAPSHOT: u8 = 9;
 pub(super) const UNDONE: u8 = 10;
-/// Version 2: what follows in the record concerns this database. A record begins with 0, the only one of version 1.
+/// Since format 2: selects the database for the rest of the record. A record starts in database 0, the only one in
+/// format 1.
 pub(super) const DATABASE: u8 = 11;
 pub(super) const SWAP: u8 = 12;
 
 /// The number that stands for all databases.
 pub(super) const ALL_DATABASES: u8 = u8::MAX;
 
-/// Bytes of the entry that a snapshot begins with.
+/// The size of a snapshot's first entry, in bytes.
 pub(crate) const SNAPSHOT_HEAD: usize = 1 + 8;
 
-/// Reads the entries of a record of format 1 or 2. It ends at what is no entry, and [`is_whole`](Self::is_whole) is false then.
+/// Reads the entries of a record in format 1 or 2. Iteration stops at a malformed entry, after which
+/// [`is_whole`](Self::is_whole) returns `false`.
 #[derive(Debug)]
 pub struct LogReader<'a> {
     rest: &'a [u8],
@@ -115,13 +117,13 @@ pub struct LogReader<'a> {
 }
 
 impl<'a> LogReader<'a> {
-    /// Of a record, a part of a snapshot, or the entries of a transaction's part.
+    /// Creates a reader for a record, a part of a snapshot, or the entries of a transaction's part.
     #[must_use]
     pub fn new(record: &'a [u8]) -> Self {
         Self { rest: record, database: 0, is_whole: true }
     }
 
-    /// Whether everything so far was an entry.
+    /// Whether all entries so far were well-formed.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.is_whole
@@ -139,35 +141,42 @@ impl<'a> LogReader<'a> {
     }
 
     fn read(&mut self) -> Option<LogEntry<'a>> {
-        let mut kind = self.byte()?;
+        let mut kind = self.read_u8()?;
         while kind == DATABASE {
-            self.database = self.byte().filter(|number| *number < DATABASES || *number == ALL_DATABASES)?;
-            kind = self.byte()?;
+            self.database =
+                self.read_u8().filter(|number| *number < DATABASES || *number == ALL_DATABASES)?;
+            kind = self.read_u8()?;
         }
         Some(match kind {
             PUT => {
-                let (key, expiry, value) = (self.text()?, self.time()?, self.text()?);
+                let (key, expiry, value) = (self.read_bytes()?, self.read_expiry()?, self.read_bytes()?);
                 LogEntry::Change(KeyChange::Put { key, value, expiry })
             }
-            VALUE => LogEntry::Change(KeyChange::Value { key: self.text()?, value: self.text()? }),
+            VALUE => {
+                LogEntry::Change(KeyChange::Value { key: self.read_bytes()?, value: self.read_bytes()? })
+            }
             PATCH => {
-                let (key, offset, bytes) = (self.text()?, self.number()?, self.text()?);
+                let (key, offset, bytes) = (self.read_bytes()?, self.read_u64()?, self.read_bytes()?);
                 LogEntry::Change(KeyChange::Patch { key, offset, bytes })
             }
-            EXPIRY => LogEntry::Change(KeyChange::Expiry { key: self.text()?, expiry: self.time()? }),
-            DEL => LogEntry::Change(KeyChange::Del { key: self.text()? }),
+            EXPIRY => {
+                LogEntry::Change(KeyChange::Expiry { key: self.read_bytes()?, expiry: self.read_expiry()? })
+            }
+            DEL => LogEntry::Change(KeyChange::Del { key: self.read_bytes()? }),
             FLUSH => LogEntry::Change(KeyChange::Flush(Slots(self.take(SLOT_BYTES)?))),
             SWAP => {
-                let with = self.byte().filter(|number| *number < DATABASES)?;
+                let with = self.read_u8().filter(|number| *number < DATABASES)?;
                 LogEntry::Change(KeyChange::Swap { with, slots: Slots(self.take(SLOT_BYTES)?) })
             }
             PART => {
-                let (id, parts, at) = (self.id()?, self.half()?, CoreId(self.half()?));
-                LogEntry::Part { id, parts, at, entries: self.text()? }
+                let (id, parts, at) = (self.read_id()?, self.read_u16()?, CoreId(self.read_u16()?));
+                LogEntry::Part { id, parts, at, entries: self.read_bytes()? }
             }
-            UNDONE => LogEntry::Undone(self.id()?),
-            SNAPSHOT_POINT => LogEntry::SnapshotPoint { number: self.number()?, core: CoreId(self.half()?) },
-            SNAPSHOT => LogEntry::Snapshot { number: self.number()? },
+            UNDONE => LogEntry::Undone(self.read_id()?),
+            SNAPSHOT_POINT => {
+                LogEntry::SnapshotPoint { number: self.read_u64()?, core: CoreId(self.read_u16()?) }
+            }
+            SNAPSHOT => LogEntry::Snapshot { number: self.read_u64()? },
             _ => return None,
         })
     }
@@ -182,29 +191,33 @@ impl<'a> LogReader<'a> {
         self.take(N)?.try_into().ok()
     }
 
-    fn byte(&mut self) -> Option<u8> {
+    fn read_u8(&mut self) -> Option<u8> {
         self.array().map(|[byte]| byte)
     }
 
-    fn id(&mut self) -> Option<TransactionId> {
-        Some(TransactionId { incarnation: self.number()?, core: self.half()?, command: self.number()? })
+    fn read_id(&mut self) -> Option<TransactionId> {
+        Some(TransactionId {
+            incarnation: self.read_u64()?,
+            core: self.read_u16()?,
+            command: self.read_u64()?,
+        })
     }
 
-    fn half(&mut self) -> Option<u16> {
+    fn read_u16(&mut self) -> Option<u16> {
         self.array().map(u16::from_le_bytes)
     }
 
-    fn number(&mut self) -> Option<u64> {
+    fn read_u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
-    fn text(&mut self) -> Option<&'a [u8]> {
+    fn read_bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.array().map(u32::from_le_bytes)?;
         self.take(length as usize)
     }
 
-    fn time(&mut self) -> Option<Option<WallTime>> {
-        self.number().map(|micros| (micros != u64::MAX).then(|| WallTime::from_micros(micros)))
+    fn read_expiry(&mut self) -> Option<Option<WallTime>> {
+        self.read_u64().map(|micros| (micros != u64::MAX).then(|| WallTime::from_micros(micros)))
     }
 }
 

@@ -1,10 +1,10 @@
-//! Recovery of formats 1 and 2: a core's tables made again from snapshots and logs, its own and those of the other cores, which may have
-//! been more or fewer before. It reads everything and takes what concerns its own slots.
+//! Recovery of formats 1 and 2. A core rebuilds its tables from the snapshots and logs of all cores, because the number
+//! of cores may have changed. It reads everything and applies the changes to its own slots.
 //!
-//! A transaction counts only if all its parts are found, or a snapshot that includes it. Until that is known, the
-//! changes of a part can be undone. Later changes of such a key in the logs are not undone: under `sync` no command
-//! could use the key before all parts were durable, and under `batch` the last change counts. There parts of several
-//! transactions may follow each other on one key; they are undone from the last to the first.
+//! A transaction is committed only if all its parts are found, or a snapshot that includes it. Until that is known, its
+//! changes are recorded so that they can be undone. A later change to the same key is never undone: with `sync`, no
+//! command could use the key before all parts were durable, and with `batch` the last change wins. With `batch`,
+//! several incomplete transactions may have changed one key, and they are undone in reverse order.
 
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases, visit_slot};
@@ -13,21 +13,21 @@ use machine::{CoreId, Recovered as Stored, WallTime};
 use state::{Expiry, Slot, Table};
 use std::collections::BTreeMap;
 
-/// What is known while logs are read.
+/// The state of a recovery in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     transactions: BTreeMap<TransactionId, PartialTransaction>,
-    /// Changes that transactions made.
+    /// The number of undoable changes so far, which orders the transactions.
     changes: u64,
     /// Keys whose last change may be undone, with the transaction that made it.
     undoable: BTreeMap<(u8, Vec<u8>), TransactionId>,
-    /// The greatest number of a snapshot that was found.
+    /// The highest number among the snapshots that were found.
     snapshot: Option<u64>,
-    /// The greatest number of a snapshot that was begun.
+    /// The highest number among the snapshots that were started.
     snapshot_point: u64,
-    /// The snapshot that is being read is of a core none of whose slots are ours.
+    /// The current snapshot is skipped, because it contains none of this core's slots.
     is_skipping: bool,
-    /// Records that cannot be read: a newer program wrote them, or this one is wrong.
+    /// The number of unreadable records, which come from a newer version or indicate a bug.
     unreadable: u64,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Recovery {
 pub(crate) struct Recovered {
     /// Incomplete transactions, which were undone.
     pub(crate) undone: Vec<TransactionId>,
-    /// The greatest number of a snapshot that was ever begun.
+    /// The highest number of any snapshot that was started.
     pub(crate) last_snapshot: u64,
     /// Records that could not be read.
     pub(crate) unreadable: u64,
@@ -47,21 +47,21 @@ struct PartialTransaction {
     /// Parts that were not found yet.
     missing: u16,
     undo: Vec<Undo>,
-    /// The number of its last change among those of all transactions.
+    /// The value of `Recovery::changes` after this transaction's last change.
     last_change: u64,
-    /// Whose logs hold its parts, and the snapshot that began after it in such a log.
+    /// The cores whose logs contain its parts, and the first snapshot that started after it in one of those logs.
     cores: Vec<CoreId>,
     snapshot_point: Option<u64>,
 }
 
-/// How to undo a change of a key.
+/// The information needed to undo a change to a key.
 #[derive(Debug)]
 struct Undo {
-    /// With its database.
+    /// The database and the key.
     key: (u8, Vec<u8>),
-    /// The value and the expiry that it had, if it existed.
+    /// The key's previous value and expiry, if it existed.
     before: Option<(Vec<u8>, Option<WallTime>)>,
-    /// The transaction that could have undone the key's last change before this one.
+    /// The incomplete transaction that had changed the key before this one, if any.
     previous: Option<TransactionId>,
 }
 
@@ -90,8 +90,8 @@ impl Recovery {
                     transaction.missing = transaction.missing.saturating_sub(1);
                     transaction.cores.push(at);
                     let is_complete = transaction.missing == 0;
-                    // What is complete need not be undone.
-                    let undoable = Some(id).filter(|_| !is_complete);
+                    // A complete transaction needs no undo information.
+                    let undoable = (!is_complete).then_some(id);
                     let mut part = LogReader::new(entries);
                     while let Some(entry) = part.next() {
                         if let LogEntry::Change(change) = entry {
@@ -105,7 +105,7 @@ impl Recovery {
                 LogEntry::SnapshotPoint { number, core } => self.snapshot_began(number, core),
                 LogEntry::Snapshot { number } => {
                     self.snapshot = self.snapshot.max(Some(number));
-                    // Its slots follow.
+                    // The next entry lists the snapshot's slots.
                     if let Some(LogEntry::Change(KeyChange::Flush(slots))) =
                         LogReader::new(&bytes[SNAPSHOT_HEAD..]).next()
                     {
@@ -121,7 +121,8 @@ impl Recovery {
         self.unreadable += u64::from(!reader.is_whole());
     }
 
-    /// A snapshot began here. What is before it in this log is complete if the snapshot is, on any core.
+    /// Records the start of a snapshot in a core's log. Transactions earlier in that log are committed if any core has
+    /// finished this snapshot.
     fn snapshot_began(&mut self, number: u64, core: CoreId) {
         self.snapshot_point = self.snapshot_point.max(number);
         for transaction in self.transactions.values_mut().filter(|one| one.cores.contains(&core)) {
@@ -129,7 +130,7 @@ impl Recovery {
         }
     }
 
-    /// Everything was read: incomplete transactions are undone.
+    /// Ends the recovery by undoing all incomplete transactions.
     pub(crate) fn finish(mut self, databases: &mut Databases) -> Recovered {
         let mut open: Vec<TransactionId> = self.transactions.keys().copied().collect();
         open.sort_by_key(|id| core::cmp::Reverse(self.transactions[id].last_change));
@@ -146,7 +147,7 @@ impl Recovery {
         Recovered { undone, last_snapshot, unreadable: self.unreadable }
     }
 
-    /// It is known whether a transaction is complete; if not, it is undone.
+    /// Commits a transaction if `is_complete`, and undoes it otherwise.
     fn end_transaction(&mut self, id: TransactionId, is_complete: bool, databases: &mut Databases) {
         let Some(transaction) = self.transactions.remove(&id) else { return };
         for Undo { key, before, previous } in transaction.undo.into_iter().rev() {
@@ -169,7 +170,7 @@ impl Recovery {
         }
     }
 
-    /// Makes a change of a database. None stands for all, which only a flush can mean.
+    /// Applies a change to a database. `None` means all databases, which is valid only for a flush.
     fn apply(
         &mut self,
         database: Option<u8>,
@@ -223,7 +224,7 @@ impl Recovery {
         }
     }
 
-    /// Remembers how to undo the change of a transaction; what is changed by anything else can no longer be undone.
+    /// Records how to undo a transaction's change. Any other change makes the key's earlier changes permanent.
     fn before_change(
         &mut self,
         database: u8,
@@ -273,13 +274,13 @@ fn put(table: &mut Table, key: &[u8], value: &[u8], expiry: Option<WallTime>) {
     table.set(Slot::of(key), key, value.into(), expiry, BEFORE_ANY_EXPIRY);
 }
 
-/// Writes bytes over a value, with zeros before them where it was shorter.
+/// Overwrites part of a value, padding it with zeros if it is shorter than `offset`.
 fn patch(table: &mut Table, slot: Slot, key: &[u8], offset: u64, bytes: &[u8]) {
     let mut value =
         table.get(slot, key, BEFORE_ANY_EXPIRY).map_or_else(Vec::new, |entry| entry.as_bytes().to_vec());
     let Ok(start) = usize::try_from(offset) else { return };
     let end = start.saturating_add(bytes.len());
-    // The log is damaged: no value is as long as that.
+    // No value can be this long, so the log is damaged.
     if end > PATCH_MAX {
         return;
     }
@@ -288,7 +289,7 @@ fn patch(table: &mut Table, slot: Slot, key: &[u8], offset: u64, bytes: &[u8]) {
     table.set(slot, key, value[..].into(), Expiry::Keep, BEFORE_ANY_EXPIRY);
 }
 
-/// The longest value, in bytes: what `--max-value` may be set to, and more.
+/// An upper bound on the length of a value, in bytes. It exceeds the largest allowed `--max-value`.
 const PATCH_MAX: usize = 64 << 20;
 
 #[cfg(test)]
@@ -319,7 +320,7 @@ mod tests {
         })
     }
 
-    /// What a core recovers that has all slots but that of the key `elsewhere`.
+    /// Runs a recovery on a core that owns every slot except that of the key `elsewhere`.
     fn recover(stored: &[Stored<'_>]) -> (Databases, Recovered) {
         let mut databases = Databases::new(Seed::new(1).stream("look-ups"));
         let mut recovery = Recovery::default();
@@ -339,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_in_their_order_come_to_the_same() {
+    fn replaying_changes_restores_values_and_expiries() {
         let expiry = Some(WallTime::from_micros(5));
         let logged = changes(&[
             put(b"a", b"1"),
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_without_the_others_is_undone_and_with_them_it_stays() {
+    fn a_transaction_is_undone_unless_all_parts_are_found() {
         let old = changes(&[put(b"a", b"old")]);
         let parts = [part(7, &[put(b"a", b"new"), put(b"b", b"new")]), part(7, &[put(b"elsewhere", b"new")])];
         let all = [&old, &parts[0], &parts[1]].map(|record| Stored::Record(record));
@@ -374,7 +375,7 @@ mod tests {
 
     #[test]
     fn parts_that_follow_each_other_on_a_key_are_all_undone() {
-        // Whichever of them has the lower number.
+        // The order of their IDs must not matter.
         for [first, second] in [[7, 8], [8, 7]] {
             let old = changes(&[put(b"a", b"old")]);
             let parts = [
@@ -390,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_replaces_what_was_known_of_its_slots_and_others_are_skipped() {
+    fn a_snapshot_replaces_its_slots_and_foreign_snapshots_are_skipped() {
         let old = changes(&[put(b"a", b"old"), put(b"{a}gone", b"old")]);
         let snapshot = |key: &[u8]| {
             record(|entries| {
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_done_later_is_not_undone() {
+    fn later_changes_are_not_undone() {
         let (first, later) = (part(7, &[put(b"a", b"1"), put(b"b", b"1")]), changes(&[put(b"a", b"2")]));
         let (databases, _) = recover(&[Stored::Record(&first), Stored::Record(&later)]);
         check(&databases, &[("a", Some("2")), ("b", None)]);
@@ -430,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn databases_are_flushed_and_exchanged_for_themselves_and_that_is_undone_too() {
+    fn flushes_and_swaps_apply_per_database_and_can_be_undone() {
         let slots = || [Slot::of(b"a")].into_iter();
         let old = record(|entries| {
             entries.change(1, &put(b"a", b"one"));

@@ -4,7 +4,7 @@ use crate::log::legacy::record::*;
 use machine::{CoreId, WallTime};
 use state::Slot;
 
-/// Bytes of a part before its entries.
+/// The size of a part's header, in bytes.
 const PART_HEAD: usize = 1 + 8 + 2 + 8 + 2 + 2 + 4;
 
 /// Writes entries.
@@ -13,7 +13,7 @@ pub(crate) struct LogWriter {
     pub(super) bytes: Vec<u8>,
     /// The database that the next changes apply to.
     database: u8,
-    /// Where the part that is being written begins, and the database before it.
+    /// The offset of the current part, and the database that was selected before it.
     part: Option<(usize, u8)>,
 }
 
@@ -25,24 +25,24 @@ impl LogWriter {
         }
         match *change {
             KeyChange::Put { key, value, expiry } => {
-                self.head(PUT, key);
-                self.time(expiry);
-                self.text(value);
+                self.write_head(PUT, key);
+                self.write_expiry(expiry);
+                self.write_bytes(value);
             }
             KeyChange::Value { key, value } => {
-                self.head(VALUE, key);
-                self.text(value);
+                self.write_head(VALUE, key);
+                self.write_bytes(value);
             }
             KeyChange::Patch { key, offset, bytes } => {
-                self.head(PATCH, key);
-                self.number(offset);
-                self.text(bytes);
+                self.write_head(PATCH, key);
+                self.write_u64(offset);
+                self.write_bytes(bytes);
             }
             KeyChange::Expiry { key, expiry } => {
-                self.head(EXPIRY, key);
-                self.time(expiry);
+                self.write_head(EXPIRY, key);
+                self.write_expiry(expiry);
             }
-            KeyChange::Del { key } => self.head(DEL, key),
+            KeyChange::Del { key } => self.write_head(DEL, key),
             KeyChange::Flush(Slots(bits)) => {
                 self.bytes.push(FLUSH);
                 self.bytes.extend_from_slice(bits);
@@ -54,12 +54,12 @@ impl LogWriter {
         }
     }
 
-    /// All keys of these slots are removed from a database, or from all.
+    /// Writes an entry that removes the keys in these slots from one database, or from all.
     pub(crate) fn flush(&mut self, database: Option<u8>, slots: impl Iterator<Item = Slot>) {
         self.change(database.unwrap_or(ALL_DATABASES), &KeyChange::Flush(Slots(&slot_bits(slots))));
     }
 
-    /// The keys of these slots are exchanged between two databases.
+    /// Writes an entry that swaps the keys in these slots between two databases.
     pub(crate) fn swap(&mut self, one: u8, other: u8, slots: impl Iterator<Item = Slot>) {
         self.change(one, &KeyChange::Swap { with: other, slots: Slots(&slot_bits(slots)) });
     }
@@ -68,7 +68,7 @@ impl LogWriter {
     pub(crate) fn begin_part(&mut self, id: TransactionId, parts: u16, at: CoreId) {
         self.part = Some((self.bytes.len(), core::mem::take(&mut self.database)));
         self.bytes.push(PART);
-        self.id(id);
+        self.write_id(id);
         self.bytes.extend_from_slice(&parts.to_le_bytes());
         self.bytes.extend_from_slice(&at.0.to_le_bytes());
         self.bytes.extend_from_slice(&[0; 4]);
@@ -84,45 +84,45 @@ impl LogWriter {
 
     pub(crate) fn undone(&mut self, id: TransactionId) {
         self.bytes.push(UNDONE);
-        self.id(id);
+        self.write_id(id);
     }
 
     pub(crate) fn begin_snapshot(&mut self, number: u64, core: CoreId) {
         self.bytes.push(SNAPSHOT_POINT);
-        self.number(number);
+        self.write_u64(number);
         self.bytes.extend_from_slice(&core.0.to_le_bytes());
         self.database = 0;
     }
 
-    /// Opens the snapshot itself.
+    /// Writes the first entry of a snapshot.
     pub(crate) fn snapshot(&mut self, number: u64) {
         self.bytes.push(SNAPSHOT);
-        self.number(number);
+        self.write_u64(number);
     }
 
-    fn head(&mut self, kind: u8, key: &[u8]) {
+    fn write_head(&mut self, kind: u8, key: &[u8]) {
         self.bytes.push(kind);
-        self.text(key);
+        self.write_bytes(key);
     }
 
-    fn text(&mut self, text: &[u8]) {
+    fn write_bytes(&mut self, text: &[u8]) {
         self.bytes.extend_from_slice(&(text.len() as u32).to_le_bytes());
         self.bytes.extend_from_slice(text);
     }
 
-    fn id(&mut self, id: TransactionId) {
-        self.number(id.incarnation);
+    fn write_id(&mut self, id: TransactionId) {
+        self.write_u64(id.incarnation);
         self.bytes.extend_from_slice(&id.core.to_le_bytes());
-        self.number(id.command);
+        self.write_u64(id.command);
     }
 
-    fn number(&mut self, number: u64) {
+    fn write_u64(&mut self, number: u64) {
         self.bytes.extend_from_slice(&number.to_le_bytes());
     }
 
-    /// Microseconds; the greatest number for never.
-    fn time(&mut self, time: Option<WallTime>) {
-        self.number(time.map_or(u64::MAX, WallTime::micros));
+    /// Writes an expiry in microseconds, or `u64::MAX` for none.
+    fn write_expiry(&mut self, expiry: Option<WallTime>) {
+        self.write_u64(expiry.map_or(u64::MAX, WallTime::micros));
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn entries_round_trip() {
         let entries = all();
         let mut reader = LogReader::new(&entries.bytes);
         let (mut read, mut databases) = (Vec::new(), Vec::new());
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_never_read_as_more_than_what_was_there() {
+    fn a_truncated_record_yields_a_prefix_of_its_entries() {
         let entries = all();
         let whole: Vec<LogEntry<'_>> = LogReader::new(&entries.bytes).collect();
         for cut in 0..entries.bytes.len() {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_bytes_are_read_within_their_bounds() {
+    fn corrupt_records_are_read_without_panicking() {
         let entries = all();
         for byte in 0..entries.bytes.len().min(200) {
             for value in [0, 1, 127, 128, 255] {

@@ -1,12 +1,12 @@
-//! A natural number of any length, with the operations that reading and writing decimals needs.
+//! An arbitrary-precision natural number, with the operations needed to parse and format decimals.
 
-/// 32-bit limbs, the lowest first, without zeros at the end.
+/// Stored as 32-bit limbs, least significant first, without leading zeros.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BigNatural {
     limbs: Vec<u32>,
 }
 
-/// Bits of a quotient: 64, and some to round by.
+/// The bits that a division computes: 64 for the mantissa, and a few for rounding.
 const QUOTIENT_BITS: u32 = 70;
 
 impl From<u128> for BigNatural {
@@ -22,7 +22,7 @@ impl BigNatural {
         self.limbs.is_empty()
     }
 
-    /// Times `base`, plus `digit`.
+    /// Multiplies by `base` and adds `digit`.
     pub(super) fn push_digit(&mut self, digit: u32, base: u32) {
         let mut carry = u64::from(digit);
         for limb in &mut self.limbs {
@@ -64,7 +64,7 @@ impl BigNatural {
         self.limbs.splice(0..0, core::iter::repeat_n(0, (by / 32) as usize));
     }
 
-    /// The leading 127 bits or fewer, the last of which is also set if any bit after it is; and their exponent.
+    /// Returns the top three limbs followed by a sticky bit for all lower limbs, and the binary exponent of the result.
     pub(super) fn leading_bits(&self) -> (u128, i32) {
         let from = self.limbs.len().saturating_sub(3);
         let top = self.limbs[from..].iter().rev().fold(0_u128, |top, limb| (top << 32) | u128::from(*limb));
@@ -72,10 +72,11 @@ impl BigNatural {
         ((top << 1) | u128::from(rest), from as i32 * 32 - 1)
     }
 
-    /// The quotient's leading bits, the last of which is also set if there is a remainder; and their exponent.
+    /// Returns the quotient's leading bits followed by a sticky bit for the remainder, and the binary exponent of the
+    /// result.
     pub(super) fn divided(&self, by: &Self) -> (u128, i32) {
         let (mut rest, mut divisor) = (self.clone(), by.clone());
-        // The quotient then begins with one of its first two bits.
+        // Align the operands, so that one of the quotient's first two bits is set.
         let shift = rest.bits() as i32 - divisor.bits() as i32;
         if shift >= 0 {
             divisor.shift_left(shift as u32)
@@ -121,7 +122,7 @@ impl BigNatural {
         by_length.then_with(|| self.limbs.iter().rev().cmp(other.limbs.iter().rev())).is_ge()
     }
 
-    /// `other` is not greater.
+    /// Subtracts `other`, which must not be greater than `self`.
     fn subtract(&mut self, other: &Self) {
         let mut borrow = 0;
         for (at, limb) in self.limbs.iter_mut().enumerate() {

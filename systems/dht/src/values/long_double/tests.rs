@@ -1,6 +1,6 @@
 use super::*;
 
-/// What INCRBYFLOAT makes of a value and an increment; the answers are those of redis-server 7.0.15 on x86-64.
+/// Checks the result of INCRBYFLOAT. The expected results come from redis-server 7.0.15 on x86-64.
 #[track_caller]
 fn check(value: &str, increment: &str, expected: &str) {
     let sum = match (LongDouble::parse(value.as_bytes()), LongDouble::parse(increment.as_bytes())) {
@@ -41,7 +41,7 @@ fn sums_are_those_of_an_x87() {
 }
 
 #[test]
-fn what_is_no_number_or_too_large_is_refused() {
+fn invalid_and_out_of_range_inputs_are_refused() {
     for text in [
         "", " 1", "1 ", "1,5", "abc", "1e", "1e+", "0x", "nan", ".", "-", "--1", "1e5000", "-1e5000",
         "1e-5000", "infin",
@@ -57,7 +57,7 @@ fn what_is_no_number_or_too_large_is_refused() {
 }
 
 #[test]
-fn a_text_is_read_to_the_nearest_number_whatever_its_length() {
+fn long_inputs_round_to_the_nearest_number() {
     let long = format!("{}{}", "0.1", "0".repeat(4000));
     check(&long, "0", "0.1");
     let just_over_half = format!("18446744073709551616{}1", ".5".to_owned() + &"0".repeat(3000));

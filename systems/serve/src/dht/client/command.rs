@@ -1,50 +1,50 @@
-//! A line that was typed, and what it asks for. A value is all that follows its key, spaces included, so the words
-//! are cut by hand and not by spaces.
+//! Parses the prompt's commands. A value is everything after its key, including spaces, so a line cannot simply be
+//! split at spaces.
 
-/// What the prompt says to `help`.
+/// The output of `help`.
 pub(super) const HELP: &str = "\
-Commands, one a line:
-  put KEY VALUE                     store; the value is all that follows the key, spaces included
+Commands, one per line:
+  put KEY VALUE                     store a value: everything after the key, including spaces
   get KEY                           show the value, or NONE
-  del KEY                           remove
-  benchmark put|get|del FIRST COUNT one by one, six-digit keys from FIRST to FIRST+COUNT-1
-  help                              this
-  exit                              end, as Ctrl-D does
+  del KEY                           remove the key
+  benchmark put|get|del FIRST COUNT time one request at a time, on six-digit keys from FIRST to FIRST+COUNT-1
+  help                              show this help
+  exit                              quit (or press Ctrl-D)
 
-Answers are the server's own words: SUCCESS, the value, NONE, or FAILURE and why.
-A value that reads SUCCESS or NONE looks like that answer; over RESP it does not.
+Replies are printed as the server sends them: SUCCESS, the value, NONE, or FAILURE and a reason.
+A stored value of SUCCESS or NONE cannot be distinguished from that reply; use RESP if this matters.
 
 Exit status when commands come from a pipe: 0, 1 when a server could not be reached,
-2 when a line was no command (the others are done all the same).";
+2 when a line was not a valid command (the other lines still run).";
 
-/// Keys of a benchmark are six digits.
+/// The exclusive upper bound of a benchmark's keys, which have six digits.
 const KEYS_END: u32 = 1_000_000;
 
-/// What a line asks for.
+/// A parsed input line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Command<'a> {
     /// One request.
     KeyRequest(KeyRequest<'a>),
-    /// Many of one kind.
+    /// A benchmark of `count` requests, starting at the key `first`.
     Benchmark { verb: Verb, first: u32, count: u32 },
-    /// What can be typed?
+    /// Print the help text.
     Help,
-    /// The end.
+    /// Leave the prompt.
     Exit,
     /// An empty line.
     Nothing,
 }
 
-/// A request.
+/// A request for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyRequest<'a> {
     pub(super) verb: Verb,
     pub(super) key: &'a [u8],
-    /// Empty but for a put.
+    /// Empty unless the verb is `Put`.
     pub(super) value: &'a [u8],
 }
 
-/// What is done with a key.
+/// The operation on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
     Put,
@@ -71,23 +71,23 @@ impl Verb {
     }
 }
 
-/// Reads a line, without its line end.
+/// Parses a line from which the line ending has been removed.
 pub(super) fn parse(line: &[u8]) -> Result<Command<'_>, String> {
     let line = line.trim_ascii_start();
     let (word, rest) = word(line);
     if let Some(verb) = Verb::of(word) {
-        return ask(verb, rest.unwrap_or_default()).map(Command::KeyRequest);
+        return key_request(verb, rest.unwrap_or_default()).map(Command::KeyRequest);
     }
     match word {
         b"" => Ok(Command::Nothing),
         b"help" | b"?" => Ok(Command::Help),
         b"exit" | b"quit" => Ok(Command::Exit),
         b"benchmark" => benchmark(rest.unwrap_or_default()),
-        _ => Err(format!("{:?} is no command; help tells them all", String::from_utf8_lossy(word))),
+        _ => Err(format!("{:?} is not a command; type help for a list", String::from_utf8_lossy(word))),
     }
 }
 
-fn ask(verb: Verb, rest: &[u8]) -> Result<KeyRequest<'_>, String> {
+fn key_request(verb: Verb, rest: &[u8]) -> Result<KeyRequest<'_>, String> {
     let rest = rest.trim_ascii_start();
     if verb == Verb::Put {
         return match word(rest) {
@@ -117,7 +117,7 @@ fn benchmark(rest: &[u8]) -> Result<Command<'_>, String> {
     Ok(Command::Benchmark { verb, first, count })
 }
 
-/// What precedes the first space, and what follows it if there is one.
+/// Splits `text` at the first space. The second part is `None` if there is no space.
 fn word(text: &[u8]) -> (&[u8], Option<&[u8]>) {
     match text.iter().position(|byte| *byte == b' ') {
         Some(space) => (&text[..space], Some(&text[space + 1..])),
@@ -130,24 +130,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_a_command_or_a_sentence_that_says_how_it_would_be() {
+    fn parses_commands_and_reports_usage_errors() {
         #[track_caller]
         fn check(line: &str, expected: Result<Command<'_>, &str>) {
             match (parse(line.as_bytes()), expected) {
                 (Ok(command), Ok(expected)) => assert_eq!(command, expected, "{line:?}"),
-                (Err(said), Err(words)) => assert!(said.contains(words), "{line:?} said {said:?}"),
+                (Err(message), Err(words)) => {
+                    assert!(message.contains(words), "{line:?} failed with {message:?}")
+                }
                 (found, _) => panic!("{line:?} is {found:?}"),
             }
         }
-        fn asked<'a>(verb: Verb, key: &'a str, value: &'a str) -> Result<Command<'a>, &'static str> {
+        fn request<'a>(verb: Verb, key: &'a str, value: &'a str) -> Result<Command<'a>, &'static str> {
             Ok(Command::KeyRequest(KeyRequest { verb, key: key.as_bytes(), value: value.as_bytes() }))
         }
-        check("put k v", asked(Verb::Put, "k", "v"));
-        check("  put  k a  b ", asked(Verb::Put, "k", "a  b "));
-        check("put k ", asked(Verb::Put, "k", ""));
-        check("get k", asked(Verb::Get, "k", ""));
-        check("del k  ", asked(Verb::Del, "k", ""));
-        check("rem k", asked(Verb::Del, "k", ""));
+        check("put k v", request(Verb::Put, "k", "v"));
+        check("  put  k a  b ", request(Verb::Put, "k", "a  b "));
+        check("put k ", request(Verb::Put, "k", ""));
+        check("get k", request(Verb::Get, "k", ""));
+        check("del k  ", request(Verb::Del, "k", ""));
+        check("rem k", request(Verb::Del, "k", ""));
         check("benchmark put 100000 5", Ok(Command::Benchmark { verb: Verb::Put, first: 100_000, count: 5 }));
         check(
             "benchmark get 0 1000000",
@@ -162,7 +164,7 @@ mod tests {
         check("get", Err("get KEY"));
         check("get two words", Err("get KEY"));
         check("del", Err("del KEY"));
-        check("set k v", Err("\"set\" is no command"));
+        check("set k v", Err("\"set\" is not a command"));
         check("benchmark put 1", Err("FIRST COUNT"));
         check("benchmark jump 1 1", Err("FIRST COUNT"));
         check("benchmark put one 1", Err("FIRST COUNT"));

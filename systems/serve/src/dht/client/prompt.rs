@@ -1,5 +1,5 @@
-//! Lines in, answers out. Answers go to standard output alone, one for each command; everything else that must be said
-//! is a sentence on standard error, so that what reads the pipe reads answers.
+//! The prompt's read-and-reply loop. Standard output receives only replies, one per command, so that a script can parse
+//! it. Errors go to standard error.
 
 use super::benchmark;
 use super::command::{self, Command, HELP};
@@ -8,34 +8,34 @@ use dht::Limits;
 use reactor::ExitError;
 use std::io::{self, BufRead, Read as _, Write};
 
-/// The sign before a line that is typed.
-const SIGN: &str = "dht> ";
-/// Bytes that a line may have besides its key and its value.
-const AROUND: usize = 64;
+/// Printed before each interactive input line.
+const PROMPT: &str = "dht> ";
+/// The bytes that a line may have in addition to its key and value.
+const LINE_OVERHEAD: usize = 64;
 
-/// A conversation.
+/// The state of a prompt session.
 #[derive(Debug)]
 pub(super) struct Prompt {
     servers: Servers,
     value_size: usize,
-    shows_sign: bool,
+    shows_prompt: bool,
     /// Commands whose server could not be reached.
     unreached: u64,
-    /// Lines that were no command.
+    /// Lines that were not valid commands.
     misused: u64,
 }
 
 impl Prompt {
-    pub(super) fn new(servers: Servers, value_size: usize, shows_sign: bool) -> Self {
-        Self { servers, value_size, shows_sign, unreached: 0, misused: 0 }
+    pub(super) fn new(servers: Servers, value_size: usize, shows_prompt: bool) -> Self {
+        Self { servers, value_size, shows_prompt, unreached: 0, misused: 0 }
     }
 
-    /// Until `exit`, the end of the input, or of those who read the output.
-    pub(super) fn talk(&mut self, mut input: impl BufRead, mut output: impl Write) {
-        let line_max = (Limits::default().key_max + Limits::default().value_max + AROUND) as u64;
+    /// Runs commands until `exit`, the end of the input, or a failure to write the output.
+    pub(super) fn run(&mut self, mut input: impl BufRead, mut output: impl Write) {
+        let line_max = (Limits::default().key_max + Limits::default().value_max + LINE_OVERHEAD) as u64;
         let mut line = Vec::new();
         loop {
-            if self.shows_sign && write!(output, "{SIGN}").and_then(|()| output.flush()).is_err() {
+            if self.shows_prompt && write!(output, "{PROMPT}").and_then(|()| output.flush()).is_err() {
                 return;
             }
             line.clear();
@@ -45,27 +45,27 @@ impl Prompt {
                 Err(error) => return eprintln!("dht client: the input cannot be read: {error}"),
             }
             let is_whole = line.ends_with(b"\n") || (line.len() as u64) < line_max;
-            let goes_on = if is_whole {
-                self.one(cut(&line), &mut output)
+            let proceed = if is_whole {
+                self.execute(trim_line_ending(&line), &mut output)
             } else {
-                self.misuse(&format!("a line may have {line_max} bytes"));
+                self.misuse(&format!("a line may have at most {line_max} bytes"));
                 input.skip_until(b'\n').map(|_| true)
             };
-            if !goes_on.and_then(|goes_on| output.flush().map(|()| goes_on)).unwrap_or(false) {
+            if !proceed.and_then(|proceed| output.flush().map(|()| proceed)).unwrap_or(false) {
                 return;
             }
         }
-        if self.shows_sign {
-            // Ctrl-D leaves the sign's line unended.
+        if self.shows_prompt {
+            // Ctrl-D leaves the cursor on the prompt's line.
             let _ = writeln!(output);
         }
     }
 
-    /// What a pipe's writer should know.
+    /// Returns the exit status for piped input.
     ///
     /// # Errors
-    /// Status 1 when a server could not be reached, else 2 when a line was no command.
-    pub(super) fn verdict(&self) -> Result<(), ExitError> {
+    /// Status 1 if a server was unreachable, or else status 2 if a line was not a valid command.
+    pub(super) fn exit_status(&self) -> Result<(), ExitError> {
         let commands = |count: u64| if count == 1 { "1 command".into() } else { format!("{count} commands") };
         match (self.unreached, self.misused) {
             (0, 0) => Ok(()),
@@ -76,13 +76,13 @@ impl Prompt {
         }
     }
 
-    /// Does what one line asks for. False when that is to end.
-    fn one(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<bool> {
+    /// Executes one line. Returns `false` if the prompt should exit.
+    fn execute(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<bool> {
         match command::parse(line) {
             Ok(Command::Nothing) => {}
             Ok(Command::Exit) => return Ok(false),
             Ok(Command::Help) => writeln!(output, "{HELP}")?,
-            Ok(Command::KeyRequest(ask)) => match self.servers.ask(ask) {
+            Ok(Command::KeyRequest(request)) => match self.servers.send(request) {
                 Ok(mut reply) => {
                     reply.push(b'\n');
                     output.write_all(&reply)?;
@@ -95,24 +95,24 @@ impl Prompt {
                 writeln!(output, "{report}")?;
                 lost.iter().for_each(|lost| self.unreached(lost));
             }
-            Err(sentence) => self.misuse(&sentence),
+            Err(message) => self.misuse(&message),
         }
         Ok(true)
     }
 
-    fn unreached(&mut self, sentence: &str) {
+    fn unreached(&mut self, message: &str) {
         self.unreached += 1;
-        eprintln!("dht client: {sentence}");
+        eprintln!("dht client: {message}");
     }
 
-    fn misuse(&mut self, sentence: &str) {
+    fn misuse(&mut self, message: &str) {
         self.misused += 1;
-        eprintln!("dht client: {sentence}");
+        eprintln!("dht client: {message}");
     }
 }
 
-/// A line without its end.
-fn cut(line: &[u8]) -> &[u8] {
+/// Removes a trailing LF or CRLF.
+fn trim_line_ending(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }
@@ -122,24 +122,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_ends_by_either_convention_and_a_value_keeps_its_spaces() {
-        assert_eq!(cut(b"put k v \r\n"), b"put k v ");
-        assert_eq!(cut(b"put k v\n"), b"put k v");
-        assert_eq!(cut(b"put k v"), b"put k v");
-        assert_eq!(cut(b"\n"), b"");
+    fn trims_lf_and_crlf_but_not_spaces() {
+        assert_eq!(trim_line_ending(b"put k v \r\n"), b"put k v ");
+        assert_eq!(trim_line_ending(b"put k v\n"), b"put k v");
+        assert_eq!(trim_line_ending(b"put k v"), b"put k v");
+        assert_eq!(trim_line_ending(b"\n"), b"");
     }
 
     #[test]
-    fn a_server_that_is_not_there_counts_more_than_a_line_that_is_none() {
+    fn unreachable_server_takes_precedence_in_the_exit_status() {
         let prompt = |unreached, misused| Prompt {
             servers: Servers::one("127.0.0.1", 1),
             value_size: 20,
-            shows_sign: false,
+            shows_prompt: false,
             unreached,
             misused,
         };
-        assert!(prompt(0, 0).verdict().is_ok());
-        assert_eq!(prompt(0, 2).verdict().unwrap_err().status, 2);
-        assert_eq!(prompt(1, 2).verdict().unwrap_err().status, 1);
+        assert!(prompt(0, 0).exit_status().is_ok());
+        assert_eq!(prompt(0, 2).exit_status().unwrap_err().status, 2);
+        assert_eq!(prompt(1, 2).exit_status().unwrap_err().status, 1);
     }
 }

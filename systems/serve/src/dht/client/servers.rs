@@ -1,5 +1,5 @@
-//! Whom to ask, and the connections that are kept. A server is dialled when it is first needed; one that was lost is
-//! dialled again when it is needed next, and not before, so that each loss is told once.
+//! Routes requests to servers and caches the connections. A connection is opened, or reopened after a failure, only
+//! when a request needs it, so each failure is reported once.
 
 use super::command::{KeyRequest, Verb};
 use super::connection::Connection;
@@ -10,20 +10,20 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
-/// How long a server may take when nobody says otherwise.
-const WITHIN: Duration = Duration::from_secs(10);
+/// The default timeout for connecting and for each reply.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Servers, and the connections to them.
 #[derive(Debug)]
 pub(super) struct Servers {
-    whom: Placement,
-    /// By node; a single server is node 0.
-    kept: Vec<Option<Connection>>,
-    /// How long each connection and each answer may take.
-    pub(super) within: Duration,
-    /// Who this is, where servers ask.
+    placement: Placement,
+    /// Indexed by node. A single server is node 0.
+    connections: Vec<Option<Connection>>,
+    /// The timeout for connecting and for each reply.
+    pub(super) timeout: Duration,
+    /// Sent on each new connection, if set.
     pub(super) credentials: Option<Credentials>,
-    /// A request being written, kept for its memory.
+    /// A reusable buffer for encoding requests.
     request: Vec<u8>,
 }
 
@@ -34,92 +34,92 @@ enum Placement {
 }
 
 impl Servers {
-    /// One server has all keys.
+    /// Sends all keys to one server.
     pub(super) fn one(host: &str, port: u16) -> Self {
         Self::new(Placement::One { host: host.to_owned(), port }, 1)
     }
 
-    /// Each key has its node.
+    /// Sends each key to the node that owns it.
     pub(super) fn table(nodes: Nodes) -> Self {
         let count = nodes.all().len();
         Self::new(Placement::Table(nodes), count)
     }
 
-    fn new(whom: Placement, count: usize) -> Self {
-        let kept = std::iter::repeat_with(|| None).take(count).collect();
-        Self { whom, kept, within: WITHIN, credentials: None, request: Vec::new() }
+    fn new(placement: Placement, count: usize) -> Self {
+        let connections = std::iter::repeat_with(|| None).take(count).collect();
+        Self { placement, connections, timeout: DEFAULT_TIMEOUT, credentials: None, request: Vec::new() }
     }
 
-    /// Asks the server that has the key and waits for its answer.
+    /// Sends a request to the server that owns its key, and waits for the reply.
     ///
     /// # Errors
-    /// A sentence when it cannot be reached or does not answer; whether it did what was asked is then not known.
-    pub(super) fn ask(&mut self, ask: KeyRequest<'_>) -> Result<Vec<u8>, String> {
-        let node = match &self.whom {
+    /// Returns a message if the server is unreachable or does not reply. The request may or may not have been executed.
+    pub(super) fn send(&mut self, request: KeyRequest<'_>) -> Result<Vec<u8>, String> {
+        let node = match &self.placement {
             Placement::One { .. } => 0,
-            Placement::Table(nodes) => usize::from(nodes.node_of(ask.key).0),
+            Placement::Table(nodes) => usize::from(nodes.node_of(request.key).0),
         };
         self.request.clear();
-        write_request(&mut self.request, wire(ask));
-        let mut connection = match self.kept[node].take() {
+        write_request(&mut self.request, wire(request));
+        let mut connection = match self.connections[node].take() {
             Some(connection) => connection,
-            None => self.open(node).map_err(|error| self.unreached(node, &error))?,
+            None => self.open(node).map_err(|error| self.connect_error(node, &error))?,
         };
-        let reply = connection.ask(&self.request).map_err(|error| self.broken(node, &error))?;
-        self.kept[node] = Some(connection);
+        let reply = connection.send(&self.request).map_err(|error| self.request_error(node, &error))?;
+        self.connections[node] = Some(connection);
         Ok(reply)
     }
 
     fn open(&self, node: usize) -> io::Result<Connection> {
-        let to: Vec<SocketAddr> = match &self.whom {
+        let to: Vec<SocketAddr> = match &self.placement {
             Placement::One { host, port } => (host.as_str(), *port).to_socket_addrs()?.collect(),
             Placement::Table(nodes) => vec![nodes.all()[node].frame],
         };
-        let mut connection = Connection::open(to, self.within)?;
+        let mut connection = Connection::open(to, self.timeout)?;
         if let Some(credentials) = &self.credentials {
             let mut request = Vec::new();
             write_auth(&mut request, &credentials.token);
-            // `NONE` is the answer of a server that asks nobody.
-            let reply = connection.ask(&request)?;
-            if let Some(why) = reply.strip_prefix(b"FAILURE ") {
-                return Err(io::Error::other(String::from_utf8_lossy(why).into_owned()));
+            // A server that needs no authentication replies `NONE`.
+            let reply = connection.send(&request)?;
+            if let Some(reason) = reply.strip_prefix(b"FAILURE ") {
+                return Err(io::Error::other(String::from_utf8_lossy(reason).into_owned()));
             }
         }
         Ok(connection)
     }
 
     fn name(&self, node: usize) -> String {
-        match &self.whom {
+        match &self.placement {
             Placement::One { host, port } => format!("{host}:{port}"),
             Placement::Table(nodes) => format!("node {node} at {}", nodes.all()[node].frame),
         }
     }
 
-    fn unreached(&self, node: usize, error: &io::Error) -> String {
-        format!("{} cannot be reached: {}", self.name(node), self.why(error))
+    fn connect_error(&self, node: usize, error: &io::Error) -> String {
+        format!("{} cannot be reached: {}", self.name(node), self.reason(error))
     }
 
-    fn broken(&self, node: usize, error: &io::Error) -> String {
+    fn request_error(&self, node: usize, error: &io::Error) -> String {
         format!(
-            "the connection to {} was lost, and whether this was done is not known: {}; the next command dials again",
+            "the connection to {} was lost, and the command may or may not have run: {}; the next command reconnects",
             self.name(node),
-            self.why(error)
+            self.reason(error)
         )
     }
 
-    fn why(&self, error: &io::Error) -> String {
+    fn reason(&self, error: &io::Error) -> String {
         match error.kind() {
             ErrorKind::ConnectionRefused => "nobody listens there".to_owned(),
             ErrorKind::UnexpectedEof => "it was closed at the other end".to_owned(),
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => "it was reset at the other end".to_owned(),
-            ErrorKind::TimedOut | ErrorKind::WouldBlock => format!("no answer within {:?}", self.within),
+            ErrorKind::TimedOut | ErrorKind::WouldBlock => format!("no answer within {:?}", self.timeout),
             _ => error.to_string(),
         }
     }
 }
 
-fn wire(ask: KeyRequest<'_>) -> Request<'_> {
-    let KeyRequest { verb, key, value } = ask;
+fn wire(request: KeyRequest<'_>) -> Request<'_> {
+    let KeyRequest { verb, key, value } = request;
     match verb {
         Verb::Put => Request::Put { key, value },
         Verb::Get => Request::Get { key },

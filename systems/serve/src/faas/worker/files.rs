@@ -1,7 +1,8 @@
-//! The files of a worker's directory: large arguments for its slots, and large results from them.
+//! File operations in a worker's directory, which holds large arguments for slots and large results from them.
 //!
-//! The hard thing is that a function may put anything where its result is looked for, as links to what only the worker may
-//! read, or a pipe that blocks. So what was opened is asked for its true path, and must be a regular file.
+//! A function can put anything at its result's path, such as a link to a file that only the worker may read, or a pipe
+//! that blocks. The worker therefore checks the real path of each file that it has opened, and accepts only regular
+//! files.
 
 use faas::worker::Files;
 use std::fs::{File, OpenOptions, Permissions};
@@ -10,10 +11,10 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// `O_NONBLOCK` of Linux: the same number on every machine that we build for.
+/// Linux's `O_NONBLOCK`, which has the same value on all supported architectures.
 const NON_BLOCKING: i32 = 0o4000;
 
-/// Real files.
+/// Implements [`Files`] on the real file system.
 #[derive(Debug)]
 pub(super) struct WorkerFiles;
 
@@ -36,43 +37,43 @@ impl Files for WorkerFiles {
     }
 
     fn remove(&self, path: &str) {
-        // What is not there need not be removed.
+        // The file may already be gone.
         let _ = std::fs::remove_file(path);
     }
 }
 
-/// Takes a file out of a folder that a slot has made within its own.
+/// Reads and removes a file in a subdirectory of a slot's directory.
 fn take(path: &Path) -> io::Result<Vec<u8>> {
-    let no_file = || io::Error::other("it is no file of the slot");
+    let no_file = || io::Error::other("it is not a regular file of the slot");
     let (folder, name) = path.parent().zip(path.file_name()).ok_or_else(no_file)?;
     let (slot, folder_name) = folder.parent().zip(folder.file_name()).ok_or_else(no_file)?;
-    // A slot cannot replace its own folder, only what lies in it.
-    let true_folder = slot.canonicalize()?.join(folder_name);
-    let folder = open_exactly(folder, &true_folder)?;
-    let path = own_path(&folder).join(name);
-    let mut file = open_exactly(&path, &true_folder.join(name))?;
+    // A slot can replace entries in its directory, but not the directory itself.
+    let real_folder = slot.canonicalize()?.join(folder_name);
+    let folder = open_exactly(folder, &real_folder)?;
+    let path = fd_path(&folder).join(name);
+    let mut file = open_exactly(&path, &real_folder.join(name))?;
     let found = file.metadata()?;
     if !found.is_file() {
         return Err(no_file());
     }
     let mut bytes = Vec::with_capacity(found.len() as usize);
-    // It may still grow.
+    // Limit the read, because the file may still be growing.
     (&mut file).take(found.len()).read_to_end(&mut bytes)?;
     std::fs::remove_file(&path)?;
     Ok(bytes)
 }
 
-/// Opens what lies at that path, if that is its true one.
-fn open_exactly(path: &Path, true_path: &Path) -> io::Result<File> {
+/// Opens `path`, and fails unless it resolves to `real_path`.
+fn open_exactly(path: &Path, real_path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).custom_flags(NON_BLOCKING).open(path)?;
-    if std::fs::read_link(own_path(&file))? == true_path {
+    if std::fs::read_link(fd_path(&file))? == real_path {
         Ok(file)
     } else {
         Err(io::Error::other("it is a link to something else"))
     }
 }
 
-fn own_path(file: &File) -> PathBuf {
+fn fd_path(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
@@ -82,39 +83,39 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn arguments_are_whole_before_slots_see_them() {
-        let folder = tempfile::tempdir().expect("there is room");
+    fn published_arguments_are_complete_and_read_only() {
+        let folder = tempfile::tempdir().expect("the directory is writable");
         let path = |name| folder.path().join(name).display().to_string();
         let (part, whole) = (path("a.part"), path("a"));
         assert_eq!(WorkerFiles.append(&part, b"12"), Ok(()));
         assert_eq!(WorkerFiles.append(&part, b"34"), Ok(()));
         assert_eq!(WorkerFiles.publish(&part, &whole), Ok(()));
-        assert_eq!(std::fs::read(&whole).expect("it is there"), b"1234");
-        assert_eq!(std::fs::metadata(&whole).expect("it is there").permissions().mode() & 0o777, 0o444);
+        assert_eq!(std::fs::read(&whole).expect("the path exists"), b"1234");
+        assert_eq!(std::fs::metadata(&whole).expect("the path exists").permissions().mode() & 0o777, 0o444);
         WorkerFiles.remove(&whole);
         assert!(!Path::new(&whole).exists());
     }
 
     #[test]
     fn only_regular_files_of_the_slot_are_taken() {
-        let folder = tempfile::tempdir().expect("there is room");
+        let folder = tempfile::tempdir().expect("the directory is writable");
         let (slot, secret) = (folder.path().join("7"), folder.path().join("secret"));
-        std::fs::create_dir_all(slot.join("data-out/folder")).expect("it is new");
-        std::fs::create_dir(&secret).expect("it is new");
+        std::fs::create_dir_all(slot.join("data-out/folder")).expect("the path is unused");
+        std::fs::create_dir(&secret).expect("the path is unused");
         for path in [slot.join("data-out/a"), secret.join("a")] {
-            std::fs::write(path, "1234").expect("there is room");
+            std::fs::write(path, "1234").expect("the directory is writable");
         }
-        symlink(secret.join("a"), slot.join("data-out/link")).expect("it is new");
-        symlink(&secret, slot.join("linked")).expect("it is new");
+        symlink(secret.join("a"), slot.join("data-out/link")).expect("the path is unused");
+        symlink(&secret, slot.join("linked")).expect("the path is unused");
         let take = |path: &str| take(&slot.join(path)).map_err(|why| why.to_string());
         assert_eq!(take("data-out/a"), Ok(b"1234".to_vec()));
-        assert!(!slot.join("data-out/a").exists(), "it is taken away");
+        assert!(!slot.join("data-out/a").exists(), "the file is removed");
         let refused = |path, words: &str| {
             let why = take(path).expect_err(path);
             assert!(why.contains(words), "{path}: {why}");
         };
         refused("data-out/a", "No such file");
-        refused("data-out/folder", "no file");
+        refused("data-out/folder", "not a regular file");
         refused("data-out/link", "a link");
         refused("linked/a", "a link");
         assert!(secret.join("a").exists());

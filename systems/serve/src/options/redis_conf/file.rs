@@ -16,7 +16,7 @@ const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 const SINGLE_ARGUMENT: &[&str] = &["dir", "include", "requirepass", "unixsocket"];
 
 /// Returns whether a text consists of `name value` lines, judging by the first one.
-pub(in crate::options) fn is_one(text: &str) -> bool {
+pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
     let first = lines(text).next().and_then(|(_, line)| line.split_once(char::is_whitespace));
     first.is_some_and(|(name, value)| is_name(name) && !value.trim_start().starts_with('='))
 }

@@ -147,6 +147,6 @@ fn the_first_line_determines_the_format() {
         ("[dht]\nport 6379", false),
         ("", false),
     ] {
-        assert_eq!(is_one(text), expected, "{text:?}");
+        assert_eq!(is_redis_syntax(text), expected, "{text:?}");
     }
 }

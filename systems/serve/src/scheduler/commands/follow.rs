@@ -1,14 +1,14 @@
-//! What a job prints, while it runs: asked for again and again, from where it was known.
+//! Streams the output of a running job by polling for the bytes after the last known offsets.
 
-use super::{LOOK, Server, exit_status, out_of_reach, place, print_output, report_missing};
+use super::{POLL_INTERVAL, Server, exit_status, job_path, print_output, report_missing, unreachable_error};
 use reactor::ExitError;
 use serde_json::Value;
 use std::io::Write as _;
 
-/// Requests in a row that may fail before it is given up: a cluster that changes its leader refuses some.
-const MISSES_MAX: u32 = 100;
+/// The number of consecutive failed requests that are retried. Some requests fail while the leader changes.
+const FAILURES_MAX: u32 = 100;
 
-/// How much of the output of which attempt was printed.
+/// The attempt that is being followed, and how many bytes of each stream have been printed.
 struct Position {
     attempt: u64,
     stdout: u64,
@@ -23,74 +23,77 @@ impl Position {
     }
 }
 
-/// Something to know that the job has not printed. Whoever reads may have had enough.
+/// Prints a note that is not part of the job's output to standard error. Write errors are ignored.
 pub(super) fn note(text: &str) {
     let _ = writeln!(std::io::stderr(), "[{text}]");
 }
 
-/// Prints what is new, and returns the state of the job; `None` when nobody reads any more.
-fn print_new(server: &Server, place: &str, known: &mut Position) -> Result<Option<String>, ExitError> {
+/// Prints new output and returns the job's state, or `None` if standard output was closed.
+fn print_new(server: &Server, job_path: &str, position: &mut Position) -> Result<Option<String>, ExitError> {
     loop {
-        let Position { attempt, stdout, stderr, is_missing } = *known;
-        let news =
-            server.get(&format!("{place}/output?attempt={attempt}&stdout={stdout}&stderr={stderr}"))?;
-        if print_output(&news).is_err() {
+        let Position { attempt, stdout, stderr, is_missing } = *position;
+        let response =
+            server.get(&format!("{job_path}/output?attempt={attempt}&stdout={stdout}&stderr={stderr}"))?;
+        if print_output(&response).is_err() {
             return Ok(None);
         }
         if !is_missing {
-            report_missing(&news);
+            report_missing(&response);
         }
-        let number = |name: &str| news[name].as_u64().unwrap_or_default();
+        let number = |name: &str| response[name].as_u64().unwrap_or_default();
         if number("attempt") <= attempt {
-            let is_missing = is_missing || news["missing"] == true;
-            *known = Position {
+            let is_missing = is_missing || response["missing"] == true;
+            *position = Position {
                 attempt,
                 stdout: number("stdout_next"),
                 stderr: number("stderr_next"),
                 is_missing,
             };
-            return Ok(Some(news["state"].as_str().unwrap_or_default().to_owned()));
+            return Ok(Some(response["state"].as_str().unwrap_or_default().to_owned()));
         }
-        *known = Position::start_of(attempt + 1);
-        note(&format!("attempt {} begins: what follows was printed by it", known.attempt));
+        *position = Position::start_of(attempt + 1);
+        note(&format!("attempt {} begins: its output follows", position.attempt));
     }
 }
 
-/// Prints what a job prints until it has ended; its exit status is ours. While it waits, says why.
+/// Prints a job's output until it ends, and returns its exit status. While the job is waiting, prints the reason.
 pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
-    let place = place(id)?;
+    let job_path = job_path(id)?;
     // A job that does not exist is refused at once.
-    let mut job = server.get(&place)?;
-    let mut known = Position::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
-    let (mut misses, mut told) = (0, None);
+    let mut job = server.get(&job_path)?;
+    let mut position = Position::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
+    let (mut failures, mut reported) = (0, None);
     loop {
-        match print_new(server, &place, &mut known) {
+        match print_new(server, &job_path, &mut position) {
             Ok(None) => return Ok(()),
-            Ok(Some(state)) if matches!(state.as_str(), "assigned" | "running") => (misses, told) = (0, None),
+            Ok(Some(state)) if matches!(state.as_str(), "assigned" | "running") => {
+                (failures, reported) = (0, None)
+            }
             Ok(Some(state)) => {
-                misses = 0;
-                job = server.get(&place).unwrap_or(job);
+                failures = 0;
+                job = server.get(&job_path).unwrap_or(job);
                 if state != "accepted" && job["state"] == *state {
                     return exit_status(&job);
                 }
-                new_reason(&job, &mut told).into_iter().for_each(note);
+                new_reason(&job, &mut reported).into_iter().for_each(note);
             }
-            // A node that was told to stop answers no more while it lets the program end: others know that it still runs.
-            Err(why) => match server.get(&place) {
-                Ok(job) if matches!(job["state"].as_str(), Some("assigned" | "running")) => misses = 0,
-                Ok(_) | Err(_) if misses >= MISSES_MAX => return Err(out_of_reach(id, why)),
-                Ok(_) | Err(_) => misses += 1,
+            // A draining node stops responding while its jobs finish. The other nodes still report such a job as
+            // running.
+            Err(why) => match server.get(&job_path) {
+                Ok(job) if matches!(job["state"].as_str(), Some("assigned" | "running")) => failures = 0,
+                Ok(_) | Err(_) if failures >= FAILURES_MAX => return Err(unreachable_error(id, why)),
+                Ok(_) | Err(_) => failures += 1,
             },
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Why a job waits, unless that was told already with other numbers.
-fn new_reason<'a>(job: &'a Value, told: &mut Option<String>) -> Option<&'a str> {
+/// Returns the reason why a job is waiting, unless it differs from the last reported reason only in its numbers.
+fn new_reason<'a>(job: &'a Value, reported: &mut Option<String>) -> Option<&'a str> {
     let why = job["waits"].as_str()?;
     let words = why.replace(|each: char| each.is_ascii_digit(), "");
-    (told.replace(words.clone()) != Some(words)).then_some(why)
+    (reported.replace(words.clone()) != Some(words)).then_some(why)
 }
 
 #[cfg(test)]
@@ -99,10 +102,10 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_countdown_is_told_once() {
-        let mut told = None;
+    fn a_countdown_is_reported_once() {
+        let mut reported = None;
         let reasons = ["waits 10 s", "waits 9 s", "waits for room", "waits 4 s"];
-        let is_told = reasons.map(|why| new_reason(&json!({"waits": why}), &mut told).is_some());
-        assert_eq!(is_told, [true, false, true, true]);
+        let is_reported = reasons.map(|why| new_reason(&json!({"waits": why}), &mut reported).is_some());
+        assert_eq!(is_reported, [true, false, true, true]);
     }
 }

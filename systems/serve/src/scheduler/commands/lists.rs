@@ -1,4 +1,4 @@
-//! Jobs and nodes as tables that fit a terminal of 80 columns.
+//! Prints jobs and nodes as tables that fit an 80-column terminal.
 
 use super::Server;
 use super::follow::note;
@@ -9,23 +9,23 @@ use reactor::ExitError;
 use serde_json::Value;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Columns of a terminal.
+/// The width of a table, in columns.
 const WIDTH: usize = 80;
 
-/// Columns of a job's name: what the others leave.
+/// The width that the other columns leave for a job's name.
 const NAME_WIDTH: usize = 15;
 
 #[derive(Args)]
 pub(in crate::scheduler) struct List {
     #[command(flatten)]
     server: Server,
-    /// Only those: accepted, assigned, running, finished, failed, dead, cancelled or lost
+    /// Show only jobs in this state: accepted, assigned, running, finished, failed, dead, cancelled or lost
     #[arg(long)]
     state: Option<String>,
-    /// At most so many
+    /// Maximum number of jobs to show
     #[arg(long, default_value_t = 100)]
     limit: u32,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -34,12 +34,12 @@ pub(in crate::scheduler) struct List {
 pub(in crate::scheduler) struct Nodes {
     #[command(flatten)]
     server: Server,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// A heading, a field, and a width, which is negative where numbers stand on the right.
+/// A column's heading, JSON field and width. A negative width aligns the column to the right.
 type Column = (&'static str, &'static str, isize);
 
 const JOB_COLUMNS: &[Column] = &[
@@ -62,10 +62,10 @@ const NODE_COLUMNS: &[Column] = &[
     ("ADDRESS", "address", 0),
 ];
 
-pub(in crate::scheduler) fn list(asked: &List) -> Result<(), ExitError> {
-    let state = asked.state.as_ref().map(|state| format!("&state={}", escaped(state))).unwrap_or_default();
-    let mut all = asked.server.get(&format!("/api/v1/jobs?limit={}{state}", asked.limit))?;
-    if asked.json {
+pub(in crate::scheduler) fn list(args: &List) -> Result<(), ExitError> {
+    let state = args.state.as_ref().map(|state| format!("&state={}", escaped(state))).unwrap_or_default();
+    let mut all = args.server.get(&format!("/api/v1/jobs?limit={}{state}", args.limit))?;
+    if args.json {
         print(&format!("{all:#}\n"));
         return Ok(());
     }
@@ -75,15 +75,15 @@ pub(in crate::scheduler) fn list(asked: &List) -> Result<(), ExitError> {
         print(&job_lines(job, now_ms));
     }
     let shown = all["jobs"].as_array().map_or(0, Vec::len) as u64;
-    if let Some(count) = all["count"].as_u64().filter(|count| asked.state.is_none() && *count > shown) {
-        note(&format!("the newest {shown} of {count} jobs; --limit shows up to 1000, --state some of them"));
+    if let Some(count) = all["count"].as_u64().filter(|count| args.state.is_none() && *count > shown) {
+        note(&format!("the newest {shown} of {count} jobs; --limit shows up to 1000, --state filters them"));
     }
     Ok(())
 }
 
-pub(in crate::scheduler) fn nodes(asked: &Nodes) -> Result<(), ExitError> {
-    let all = asked.server.get("/api/v1/nodes")?;
-    if asked.json {
+pub(in crate::scheduler) fn nodes(args: &Nodes) -> Result<(), ExitError> {
+    let all = args.server.get("/api/v1/nodes")?;
+    if args.json {
         print(&format!("{all:#}\n"));
         return Ok(());
     }
@@ -110,7 +110,7 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// The row of a job and, if it waits, why.
+/// Formats a job's row, followed by the reason if the job is waiting.
 fn job_lines(job: &mut Value, now_ms: u64) -> String {
     if let Some(at) = job["accepted_at"].as_u64() {
         job["accepted"] = wire::http::timestamp(at)[5..16].replace('T', " ").into();
@@ -119,21 +119,21 @@ fn job_lines(job: &mut Value, now_ms: u64) -> String {
     let since = job["started_at"].as_u64().filter(|_| is_running);
     let ran_ms = job["took_ms"].as_u64().or_else(|| Some(now_ms.saturating_sub(since?)));
     job["ran"] = ran_ms.map(duration).into();
-    // One that has no name may have a key by which somebody knows it.
+    // A job without a name is labelled with its key, if the user chose one.
     let key = job["key"].as_str().filter(|key| !is_generated(key));
     job["label"] = shortened(job["name"].as_str().or(key).unwrap_or("-")).into();
     let row = line(JOB_COLUMNS, |_, field| cell(&job[field]));
     job["waits"].as_str().map_or_else(|| row.clone(), |why| row.clone() + &wrapped(why))
 }
 
-/// Whether a node or the client page has made this key, for a job that came without.
+/// Whether a node or the client page generated this key for a job that was submitted without one.
 fn is_generated(key: &str) -> bool {
     let is_random = |end: &str| end.len() == 32 && end.bytes().all(|byte| byte.is_ascii_hexdigit());
-    ["client-", "node-", "log-"].iter().any(|maker| key.starts_with(maker))
+    ["client-", "node-", "log-"].iter().any(|prefix| key.starts_with(prefix))
         && key.rsplit('-').next().is_some_and(is_random)
 }
 
-/// A long name without its middle: names of one series differ at their ends.
+/// Shortens a long name in the middle, because related names usually differ at the end.
 fn shortened(name: &str) -> String {
     let letters: Vec<char> = name.chars().collect();
     if letters.len() <= NAME_WIDTH {
@@ -144,11 +144,11 @@ fn shortened(name: &str) -> String {
     start.iter().chain(&['…']).chain(end).collect()
 }
 
-/// A sentence below a row, in lines that fit.
+/// Indents and wraps text for printing below a row.
 fn wrapped(text: &str) -> String {
     let mut lines = vec!["   ".to_owned()];
     for word in text.split_whitespace() {
-        let last = lines.last_mut().expect("there is one");
+        let last = lines.last_mut().expect("`lines` is never empty");
         if last.chars().count() + 1 + word.chars().count() > WIDTH {
             lines.push(format!("    {word}"));
         } else {
@@ -158,7 +158,7 @@ fn wrapped(text: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-/// A duration in six columns: `0.3s`, `42s`, `12m`, `3h05m`.
+/// Formats a duration in at most six columns: `0.3s`, `42s`, `12m`, `3h05m`.
 fn duration(ms: u64) -> String {
     match ms / 1000 {
         0..10 => format!("{}.{}s", ms / 1000, ms / 100 % 10),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_shown_only_if_somebody_chose_it() {
+    fn a_key_is_shown_only_if_the_user_chose_it() {
         let label =
             |key: &str| job_lines(&mut json!({"key": key}), 0).split_whitespace().last().map(str::to_owned);
         assert_eq!(label("node-1-d3c032947aa75273f53de87b4ed318be").as_deref(), Some("-"));

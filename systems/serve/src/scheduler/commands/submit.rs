@@ -1,4 +1,4 @@
-//! Submits a job: a file, its options, and a key if it is to be the same job however often it is sent.
+//! `scheduler submit` sends a program with its options and an optional idempotency key.
 
 use super::{Server, print_result, wait};
 use crate::logs::{self, Level, print};
@@ -10,10 +10,10 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-/// Bytes of a name that nodes take.
+/// The longest job name that nodes accept, in bytes.
 const NAME_MAX: usize = 100;
 
-/// Endings of files that are no Python, and what runs them; the client page has the same.
+/// The interpreters for file extensions other than Python's. The client page has the same table.
 const INTERPRETERS: [(&str, &str); 8] = [
     ("awk", "awk -f"),
     ("bash", "bash"),
@@ -29,42 +29,42 @@ const INTERPRETERS: [(&str, &str); 8] = [
 pub(in crate::scheduler) struct Submit {
     #[command(flatten)]
     server: Server,
-    /// The program's text; - for standard input
+    /// File with the program's source; - for standard input
     file: PathBuf,
     /// The program's arguments: everything from the first word that is not an option of this command, or after --
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
-    /// Its name in lists [default: the file's]
+    /// Name of the job in lists [default: the file name]
     #[arg(long)]
     name: Option<String>,
-    /// What runs it [default: what its #! line or the file's ending says, or python3]
+    /// Command that runs the program [default: from its #! line or file extension, otherwise python3]
     #[arg(long, value_name = "COMMAND")]
     interpreter: Option<String>,
-    /// A file that it reads as its standard input
+    /// File to use as the job's standard input
     #[arg(long, value_name = "FILE")]
     stdin: Option<PathBuf>,
-    /// A variable of its environment; may be given several times
+    /// Environment variable for the job. Repeatable
     #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// How long it may run, in seconds
+    /// Time limit, in seconds
     #[arg(long, default_value_t = 60.0, value_name = "SECONDS")]
     timeout: f64,
-    /// Processors that it needs
+    /// Number of CPUs that the job needs
     #[arg(long, default_value_t = 1.0)]
     cpu: f64,
-    /// Memory that it needs, in MiB
+    /// Memory that the job needs, in MiB
     #[arg(long, default_value_t = 128)]
     memory_mb: u64,
-    /// Try it again so often if it fails
+    /// Number of retries if the job fails
     #[arg(long, default_value_t = 0, value_name = "TIMES")]
     retries: u32,
-    /// How long to wait before that, in seconds; each time twice as long [default: 1]
+    /// Delay before the first retry, in seconds; it doubles with each retry [default: 1]
     #[arg(long, value_name = "SECONDS", requires = "retries")]
     retry_delay: Option<f64>,
-    /// Never start it twice
+    /// Never start the job more than once
     #[arg(long)]
     at_most_once: bool,
-    /// A key of your own: the same key is the same job
+    /// Idempotency key: submitting the same key again refers to the same job
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     /// Wait for the result and print it
@@ -72,11 +72,11 @@ pub(in crate::scheduler) struct Submit {
     wait: bool,
 }
 
-/// A key goes out in a field of its own, which a line's end would end.
+/// Refuses control characters, because the key is sent in an HTTP header.
 fn check_key(key: &str) -> Result<(), ExitError> {
     if key.chars().any(char::is_control) {
         return Err(ExitError::misuse(format!(
-            "--key {key:?} has control characters, which no key may have"
+            "--key {key:?} has control characters, which are not allowed"
         )));
     }
     Ok(())
@@ -97,7 +97,7 @@ fn read(path: &Path) -> Result<String, ExitError> {
     })
 }
 
-/// Text in UTF-8, or in UTF-16 with its byte-order mark, as PowerShell writes it.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it.
 fn decode(bytes: Vec<u8>) -> Option<String> {
     let unit = match bytes[..] {
         [0xFF, 0xFE, ..] => u16::from_le_bytes,
@@ -108,21 +108,23 @@ fn decode(bytes: Vec<u8>) -> Option<String> {
     char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
 }
 
-/// What runs a program that does not say so itself, if its file's name does.
+/// Returns the interpreter for the file's extension, unless the program has a `#!` line.
 fn interpreter(file: &Path, program: &str) -> Option<&'static str> {
-    let ending = file.extension().filter(|_| !program.trim_start_matches('\u{feff}').starts_with("#!"))?;
-    INTERPRETERS.iter().find(|(known, _)| ending.eq_ignore_ascii_case(known)).map(|(_, command)| *command)
+    let extension = file.extension().filter(|_| !program.trim_start_matches('\u{feff}').starts_with("#!"))?;
+    INTERPRETERS.iter().find(|(known, _)| extension.eq_ignore_ascii_case(known)).map(|(_, command)| *command)
 }
 
-/// The name that was given, or the file's. A job with a key of its own stays the same whatever its file is called.
-fn name(asked: &Submit) -> Option<String> {
-    let file = if asked.file.as_os_str() == "-" { Path::new("stdin") } else { &asked.file };
-    let of_file = || file.file_name().filter(|_| asked.key.is_none())?.to_str().map(str::to_owned);
+/// Returns `--name`, or else the file name. With `--key` the file name is not used, so that renaming the file does not
+/// change the job.
+fn name(options: &Submit) -> Option<String> {
+    let file = if options.file.as_os_str() == "-" { Path::new("stdin") } else { &options.file };
+    let of_file = || file.file_name().filter(|_| options.key.is_none())?.to_str().map(str::to_owned);
     let is_name = |name: &String| name.len() <= NAME_MAX && !name.contains(char::is_control);
-    asked.name.clone().or_else(|| of_file().filter(is_name))
+    options.name.clone().or_else(|| of_file().filter(is_name))
 }
 
-/// An option of ours among the program's arguments: whatever stands behind the first of them is the program's, which not everybody expects.
+/// Finds an option of `submit` among the program's arguments. Everything after the first argument goes to the program,
+/// which can surprise users.
 fn late_option(args: &[String]) -> Option<&str> {
     let known = Submit::augment_args(clap::Command::new("submit"));
     let is_ours = |word: &&str| {
@@ -132,54 +134,54 @@ fn late_option(args: &[String]) -> Option<&str> {
     args.iter().map(String::as_str).find(is_ours)
 }
 
-pub(in crate::scheduler) fn submit(asked: &Submit) -> Result<(), ExitError> {
-    if let Some(key) = &asked.key {
+pub(in crate::scheduler) fn submit(options: &Submit) -> Result<(), ExitError> {
+    if let Some(key) = &options.key {
         check_key(key)?;
     }
-    if let Some(option) = late_option(&asked.args) {
+    if let Some(option) = late_option(&options.args) {
         let sentence =
             format!("{option} goes to the program; to give it to the scheduler, put it before the file");
         logs::say(Level::Warn, &sentence);
     }
-    if asked.file.as_os_str() == "-" && asked.stdin.as_ref() == Some(&asked.file) {
+    if options.file.as_os_str() == "-" && options.stdin.as_ref() == Some(&options.file) {
         return Err(ExitError::misuse("the program and --stdin cannot both be read from standard input"));
     }
     let mut env = serde_json::Map::new();
-    for pair in &asked.env {
+    for pair in &options.env {
         let (name, value) = pair
             .split_once('=')
-            .ok_or_else(|| ExitError::misuse(format!("--env {pair:?} is no NAME=VALUE")))?;
+            .ok_or_else(|| ExitError::misuse(format!("--env {pair:?} is not of the form NAME=VALUE")))?;
         env.insert(name.to_owned(), value.into());
     }
-    let program = read(&asked.file)?;
-    let interpreter = asked.interpreter.as_deref().or_else(|| interpreter(&asked.file, &program));
+    let program = read(&options.file)?;
+    let interpreter = options.interpreter.as_deref().or_else(|| interpreter(&options.file, &program));
     let mut body = json!({
         "program": program,
-        "args": asked.args,
-        "stdin": asked.stdin.as_deref().map(read).transpose()?.unwrap_or_default(),
+        "args": options.args,
+        "stdin": options.stdin.as_deref().map(read).transpose()?.unwrap_or_default(),
         "env": env,
-        "timeout_s": asked.timeout,
-        "cpu": asked.cpu,
-        "memory_mb": asked.memory_mb,
-        "at_most_once": asked.at_most_once,
+        "timeout_s": options.timeout,
+        "cpu": options.cpu,
+        "memory_mb": options.memory_mb,
+        "at_most_once": options.at_most_once,
     });
-    // What is not said is not sent: earlier nodes do not know all of it.
+    // Omit fields that are not set, because older nodes do not know all of them.
     for (field, value) in [
         ("interpreter", interpreter.map(Value::from)),
-        ("name", name(asked).map(Value::from)),
-        ("retries", (asked.retries > 0).then(|| asked.retries.into())),
-        ("retry_delay_s", asked.retry_delay.map(Value::from)),
+        ("name", name(options).map(Value::from)),
+        ("retries", (options.retries > 0).then(|| options.retries.into())),
+        ("retry_delay_s", options.retry_delay.map(Value::from)),
     ] {
         if let Some(value) = value {
             body[field] = value;
         }
     }
-    let key = asked.key.as_ref().map(|key| format!("Idempotency-Key: {key}\r\n")).unwrap_or_default();
-    let fields = format!("Content-Type: application/json\r\n{key}");
-    let answer = asked.server.json("POST /api/v1/jobs", &fields, &body.to_string())?;
+    let key = options.key.as_ref().map(|key| format!("Idempotency-Key: {key}\r\n")).unwrap_or_default();
+    let headers = format!("Content-Type: application/json\r\n{key}");
+    let answer = options.server.json("POST /api/v1/jobs", &headers, &body.to_string())?;
     let id = answer["id"].as_str().unwrap_or_default();
-    if asked.wait {
-        return wait(&asked.server, id).and_then(|job| print_result(&asked.server, &job));
+    if options.wait {
+        return wait(&options.server, id).and_then(|job| print_result(&options.server, &job));
     }
     print(&format!("{id}\n"));
     Ok(())
@@ -190,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_behind_the_file_is_noticed() {
+    fn an_option_after_the_file_is_detected() {
         let args = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
         assert_eq!(late_option(&args(&["2026", "--memory-mb=512"])), Some("--memory-mb=512"));
         assert_eq!(late_option(&args(&["--wait"])), Some("--wait"));
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_first_line_is_run_by_what_its_ending_says() {
+    fn the_extension_selects_the_interpreter_without_a_shebang() {
         let check = |file: &str, program: &str, expected| {
             assert_eq!(interpreter(Path::new(file), program), expected, "{file}");
         };
@@ -220,8 +222,8 @@ mod tests {
     }
 
     #[test]
-    fn a_key_cannot_begin_another_field() {
+    fn a_key_cannot_inject_a_header() {
         assert_eq!(check_key("order 7, ü"), Ok(()));
-        assert_eq!(check_key("a\r\nX-Y: z").expect_err("it has line ends").status, 2);
+        assert_eq!(check_key("a\r\nX-Y: z").expect_err("the key contains a line break").status, 2);
     }
 }

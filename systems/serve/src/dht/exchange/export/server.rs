@@ -111,7 +111,7 @@ fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
     }
 }
 
-/// The databases that have keys, by an answer to INFO: `db0:keys=1,expires=0,avg_ttl=0`.
+/// Returns the databases that have keys, from INFO lines such as `db0:keys=1,expires=0,avg_ttl=0`.
 fn databases(reply: Reply<'_>) -> Result<Vec<u64>, ExitError> {
     let Reply::Bulk(text) = reply else {
         return Err(ExitError::unreadable(format!("INFO keyspace was answered {}", describe(reply))));

@@ -125,7 +125,7 @@ mod tests {
             (5000, 5001, APART_MS_MAX, true),
             (5000, 9000, APART_MS_MAX, false),
             (5000, NEVER, APART_MS_MAX, false),
-            // It expired, or it came, between two questions.
+            // The key expired or was created between the two requests.
             (5000, GONE, APART_MS_MAX, false),
             (GONE, NEVER, APART_MS_MAX, false),
             (GONE, GONE, APART_MS_MAX, false),

@@ -1,4 +1,4 @@
-//! What the readers find in the input, whatever its format.
+//! The format-independent records that the readers produce.
 
 use super::command::Command;
 use super::elements::{Hash, List};

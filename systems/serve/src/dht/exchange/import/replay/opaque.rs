@@ -8,7 +8,7 @@ use super::keyspace::{Failure, Keyspace, WRONG_TYPE, is_taken};
 use crate::dht::exchange::import::command::Word;
 use crate::dht::exchange::import::record::{Entry, Kind, Opaque, Value};
 
-/// What a command does to the keys among its arguments.
+/// The effect of a command on the keys among its arguments.
 #[derive(Clone, Copy)]
 enum Effect {
     /// Creates or changes the key at this index, and never empties it.
