@@ -1,8 +1,8 @@
-//! The access log: a line for each request, with its replica and how long each phase took.
+//! The access log: one line per request, with its replica and the duration of each phase.
 //!
-//! A line is written when its request has ended, into a buffer of the core that is handed over 32 KiB at a time. Who
-//! takes it (a [`LogSink`]) never blocks, so that no request waits for a disk. What clients send stands in the lines
-//! escaped: nobody can forge one.
+//! When a request ends, its line is appended to a per-core buffer, which is flushed to a [`LogSink`] 32 KiB at a time.
+//! The sink never blocks, so no request waits for a disk. Text from clients is escaped, so a client cannot forge a
+//! line.
 
 mod line;
 mod sample;
@@ -14,20 +14,20 @@ use std::fmt;
 use std::sync::Arc;
 use wire::http::RequestHead;
 
-/// So many bytes of lines are handed over at once, or what there is after some time.
+/// The buffer is flushed when it reaches this size. A timer flushes smaller amounts.
 const HANDED_OVER_BYTES: usize = 32 * 1024;
 
-/// How a line looks.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AccessLogFormat {
-    /// The combined format of web servers, with `name=value` behind it.
+    /// The combined log format, followed by `name=value` fields.
     #[default]
     Text,
-    /// An object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Where lines go: a function that never blocks, and drops what it cannot take. It gets whole lines.
+/// A function that receives complete log lines. It must never block, and drops lines that it cannot accept.
 #[derive(Clone)]
 pub struct LogSink(pub Arc<dyn Fn(&[u8]) + Send + Sync>);
 
@@ -43,38 +43,38 @@ impl fmt::Debug for LogSink {
     }
 }
 
-/// What is logged, how, and where to.
+/// The configuration of the access log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AccessLogConfig {
-    /// How a line looks.
+    /// The format of each line.
     pub format: AccessLogFormat,
-    /// Which share of the requests gets one.
+    /// The fraction of requests that are logged.
     pub sample: Sample,
-    /// Where lines go.
+    /// The destination of the lines.
     pub sink: LogSink,
 }
 
-/// What the line of a request needs, filled in by who handles the request.
+/// The data for one log line. The proxy fills it in while it handles the request.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    /// 0 as long as nothing was answered.
+    /// The response status, or 0 if there is no response yet.
     pub(crate) status: u16,
-    /// Of the response's body, as far as it was sent.
+    /// Bytes of the response body sent so far.
     pub(crate) bytes: u64,
-    /// The one that answered, or was tried last.
+    /// The replica that responded or was tried last.
     pub(crate) replica: Option<Box<str>>,
     pub(crate) retries: u32,
-    /// When the request went to that replica.
+    /// When the request was sent to that replica.
     pub(crate) sent_at: Option<Instant>,
-    /// When the first byte of the response came.
+    /// When the first byte of the response arrived.
     pub(crate) responded_at: Option<Instant>,
-    /// The client or the replica went away before the end.
+    /// The client or the replica disconnected before the end of the response.
     pub(crate) is_cut: bool,
     received_at: Instant,
     request: RequestText,
 }
 
-/// The lines of one core.
+/// The access log of one core.
 #[derive(Debug)]
 pub(crate) struct AccessLog {
     config: Option<AccessLogConfig>,
@@ -93,7 +93,7 @@ impl AccessLog {
         self.config = config.cloned();
     }
 
-    /// None where the request gets no line: then nothing more is done for it.
+    /// Starts an entry for a request. Returns `None` if the request is not logged.
     pub(crate) fn begin(
         &mut self,
         head: &RequestHead<'_>,
@@ -103,12 +103,12 @@ impl AccessLog {
         self.takes_next().then(|| Entry::new(RequestText::new(Some(head), client), received_at))
     }
 
-    /// For a request that could not be read: 400, 408, 431 and so on.
+    /// Starts an entry for a request that could not be parsed (status 400, 408, 431 and so on).
     pub(crate) fn begin_unread(&mut self, client: &str, now: Instant) -> Option<Box<Entry>> {
         self.takes_next().then(|| Entry::new(RequestText::new(None, client), now))
     }
 
-    /// Whether the next request gets a line.
+    /// Decides whether the next request is logged.
     fn takes_next(&mut self) -> bool {
         self.config.as_ref().is_some_and(|config| config.sample.takes(&mut self.rng))
     }
@@ -124,7 +124,7 @@ impl AccessLog {
         }
     }
 
-    /// Hands over the lines that there are.
+    /// Passes the buffered lines to the sink.
     pub(crate) fn flush(&mut self) {
         if let Some(config) = self.config.as_ref().filter(|_| !self.lines.is_empty()) {
             (config.sink.0)(&self.lines);
@@ -132,13 +132,13 @@ impl AccessLog {
         }
     }
 
-    /// Whether there are lines to hand over.
+    /// Whether there are buffered lines to flush.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.lines.is_empty()
     }
 }
 
-/// A core that is cut off, since its clients took too long to finish, has lines too.
+/// Flushes buffered lines even if the core is stopped at the shutdown deadline.
 impl Drop for AccessLog {
     fn drop(&mut self) {
         self.flush();
@@ -176,7 +176,7 @@ mod tests {
         Now { at: RECEIVED + after, wall: WallTime::from_millis(1_797_877_462_097) }
     }
 
-    /// A log, and what it has handed over.
+    /// Returns a log and the buffer that its sink writes to.
     fn log(format: AccessLogFormat) -> (AccessLog, Arc<Mutex<Vec<u8>>>) {
         let taken = Arc::new(Mutex::new(Vec::new()));
         let sink = taken.clone();
@@ -185,7 +185,7 @@ mod tests {
         (AccessLog::new(Some(&config), Seed::new(1).stream("access log")), taken)
     }
 
-    /// The line of a request whose entry was filled in so.
+    /// Checks the line that is logged for `request` after `fill` has completed its entry.
     #[track_caller]
     fn check(format: AccessLogFormat, request: &[u8], fill: impl FnOnce(&mut Entry), expected: &str) {
         let (mut log, taken) = log(format);
@@ -204,7 +204,7 @@ mod tests {
 
     const WHOLE: &[u8] =
         b"GET /a?b HTTP/1.1\r\nHost: a\r\nReferer: http://a/\r\nUser-Agent: curl/8 (x)\r\n\r\n";
-    /// Tries to end its value, and its line.
+    /// A request that tries to break out of a quoted value and forge the rest of the line.
     const FORGER: &[u8] = b"GET /\"\\ HTTP/1.1\r\nHost: a\r\nUser-Agent: a\" 200 \\\t\xc3\xa9\r\n\r\n";
 
     fn whole(entry: &mut Entry) {
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn json_has_the_text_that_a_client_sent() {
-        // The log was text when the request began.
+        // The format changes from text to JSON while the request is in flight.
         #[track_caller]
         fn check(user_agent: &[u8], expected: &str) {
             let (mut log, taken) = log(AccessLogFormat::Text);

@@ -1,7 +1,7 @@
-//! The admin port: its routes, and what an operator does there.
+//! The routes of the admin port and their handlers.
 //!
-//! Most reports concern all cores, so they wait until these have sent their metrics. Shares, loads and choices are those of
-//! core 0, which has the port.
+//! Most reports cover all cores, so they wait until every core has sent its metrics. Shares, loads and replica choices
+//! come from core 0, which serves the port.
 
 mod algorithm_shares;
 mod explain;
@@ -17,22 +17,22 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use wire::http::{decode, pairs};
 
-/// What Prometheus reads.
+/// The content type of the Prometheus text format.
 const METRICS_TYPE: &str = "text/plain; version=0.0.4";
 
 const PAGE: &str = include_str!("admin/page/page.html");
 const STYLE: &str = include_str!("admin/page/page.css");
 const SCRIPT: &str = include_str!("admin/page/page.js");
 
-const PATHS: &str = "There are /, /explain, /distribution, /replicas, /metrics, /healthz, and to be posted /kill and /reload; \
-                     and /rep, /add and /rm";
+const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /metrics, /healthz, POST /kill, POST /reload, \
+                     /rep, /add and /rm";
 
 enum Route {
-    /// A file that is always the same, with its content type.
+    /// A static file and its content type.
     File(&'static str, &'static str),
     /// `/healthz`: whether any replica is healthy.
     Health,
-    /// What needs the metrics of all cores.
+    /// A report that needs the metrics of all cores.
     Report(Report),
     /// `/explain?key=K`
     Explain(String),
@@ -64,12 +64,11 @@ impl Route {
             "/metrics" => Self::Report(Report::Metrics),
             "/distribution" => Self::Report(Report::Distribution),
             "/replicas" => Self::Report(Report::Replicas),
-            "/explain" => {
-                parameter(query, "key").map_or(Self::Error(400, "say which: /explain?key=K"), Self::Explain)
-            }
+            "/explain" => parameter(query, "key")
+                .map_or(Self::Error(400, "Missing key: use /explain?key=K"), Self::Explain),
             "/kill" if method == "POST" => {
                 return parameter(query, "hostname")
-                    .map_or(Self::Error(400, "say which: /kill?hostname=NAME"), Self::Kill);
+                    .map_or(Self::Error(400, "Missing hostname: use /kill?hostname=NAME"), Self::Kill);
             }
             "/reload" if method == "POST" => return Self::Reload,
             "/kill" | "/reload" => return wrong_method,
@@ -89,12 +88,12 @@ fn parameter(query: &str, name: &str) -> Option<String> {
     String::from_utf8(bytes.into_owned()).ok()
 }
 
-/// Requests on the admin port.
+/// Handles requests on the admin port.
 #[derive(Debug)]
 pub(crate) struct AdminPort {
     waiting: BTreeMap<u64, (ConnId, Report)>,
     next_ticket: u64,
-    /// Who requested a reload of the configuration, and waits for its outcome.
+    /// Connections that requested a configuration reload and are waiting for its outcome.
     reloading: Vec<ConnId>,
     algorithm_shares: AlgorithmShares,
     rng: Rng,

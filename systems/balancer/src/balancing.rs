@@ -1,7 +1,8 @@
 //! Load balancing: which replica gets a request.
 //!
-//! An [`Algorithm`] assigns each key an owner, [bounded loads](bounded_load) send elsewhere what is too much for it, and a
-//! [`CoreView`] applies both to the replicas as one core knows them. No core asks another.
+//! An [`Algorithm`] assigns each key an owner, and [bounded loads](bounded_load) redirect requests when the owner is
+//! overloaded. A [`CoreView`] applies both to one core's copy of the replica table, without communicating with other
+//! cores.
 
 mod bounded_load;
 mod choice;

@@ -1,4 +1,4 @@
-//! The configuration: every limit and timeout of the balancer, with how to choose it and what it costs.
+//! The balancer's configuration, including all limits and timeouts.
 
 use crate::access_log::{AccessLogConfig, LogSink};
 use crate::balancing::Algorithm;
@@ -15,7 +15,7 @@ pub(crate) fn response_limits() -> http::Limits {
     http::Limits { head_max: http::HEAD_CEILING, fields_max: http::FIELDS_CEILING, ..http::Limits::default() }
 }
 
-/// From what the key of a request is made: requests with the same key go to the same replica.
+/// The source of a request's key. Requests with the same key go to the same replica.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum KeyFrom {
     /// A random number for each request.
@@ -37,19 +37,20 @@ impl KeyFrom {
     }
 }
 
-/// Who runs the replicas.
+/// How replicas are run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Driver {
-    /// The balancer, as child processes.
+    /// The balancer runs them as child processes.
     Process {
         /// Program and arguments, in which `{port}`, `{host}` and `{id}` are filled in.
         command: Vec<Box<str>>,
-        /// Ports that replicas may be given: the first and the last.
+        /// The inclusive range of ports that may be assigned to replicas.
         ports: (u16, u16),
     },
-    /// Somebody else. Each address is a replica, and so is each address that a name has.
+    /// The replicas are managed externally. Each IP address is one replica, including each address that a host name
+    /// resolves to.
     Static(Vec<Address>),
-    /// A Docker Engine, as containers.
+    /// A Docker Engine runs them as containers.
     Docker(Docker),
 }
 
@@ -60,21 +61,21 @@ impl Driver {
     }
 }
 
-/// How containers are made.
+/// The settings of the Docker driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Docker {
     /// The engine's unix socket.
     pub socket: Box<str>,
     /// The image of a replica.
     pub image: Box<str>,
-    /// The replicas' network; made when it is not there.
+    /// The replicas' network. It is created if it does not exist.
     pub network: Box<str>,
     /// The port on which a replica listens in its container.
     pub port: u16,
-    /// The label of the balancer's containers, with the network's name as its value: by it they are found at the next start.
+    /// The label that identifies the balancer's containers at the next start. Its value is the network's name.
     pub label: Box<str>,
-    /// Which system calls a container may make, in place of the engine's default: a profile's text, or `unconfined`.
-    /// The default of engines from 25 on forbids io_uring.
+    /// The text of a seccomp profile, or `unconfined`, to replace the engine's default. From Docker 25 on, the default
+    /// profile forbids io_uring.
     pub seccomp: Option<Box<str>>,
 }
 
@@ -89,28 +90,28 @@ pub struct ForwardedHeaders {
     pub via: bool,
 }
 
-/// How long things may take.
+/// The balancer's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// From the first byte of a request's head to its last; a slower one is answered with 408.
+    /// The limit from the first to the last byte of a request head. A slower request gets status 408.
     pub head: Duration,
-    /// Between two pieces of a request's body.
+    /// The longest pause within a request body.
     pub body: Duration,
-    /// Until a replica accepts a connection.
+    /// The limit for connecting to a replica.
     pub connect: Duration,
-    /// From the request's last byte to the response's first, and between two pieces of the response.
+    /// The limit from the request's last byte to the response's first, and the longest pause within the response.
     pub response: Duration,
-    /// Between requests on a connection, of a client or to a replica.
+    /// How long a client or replica connection may stay idle between requests.
     pub idle: Duration,
-    /// In the queue, while all replicas have as many requests as they may.
+    /// How long a request may stay queued for a replica.
     pub queue: Duration,
-    /// From the start of a replica until it passes its first health check.
+    /// The limit from the start of a replica until it passes its first health check.
     pub start: Duration,
-    /// From the stop signal to SIGKILL.
+    /// The time between the stop signal and SIGKILL.
     pub stop: Duration,
     /// The time that requests in flight get to finish when their replica is removed or restarted.
     pub drain: Duration,
-    /// How long a new replica takes less than its share.
+    /// The time over which a new replica ramps up to its full share.
     pub slow_start: Duration,
 }
 
@@ -132,25 +133,25 @@ impl Default for Timeouts {
     }
 }
 
-/// What a replica must do to count as healthy.
+/// The test that a replica must pass to count as healthy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum HealthCheck {
-    /// It accepts a connection: all that can be asked of a program that knows nothing of the balancer.
+    /// The replica accepts a connection. This works with any application.
     #[default]
     Connect,
-    /// It answers `GET path` with one of these statuses.
+    /// The replica answers `GET path` with one of the accepted statuses.
     Http {
         /// The path with its query.
         path: Box<str>,
-        /// The value of `Host`; the replica's address as it was given when none.
+        /// The `Host` header. The default is the replica's address as configured.
         host: Option<Box<str>>,
-        /// The statuses that will do: ranges, each by its first and its last.
+        /// The accepted statuses, as inclusive ranges.
         statuses: Vec<(u16, u16)>,
     },
 }
 
 impl HealthCheck {
-    /// What the balancer's own replica answers.
+    /// Returns the check for the built-in demo replica.
     #[must_use]
     pub fn heartbeat() -> Self {
         Self::Http { path: "/heartbeat".into(), host: None, statuses: vec![(200, 200)] }
@@ -160,17 +161,17 @@ impl HealthCheck {
 /// Health checks of replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthConfig {
-    /// What is checked.
+    /// The check to perform.
     pub check: HealthCheck,
     /// The time between two checks.
     pub interval: Duration,
     /// After this many consecutive failed checks, a replica gets no new requests.
     pub max_fail: u32,
-    /// After so many failed connections in a row on one core a replica is ejected. 0: never.
+    /// A replica is ejected after this many consecutive failed connections on one core. 0 disables this.
     pub eject_after: u32,
-    /// After so many responses of 500 and more in a row on one core a replica is ejected. 0: never.
+    /// A replica is ejected after this many consecutive 5xx responses on one core. 0 disables this.
     pub eject_after_5xx: u32,
-    /// For how long it is ejected the first time; the nth time n times as long.
+    /// The duration of the first ejection. The nth ejection lasts n times as long, up to 30 times.
     pub eject_for: Duration,
 }
 
@@ -186,31 +187,31 @@ impl Default for HealthConfig {
 /// The whole configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where clients connect.
+    /// The listen address for clients.
     pub traffic: Address,
-    /// Where operators connect.
+    /// The listen address of the admin port.
     pub admin: Address,
     /// Whether `/rep`, `/add` and `/rm` are served on the traffic port too.
     pub control_on_traffic_port: bool,
     /// Bearer tokens with which other machines may add and remove replicas.
     pub tokens: Vec<Box<str>>,
-    /// Proxies that are believed when they say for whom, by which protocol and for which host they ask.
+    /// Proxies whose forwarding headers (client address, protocol and host) are trusted.
     pub trusted_proxies: Vec<Network>,
-    /// Further names of this host, by which browsers may reach the balancer's own pages.
+    /// Additional host names under which browsers may reach the balancer's own pages.
     pub host_names: Vec<Box<str>>,
-    /// From what a request's key is made.
+    /// The source of a request's key.
     pub key: KeyFrom,
-    /// By what algorithm keys are assigned to replicas.
+    /// The algorithm that assigns keys to replicas.
     pub algorithm: Algorithm,
-    /// How much more than the mean load a replica may have, in thousandths; 0: no bound.
+    /// A replica's maximum load as a multiple of the mean, in thousandths. 0 disables the bound.
     pub load_factor: u32,
-    /// How many replicas are started at first.
+    /// The initial number of replicas.
     pub replicas: usize,
-    /// Requests in flight to one replica, over all cores. At least the number of cores.
+    /// The limit on requests in flight to one replica, over all cores. Must be at least the number of cores.
     pub replica_max: u32,
-    /// Replicas that start or stop at once.
+    /// The maximum number of replicas that start or stop concurrently.
     pub start_batch: usize,
-    /// Who runs the replicas.
+    /// How replicas are run.
     pub driver: Driver,
     /// The environment of replicas that are processes, besides `PORT` and `HOST`.
     pub replica_env: Vec<(Box<str>, Box<str>)>,
@@ -228,18 +229,18 @@ pub struct Config {
     pub forwarded_headers: ForwardedHeaders,
     /// Limits of request heads and bodies.
     pub limits: http::Limits,
-    /// Where each request gets a line, if anywhere.
+    /// The access log, if it is enabled.
     pub access_log: Option<AccessLogConfig>,
-    /// Tells the operator what somebody should look at, in a sentence.
+    /// Logs a warning for the operator.
     pub warn: Option<fn(&str)>,
-    /// Tells the operator that something is well again.
+    /// Logs an informational message, such as a recovery.
     pub inform: Option<fn(&str)>,
-    /// What a reload found changed and only a restart can apply: a sentence each.
+    /// One message for each reloaded setting that takes effect only after a restart.
     pub needs_restart: Vec<Box<str>>,
 }
 
 impl Config {
-    /// The defaults, with what has none.
+    /// Creates a configuration with defaults for all other settings.
     #[must_use]
     pub fn new(traffic: Address, admin: Address, driver: Driver) -> Self {
         Self {

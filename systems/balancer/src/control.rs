@@ -1,6 +1,6 @@
 //! The control interface: `/rep`, `/add` and `/rm`.
 //!
-//! Programs written elsewhere compare its responses, so these are kept to the byte.
+//! External programs compare its responses, so they must not change by a single byte.
 
 mod add_remove;
 pub(crate) mod after_upgrade;
@@ -33,12 +33,12 @@ pub fn error_body(sentence: &str) -> String {
     format!("{{\"message\":{message},\"status\":\"failure\"}}\n")
 }
 
-/// The client that waits for a response: its core, and its connection there.
+/// Identifies the client that is waiting for a control response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requester {
-    /// The core.
+    /// The core that owns the client's connection.
     pub core: CoreId,
-    /// The connection.
+    /// The client's connection.
     pub conn: ConnId,
 }
 
@@ -52,9 +52,9 @@ impl Requester {
 /// A request of the control interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlRequest {
-    /// Who gets the response.
+    /// The client that gets the response.
     pub requester: Requester,
-    /// What it does.
+    /// The requested operation.
     pub action: ControlAction,
     /// Whether the body is declared as JSON.
     pub is_json: bool,

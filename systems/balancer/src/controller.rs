@@ -1,4 +1,5 @@
-//! The control plane, on core 0: it carries out what the [`ReplicaRegistry`] decides, and reports back what came of it.
+//! The control plane on core 0. It executes the actions of the [`ReplicaRegistry`] and reports their results back to
+//! it.
 
 use crate::config::{Config, Driver, Settings};
 use crate::control::after_upgrade::Forwarding;
@@ -10,7 +11,7 @@ use crate::replica_id::ReplicaInstance;
 use crate::replicas::{Action, ReplicaRegistry};
 use machine::{Command, ConnId, CoreId, Input, Instant, Limit, Seed, ShardInfo};
 
-/// The registry, and what it needs.
+/// The registry, together with the clients that perform its I/O.
 #[derive(Debug)]
 pub(crate) struct Controller {
     shard: ShardInfo,
@@ -18,14 +19,14 @@ pub(crate) struct Controller {
     pub(crate) registry: ReplicaRegistry,
     probes: Probes,
     engine: Option<Engine>,
-    /// Control requests that the next process answers.
+    /// Control requests that were forwarded to the new process after a hot upgrade.
     forwarding: Forwarding,
     /// Another process has taken over, and answers control requests.
     has_successor: bool,
     changes: u64,
-    /// Cores without clients, when the program ends.
+    /// The number of cores that have no clients left during shutdown.
     cores_done: u16,
-    /// The program ends, and all replicas have.
+    /// The program is shutting down and all replicas have stopped.
     pub(crate) has_stopped: bool,
 }
 
@@ -84,7 +85,7 @@ impl Controller {
         self.on_probe_result(result, cx.now());
     }
 
-    /// Bytes of a replica that is probed, of the Docker Engine, or of the next process.
+    /// Handles bytes from a probed replica, the Docker Engine or the new process.
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         if self.forwarding.has(conn) {
             return self.forwarding.on_bytes(conn, input, cx);
@@ -101,7 +102,7 @@ impl Controller {
         }
     }
 
-    /// A connection ended, in one direction or both, or could not be made.
+    /// Handles a connection that was closed, was half-closed or could not be established.
     pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) {
         if self.forwarding.has(conn) {
             return self.forwarding.on_close(conn, cx);
@@ -175,13 +176,13 @@ impl Controller {
         self.registry.tick(cx.now());
     }
 
-    /// When [`Controller::tick`] is wanted next.
+    /// Returns when [`Controller::tick`] must be called next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
         let engine = self.engine.as_ref().and_then(Engine::next_tick);
         self.registry.next_tick().into_iter().chain(engine).min()
     }
 
-    /// Carries out all actions of the registry, also those that follow from others.
+    /// Executes the registry's actions, including any that they trigger.
     pub(crate) fn carry_out_actions(&mut self, cx: &mut impl Context) {
         loop {
             let actions = self.registry.take_actions();
@@ -253,7 +254,7 @@ impl Controller {
 
     fn command(&self, replica: ReplicaInstance, port: u16) -> Command {
         let Driver::Process { command, .. } = &self.config.driver else {
-            unreachable!("only the driver of processes starts any")
+            unreachable!("only the process driver spawns commands")
         };
         let fill = |word: &str| -> Box<str> {
             word.replace("{port}", &port.to_string())

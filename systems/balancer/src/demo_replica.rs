@@ -1,6 +1,6 @@
-//! The demo replica, which `balancer replica` runs: it says hello with its number and answers heartbeats.
+//! The demo replica that `balancer replica` runs. It responds with a greeting and its id, and answers heartbeats.
 //!
-//! It is a service of its own, so that it keeps up with the balancer.
+//! It is implemented as a service on the same runtime, so that it can keep up with the balancer.
 
 use crate::control::error_body;
 use machine::{Address, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened, Service};
@@ -11,16 +11,16 @@ use wire::http::{Body, Framing, HeadWriter, Limits, Method, RequestReader, Versi
 /// The configuration of a demo replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Where it listens.
+    /// The listen address.
     pub listen: Address,
-    /// Its number.
+    /// The id that appears in the greeting.
     pub id: u64,
 }
 
 #[derive(Debug)]
 struct Client {
     reader: RequestReader,
-    /// What is left of the request's body, and the response that waits for its end.
+    /// The decoder for the rest of the request body, and the response to send when the body ends.
     body: Option<(Body, Response)>,
 }
 
@@ -72,7 +72,7 @@ impl DemoReplica {
         }
     }
 
-    /// Reads a head or a piece of a body; false when more must arrive, or the connection has ended.
+    /// Reads a head or part of a body. Returns false if more input is needed or the connection has ended.
     fn read(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) -> bool {
         let Some(client) = self.clients.get_mut(&conn) else { return false };
         if let Some((body, _)) = &mut client.body {

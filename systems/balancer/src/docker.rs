@@ -1,12 +1,14 @@
-//! Docker: replicas in containers, by the Docker Engine's API over its unix socket.
+//! Runs replicas as containers, using the Docker Engine API over its Unix socket.
 //!
-//! The life of a container is a series of calls: create, start, inspect for its address; and at its end stop, with a grace time,
-//! and remove. What a series began and could not finish is removed. The engine's events report the end of a container at once.
-//! Containers and their network carry a label with the network's name, so that those of an earlier run, which nobody stopped,
-//! are found before the first start and removed: a replica of unknown age is worth less than the second it takes to start
-//! another. The hard thing is to touch nothing else: a container of the right name without the label stays.
+//! Starting a container takes three calls: create, start, and inspect for its address. Stopping it takes two: stop with
+//! a grace period, and remove. If a start fails partway, the container is removed. The engine's event stream reports
+//! container exits immediately.
 //!
-//! Responses of the engine are limited in bytes and in time, and what is not as expected becomes an error message.
+//! Containers and their network carry a label with the network's name. Labelled containers left over from an earlier
+//! run are removed before the first start, because their state is unknown and a new one starts in about a second. A
+//! container without the label is never touched, even if its name matches.
+//!
+//! Responses from the engine have size and time limits. An unexpected response becomes an error message.
 
 mod api_call;
 mod container_spec;
@@ -25,39 +27,39 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Until the engine accepts a connection.
+/// The timeout for connecting to the engine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Until a call is answered, beyond the time that it takes by its nature.
+/// The timeout for a call. A stop call gets the grace period in addition.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// From the end of a stream of events to the next.
+/// The delay before the event stream is reopened.
 const EVENTS_RETRY: Duration = Duration::from_millis(500);
 
-/// Of a container that ends so soon after its start, the log is read for a reason.
+/// If a container exits within this time after its start, its log is read to find the reason.
 const EARLY_EXIT: Duration = Duration::from_secs(10);
 
-/// What became of a replica's container.
+/// A change in the state of a replica's container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContainerEvent {
-    /// It runs, with its id and address; or why there is none.
+    /// The result of a start: the container's id and address, or an error message.
     Started(ReplicaInstance, Result<(Box<str>, Address), String>),
-    /// The container of this id ended by itself, and how.
+    /// The container with this id exited on its own, for the given reason.
     Died(Box<str>, String),
-    /// It was removed.
+    /// The container was removed.
     Removed(ReplicaInstance),
 }
 
-/// How a container is ended.
+/// How a container is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopMode {
-    /// By the stop signal, and after the grace time by SIGKILL.
+    /// Sends the stop signal, and SIGKILL after the grace period.
     Graceful,
-    /// By SIGKILL, at once.
+    /// Sends SIGKILL immediately.
     Kill,
 }
 
-/// What a call is for.
+/// The purpose of an API call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     GetVersion,
@@ -65,21 +67,21 @@ enum Step {
     /// Finds containers of an earlier run.
     ListLeftovers,
     RemoveLeftover,
-    /// The stream of containers that die.
+    /// Streams container exit events.
     WatchEvents,
-    /// Reads the log of a container that died early; its id, and how it ended.
+    /// Reads the log of a container that exited early. Holds its id and exit reason.
     ReadLog(Box<str>, String),
     /// The stream of a container's standard output and standard error.
     FollowOutput(OutputLines),
     Create(NewContainer),
-    /// Finds out whose container has the name.
+    /// Checks whether an existing container with the same name is ours.
     InspectNamesake(NewContainer),
     RemoveNamesake(NewContainer),
     Start(NewContainer, Box<str>),
     Inspect(ReplicaInstance, Box<str>),
-    /// Reads the log of a new container that does not run; its id, and how it ended.
+    /// Reads the log of a new container that is not running. Holds its id and exit reason.
     ReadStartLog(ReplicaInstance, Box<str>, String),
-    /// Removes a new container that is of no use, and why.
+    /// Removes a container that failed to start. Holds the reason for the failure.
     RemoveFailed(ReplicaInstance, String),
     Stop(ReplicaInstance, Box<str>),
     Remove(ReplicaInstance),
@@ -90,24 +92,24 @@ enum Step {
 struct NewContainer {
     replica: ReplicaInstance,
     name: Box<str>,
-    /// A container of this name was removed for it.
+    /// An existing container with this name has already been removed.
     is_name_cleared: bool,
 }
 
-/// What must be done before the first start.
+/// The progress of the setup that precedes the first start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Setup {
     NotBegun,
-    /// So many calls are under way.
+    /// This many setup calls are in flight.
     Pending(usize),
     Done,
 }
 
-/// The engine, and the calls under way there.
+/// A client of the Docker Engine, with its calls in flight.
 #[derive(Debug)]
 pub struct Engine {
     config: Docker,
-    /// From the stop signal to SIGKILL, in whole seconds.
+    /// The time between the stop signal and SIGKILL, in whole seconds.
     grace: Duration,
     stop_signal: Signal,
     output: Option<LogSink>,
@@ -116,13 +118,13 @@ pub struct Engine {
     setup: Setup,
     setup_error: Option<String>,
     waiting: Vec<(ReplicaInstance, Box<str>)>,
-    /// Containers that the previous process of the program started, which are no leftovers.
+    /// Containers taken over in a hot upgrade, which must not be removed as leftovers.
     adopted: Vec<Box<str>>,
-    /// When containers were started, by id, for as long as their end would be early.
+    /// The start time of each container by id, kept for [`EARLY_EXIT`].
     started: BTreeMap<Box<str>, Instant>,
-    /// When the next stream of events is requested.
+    /// When to reopen the event stream.
     watch_again_at: Option<Instant>,
-    /// Since when events are missed, in seconds of the date.
+    /// When the event stream was interrupted, in Unix seconds.
     events_missed_since: Option<u64>,
     events: Vec<ContainerEvent>,
 }
@@ -132,7 +134,7 @@ impl std::panic::UnwindSafe for Engine {}
 impl std::panic::RefUnwindSafe for Engine {}
 
 impl Engine {
-    /// No call is made yet.
+    /// Creates a client without contacting the engine.
     #[must_use]
     pub fn new(config: &Docker, grace: Duration, stop_signal: Signal) -> Self {
         Self {
@@ -158,24 +160,24 @@ impl Engine {
         self.grace = whole_seconds(timeout);
     }
 
-    /// Containers of the previous process that go on serving.
+    /// Takes over the running containers of the previous process.
     pub fn adopt(&mut self, containers: Vec<Box<str>>) {
         self.adopted = containers;
     }
 
-    /// What happened since the last call.
+    /// Returns the events since the previous call.
     pub fn take_events(&mut self) -> Vec<ContainerEvent> {
         core::mem::take(&mut self.events)
     }
 
-    /// Begins the setup: the network, and the removal of leftovers.
+    /// Begins the setup, which creates the network and removes leftover containers.
     pub fn begin(&mut self, cx: &mut impl Context) {
         self.setup = Setup::Pending(1);
         self.setup_error = None;
         self.call(Step::GetVersion, "GET", "/version", None, cx);
     }
 
-    /// The version is known: the rest of the setup.
+    /// Continues the setup once the API version is known.
     fn continue_setup(&mut self, cx: &mut impl Context) {
         self.setup = Setup::Pending(3);
         let network =
@@ -198,7 +200,7 @@ impl Engine {
         self.call(Step::WatchEvents, "GET", &path, None, cx);
     }
 
-    /// Whether this connection is one to the engine.
+    /// Whether `conn` is a connection to the engine.
     #[must_use]
     pub fn has(&self, conn: ConnId) -> bool {
         self.calls.contains_key(&conn)
@@ -261,7 +263,7 @@ impl Engine {
         self.calls.insert(conn, Call::new(step, deadline));
     }
 
-    /// Bytes of the engine.
+    /// Handles bytes received from the engine.
     pub fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(call) = self.calls.get_mut(&conn) else { return };
         let is_whole = call.response.read(input);
@@ -287,7 +289,7 @@ impl Engine {
         }
     }
 
-    /// A connection to the engine ended, or could not be made.
+    /// Handles a connection to the engine that was closed or could not be established.
     pub fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(call) = self.calls.get_mut(&conn) else { return };
         if !call.response.end() {
@@ -300,7 +302,7 @@ impl Engine {
         }
     }
 
-    /// Looks for what is late or due.
+    /// Fails calls that have timed out, and reopens the event stream when that is due.
     pub fn tick(&mut self, cx: &mut impl Context) {
         let now = cx.now();
         let is_late = |call: &Call<Step>| call.deadline.is_some_and(|deadline| deadline <= now);
@@ -316,7 +318,7 @@ impl Engine {
         }
     }
 
-    /// When [`Engine::tick`] is wanted next.
+    /// Returns when [`Engine::tick`] must be called next.
     #[must_use]
     pub fn next_tick(&self) -> Option<Instant> {
         self.calls.values().filter_map(|call| call.deadline).chain(self.watch_again_at).min()
@@ -327,7 +329,7 @@ impl Engine {
         self.events_missed_since = Some(now.wall.millis() / 1000);
     }
 
-    /// A call of the setup is over: after the last one the starts begin that waited for it.
+    /// Records the end of a setup call. After the last one, it starts the waiting containers or reports their failure.
     fn end_setup_call(&mut self, cx: &mut impl Context) {
         match &mut self.setup {
             Setup::Pending(calls) if *calls > 1 => return *calls -= 1,
@@ -357,7 +359,7 @@ fn whole_seconds(timeout: Duration) -> Duration {
     Duration::from_secs(timeout.as_secs().saturating_add(u64::from(timeout.subsec_nanos() > 0)))
 }
 
-/// With percent-encoding for all but what may stand in a query as it is.
+/// Percent-encodes text for use in a query string.
 fn escaped(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {

@@ -1,8 +1,8 @@
-//! Health checks of replicas: those that core 0 makes by [`Probes`] as a [schedule](CheckSchedule) says, and requests of clients
-//! that [fail](FailureCounts) on any core. What follows from them is in `replicas/health_checks.rs`.
+//! Health checks of replicas. Core 0 runs active checks with [`Probes`] on a [schedule](CheckSchedule), and every core
+//! counts [failed requests](FailureCounts). `replicas/health_checks.rs` acts on the results.
 //!
-//! A replica to which requests fail one after another is *ejected*: it gets none for a while. Never more than half of all are:
-//! when everything fails, the fault is not the replicas'.
+//! A replica with too many consecutive failed requests is *ejected*: it gets no requests for a while. At most half of
+//! the replicas are ejected, because when all of them fail, the cause is usually elsewhere.
 
 mod probes;
 
@@ -12,10 +12,10 @@ use crate::config::HealthConfig;
 use machine::Instant;
 use std::time::Duration;
 
-/// The time of an ejection grows up to so many times the first.
+/// The ejection time grows to at most this multiple of the first ejection's time.
 const EJECTIONS_COUNTED_MAX: u32 = 30;
 
-/// What failed in a row at a replica, as one core saw it.
+/// One core's counts of consecutive failures of a replica.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FailureCounts {
     connections: u32,
@@ -31,7 +31,7 @@ impl FailureCounts {
         count(&mut self.connections, config.eject_after)
     }
 
-    /// A response came; one of 500 or more is an error. True when the replica should be ejected.
+    /// Records a response. `is_error` means a 5xx status. Returns true if the replica should be ejected.
     pub(crate) fn on_response(&mut self, is_error: bool, config: &HealthConfig) -> bool {
         if !is_error {
             self.responses = 0;
@@ -40,7 +40,7 @@ impl FailureCounts {
     }
 }
 
-/// Counts one more, and begins anew at the limit.
+/// Counts a failure. At the limit, it resets the count and returns true.
 fn count(failures: &mut u32, limit: u32) -> bool {
     *failures = failures.saturating_add(1);
     // A reload may have lowered the limit below the count.
@@ -51,25 +51,25 @@ fn count(failures: &mut u32, limit: u32) -> bool {
     is_reached
 }
 
-/// Whether one more of so many replicas can be ejected.
+/// Whether one more replica can be ejected without exceeding half of `replicas`.
 pub(crate) fn can_eject(ejected: usize, replicas: usize) -> bool {
     (ejected + 1) * 2 <= replicas
 }
 
-/// Counts one more ejection of a replica, and gives its time.
+/// Counts another ejection of a replica and returns its duration.
 pub(crate) fn ejection_time(ejections: &mut u32, config: &HealthConfig) -> Duration {
     *ejections = (*ejections + 1).min(EJECTIONS_COUNTED_MAX);
     config.eject_for.saturating_mul(*ejections)
 }
 
-/// When the health of one replica is checked.
+/// The health check schedule of one replica.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckSchedule {
-    /// When the next check is due; or until when the one under way may take.
+    /// When the next check is due, or the deadline of the check in progress.
     pub(crate) next_tick: Instant,
     /// When the check that is under way began.
     begun_at: Option<Instant>,
-    /// Failed in a row.
+    /// The number of consecutive failed checks.
     pub(crate) misses: u32,
 }
 
@@ -117,10 +117,10 @@ impl CheckSchedule {
     }
 }
 
-/// Between two checks of a replica that is not healthy yet, by the time since its start.
+/// Returns the interval between checks of a starting replica.
 ///
-/// A process takes some milliseconds until it listens, and for each of them a replica is missing; a slow one is not checked that
-/// often for ever.
+/// A process usually listens within milliseconds, so early checks are frequent to put it into service quickly. The
+/// interval then grows for replicas that start slowly.
 pub(crate) fn start_interval(since_start: Duration) -> Duration {
     match since_start.as_millis() {
         0..200 => Duration::from_millis(2),

@@ -1,17 +1,18 @@
 //! An HTTP/1.1 load balancer that starts and replaces its replicas.
 //!
-//! It starts replicas as processes or containers, checks their health, replaces dead ones under their own names, and spreads
-//! requests over them by consistent hashing. Every core proxies its own clients by itself: it has a copy of the table of replicas
-//! and its part of the requests that may be in flight to each, so no request asks another core. Core 0 keeps the registry and
-//! sends every core each change, in order.
+//! It starts replicas as processes or containers, checks their health, replaces dead ones under the same names, and
+//! spreads requests over them by consistent hashing. Each core proxies its own clients independently, using a copy of
+//! the replica table and its portion of each replica's in-flight limit. Core 0 owns the registry and sends every change
+//! to all cores, in order.
 //!
-//! What holds always:
+//! Invariants:
 //! - a request goes to a replica that has passed a health check, and never to one that is being removed;
 //! - a failed health check only stops new requests, and a replica gets its stop signal before SIGKILL;
-//! - at most `replica_max` requests are in flight to a replica, over all cores; the rest wait in their order;
-//! - a request is retried only if that cannot do harm (by its method, and with all of its body);
-//! - memory is bounded by connections: a side is paused when the other cannot take its bytes;
-//! - a response that was begun is passed on whole, or the client sees that it was not.
+//! - at most `replica_max` requests are in flight to a replica, over all cores; the rest are queued in order;
+//! - a request is retried only if none of its body was sent, and its method is idempotent or the connection attempt
+//!   failed;
+//! - memory per connection is bounded: reading from one side pauses while the other side cannot accept more;
+//! - a response is either forwarded completely, or the client can detect that it was truncated.
 //!
 //! | look for | in |
 //! |---|---|

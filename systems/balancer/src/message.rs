@@ -1,10 +1,10 @@
-//! What the cores of the balancer send to each other. Archived by rkyv, read in place by the core that receives it.
+//! Messages between the balancer's cores. They are archived with rkyv and read in place by the receiver.
 //!
-//! Core 0 keeps the registry of replicas. It sends each change to every core, itself too, in order and numbered, so all tables
-//! are equal after equally many changes. The other cores send it what only they can see: that a replica has nothing in flight
-//! any more or fails, and what their clients request of the control interface.
+//! Core 0 owns the registry of replicas. It numbers each change and sends it in order to every core, including itself,
+//! so all tables are equal after the same number of changes. The cores report idle and failing replicas to core 0, and
+//! forward their clients' control requests to it.
 
-#![allow(missing_docs, reason = "rkyv derives archived twins, whose fields have no documentation")]
+#![allow(missing_docs, reason = "rkyv derives archived types, whose fields have no documentation")]
 
 use machine::Address;
 use rkyv::{Archive, Serialize};
@@ -12,20 +12,20 @@ use rkyv::{Archive, Serialize};
 /// One message. `index` and `id` name a [`ReplicaInstance`](crate::ReplicaInstance).
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// From core 0 to all: the change that follows `number` others.
+    /// From core 0 to all cores: a change to a replica. `number` is its sequence number, from 0.
     ReplicaChanged { number: u64, index: u16, id: u32, change: ReplicaChange },
-    /// From core 0 to all, in order with the changes: whether a replica serves or is on its way, so that a request without one
-    /// should wait. It is so at first.
+    /// From core 0 to all cores, in order with the changes: whether any replica is serving or expected to serve soon.
+    /// If so, requests wait for a replica instead of failing. The initial value is true.
     ReplicasExpected { is_expected: bool },
-    /// To core 0: this core has nothing in flight to a draining replica any more.
+    /// To core 0: the sender has no more requests in flight to a draining replica.
     ReplicaIdle { index: u16, id: u32 },
-    /// To core 0: requests to the replica fail on this core, one after another.
+    /// To core 0: the replica has reached the limit of consecutive failures on the sender.
     ReplicaFailing { index: u16, id: u32 },
     /// To core 0: a client's request that only the registry can answer.
     ControlRequest { conn: u64, action: ControlAction, is_json: bool, body: Vec<u8> },
-    /// From core 0: the response to it.
+    /// From core 0: the response to a control request.
     ControlResponse { conn: u64, status: u16, body: String },
-    /// To core 0: this core shuts down, and its last client is gone.
+    /// To core 0: the sender is shutting down and has no clients left.
     ClientsGone,
 }
 
@@ -34,28 +34,28 @@ pub trait Context: machine::Context<Message = Message> {}
 
 impl<C: machine::Context<Message = Message>> Context for C {}
 
-/// What changes about a replica.
+/// A change in a replica's state.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaChange {
-    /// It is healthy: requests may be sent to it.
+    /// The replica is healthy and may receive requests.
     Join {
         name: String,
-        /// As [`Address`] displays it.
+        /// The address in the display format of [`Address`].
         address: String,
-        /// It takes its whole share at once, without a slow start.
+        /// The replica receives its full share immediately, without slow start.
         is_warm: bool,
     },
-    /// It gets no requests for a while, unless every other is ejected too.
+    /// The replica gets no requests for a while, unless no other replica is in rotation.
     Eject,
-    /// It gets requests again, after [`ReplicaChange::Eject`] or [`ReplicaChange::Drain`].
+    /// The replica gets requests again, after [`ReplicaChange::Eject`] or [`ReplicaChange::Drain`].
     Readmit,
-    /// It gets no new requests; core 0 waits for [`Message::ReplicaIdle`].
+    /// The replica gets no new requests. Core 0 waits for [`Message::ReplicaIdle`].
     Drain,
-    /// It is gone: what is in flight to it is lost.
+    /// The replica is gone, and its requests in flight fail or are retried.
     Leave,
 }
 
-/// What a request of the control interface does.
+/// An operation of the control interface.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlAction {
     /// `GET /rep`
@@ -76,7 +76,7 @@ impl From<&ArchivedControlAction> for ControlAction {
     }
 }
 
-/// Reads an address as [`Address`] displays it.
+/// Parses an address in the display format of [`Address`].
 #[must_use]
 pub fn parse_address(text: &str) -> Address {
     match text.parse() {

@@ -1,4 +1,4 @@
-//! Metrics: what a core counts of its requests, and the names under which it is reported.
+//! Per-core request counters and the names under which they are reported.
 
 use crate::replica_id::ReplicaIndex;
 use hdrhistogram::Histogram;
@@ -6,29 +6,29 @@ use machine::Metrics;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How many replicas serve.
+/// The name of the gauge of serving replicas.
 pub const REPLICAS_HEALTHY: &str = "balancer_replicas_healthy";
-/// How many replicas there should be.
+/// The name of the gauge of listed replicas, healthy or not.
 pub const REPLICAS: &str = "balancer_replicas";
-/// How long requests took.
+/// The name of the histogram of request durations.
 pub const REQUEST_TIME: &str = "balancer_request_us";
-/// The same of the last seconds.
+/// The name of the histogram of request durations in the last few seconds.
 pub const RECENT_REQUEST_TIME: &str = "balancer_recent_request_us";
 
-/// The statuses of errors in place of a replica's response.
+/// The statuses that the balancer sends when it has no response from a replica.
 pub const ERROR_STATUSES: [u16; 3] = [502, 503, 504];
 
-/// How many responses a replica gave.
+/// Returns the name of the counter of a replica's responses.
 pub(crate) fn responses_of(replica: &str) -> String {
     format!("balancer_answered_total{{replica=\"{replica}\"}}")
 }
 
-/// How many errors of that status were sent.
+/// Returns the name of the counter of errors with this status.
 pub(crate) fn errors_of(status: u16) -> String {
     format!("balancer_failed_total{{status=\"{status}\"}}")
 }
 
-/// Longer times are counted as this: five minutes, in microseconds.
+/// Longer durations are recorded as this maximum: five minutes, in microseconds.
 const LONGEST_US: u64 = 300_000_000;
 
 /// How many former replicas keep a counter of their own. The counts of older ones are added to [`FORGOTTEN`].
@@ -46,21 +46,22 @@ pub(crate) struct RequestMetrics {
     rejected: u64,
     /// By status, as in [`ERROR_STATUSES`].
     errors: [u64; 3],
-    /// By replica index: the name of the last replica there, and its responses. They go on when it is replaced.
+    /// The name and response count of the latest replica at each index. The count continues when a replica is replaced.
     responses: Vec<(Box<str>, u64)>,
     /// The counters of replicas whose index was reused, oldest first. A replica of the same name continues its counter.
     former: VecDeque<(Box<str>, u64)>,
     /// Responses of the replicas that were evicted from `former`.
     forgotten: u64,
-    /// Times of all requests but the last seconds'.
+    /// The durations of all requests except those in `recent_times`.
     times: Histogram<u64>,
-    /// Those since the last [`RequestMetrics::rotate`], and between the two before: each is recorded once.
+    /// The durations since the last [`RequestMetrics::rotate`], and those of the period before. Each is recorded only
+    /// once.
     recent_times: [Histogram<u64>; 2],
 }
 
 impl RequestMetrics {
     pub(crate) fn new() -> Self {
-        let empty = || Histogram::new_with_bounds(1, LONGEST_US, 2).expect("two digits of five minutes");
+        let empty = || Histogram::new_with_bounds(1, LONGEST_US, 2).expect("the histogram bounds are valid");
         Self {
             requests: 0,
             retries: 0,
@@ -127,16 +128,16 @@ impl RequestMetrics {
         }
     }
 
-    /// Some seconds have passed: the older recent times are no longer recent.
+    /// Starts a new period, and moves the older of the two recent histograms into `times`.
     pub(crate) fn rotate(&mut self) {
         self.recent_times.swap(0, 1);
         if !self.recent_times[0].is_empty() {
-            self.times.add(&self.recent_times[0]).expect("one range");
+            self.times.add(&self.recent_times[0]).expect("the histograms have the same range");
             self.recent_times[0].reset();
         }
     }
 
-    /// Writes them, and what was looked up besides; on core 0 also how many replicas serve, and how many there should be.
+    /// Writes the counters and `gauges`. On core 0, `replicas` holds the numbers of serving and listed replicas.
     pub(crate) fn write(
         &self,
         gauges: &[(&'static str, &'static str, usize)],
@@ -169,9 +170,9 @@ impl RequestMetrics {
             into.gauge(REPLICAS, "replicas that there should be", listed as i64);
         }
         let mut recent = self.recent_times[0].clone();
-        recent.add(&self.recent_times[1]).expect("one range");
+        recent.add(&self.recent_times[1]).expect("the histograms have the same range");
         let mut all = self.times.clone();
-        all.add(&recent).expect("one range");
+        all.add(&recent).expect("the histograms have the same range");
         into.recent_histogram(
             RECENT_REQUEST_TIME,
             "time of requests; the quantiles cover the last five to ten seconds",

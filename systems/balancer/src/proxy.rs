@@ -1,12 +1,14 @@
-//! The proxy of one core: requests of clients to replicas, and responses back.
+//! One core's proxy, which forwards requests to replicas and responses to clients.
 //!
-//! A client has one request under way at a time (pipelined ones wait unread), and a connection to a replica carries one at a
-//! time. Nothing is allocated for a request: heads are rewritten into buffers that live as long as their connections, and
-//! bodies are passed on as they arrive, framed anew. The hard thing is that anything may end at any moment; so a request ends in
-//! one of three places: [`Proxy::finish_response`] when the response is whole, [`Proxy::fail_upstream`] when the replica's side
-//! fails, and [`Proxy::close_client`] when the client's does.
+//! Each client connection and each replica connection has one request in progress at a time. Pipelined requests wait
+//! unread. A request needs no allocation: heads are rewritten into per-connection buffers, and bodies are re-framed and
+//! forwarded as they arrive.
 //!
-//! Memory is bounded: a side is paused when the other cannot take what it sends, and resumed when that has room again.
+//! Either side can disconnect at any moment. A request ends in one of three places: [`Proxy::finish_response`] when the
+//! response is complete, [`Proxy::fail_upstream`] when the replica's side fails, and [`Proxy::close_client`] when the
+//! client's side fails.
+//!
+//! Memory is bounded by backpressure: reading from one side pauses until the other side can accept more.
 
 mod client;
 mod connection_table;
@@ -41,7 +43,7 @@ use upstream::Upstream;
 /// How long an idle client may still send a request, after another process has taken over.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// A request to the balancer itself that has arrived whole.
+/// A completely received request to the balancer itself.
 #[derive(Debug)]
 pub(crate) struct ReceivedRequest {
     pub(crate) conn: ConnId,
@@ -58,14 +60,15 @@ pub(crate) struct Proxy {
     pub(crate) access_log: AccessLog,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
-    /// Requests for which there is no replica: connection and ticket. Others wait in the queue of their replica.
+    /// The connection and ticket of each request for which no replica is available. Other requests wait in their
+    /// replica's queue.
     unplaced: VecDeque<(ConnId, u64)>,
-    /// Replicas that may have more in flight than before, whose queues are to be looked at.
+    /// Replicas that have gained capacity, so their queues must be checked.
     freed: Vec<ReplicaIndex>,
     next_ticket: u64,
     retry_budget: RetryBudget,
     rng: Rng,
-    /// Where heads are written before they are sent.
+    /// A buffer for writing heads before they are sent.
     scratch: Vec<u8>,
     pub(crate) received: Vec<ReceivedRequest>,
     /// Draining replicas that have nothing in flight from this core any more.
@@ -102,7 +105,7 @@ impl Proxy {
         self.view.reload(config, shard.core.0, shard.cores);
         self.access_log.reload(config.access_log.as_ref());
         self.clients.values_mut().for_each(|client| client.address.set_trust(&config.trusted_proxies));
-        // More may be in flight than before.
+        // The in-flight limit may have been raised.
         self.freed.extend(self.view.replicas().map(|replica| replica.instance.index));
     }
 
@@ -118,7 +121,7 @@ impl Proxy {
         self.clients.len() > 0
     }
 
-    /// Writes the metrics of this core; core 0 adds how many replicas serve and how many there should be.
+    /// Writes this core's metrics. On core 0, `replicas` holds the numbers of serving and listed replicas.
     pub(crate) fn write_metrics(&self, replicas: Option<(usize, usize)>, into: &mut Metrics) {
         let waiting = self.clients.iter().filter(|(_, client)| client.phase == Phase::Queued).count();
         let clients = self.clients.iter().filter(|(_, client)| client.port == ClientPort::Traffic).count();
@@ -137,9 +140,10 @@ impl Proxy {
         self.metrics.write(&gauges, replicas, into);
     }
 
-    /// Each connection ends with the request that it has. After a hot upgrade an idle one may still send a last request, if it
-    /// does so soon: a client that learns from a response that the connection ends loses nothing, and one whose request crosses
-    /// the close does.
+    /// Begins the shutdown: each connection closes after its current request.
+    ///
+    /// After a hot upgrade, an idle connection stays open for [`LINGER`] to accept one last request. Closing it
+    /// immediately could race with a request and lose it, whereas a response can announce the close safely.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
         self.is_shutting_down = true;
         let is_idle = |client: &Client| client.phase == Phase::Idle && !client.reader.has_begun();

@@ -1,11 +1,11 @@
-//! Which replica, and which run of it.
+//! Identifiers of replicas and their runs.
 
-/// A replica's place in the tables of every core: small, and reused once the replica was removed.
+/// A replica's index in every core's tables. Indices are small, and are reused after a replica is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaIndex(pub u16);
 
 impl ReplicaIndex {
-    /// As an index of a `Vec`.
+    /// Returns the index as a `usize`.
     #[must_use]
     pub const fn as_usize(self) -> usize {
         self.0 as usize
@@ -14,13 +14,13 @@ impl ReplicaIndex {
 
 /// One run of a replica, from its start to its end.
 ///
-/// A replica that died is started again under its name and at its index, but with another id. So an event of the earlier run
-/// is recognized and dropped.
+/// A replica that died is restarted with the same name and index but a new id, so that events from the earlier run can
+/// be recognized and dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaInstance {
-    /// The replica's place.
+    /// The replica's index.
     pub index: ReplicaIndex,
-    /// Counts the starts of all replicas, from 1. A replica's command is given it as `{id}`.
+    /// The number of this start among the starts of all replicas, from 1. The replica's command receives it as `{id}`.
     pub id: u32,
 }
 

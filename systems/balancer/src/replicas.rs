@@ -1,10 +1,11 @@
 //! The registry of replicas, kept by core 0.
 //!
-//! It receives events (a process ended, a health check failed, an operator adds replicas) and leaves [`Action`]s to be carried
-//! out in order. The hard thing is that everything takes time and meanwhile everything else happens: a replica dies while it
-//! drains, is removed while it starts, is added while its namesake stops. So each replica is a small state machine
-//! ([`ReplicaState`]), events of an earlier run are dropped, and whatever is late is found by one look over all of them
-//! ([`ReplicaRegistry::tick`]).
+//! It receives events, such as a process exit, a failed health check or an `/add` request, and produces [`Action`]s
+//! that must be executed in order.
+//!
+//! Operations overlap: a replica can die while it drains, be removed while it starts, or be added while another of the
+//! same name stops. Each replica is therefore a state machine ([`ReplicaState`]), and events from an earlier run are
+//! dropped. [`ReplicaRegistry::tick`] checks the deadlines of all replicas in one pass.
 
 mod addition;
 mod health_checks;
@@ -35,7 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use watched_names::WatchedName;
 
-/// What is to be done, by the [`Controller`](crate::controller::Controller).
+/// An action for the [`Controller`](crate::controller::Controller) to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Find out whether a port is free; [`ReplicaRegistry::on_port_checked`] follows.
@@ -51,20 +52,20 @@ pub(crate) enum Action {
     Signal(ChildId, Signal),
     /// Take over a process that the program started before an upgrade.
     Adopt(ChildId),
-    /// Look a host's name up; [`ReplicaRegistry::on_resolved`] follows.
+    /// Resolve a host name; [`ReplicaRegistry::on_resolved`] follows.
     LookUp(Ticket, Box<str>),
     SendChange(ReplicaInstance, ReplicaChange),
-    /// Send every core whether a replica serves or is on its way.
+    /// Notify every core whether any replica is serving or expected to serve soon.
     SendExpected(bool),
-    /// Tell the operator what somebody should look at.
+    /// Log a warning.
     Warn(String),
-    /// Tell the operator that something is well again.
+    /// Log an informational message.
     Inform(String),
     Respond(Requester, u16, String),
     AllStopped,
 }
 
-/// All replicas.
+/// The state of all replicas.
 #[derive(Debug)]
 pub struct ReplicaRegistry {
     config: Config,
@@ -74,13 +75,13 @@ pub struct ReplicaRegistry {
     cores: u16,
     /// In the order in which they were added.
     replicas: Vec<Replica>,
-    /// Who waits for each `/add` that is under way.
+    /// The requester of each `/add` in progress, by addition number.
     additions: BTreeMap<u32, Requester>,
     last_id: u32,
     next_addition: u32,
     next_port: u16,
     names: Rng,
-    /// Names of which each address is a replica.
+    /// Host names that are resolved periodically. Each of their addresses is a replica.
     watched_names: Vec<WatchedName>,
     last_ticket: u64,
     reported: Reported,
@@ -91,7 +92,7 @@ pub struct ReplicaRegistry {
     exported: Vec<Replica>,
     /// Control requests that wait for the end of an upgrade.
     deferred: Vec<ControlRequest>,
-    /// The first replicas are those of the previous process.
+    /// The initial replicas were imported from the previous process.
     has_imported: bool,
 }
 
@@ -129,12 +130,12 @@ impl ReplicaRegistry {
         }
     }
 
-    /// What is to be done, in order; the caller does all of it.
+    /// Returns the pending actions. The caller must execute all of them in order.
     pub(crate) fn take_actions(&mut self) -> Vec<Action> {
         core::mem::take(&mut self.actions)
     }
 
-    /// All replicas in the order in which they were added, also those that leave.
+    /// Returns all replicas in the order in which they were added, including those that are being removed.
     #[must_use]
     pub fn replicas(&self) -> &[Replica] {
         &self.replicas
@@ -145,7 +146,7 @@ impl ReplicaRegistry {
         self.replicas.iter().filter(|replica| replica.is_listed())
     }
 
-    /// The names of those.
+    /// Returns the names of the replicas that `/rep` lists.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.listed().map(|replica| &*replica.name)
     }
@@ -232,7 +233,7 @@ impl ReplicaRegistry {
         self.actions.push(Action::Respond(requester, 200, text));
     }
 
-    /// How many more replicas the ring of 512 slots has room for, where that is the algorithm.
+    /// Returns how many more replicas fit in the 512-slot ring, or `None` for other algorithms.
     fn slots_left(&self) -> Option<usize> {
         let has_slots = matches!(self.config.algorithm, Algorithm::Slots512(_));
         has_slots.then(|| hash_ring::REPLICAS_MAX.saturating_sub(taken_names(&self.replicas).len()))
@@ -242,7 +243,7 @@ impl ReplicaRegistry {
         self.replicas.iter().position(|replica| replica.instance == instance)
     }
 
-    /// Looks at every replica for what is late or due, and starts those that may start.
+    /// Handles the expired deadlines and due checks of all replicas, and starts waiting replicas.
     pub(crate) fn tick(&mut self, now: Instant) {
         for index in 0..self.replicas.len() {
             self.check_deadline(index, now);
@@ -287,7 +288,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// When [`ReplicaRegistry::tick`] is wanted next.
+    /// Returns when [`ReplicaRegistry::tick`] must be called next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
         // A replica that waits for room needs no timer: the start or stop of another replica is an event of its own.
         let (can_start, can_stop) = (self.room() > 0, self.room_to_stop() > 0);
@@ -305,7 +306,7 @@ impl ReplicaRegistry {
         of_replicas.chain(self.next_lookup()).chain(self.rollout.begins_at).min()
     }
 
-    /// How many more replicas may begin to start. Those that somebody else runs cost this machine nothing.
+    /// Returns how many more replicas may start now. Static replicas use no local resources, so they have no limit.
     fn room(&self) -> usize {
         if self.is_static() {
             return usize::MAX;
@@ -315,7 +316,7 @@ impl ReplicaRegistry {
     }
 }
 
-/// The names of all that do not leave, also of those that are being added.
+/// Returns the names of all replicas that are not being removed, including those that are being added.
 fn taken_names(replicas: &[Replica]) -> Vec<&str> {
     replicas.iter().filter(|replica| !replica.is_leaving).map(|replica| &*replica.name).collect()
 }

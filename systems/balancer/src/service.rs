@@ -1,7 +1,7 @@
-//! The load balancer's share of each core: it routes every event to the part that it concerns.
+//! The balancer service on each core. It routes each event to the component that handles it.
 //!
-//! Every core has a [`Proxy`] for its clients; core 0 has the [`Controller`] of all replicas too. The hard thing is the shutdown:
-//! clients finish first, on every core, then replicas are stopped, then the program ends.
+//! Every core has a [`Proxy`] for its clients, and core 0 also has the [`Controller`]. A shutdown first lets the
+//! clients on all cores finish, then stops the replicas, and then ends the program.
 
 use crate::admin::AdminPort;
 use crate::balancing::{CoreView, Rotation};
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 const CONTROL_CORE: CoreId = CoreId(0);
 
-// The timers of the service; those of connections are never under 2^32.
+// The service's timers. Connection timers have ids of at least 2^32.
 const CONTROLLER: TimerId = TimerId(1);
 const CLEANUP: TimerId = TimerId(2);
 const SLOW_START: TimerId = TimerId(3);
@@ -30,13 +30,13 @@ const DRAIN_OVER: TimerId = TimerId(4);
 const UNPLACED: TimerId = TimerId(5);
 const ACCESS_LOG: TimerId = TimerId(6);
 
-/// Between two looks for connections to replicas that are idle.
+/// The interval between scans for idle replica connections.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
-/// Between two steps of a slow start.
+/// The interval between weight increases during slow start.
 const SLOW_START_INTERVAL: Duration = Duration::from_millis(20);
-/// Between two attempts to place requests for which there is no replica.
+/// The interval between attempts to place requests that have no replica.
 const UNPLACED_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a line of the access log may wait for others.
+/// The longest time that an access log line stays buffered.
 const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
 /// The least part of a shutdown that is left for stopping replicas, even if the drain timeout is not over.
 const STOP_TIME: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub struct Balancer<C = Config> {
     /// Another process has this core's state.
     has_exported: bool,
     is_shutting_down: bool,
-    /// Core 0 knows that the last client is gone.
+    /// This core has sent `ClientsGone` to core 0.
     has_reported: bool,
     is_complete: bool,
     shutdown_drain: Option<Duration>,
@@ -305,7 +305,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 }
 
 impl<C> Balancer<C> {
-    /// After every event: hands on what the parts left to be done.
+    /// Performs the work that the components queued while handling an event.
     fn after_event(&mut self, cx: &mut impl Context) {
         self.proxy.send_queued(cx);
         if self.proxy.has_unplaced() && !self.is_placing {

@@ -1,4 +1,4 @@
-//! An HTTP response that is read whole, with a limit: of a Docker Engine, or of the next process of the program.
+//! Buffers a complete HTTP response up to a size limit. It is used for the Docker Engine and for hot upgrades.
 
 use machine::Input;
 use wire::Outcome;
@@ -16,13 +16,13 @@ pub(crate) struct WholeResponse {
 }
 
 impl WholeResponse {
-    /// Its body may have so many bytes.
+    /// Creates a reader that accepts a body of up to `text_max` bytes.
     pub(crate) fn new(text_max: usize) -> Self {
         let reader = ResponseReader::new(Limits::default());
         Self { status: 0, text: Vec::new(), text_max, reader, body: None }
     }
 
-    /// Reads what has arrived; true when the response is whole. An error says what is wrong with it.
+    /// Consumes the available input and returns whether the response is complete. Fails if it is malformed or too long.
     pub(crate) fn read(&mut self, input: &mut Input<'_>) -> Result<bool, String> {
         let not_http = |fault: ParseError| format!("is not HTTP: {fault}");
         loop {
@@ -52,7 +52,7 @@ impl WholeResponse {
         }
     }
 
-    /// The connection has ended; true when the response is whole.
+    /// Handles the end of the connection and returns whether the response is complete.
     pub(crate) fn end(&mut self) -> bool {
         self.body.as_mut().is_some_and(|body| body.end().is_ok())
     }

@@ -1,14 +1,14 @@
-//! One line: what the head said, and behind it what became of the request.
+//! Formats one log line: the fields of the request head, followed by the outcome of the request.
 
 use super::{AccessLogFormat, Entry};
 use machine::{Instant, Now};
 use std::ops::Range;
 use wire::http::{RequestHead, date, timestamp};
 
-/// So many bytes of each value that a client sends are kept, and written.
+/// Values from the client are truncated to this many bytes.
 const VALUE_MAX: usize = 2048;
 
-/// How the name of a value is written in each format: in one piece, for many are written.
+/// A field name with its separators, prepared for each format so that writing it takes a single copy.
 #[derive(Clone, Copy)]
 struct Name {
     text: &'static str,
@@ -21,11 +21,11 @@ macro_rules! name {
     };
 }
 
-/// What the head said, as it came. It is escaped when the line is written, for the format that the log has then.
+/// Raw values from the request head. They are escaped when the line is written, because a reload may change the format.
 #[derive(Debug)]
 pub(super) struct RequestText {
     text: Vec<u8>,
-    /// Where in the text they are: client, method, target, referer and user agent.
+    /// The ranges in `text` of the client, method, target, referer and user agent.
     values: [Option<Range<usize>>; 5],
     protocol: Option<&'static str>,
 }
@@ -123,7 +123,7 @@ pub(super) fn write(
     });
 }
 
-/// A second as text, kept for all lines that are written in it.
+/// Caches the formatted timestamp of the current second.
 #[derive(Debug, Default)]
 pub(super) struct DateText {
     made_for: Option<(u64, AccessLogFormat)>,
@@ -175,7 +175,7 @@ impl Line<'_> {
         }
     }
 
-    /// In place of a value that there is not.
+    /// Writes the placeholder for a missing value.
     fn none(&mut self) {
         self.raw(match self.format {
             AccessLogFormat::Text => "-",
@@ -203,7 +203,7 @@ impl Line<'_> {
         }
     }
 
-    /// Milliseconds to a tenth.
+    /// Writes a duration in milliseconds with one decimal place.
     fn millis(&mut self, name: Name, nanos: Option<u64>) {
         self.name(name);
         let Some(nanos) = nanos else { return self.none() };
@@ -212,8 +212,8 @@ impl Line<'_> {
         self.into.extend_from_slice(&[b'.', b'0' + (tenths % 10) as u8]);
     }
 
-    /// What somebody else wrote. Of text only printable ASCII stays as it is. JSON is UTF-8, so there only control characters do
-    /// not, and what is no UTF-8 becomes U+FFFD.
+    /// Writes untrusted text. The text format escapes everything except printable ASCII. The JSON format escapes
+    /// control characters and replaces invalid UTF-8 with U+FFFD.
     fn escaped(&mut self, value: &[u8]) {
         match self.format {
             AccessLogFormat::Text => self.escape(value, "\\x", |byte| !matches!(byte, b' '..=b'~')),
@@ -231,7 +231,8 @@ impl Line<'_> {
         }
     }
 
-    /// Writes special bytes by their numbers, as are quotes and backslashes: what a log tool takes for the end of a value is one.
+    /// Writes special bytes, quotes and backslashes as hex escapes, so that a literal quote always marks the end of a
+    /// value.
     fn escape(&mut self, mut text: &[u8], mark: &str, is_special: impl Fn(u8) -> bool) {
         const HEX: &[u8; 16] = b"0123456789abcdef";
         while let Some(at) = text.iter().position(|byte| is_special(*byte) || matches!(byte, b'"' | b'\\')) {

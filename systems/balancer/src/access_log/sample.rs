@@ -1,11 +1,11 @@
-//! Which requests get a line, where not all do.
+//! Random sampling of requests for the access log.
 
 use machine::Rng;
 use std::str::FromStr;
 
 const ALL: u32 = 1_000_000;
 
-/// The share of the requests that get a line, in parts of a million; all by default.
+/// The fraction of requests that are logged, in parts per million. By default, all are logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample(u32);
 
@@ -16,7 +16,7 @@ impl Default for Sample {
 }
 
 impl Sample {
-    /// Whether the next request is one of them. Where all are, nothing is drawn.
+    /// Decides whether to log the next request. Does not use `rng` if all requests are logged.
     pub(super) fn takes(self, rng: &mut Rng) -> bool {
         self.0 == ALL || rng.below(u64::from(ALL)) < u64::from(self.0)
     }
@@ -37,7 +37,7 @@ impl FromStr for Sample {
         match parts.filter(|parts| (1.0..=f64::from(ALL)).contains(parts)) {
             Some(parts) => Ok(Self(parts as u32)),
             None => Err(format!(
-                "{text:?} is no share of the requests such as 0.1, 10% or 1/10, from one in a million to 1 for all"
+                "{text:?} is not a sampling rate: use a value such as 0.1, 10% or 1/10, between 0.000001 and 1"
             )),
         }
     }

@@ -1,5 +1,5 @@
-//! The shares that every algorithm would give the same replicas, for the admin page: there the ring of 512 slots is seen beside
-//! the others.
+//! Computes the share of keys that each algorithm would give the current replicas, so that the admin page can compare
+//! them.
 
 use crate::balancing::hash_ring::{self, HashPair};
 use crate::balancing::{Algorithm, KeyOwners, MEMBERS_MAX};
@@ -15,7 +15,7 @@ const ALGORITHMS: [(&str, Algorithm); 6] = [
     ("slots512, pair 2", Algorithm::Slots512(HashPair::Sha256)),
 ];
 
-/// The name among those of the algorithm that is used for so many replicas.
+/// Returns the name in `ALGORITHMS` of the algorithm that is in effect for this number of replicas.
 pub(super) fn name(algorithm: Algorithm, replicas: usize) -> &'static str {
     let used = match algorithm {
         Algorithm::Auto if replicas > MEMBERS_MAX => Algorithm::Maglev,
@@ -25,7 +25,7 @@ pub(super) fn name(algorithm: Algorithm, replicas: usize) -> &'static str {
     ALGORITHMS.iter().find(|(_, other)| *other == used).map_or("", |(name, _)| name)
 }
 
-/// The shares, computed once for each set of replicas: to fill a table takes milliseconds that clients would wait.
+/// Caches the shares for the current set of replicas, because building a table blocks the core for milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct AlgorithmShares {
     names: Vec<Box<str>>,
@@ -54,7 +54,7 @@ fn compute(names: &[&str]) -> Value {
     Value::Object(entries.collect())
 }
 
-/// Five digits behind the point, as many as `tests/golden/slots512.json` has.
+/// Rounds to five decimal places, the precision of `tests/golden/slots512.json`.
 pub(super) fn round(share: f64) -> f64 {
     (share * 1e5).round() / 1e5
 }

@@ -1,4 +1,4 @@
-//! `/explain`: which replica a key gets now, and why.
+//! `/explain`: reports which replica would get a key now, and why.
 
 use super::reports::line;
 use crate::balancing::{ChoiceReason, CoreView, Key};
@@ -7,7 +7,7 @@ use crate::replica_id::ReplicaIndex;
 use machine::Rng;
 use serde::Serialize;
 
-/// JSON has the fields in this order.
+/// The order of the fields determines their order in the JSON.
 #[derive(Debug, Serialize)]
 struct Explanation<'a> {
     key: &'a str,

@@ -1,4 +1,4 @@
-//! `/distribution` and `/replicas`: the replicas with their shares, and what the admin page shows.
+//! `/distribution` and `/replicas`: reports on the replicas and their shares of requests.
 
 use super::algorithm_shares::{self, round};
 use crate::balancing::CoreView;
@@ -15,7 +15,7 @@ pub(super) fn line(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default() + "\n"
 }
 
-/// A replica's part of the requests. JSON has the fields in this order.
+/// A replica's share of the requests. The order of the fields determines their order in the JSON.
 #[derive(Debug, Serialize)]
 struct Share {
     hostname: String,
@@ -49,7 +49,7 @@ fn sum(cores: &[Metrics], name: &str) -> i64 {
     cores.iter().map(|core| core.number(name)).sum()
 }
 
-/// All that the admin page shows, in one response.
+/// Returns all data for the admin page in one response.
 pub(super) fn replicas(
     config: &Config,
     registry: &ReplicaRegistry,
@@ -76,7 +76,7 @@ pub(super) fn replicas(
     let errors: i64 = ERROR_STATUSES.iter().map(|status| sum(cores, &metrics::errors_of(*status))).sum();
     line(&json!({
         "replicas": entries,
-        // Then `/add` takes addresses, and nothing is there to be killed.
+        // With static replicas, `/add` takes addresses and there is no process to kill.
         "static": matches!(config.driver, Driver::Static(_)),
         "ring": algorithm_shares::name(config.algorithm, entries.len()),
         "key": match &config.key {
@@ -101,6 +101,6 @@ pub(super) fn replicas(
 fn merged(cores: &[Metrics], name: &str) -> Option<Histogram<u64>> {
     let mut histograms = cores.iter().filter_map(|core| core.distribution(name));
     let mut merged = histograms.next().cloned()?;
-    histograms.for_each(|other| merged.add(other).expect("one range on every core"));
+    histograms.for_each(|other| merged.add(other).expect("all cores use the same histogram range"));
     Some(merged)
 }

@@ -1,43 +1,46 @@
 //! Bounded loads (Mirrokni, Thorup, Zadimoghaddam 2018): no replica takes more than `load_factor` times the mean, so a hot key
 //! cannot overload its owner.
 //!
-//! All loads are this core's own: each core keeps the bound by itself, and so all together do.
+//! Loads are counted per core. Each core enforces the bound independently, so it also holds for their sum.
 
-/// The weight of a replica that takes its whole share.
+/// The weight of a replica that receives its full share.
 pub const FULL_WEIGHT: u32 = 1000;
 
-/// The requests that a replica has from one core, and how many it may have.
+/// One core's request counts and limits for a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// Requests in flight to it.
+    /// Requests in flight to the replica.
     pub in_flight: u32,
-    /// Requests that wait for it.
+    /// Requests queued for the replica.
     pub waiting: u32,
-    /// It never has more in flight.
+    /// The maximum number of requests in flight.
     pub max: u32,
-    /// How much of its share it takes during its slow start, in parts of [`FULL_WEIGHT`].
+    /// The fraction of its share that the replica receives during slow start, relative to [`FULL_WEIGHT`].
     pub weight: u32,
 }
 
 impl Load {
-    /// Nothing in flight, nothing allowed.
+    /// A load with no requests and a limit of zero.
     pub const NONE: Self = Self { in_flight: 0, waiting: 0, max: 0, weight: FULL_WEIGHT };
 
-    /// All its requests. Those that wait count too, or a burst would be shared by who is fastest and not by who owns what.
+    /// Returns the number of requests in flight or queued. Queued requests count because otherwise a burst would be
+    /// distributed by replica speed instead of key ownership.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.in_flight + self.waiting
     }
 
-    /// How many requests it may have, waiting ones too, where replicas of full weight may have `mean_bound`.
+    /// Returns the bound on [`Load::total`], which is `mean_bound` scaled by the replica's weight.
     #[must_use]
     pub fn bound(&self, mean_bound: u32) -> u32 {
         (u64::from(mean_bound) * u64::from(self.weight)).div_ceil(u64::from(FULL_WEIGHT)) as u32
     }
 }
 
-/// The bound of each of `members` replicas that have `total` requests, when one more is to be placed: the mean after it, times
-/// `factor` (in thousandths), rounded up. A factor of 0 is no bound.
+/// Returns the load bound for placing one more request on `members` replicas that have `total` requests.
+///
+/// The bound is the mean load including the new request, times `factor` (in thousandths), rounded up. A factor of 0
+/// disables the bound.
 #[must_use]
 pub fn mean_bound(total: u32, members: usize, factor: u32) -> u32 {
     if factor == 0 || members == 0 {

@@ -1,6 +1,6 @@
-//! The choice of a replica: the key's owner, unless that one has more than its share already.
+//! Chooses the replica for a request: the key's owner, unless the owner has reached its load bound.
 //!
-//! What an owner cannot take goes where the key jumps to (see [`Key::jump`]). Nothing here allocates.
+//! In that case the key is rehashed to find another owner (see [`Key::jump`]). This module does not allocate.
 
 use super::bounded_load::{FULL_WEIGHT, Load, mean_bound};
 use super::key::Key;
@@ -8,33 +8,34 @@ use super::key_owners::{Algorithm, KeyOwners};
 use crate::replica_id::ReplicaIndex;
 use machine::Rng;
 
-/// After so many jumps the least loaded of all replicas is taken.
+/// After this many jumps, the least loaded replica is chosen.
 pub const JUMPS_MAX: u32 = 16;
 
 /// Why a replica was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChoiceReason {
-    /// It owns the key and is under its bound.
+    /// The replica owns the key and is under its bound.
     Owner,
-    /// The owner is at its bound; this one owns where the key jumped to, after so many jumps.
+    /// The owner is at its bound. The chosen replica owns the key after this many jumps.
     Jumped(u32),
-    /// It is the less loaded of two random ones.
+    /// The replica is the less loaded of two random replicas.
     TwoChoices,
-    /// None that was tried is under its bound; this one is the least loaded of all.
+    /// No candidate was under its bound, so the least loaded replica was chosen.
     LeastLoaded,
 }
 
-/// The chosen replica.
+/// The result of [`choose`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
-    /// Which.
+    /// The chosen replica.
     pub replica: ReplicaIndex,
-    /// Why.
+    /// The reason for the choice.
     pub reason: ChoiceReason,
 }
 
-/// Chooses for `key` among the members, whose `loads` stand by replica index and sum to `total`; none of `tried` is chosen.
-/// `None` when there is no other.
+/// Chooses a replica for `key` that is not in `tried`, or returns `None` if there is no such replica.
+///
+/// `loads` is indexed by replica index, and `total` is its sum. `factor` is the load factor in thousandths.
 pub fn choose(
     owners: &mut KeyOwners,
     key: Key,
@@ -78,7 +79,7 @@ fn draw_two(members: &KeyOwners, loads: &[Load], rng: &mut Rng) -> Option<Replic
     let first = rng.below(count);
     let second = (first + 1 + rng.below(count - 1)) % count;
     let (first, second) = (at(first)?, at(second)?);
-    // A replica of a tenth of the full weight counts as ten times as loaded.
+    // A replica with a tenth of the full weight counts as ten times as loaded.
     let load = |replica: ReplicaIndex| {
         let load = loads[replica.as_usize()];
         (u64::from(load.total()) + 1) * u64::from(FULL_WEIGHT) / u64::from(load.weight.max(1))

@@ -1,8 +1,8 @@
-//! The replicas as one core knows them, with what this core has in flight to each.
+//! One core's copy of the replica table, with the core's requests in flight to each replica.
 //!
-//! It changes only by the numbered messages of core 0. The hard thing is who may still be chosen: a replica that drains or is
-//! ejected is no longer an owner of keys but keeps its place, because requests are in flight to it; and when all are ejected,
-//! an ejected one is better than none (fail open).
+//! The table changes only through numbered messages from core 0. A draining or ejected replica owns no keys, but it
+//! stays in the table because requests may still be in flight to it. If all replicas are ejected, requests go to an
+//! ejected one (fail open).
 
 use super::bounded_load::{FULL_WEIGHT, Load, mean_bound};
 use super::choice::{Choice, ChoiceReason, JUMPS_MAX, choose};
@@ -21,42 +21,42 @@ const WEIGHT_FIRST: u32 = FULL_WEIGHT / 10;
 /// Whether a replica gets requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rotation {
-    /// It does.
+    /// The replica gets requests.
     In,
-    /// Not for a while, because requests to it failed.
+    /// The replica is temporarily out of rotation because requests to it failed.
     Ejected,
-    /// It is unhealthy or about to be stopped. Core 0 is notified when nothing is in flight to it.
+    /// The replica is unhealthy or about to be stopped. Core 0 is notified when no requests are in flight to it.
     Draining,
 }
 
-/// A replica, as this core sees it. What the proxy needs for a request stands here too, so that it looks at one place.
+/// One core's state for a replica. It includes the connection pool and the queue, so the proxy needs only one lookup.
 #[derive(Clone, Debug)]
 pub struct ReplicaView {
-    /// Which run of which replica.
+    /// The replica's index and current run.
     pub instance: ReplicaInstance,
-    /// Its name.
+    /// The replica's name.
     pub name: Box<str>,
     pub(crate) address: Address,
     pub(crate) rotation: Rotation,
-    /// The pool of open connections without a request, the last used last.
+    /// The pool of idle connections, with the most recently used one last.
     pub(crate) idle: Vec<ConnId>,
-    /// Requests that wait for it, in their order: the client's connection and the ticket of its wait.
+    /// Queued requests in arrival order, each as the client's connection and its queue ticket.
     pub(crate) queue: VecDeque<(ConnId, u64)>,
     pub(crate) failures: FailureCounts,
-    /// When its slow start began; `None` when it takes its whole share.
+    /// When slow start began, or `None` if the replica receives its full share.
     slow_since: Option<Instant>,
 }
 
 /// Where a request was placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placement {
-    /// It can be sent to that replica.
+    /// The request can be sent to this replica now.
     Send(ReplicaIndex),
-    /// It waits for that replica.
+    /// The request must wait in this replica's queue.
     Wait(ReplicaIndex),
 }
 
-/// The replicas of one core.
+/// One core's table of replicas.
 #[derive(Debug)]
 pub struct CoreView {
     owners: KeyOwners,
@@ -67,11 +67,11 @@ pub struct CoreView {
     max: u32,
     factor: u32,
     slow_start: Duration,
-    /// Whether a replica serves, or one is on its way.
+    /// Whether any replica is serving or is expected to serve soon.
     is_expecting: bool,
 }
 
-/// A core's part of the requests that may be in flight to a replica.
+/// Returns this core's portion of the limit on requests in flight to a replica.
 fn part(max: u32, core: u16, cores: u16) -> u32 {
     let (each, rest) = (max / u32::from(cores), max % u32::from(cores));
     each + u32::from(u32::from(core) < rest)
@@ -92,12 +92,12 @@ impl CoreView {
         }
     }
 
-    /// Core 0 knows whether a replica serves or is on its way.
+    /// Records whether core 0 expects any replica to serve.
     pub(crate) fn set_expecting(&mut self, is_expecting: bool) {
         self.is_expecting = is_expecting;
     }
 
-    /// Whether it makes sense to wait for a replica when there is none.
+    /// Whether a request should wait if no replica is available.
     pub(crate) fn is_expecting(&self) -> bool {
         self.is_expecting
     }
@@ -119,10 +119,10 @@ impl CoreView {
         }
     }
 
-    /// Counts a change.
+    /// Records that the change with this sequence number has arrived.
     ///
     /// # Panics
-    /// When one was lost or came twice: the tables of the cores would differ.
+    /// Panics if a change was lost or duplicated, because the cores' tables would then differ.
     pub(crate) fn count_change(&mut self, number: u64) {
         assert_eq!(number, self.changes, "changes arrive in order, each once");
         self.changes += 1;
@@ -172,11 +172,11 @@ impl CoreView {
         }
     }
 
-    /// Removes a replica; nothing may be in flight to it any more.
+    /// Removes a replica. It must have no requests in flight.
     pub(crate) fn remove(&mut self, index: ReplicaIndex) {
         self.set_rotation(index, Rotation::Draining);
         if self.replicas.get_mut(index.as_usize()).and_then(Option::take).is_some() {
-            debug_assert_eq!(self.loads[index.as_usize()].total(), 0, "no request is left with it");
+            debug_assert_eq!(self.loads[index.as_usize()].total(), 0, "a removed replica has no requests");
         }
     }
 
@@ -188,7 +188,7 @@ impl CoreView {
         self.replicas.get_mut(index.as_usize())?.as_mut()
     }
 
-    /// All replicas by index.
+    /// Returns all replicas in index order.
     pub fn replicas(&self) -> impl Iterator<Item = &ReplicaView> {
         self.replicas.iter().flatten()
     }
@@ -201,7 +201,7 @@ impl CoreView {
         self.loads.iter().map(|load| load.in_flight).sum()
     }
 
-    /// How many requests a replica may have when one more is placed.
+    /// Returns the replica's load bound for placing one more request.
     pub(crate) fn bound(&self, index: ReplicaIndex) -> u32 {
         self.load(index).bound(mean_bound(self.total, self.owners.len(), self.factor))
     }
@@ -211,7 +211,7 @@ impl CoreView {
         let index = self.choose(key, tried, rng)?.replica;
         let load = &mut self.loads[index.as_usize()];
         self.total += 1;
-        // Requests that wait already go first.
+        // Queued requests go first.
         if load.waiting == 0 && load.in_flight < load.max {
             load.in_flight += 1;
             Some(Placement::Send(index))
@@ -221,7 +221,7 @@ impl CoreView {
         }
     }
 
-    /// Counts a waiting request as in flight, if the replica may have one more.
+    /// Counts a queued request as in flight if the replica is under its limit. Returns whether it did.
     pub(crate) fn admit(&mut self, index: ReplicaIndex) -> bool {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return false };
         let is_admitted = load.waiting > 0 && load.in_flight < load.max;
@@ -230,10 +230,10 @@ impl CoreView {
         is_admitted
     }
 
-    /// A request no longer waits for a replica.
+    /// Stops counting a request as queued for the replica.
     pub(crate) fn cancel_wait(&mut self, index: ReplicaIndex) {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return };
-        debug_assert!(load.waiting > 0, "it was counted as waiting");
+        debug_assert!(load.waiting > 0, "the request was counted as waiting");
         load.waiting = load.waiting.saturating_sub(1);
         self.total = self.total.saturating_sub(1);
     }
@@ -252,17 +252,17 @@ impl CoreView {
         least.map(|replica| Choice { replica, reason: ChoiceReason::LeastLoaded })
     }
 
-    /// A request is no longer in flight. True when its replica drains and has none left on this core.
+    /// Stops counting a request as in flight. Returns true if the replica is draining and has none left on this core.
     pub(crate) fn finish(&mut self, index: ReplicaIndex) -> bool {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return false };
-        debug_assert!(load.in_flight > 0, "it was counted as in flight");
+        debug_assert!(load.in_flight > 0, "the request was counted as in flight");
         load.in_flight = load.in_flight.saturating_sub(1);
         self.total = self.total.saturating_sub(1);
         load.in_flight == 0
             && self.replica(index).is_some_and(|replica| replica.rotation == Rotation::Draining)
     }
 
-    /// The replicas that a key can get, in the order of preference, each once.
+    /// Returns the candidate replicas for a key in order of preference, without duplicates.
     pub(crate) fn candidates(&mut self, key: Key) -> Vec<ReplicaIndex> {
         let mut order: Vec<ReplicaIndex> = Vec::new();
         for jump in 0..JUMPS_MAX {
@@ -287,7 +287,7 @@ impl CoreView {
         self.replicas().any(|replica| replica.slow_since.is_some())
     }
 
-    /// Raises the weights of replicas in their slow start, by their age.
+    /// Raises the weight of each replica in slow start in proportion to the elapsed time.
     pub(crate) fn advance_slow_starts(&mut self, now: Instant) {
         for (replica, load) in self.replicas.iter_mut().zip(&mut self.loads) {
             let Some(replica) = replica else { continue };

@@ -1,23 +1,25 @@
 //! The consistent-hash ring of 512 slots (`--ring slots512`): nine virtual servers for each replica, linear probing, and
 //! quadratic hash functions.
 //!
-//! Other programs know its answers, so it is kept to the digit: `tests/golden/slots512.json` holds slot tables and shares. It
-//! is also a warning. A square takes few values modulo a power of two, so with pair 0 one of three replicas gets 83.6 % of all
-//! requests; the admin page shows that beside the other algorithms. The hard thing is that what a slot holds depends on the
-//! order in which replicas came and went, so this ring is changed and never built anew.
+//! Other programs depend on its exact assignments, which `tests/golden/slots512.json` records as slot tables and
+//! shares. The distribution is poor: squares take few values modulo a power of two, so with pair 0 one of three
+//! replicas gets 83.6 % of all requests. The admin page compares it with the other algorithms.
+//!
+//! The owner of a slot depends on the order in which replicas joined and left, so the ring is updated in place and
+//! never rebuilt.
 
 use super::key::Key;
 use crate::replica_id::ReplicaIndex;
 use sha2::{Digest as _, Sha256};
 
-/// Slots.
+/// The number of slots in the ring.
 pub const SLOTS: usize = 512;
-/// Virtual servers of a replica, numbered from 1.
+/// The number of virtual servers per replica. They are numbered from 1.
 pub const VIRTUAL_SERVERS: u64 = 9;
-/// So many replicas find nine slots each.
+/// The maximum number of replicas that fit in the ring.
 pub const REPLICAS_MAX: usize = SLOTS / VIRTUAL_SERVERS as usize;
 
-/// Which two functions hash requests and virtual servers.
+/// The pair of hash functions for requests and virtual servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum HashPair {
     /// i² + 2i + 17 and i² + j² + 2j + 25.
@@ -30,13 +32,13 @@ pub enum HashPair {
 }
 
 impl HashPair {
-    /// The pair of that number.
+    /// Returns pair 0, 1 or 2, or `None` for any other number.
     #[must_use]
     pub fn numbered(number: u8) -> Option<Self> {
         [Self::Plain, Self::Primes, Self::Sha256].get(usize::from(number)).copied()
     }
 
-    /// The slot from which request `id` looks for its owner.
+    /// Returns the slot at which the search for the owner of request `id` starts.
     #[must_use]
     pub fn request(self, id: u32) -> usize {
         let i = u64::from(id);
@@ -47,7 +49,7 @@ impl HashPair {
         }
     }
 
-    /// The slot from which virtual server `copy` of the `number`th replica looks for a free one; both count from 1.
+    /// Returns the slot at which probing starts for virtual server `copy` of replica `number`. Both count from 1.
     #[must_use]
     pub fn server(self, number: u64, copy: u64) -> usize {
         let (i, j) = (number, copy);
@@ -63,7 +65,8 @@ fn in_slots(value: u64) -> usize {
     (value % SLOTS as u64) as usize
 }
 
-/// The last eight bytes of SHA-256 over the value's minimal big-endian bytes: all that a remainder by 512 sees.
+/// Returns the last eight bytes of the SHA-256 of the value's minimal big-endian bytes. They determine the digest
+/// modulo 512.
 fn digest(value: u64) -> u64 {
     let bytes = value.to_be_bytes();
     let minimal = &bytes[(value.leading_zeros() / 8) as usize..];
@@ -71,26 +74,26 @@ fn digest(value: u64) -> u64 {
     digest.last_chunk().map_or(0, |last: &[u8; 8]| u64::from_be_bytes(*last))
 }
 
-/// The owner of each slot.
+/// A consistent-hash ring that maps each of 512 slots to a replica.
 #[derive(Clone, Debug)]
 pub struct HashRing {
     pair: HashPair,
     slots: Box<[Option<ReplicaIndex>; SLOTS]>,
-    /// Which replica has each number, from 1.
+    /// The replica that holds each server number, starting with number 1.
     numbers: Vec<Option<ReplicaIndex>>,
-    /// How many request ids look for their owner from each slot on.
+    /// The number of request ids that hash to each slot.
     requests: Box<[u64; SLOTS]>,
 }
 
 impl HashRing {
-    /// Without members.
+    /// Creates an empty ring.
     #[must_use]
     pub fn new(pair: HashPair) -> Self {
         let requests = Box::new(count_requests(pair));
         Self { pair, slots: Box::new([None; SLOTS]), numbers: Vec::new(), requests }
     }
 
-    /// Gives a member the smallest free number and nine slots. False, and nothing changed, when there is no room.
+    /// Assigns a replica the smallest free number and nine slots. Returns false, without changes, if the ring is full.
     pub fn join(&mut self, replica: ReplicaIndex) -> bool {
         let free = self.numbers.iter().position(Option::is_none).unwrap_or(self.numbers.len());
         if free >= REPLICAS_MAX {
@@ -103,12 +106,12 @@ impl HashRing {
         for copy in 1..=VIRTUAL_SERVERS {
             let first = self.pair.server(free as u64 + 1, copy);
             let found = slots_from(first).find(|slot| self.slots[*slot].is_none());
-            self.slots[found.expect("nine slots are left for each of 56")] = Some(replica);
+            self.slots[found.expect("the ring has nine slots for each of 56 replicas")] = Some(replica);
         }
         true
     }
 
-    /// Frees a member's slots by the same probing: the first of each sequence that is the member's.
+    /// Frees a replica's slots. For each virtual server, it clears the replica's first slot along the probe sequence.
     pub fn leave(&mut self, replica: ReplicaIndex) {
         let Some(number) = self.numbers.iter().position(|owner| *owner == Some(replica)) else { return };
         self.numbers[number] = None;
@@ -120,7 +123,7 @@ impl HashRing {
         }
     }
 
-    /// The owner of the first taken slot from the request's own on.
+    /// Returns the owner of the first occupied slot at or after the key's slot.
     #[must_use]
     pub fn owner(&self, key: Key) -> Option<ReplicaIndex> {
         slots_from(self.pair.request(key.id)).find_map(|slot| self.slots[slot])
@@ -132,7 +135,7 @@ impl HashRing {
         &self.slots
     }
 
-    /// How many request ids each slot brings to which owner: with it, shares are exact.
+    /// Returns, for each slot, the replica that serves it and the number of request ids that hash to it.
     pub(super) fn exact_shares(&self) -> impl Iterator<Item = (ReplicaIndex, u64)> {
         let owners = (0..SLOTS).map(|first| slots_from(first).find_map(|slot| self.slots[slot]));
         owners.zip(self.requests.iter()).filter_map(|(owner, count)| owner.map(|owner| (owner, *count)))
@@ -144,13 +147,14 @@ fn count_requests(pair: HashPair) -> [u64; SLOTS] {
     if pair == HashPair::Sha256 {
         return SHA256_REQUESTS.map(u64::from);
     }
-    // The others repeat with the slots, so the first 512 ids stand for all.
+    // The polynomial hashes have a period of 512, so the first 512 ids are representative.
     let mut counts = [0; SLOTS];
     (0..SLOTS as u32).for_each(|id| counts[pair.request(id)] += 1);
     counts
 }
 
-/// The same of [`HashPair::Sha256`]. To hash all 900,000 ids takes a second where the processor has no instructions for it.
+/// Precomputed counts for [`HashPair::Sha256`]. Hashing all 900,000 ids takes a second on CPUs without SHA
+/// instructions.
 const SHA256_REQUESTS: [u16; SLOTS] = [
     1760, 1867, 1705, 1756, 1793, 1675, 1730, 1778, 1727, 1702, 1666, 1776, 1759, 1821, 1692, 1788, 1762,
     1821, 1857, 1755, 1738, 1811, 1759, 1750, 1852, 1780, 1782, 1802, 1723, 1736, 1767, 1751, 1731, 1659,
@@ -185,7 +189,7 @@ const SHA256_REQUESTS: [u16; SLOTS] = [
     1665, 1776,
 ];
 
-/// All slots, from `first` on and around.
+/// Iterates over all slots, starting at `first` and wrapping around.
 fn slots_from(first: usize) -> impl Iterator<Item = usize> {
     (0..SLOTS).map(move |step| (first + step) % SLOTS)
 }

@@ -1,24 +1,24 @@
 //! The key of a request: requests with the same key go to the same replica.
 //!
-//! The hard thing is the second choice. With the next replica in line, one neighbour would get all that an overloaded owner
-//! cannot take. A *random jump* hashes the key once more and asks for the owner again, so that it is spread over all the others
-//! (Chen, Coleman, Shrivastava 2019, arXiv 1908.08762).
+//! If an overloaded owner passed requests to the next replica on the ring, that neighbour would receive all of the
+//! overflow. Instead, a *random jump* rehashes the key and looks up its owner again, which spreads the overflow over
+//! all replicas (Chen, Coleman, Shrivastava 2019, arXiv 1908.08762).
 
 use machine::Rng;
 use state::hash::hash64;
 use wire::http::decode;
 
-/// The smallest request id of the ring of 512 slots: six digits.
+/// The smallest request id for the 512-slot ring. Request ids have six digits.
 pub const ID_FIRST: u32 = 100_000;
-/// How many such ids there are.
+/// The number of six-digit request ids.
 pub const IDS: u32 = 900_000;
 
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// By what the owner of a request is found.
+/// The value that determines which replica owns a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
-    /// Uniform over all 64-bit numbers.
+    /// A uniformly distributed 64-bit hash.
     pub hash: u64,
     /// A six-digit request id, for the ring of 512 slots.
     pub id: u32,
@@ -30,13 +30,13 @@ impl Key {
         Self::of_hash(rng.next_u64())
     }
 
-    /// The key of a path. Browsers send `/caf%C3%A9` where other clients send `/café`: it is one resource.
+    /// Returns the key of a path after percent-decoding, so that `/caf%C3%A9` and `/café` have the same key.
     #[must_use]
     pub fn of_path(path: &str) -> Self {
         Self::of_text(&decode(path).unwrap_or(path.as_bytes().into()))
     }
 
-    /// The key of this text: a header's value, a client's address.
+    /// Returns the key of arbitrary text, such as a header value or a client address.
     #[must_use]
     pub fn of_text(text: &[u8]) -> Self {
         Self::of_hash(hash64(text, 0))
@@ -48,7 +48,7 @@ impl Key {
         Self { hash: mix(u64::from(id)), id }
     }
 
-    /// The key of a request id where the text is one, else of the text.
+    /// Returns the key of a request id if `text` is a six-digit number, and otherwise the key of the text.
     #[must_use]
     pub fn of_typed(text: &str) -> Self {
         match text.parse::<u32>() {
@@ -62,7 +62,7 @@ impl Key {
         Self { hash, id }
     }
 
-    /// The key after so many random jumps; 0 leaves it as it is.
+    /// Returns the key after `jumps` random jumps. Zero jumps leave it unchanged.
     #[must_use]
     pub fn jump(self, jumps: u32) -> Self {
         if jumps == 0 {
@@ -72,7 +72,7 @@ impl Key {
     }
 }
 
-/// The finalizer of SplitMix64: every bit of the input changes half of the output.
+/// The finalizer of SplitMix64. Each input bit flips about half of the output bits.
 pub(super) fn mix(word: u64) -> u64 {
     let mut z = word.wrapping_add(GOLDEN);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,7 +1,7 @@
-//! Which replica owns a key, by the configured algorithm, over those that can serve now.
+//! Maps keys to the replicas in rotation, using the configured algorithm.
 //!
-//! Every core has its own and changes it by the same messages in the same order, so all agree. The hard thing is that a table
-//! is dear to fill: it is filled when it is next asked, so ten replicas that leave together cost one filling.
+//! Every core has its own copy and applies the same messages in the same order, so all cores agree. Building a table is
+//! expensive, so it is deferred until the next lookup. Ten replicas that leave together cause only one rebuild.
 
 use super::hash_ring::{HashPair, HashRing};
 use super::key::{Key, mix};
@@ -9,30 +9,30 @@ use super::maglev::Maglev;
 use crate::replica_id::ReplicaIndex;
 use state::hash::hash64;
 
-/// Up to so many members a look at each costs less than one cache miss in a table.
+/// Up to this many members, scanning all of them costs less than one cache miss in a table.
 pub const MEMBERS_MAX: usize = 64;
 
-/// By what a key is assigned to a replica.
+/// The algorithm that assigns keys to replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Algorithm {
-    /// Rendezvous up to 64 replicas, Maglev over it.
+    /// Rendezvous hashing for up to 64 replicas, and Maglev hashing for more.
     #[default]
     Auto,
     /// Rendezvous hashing, which needs no table and is the fairest.
     Rendezvous,
     /// Maglev hashing: one look-up, however many replicas there are.
     Maglev,
-    /// The consistent-hash ring of 512 slots, which other programs know.
+    /// The consistent-hash ring of 512 slots, for compatibility with other programs.
     Slots512(HashPair),
-    /// The less loaded of two random replicas, whatever the key: the best balance where keys do not matter.
+    /// The less loaded of two random replicas, ignoring the key. It balances best when affinity is not needed.
     TwoChoices,
 }
 
-/// The members, and what finds a key's owner among them.
+/// The replicas in rotation (the members) and the table that maps keys to them.
 #[derive(Clone, Debug)]
 pub struct KeyOwners {
     algorithm: Algorithm,
-    /// The hash of each name and the replica, in the order of joining, which is the same on every core.
+    /// Each member's name hash and index, in join order, which is the same on every core.
     members: Vec<(u64, ReplicaIndex)>,
     table: Table,
     is_stale: bool,
@@ -40,8 +40,8 @@ pub struct KeyOwners {
 
 #[derive(Clone, Debug)]
 enum Table {
-    /// Rendezvous hashing, or highest random weight (Thaler and Ravishankar 1998): of these members the key's owner is the
-    /// one whose hash with the key is the highest. One that leaves moves only its own keys.
+    /// Rendezvous hashing, or highest random weight (Thaler and Ravishankar 1998). The owner is the member with the
+    /// highest combined hash of member and key. When a member leaves, only its keys move.
     Rendezvous(Vec<(u64, ReplicaIndex)>),
     Maglev(Maglev),
     HashRing(HashRing),
@@ -49,7 +49,7 @@ enum Table {
 }
 
 impl KeyOwners {
-    /// Without members.
+    /// Creates a mapping without members.
     #[must_use]
     pub fn new(algorithm: Algorithm) -> Self {
         let table = match algorithm {
@@ -61,18 +61,19 @@ impl KeyOwners {
         Self { algorithm, members: Vec::new(), table, is_stale: true }
     }
 
-    /// By what keys are assigned.
+    /// Returns the configured algorithm.
     #[must_use]
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
-    /// Adds a member. What it owns depends on its name alone (and, in the ring of 512 slots, on who was there).
+    /// Adds a member. Its keys depend only on the members' names, except in the 512-slot ring, where the join order
+    /// matters.
     pub fn join(&mut self, name: &str, replica: ReplicaIndex) {
         debug_assert!(self.members.iter().all(|member| member.1 != replica), "an index is used once");
         self.members.push((hash64(name.as_bytes(), 0), replica));
         if let Table::HashRing(ring) = &mut self.table {
-            // `/add` counts the free slots; a member without any owns nothing and is chosen by load.
+            // `/add` checks for free slots. A member that gets none owns no keys and can only be chosen by load.
             let _ = ring.join(replica);
         }
         self.is_stale = true;
@@ -92,19 +93,19 @@ impl KeyOwners {
         self.members.iter().map(|member| member.1)
     }
 
-    /// The member that joined after `position` others.
+    /// Returns the member at `position` in join order.
     #[must_use]
     pub fn member(&self, position: usize) -> Option<ReplicaIndex> {
         self.members.get(position).map(|member| member.1)
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     #[must_use]
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
@@ -127,7 +128,7 @@ impl KeyOwners {
 
     fn fill(&mut self) {
         self.is_stale = false;
-        // By name, not by age: a member that was away gets the same keys again.
+        // Sort by name hash instead of join order, so that a returning member gets the same keys again.
         let mut sorted = self.members.clone();
         sorted.sort_unstable();
         let are_few = sorted.len() <= MEMBERS_MAX;

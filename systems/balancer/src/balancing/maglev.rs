@@ -1,14 +1,14 @@
-//! Maglev hashing (Eisenbud et al. 2016, section 3.4): a table of 65,537 entries, filled by members taking turns, each along a
-//! permutation of its own.
+//! Maglev hashing (Eisenbud et al. 2016, section 3.4). Members take turns filling a table of 65,537 entries, each
+//! following its own permutation.
 //!
-//! A look-up is one read, whatever the number of members, and shares differ by less than two entries. When one leaves, nearly
-//! all keys of others stay. The hard thing is the time to fill it: some 12 steps an entry in the worst case, a few
-//! milliseconds, so it is done once for each change of the members and not per request.
+//! A lookup is one read regardless of the number of members, and shares differ by less than two entries. When a member
+//! leaves, nearly all other keys keep their owners. Filling the table takes up to about 12 steps per entry, or a few
+//! milliseconds, so it is done only when the members change.
 
 use super::key::{Key, mix};
 use crate::replica_id::ReplicaIndex;
 
-/// Entries: a prime, so that every step below it visits all of them.
+/// The table size. It is prime, so every smaller step size visits all entries.
 const ENTRIES: usize = 65_537;
 
 const FREE: ReplicaIndex = ReplicaIndex(u16::MAX);
@@ -19,7 +19,7 @@ pub(super) struct Maglev {
     entries: Box<[ReplicaIndex]>,
 }
 
-/// How far a member is in its permutation: its next candidate, and its step.
+/// A member's position in its permutation: the next candidate entry and the step size.
 struct Permutation {
     replica: ReplicaIndex,
     next: usize,
@@ -27,7 +27,7 @@ struct Permutation {
 }
 
 impl Maglev {
-    /// `members` with the hashes of their names, in an order that is the same on every core.
+    /// Builds the table from the members' name hashes and indices. Their order must be the same on every core.
     pub(super) fn new(members: &[(u64, ReplicaIndex)]) -> Self {
         if members.is_empty() {
             return Self::default();

@@ -1,31 +1,31 @@
-//! `/add` and `/rm`: what a body requests, and which replicas that comes to.
+//! Parses and validates `/add` and `/rm` requests, and selects the replicas that they affect.
 //!
-//! Everything here is a pure function. The hard thing is the order of the checks: a request can be wrong in several ways, and
-//! is answered with the first.
+//! All functions here are pure. The order of the checks is part of the interface: a request with several errors is
+//! answered with the first.
 
 use super::replica_names;
 use machine::{Rng, WallTime};
 use serde_json::Value;
 
-/// Bytes of a body. A longer one is refused: a thousand names need 64 bytes each.
+/// The maximum size of a request body in bytes. It allows a thousand names of 64 bytes each.
 pub const BODY_MAX: usize = 64 * 1024;
 
-/// Replicas that there may be. Each may be a process, and a machine that starts more at once does nothing else.
+/// The maximum number of replicas. Each may be a process, and starting more at once would overwhelm the machine.
 pub const REPLICAS_MAX: usize = 1024;
 
-/// Names that are drawn for one millisecond, which has a thousand, before those of the next are.
+/// Each millisecond has 1,000 possible generated names. After this many draws, names of the next millisecond are used.
 const NAMES_TRIED: u64 = 2000;
 
-/// The replicas that a body names: how many, and some of them by name.
+/// The replicas that a request selects: their number, and optionally some of their names.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ReplicaSelection {
-    /// How many; 0 or less where there is no number.
+    /// The number of replicas. It is negative if the body has no number.
     pub count: i64,
     /// The names, in the order of the body.
     pub hostnames: Vec<String>,
 }
 
-/// Why a request is refused: the sentence that follows `<Error> `.
+/// The reason for rejecting a request. It follows `<Error> ` in the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlError(pub String);
 
@@ -41,10 +41,11 @@ pub fn is_json_type(content_type: Option<&[u8]>) -> bool {
     kind == "application/json" || (kind.starts_with("application/") && kind.ends_with("+json"))
 }
 
-/// Reads a body. `N` and `replicas` are other names for `n` and `hostnames`.
+/// Parses a request body. `N` and `replicas` are aliases for `n` and `hostnames`.
 ///
 /// # Errors
-/// `Payload is empty` where there is no JSON content type or no body, else what cannot be read.
+/// Returns `Payload is empty` if the JSON content type or the body is missing, and otherwise describes the invalid
+/// part.
 pub fn parse(is_json: bool, body: &[u8]) -> Result<ReplicaSelection, ControlError> {
     if !is_json || body.trim_ascii().is_empty() {
         return refuse("Payload is empty");
@@ -87,7 +88,7 @@ fn strings(names: &[Value]) -> Result<Vec<String>, ControlError> {
     texts.ok_or_else(|| ControlError("`hostnames` is not a list of strings".into()))
 }
 
-/// Checks what must hold for the names of any replicas that `/add` adds, and gives how many these are.
+/// Runs the `/add` checks that apply to all drivers, and returns the number of replicas to add.
 pub(super) fn check_new_names(
     selection: &ReplicaSelection,
     present: &[&str],
@@ -114,7 +115,7 @@ pub(super) fn check_new_names(
     Ok(count)
 }
 
-/// Refuses more replicas than there may be beside those that there are.
+/// Rejects an addition that would exceed [`REPLICAS_MAX`].
 pub(crate) fn check_room(added: usize, present: usize) -> Result<(), ControlError> {
     if added > REPLICAS_MAX.saturating_sub(present) {
         return refuse(format!("There can be at most {REPLICAS_MAX} replicas"));
@@ -122,11 +123,12 @@ pub(crate) fn check_room(added: usize, present: usize) -> Result<(), ControlErro
     Ok(())
 }
 
-/// The names of the replicas that `/add` starts, given ones first. `slots_left` is how many more the ring of 512 slots has room
-/// for, where that is the algorithm.
+/// Returns the names of the replicas that `/add` starts, with the requested names first.
+///
+/// `slots_left` is the number of replicas that still fit in the 512-slot ring, or `None` for other algorithms.
 ///
 /// # Errors
-/// The first check that fails; none is started then.
+/// Returns the error of the first check that fails.
 pub fn add(
     selection: ReplicaSelection,
     present: &[&str],
@@ -153,7 +155,7 @@ pub fn add(
 /// The names of the replicas that `/rm` removes: the given ones and random others.
 ///
 /// # Errors
-/// The first check that fails; none is removed then.
+/// Returns the error of the first check that fails.
 pub fn remove(
     selection: ReplicaSelection,
     present: &[&str],
@@ -185,7 +187,8 @@ pub fn remove(
     Ok(removed)
 }
 
-/// Refuses the names that are `wrong`, shown as Python prints a set: `{'a', 'b'}`, each once, in the order of the request.
+/// Fails if `is_wrong` matches any name. The error lists each such name once, in request order, as a Python set: `{'a',
+/// 'b'}`.
 fn refuse_any(names: &[String], is_wrong: impl Fn(&str) -> bool, wrong: &str) -> Result<(), ControlError> {
     let mut seen: Vec<&str> = Vec::new();
     for name in names {

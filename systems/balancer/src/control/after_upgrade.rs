@@ -1,7 +1,7 @@
-//! Requests of the control interface that another process answers after a hot upgrade.
+//! Forwards control requests to the new process after a hot upgrade.
 //!
-//! Once that process owns the replicas, a request that a client had sent to this one is repeated on its admin port, and the
-//! response passed back.
+//! Once the new process owns the replicas, this process sends its clients' control requests to the new admin port and
+//! relays the responses.
 
 use super::{ControlRequest, Requester, error_body};
 use crate::config::Config;
@@ -11,7 +11,7 @@ use machine::{Address, ConnId, Dial, Input};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Bytes of a response: the longest lists all replicas.
+/// The maximum size of a response in bytes. The longest response lists all replicas.
 const RESPONSE_MAX: usize = 1 << 20;
 
 /// The forwarded requests that are not answered yet.
@@ -68,7 +68,7 @@ impl Forwarding {
     }
 }
 
-/// Where a listener on all addresses is reached from this machine.
+/// Replaces a wildcard listen address with the loopback address.
 fn reachable(address: &Address) -> Address {
     match address {
         Address::Ip(ip) if ip.ip().is_unspecified() => {

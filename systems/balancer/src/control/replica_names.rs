@@ -1,14 +1,15 @@
-//! Names of replicas: those that are given, and those that are generated.
+//! Validation and generation of replica names.
 //!
-//! The first replicas are `Server-1`, `Server-2`, …; one that was added without a name is `Server-` with three random digits, a
-//! dash and the milliseconds of the time. Names go into metrics, container names and pages, so they must be host names.
+//! The initial replicas are `Server-1`, `Server-2` and so on. A replica added without a name is called
+//! `Server-XXX-YYY`, where `XXX` is random and `YYY` is the milliseconds of the current time. Names appear in metrics,
+//! container names and pages, so they must be valid host names.
 
 use machine::{Rng, WallTime};
 
-/// Bytes of a name: one label of a host name (RFC 1123 section 2.1) may have so many.
+/// The maximum length of a name in bytes, which is that of a host name label (RFC 1123 section 2.1).
 pub const NAME_MAX: usize = 63;
 
-/// Characters of a refused name that an error message repeats.
+/// The maximum number of characters of a rejected name that an error message quotes.
 pub const SHOWN_MAX: usize = 80;
 
 /// The name of the `number`th replica at the start, from 1.

@@ -1,17 +1,17 @@
-//! `/add` where somebody else runs the replicas: its names are their addresses.
+//! `/add` for static replicas, where the host names in the request are addresses.
 
 use super::add_remove::check_new_names;
 use super::{ControlError, ReplicaSelection};
 use machine::Address;
 use std::net::SocketAddr;
 
-/// Bytes of a host's name (RFC 1035 section 2.3.4).
+/// The maximum length of a host name in bytes (RFC 1035 section 2.3.4).
 const HOST_MAX: usize = 253;
 
 /// The addresses that `/add` adds, one for each replica.
 ///
 /// # Errors
-/// The first check that fails; none is added then.
+/// Returns the error of the first check that fails.
 pub fn add_addresses(
     selection: &ReplicaSelection,
     present: &[&str],
@@ -29,7 +29,7 @@ pub fn add_addresses(
 /// Reads `HOST:PORT`, where HOST is a name, an IPv4 address, or an IPv6 address in brackets.
 ///
 /// # Errors
-/// A sentence that says what is wrong with it.
+/// Returns a message that describes why the address is invalid.
 pub fn parse_replica_address(text: &str) -> Result<Address, String> {
     let shown = || text.chars().take(HOST_MAX).flat_map(char::escape_debug).collect::<String>();
     let Some((host, port)) = text.rsplit_once(':') else {
@@ -44,11 +44,11 @@ pub fn parse_replica_address(text: &str) -> Result<Address, String> {
         return Ok(Address::Ip(address));
     }
     if host.contains(':') {
-        return Err(format!("`{}` is no address: write HOST:PORT, and IPv6 as [::1]:8080", shown()));
+        return Err(format!("`{}` is not an address: write HOST:PORT, and IPv6 as [::1]:8080", shown()));
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let begins = host.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    // What ends in a number is an IPv4 address or a mistake, never a name.
+    // A host whose last label is numeric is an invalid IPv4 address, not a name.
     let ends_in_number = host
         .rsplit('.')
         .next()

@@ -1,13 +1,13 @@
 //! One call of the engine's API: its request, and the response as it arrives.
 //!
-//! Each call has a connection of its own, since they are few. A response is limited in bytes and in time; only the stream of
-//! events has no end, and of it no more is stored than a line that has begun.
+//! Calls are rare, so each uses its own connection. Responses have size and time limits. Streams have no time limit,
+//! and only their last incomplete line is buffered.
 
 use crate::whole_response::WholeResponse;
 use machine::Instant;
 use serde_json::Value;
 
-/// Bytes of a response, or of a line of events; the longest is the list of containers.
+/// The maximum size in bytes of a response or an event line. The longest response is the list of containers.
 const RESPONSE_MAX: usize = 4 << 20;
 
 /// A version of the engine's API.
@@ -15,11 +15,11 @@ const RESPONSE_MAX: usize = 4 << 20;
 pub(super) struct ApiVersion(u32, u32);
 
 impl ApiVersion {
-    /// The oldest that is still in use: that of an engine which reports none.
+    /// The oldest supported version. It is also used if the engine reports none.
     const OLDEST: Self = Self(1, 41);
 
-    /// The version to use with an engine that answers `/version` with this: the oldest possible, so that responses mean what
-    /// they meant when this was written.
+    /// Chooses the API version from the response to `/version`. It picks the oldest one that both sides support, so
+    /// that responses keep the meaning that this code expects.
     pub(super) fn to_use(response: &Value) -> Self {
         let least = response["MinAPIVersion"].as_str().and_then(Self::parse);
         least.map_or(Self::OLDEST, |least| least.max(Self::OLDEST))
@@ -31,7 +31,7 @@ impl ApiVersion {
     }
 }
 
-/// The bytes of a request. That for the version itself names none.
+/// Formats a request. `version` is `None` only for the `/version` call itself.
 pub(super) fn request(method: &str, version: Option<ApiVersion>, path: &str, body: Option<&Value>) -> String {
     let version = version.map(|ApiVersion(major, minor)| format!("/v{major}.{minor}")).unwrap_or_default();
     let body = body.map(Value::to_string).unwrap_or_default();
@@ -42,11 +42,11 @@ pub(super) fn request(method: &str, version: Option<ApiVersion>, path: &str, bod
     )
 }
 
-/// A call and its response; the step `S` says what it is for.
+/// A call and its response. `S` identifies the purpose of the call.
 #[derive(Debug)]
 pub(super) struct Call<S> {
     pub(super) step: S,
-    /// When it has failed; `None` for the stream of events.
+    /// When the call times out, or `None` for a stream.
     pub(super) deadline: Option<Instant>,
     pub(super) response: WholeResponse,
 }
@@ -60,7 +60,7 @@ impl<S> Call<S> {
         matches!(self.response.status, 200..=299 | 304)
     }
 
-    /// The body as JSON; null when it is none.
+    /// Parses the body as JSON. Returns null if it is invalid.
     pub(super) fn json(&self) -> Value {
         serde_json::from_slice(&self.response.text).unwrap_or(Value::Null)
     }
@@ -71,7 +71,7 @@ impl<S> Call<S> {
         format!("the engine answered {}: {message}", self.response.status)
     }
 
-    /// Takes the lines of JSON that are whole.
+    /// Removes the complete lines from the body and parses each as JSON.
     pub(super) fn take_lines(&mut self) -> Vec<Value> {
         let Some(last) = self.response.text.iter().rposition(|byte| *byte == b'\n') else {
             return Vec::new();
@@ -85,13 +85,13 @@ impl<S> Call<S> {
     }
 }
 
-/// Characters shown of a line of a container's log.
+/// The maximum number of characters shown from a container's log line.
 const LINE_SHOWN_MAX: usize = 300;
 
-/// Bytes before each piece of a log: the stream, three zeros, and the length, big-endian.
+/// The size of a log frame's header: the stream id, three zero bytes, and the length in big-endian order.
 pub(super) const PIECE_HEAD: usize = 8;
 
-/// The last line that is not empty of a log, as the engine sends it.
+/// Returns the last non-empty line of a log in the engine's framed format.
 pub(super) fn last_log_line(log: &[u8]) -> Option<String> {
     let mut text = Vec::new();
     let mut rest = log;

@@ -4,7 +4,7 @@ use crate::config::Docker;
 use machine::Signal;
 use serde_json::{Value, json};
 
-/// The container of the replica `name`, in its run `id`.
+/// Returns the container description for run `id` of the replica `name`.
 pub(super) fn new(config: &Docker, stop_signal: Signal, name: &str, id: u32) -> Value {
     let port = config.port;
     let security: Vec<String> = config.seccomp.iter().map(|profile| format!("seccomp={profile}")).collect();
@@ -22,8 +22,8 @@ pub(super) fn new(config: &Docker, stop_signal: Signal, name: &str, id: u32) -> 
         "HostConfig": {
             "NetworkMode": config.network,
             "SecurityOpt": security,
-            // io_uring locks memory, which the kernel counts for all containers of a user together: within the usual 8 MiB the
-            // third replica would find none.
+            // io_uring locks memory, and the kernel sums locked memory over all containers of a user. With the usual
+            // limit of 8 MiB, the third replica could not start.
             "CapAdd": ["IPC_LOCK"],
         },
     })
@@ -34,7 +34,7 @@ pub(super) fn labels(config: &Docker) -> Value {
     json!({ &*config.label: config.network })
 }
 
-/// What the engine filters containers by.
+/// Returns the label filter that selects the balancer's containers.
 pub(super) fn label_filter(config: &Docker) -> String {
     format!("{}={}", config.label, config.network)
 }

@@ -1,4 +1,4 @@
-//! The life of a container: what follows from a response of the engine or a failed call.
+//! Advances a container's lifecycle when a call to the engine completes or fails.
 
 use super::api_call::{ApiVersion, Call, last_log_line};
 use super::{ContainerEvent, EARLY_EXIT, Engine, NewContainer, Setup, Step};
@@ -41,7 +41,7 @@ impl Engine {
                 self.version = Some(ApiVersion::to_use(&call.json()));
                 self.continue_setup(cx);
             }
-            // 409: there is one of that name already.
+            // Status 409 means that the network already exists.
             Step::CreateNetwork if !is_success && call.response.status != 409 => {
                 self.setup_error =
                     Some(format!("there is no network {}: {}", self.config.network, call.error()));
@@ -57,7 +57,7 @@ impl Engine {
             }
             Step::Create(container) => self.on_created(container, &call, cx),
             Step::InspectNamesake(container) => self.on_namesake(container, &call, cx),
-            // Where it was not removed, the next creation fails.
+            // If the removal failed, the next create call reports the error.
             Step::RemoveNamesake(container) => {
                 self.create(NewContainer { is_name_cleared: true, ..container.clone() }, cx);
             }
@@ -118,7 +118,7 @@ impl Engine {
         }
     }
 
-    /// Another container has the name: one with our label is removed, any other stays.
+    /// Handles a name conflict. The existing container is removed only if it has our label.
     fn on_namesake(&mut self, container: &NewContainer, call: &Call<Step>, cx: &mut impl Context) {
         let response = call.json();
         let label = response["Config"]["Labels"][&*self.config.label].as_str();
@@ -157,7 +157,7 @@ impl Engine {
         }
     }
 
-    /// Removes a new container that is of no use, and reports that when it is gone.
+    /// Removes a container that failed to start. The failure is reported after the removal.
     fn remove_failed(&mut self, replica: ReplicaInstance, id: &str, why: &str, cx: &mut impl Context) {
         self.started.remove(id);
         self.delete(Step::RemoveFailed(replica, why.to_owned()), id, cx);
@@ -181,12 +181,12 @@ impl Engine {
     }
 }
 
-/// Whether this can stand in a path: the engine's ids are hexadecimal.
+/// Whether `id` is a hexadecimal container id, and therefore safe to use in a path.
 fn is_id(id: &str) -> bool {
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// How a container ended, by the exit status that the engine reports.
+/// Describes a container's exit, given the status that the engine reports.
 fn exit_reason(status: Option<&str>) -> String {
     status.map_or_else(|| "ended".to_owned(), |status| format!("exited with status {status}"))
 }

@@ -1,7 +1,7 @@
-//! Connections by which core 0 probes replicas: whether they are healthy, and whether a port is free.
+//! Probes with which core 0 checks whether a replica is healthy or a port is free.
 //!
-//! Each probe makes a new connection: a replica that answers on an old one and accepts no new ones is of no use. Each has one
-//! result, unless it is cancelled.
+//! Each probe opens a new connection, because a replica that serves old connections but accepts no new ones is not
+//! healthy. A probe produces exactly one result unless it is cancelled.
 
 use crate::config::{HealthCheck, response_limits};
 use crate::message::Context;
@@ -14,29 +14,29 @@ use std::time::Duration;
 use wire::Outcome;
 use wire::http::{Asked, ResponseReader};
 
-/// How long this machine may take to refuse a connection.
+/// The connect timeout when checking a local port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What came of a probe.
+/// The result of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeResult {
     /// Whether the port is free.
     Port(ReplicaInstance, bool),
-    /// It is healthy, or why not.
+    /// The outcome of a health check.
     Health(ReplicaInstance, Result<(), CheckFailure>),
 }
 
-/// Why a health check failed, as the end of a sentence that begins with the replica.
+/// Why a health check failed. It displays as the rest of a sentence whose subject is the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckFailure {
-    /// It did not do this: `accept a connection at 127.0.0.1:20001`.
+    /// The action that the replica failed to perform, such as `accept a connection at 127.0.0.1:20001`.
     DidNot(String),
-    /// It did this instead: `answered GET /up with status 404, expected 200 to 399`.
+    /// The replica's wrong behaviour, such as `answered GET /up with status 404, expected 200 to 399`.
     Did(String),
 }
 
 impl CheckFailure {
-    /// It did nothing that could be told.
+    /// Returns the failure of a replica that did not respond at all.
     pub(crate) fn silence(check: &HealthCheck, at: &Address) -> Self {
         Self::DidNot(match check {
             HealthCheck::Connect => format!("accept a connection at {at}"),
@@ -44,7 +44,7 @@ impl CheckFailure {
         })
     }
 
-    /// The same of a replica that had so long to start.
+    /// Describes this failure for a replica that reached the start timeout `start`.
     pub(crate) fn within(&self, start: Duration) -> String {
         let limit = format!("within {} s (--start-timeout)", start.as_secs_f64());
         match self {
@@ -71,11 +71,11 @@ struct Probe {
 
 #[derive(Debug)]
 enum ProbeKind {
-    /// Whether anybody listens at a port of this machine.
+    /// Checks whether a local port is in use.
     Port,
-    /// Whether the replica there accepts a connection.
+    /// Checks whether the replica accepts a connection at this address.
     Connect(Address),
-    /// What it answers.
+    /// Checks the replica's response to an HTTP request.
     Http(Box<HttpProbe>),
 }
 
@@ -89,7 +89,7 @@ struct HttpProbe {
 }
 
 impl HttpProbe {
-    /// What the response says of the replica's health, once its head is whole.
+    /// Returns the outcome of the check once the response head is complete.
     fn read(&mut self, input: &mut Input<'_>) -> Option<Result<(), CheckFailure>> {
         let is_expected =
             |status: u16| self.statuses.iter().any(|(first, last)| (*first..=*last).contains(&status));
@@ -103,13 +103,13 @@ impl HttpProbe {
                 format!("status {}, expected {}", value.status, shown(&self.statuses))
             }
             Outcome::Partial { need: _ } => return None,
-            Outcome::Fault(fault) => format!("what is not HTTP: {fault}"),
+            Outcome::Fault(fault) => format!("invalid HTTP: {fault}"),
         };
         Some(Err(CheckFailure::Did(format!("answered GET {} with {wrong}", self.path))))
     }
 }
 
-/// `200 to 204 or 301`
+/// Formats status ranges, such as `200 to 204 or 301`.
 fn shown(statuses: &[(u16, u16)]) -> String {
     let range = |(first, last): &(u16, u16)| {
         if first == last { first.to_string() } else { format!("{first} to {last}") }
@@ -117,20 +117,20 @@ fn shown(statuses: &[(u16, u16)]) -> String {
     statuses.iter().map(range).collect::<Vec<_>>().join(" or ")
 }
 
-/// The probes under way.
+/// The probes in progress.
 #[derive(Debug, Default)]
 pub struct Probes {
     by_conn: BTreeMap<ConnId, Probe>,
 }
 
 impl Probes {
-    /// Whether this connection is one of them.
+    /// Whether `conn` belongs to a probe.
     #[must_use]
     pub fn has(&self, conn: ConnId) -> bool {
         self.by_conn.contains_key(&conn)
     }
 
-    /// Finds out whether anybody listens at a port of this machine, at either address where a replica is looked for.
+    /// Checks whether a local port is in use on either 127.0.0.1 or ::1.
     pub fn check_port(&mut self, replica: ReplicaInstance, port: u16, cx: &mut impl Context) {
         for localhost in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
             let to = Address::Ip(SocketAddr::new(localhost, port));
@@ -139,7 +139,7 @@ impl Probes {
         }
     }
 
-    /// Finds out whether a replica is healthy, by that time.
+    /// Starts a health check of the replica at `at`. `by` is the deadline for connecting.
     pub fn check_health(
         &mut self,
         replica: ReplicaInstance,
@@ -178,7 +178,7 @@ impl Probes {
         }
     }
 
-    /// A connection was made. One that has served its purpose is closed and not reset, which simple servers would log.
+    /// Handles an established connection. A finished probe closes gracefully, because simple servers log resets.
     pub fn on_open(&mut self, conn: ConnId, cx: &mut impl Context) -> Option<ProbeResult> {
         let probe = self.by_conn.get_mut(&conn)?;
         let replica = probe.replica;
@@ -192,12 +192,12 @@ impl Probes {
         };
         self.by_conn.remove(&conn);
         cx.close(conn);
-        // Of a port's two connections one is enough.
+        // The port is in use if either connection succeeds, so the other one is cancelled.
         self.cancel(replica, cx);
         Some(result)
     }
 
-    /// Bytes of a response.
+    /// Handles bytes of a response.
     pub fn on_bytes(
         &mut self,
         conn: ConnId,
@@ -214,7 +214,7 @@ impl Probes {
         Some(ProbeResult::Health(replica, outcome))
     }
 
-    /// A connection could not be made, or ended.
+    /// Handles a connection that was closed or could not be established.
     pub fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) -> Option<ProbeResult> {
         let Probe { replica, kind } = self.by_conn.remove(&conn)?;
         cx.abort(conn);

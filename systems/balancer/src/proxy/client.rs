@@ -1,4 +1,4 @@
-//! One client's connection, and the request on it.
+//! The state of a client connection and its current request.
 
 use super::forwarded::ClientAddress;
 use crate::access_log::Entry;
@@ -8,13 +8,13 @@ use crate::replica_id::ReplicaIndex;
 use machine::{ConnId, Instant, Reader};
 use wire::http::{Asked, Body, Framing, Limits, RequestReader, Version};
 
-/// So many replicas are tried for one request.
+/// The maximum number of attempts for one request, including the first.
 pub(super) const ATTEMPTS_MAX: usize = 3;
 
-/// Capacity of a buffer that is kept for the next request; a larger one is freed.
+/// A buffer up to this capacity is kept for the next request. A larger one is freed.
 const BUFFER_KEPT_MAX: usize = 16 * 1024;
 
-/// To which port a client is connected.
+/// The port to which a client is connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientPort {
     /// Its requests go to replicas.
@@ -23,31 +23,31 @@ pub(crate) enum ClientPort {
     Admin,
 }
 
-/// How far a client's request is.
+/// The progress of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// There is none, or its head has not arrived whole.
+    /// There is no request, or its head is incomplete.
     Idle,
-    /// It waits until a replica may take it.
+    /// The request is waiting for a replica.
     Queued,
-    /// It was sent to a replica, perhaps without the end of its body, and nothing of a response has arrived.
+    /// The request was sent to a replica, possibly with part of its body outstanding. No response has arrived yet.
     Sent,
     /// The response is being passed on.
     Responding,
     /// The connection was upgraded: bytes are passed on both ways.
     Tunnel,
-    /// It is for the balancer itself, and its body is arriving.
+    /// The request is for the balancer itself, and its body is arriving.
     ReceivingOwn,
-    /// It is for the balancer itself, and the response is awaited.
+    /// The request is for the balancer itself, and is waiting for the response.
     AwaitingOwn,
 }
 
 /// A request to the balancer itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OwnRequest {
-    /// One of the control interface.
+    /// A request of the control interface.
     Control { action: ControlAction, is_json: bool },
-    /// Any other on the admin port.
+    /// Any other request on the admin port.
     Admin { method: Box<str>, target: Box<str> },
 }
 
@@ -59,10 +59,10 @@ pub(super) struct Client {
     pub(super) phase: Phase,
     /// Whether the current request is for the replicas. Only such requests appear in the metrics.
     pub(super) is_traffic: bool,
-    /// The head that is sent to the replica, stored for a retry; the body of a request to the balancer itself.
+    /// The head for the replica, kept for retries. For a request to the balancer itself, it holds the body instead.
     pub(super) buffer: Vec<u8>,
     pub(super) own_request: Option<OwnRequest>,
-    /// The methods that the path of such a request has.
+    /// The value of the `Allow` header, for a request to the balancer itself.
     pub(super) allowed_methods: &'static str,
     pub(super) key: Key,
     /// How the request's method frames the response.
@@ -70,36 +70,37 @@ pub(super) struct Client {
     pub(super) version: Version,
     /// Whether another request may follow on the connection.
     pub(super) keep_alive: bool,
-    /// To a client that gets no more of the response, a FIN would look like its end.
+    /// The client would mistake a FIN for the normal end of the response.
     pub(super) fin_looks_whole: bool,
     pub(super) is_idempotent: bool,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
-    /// What has arrived of the trailers behind a chunked body.
+    /// The trailers received so far after a chunked body.
     pub(super) trailers: Vec<u8>,
-    /// A part of the body was sent to a replica and is not stored here.
+    /// Part of the body was forwarded to a replica. It is not stored, so the request cannot be retried.
     pub(super) is_body_sent: bool,
     pub(super) tried: [ReplicaIndex; ATTEMPTS_MAX],
     pub(super) attempts: usize,
-    /// So many of the first attempts no longer count against their replicas, which may have been replaced.
+    /// The number of initial attempts whose replicas may be tried again, for example because they may have been
+    /// replaced.
     pub(super) attempts_forgiven: usize,
     pub(super) upstream: Option<ConnId>,
-    /// What it sent waits, until [`Client::resume`].
+    /// The client's input is left unread until [`Client::resume`].
     pub(super) is_paused: bool,
     /// The client will send nothing more.
     pub(super) is_read_closed: bool,
-    /// The replica that the request waits for, where it waits for one.
+    /// The replica in whose queue the request is waiting, if any.
     pub(super) queued_for: Option<ReplicaIndex>,
-    /// Names the wait, so that an entry of an earlier one is recognized.
+    /// Identifies the current wait, so that stale queue entries can be recognized.
     pub(super) ticket: u64,
     pub(super) received_at: Instant,
-    /// What the access log will say of the request, where it gets a line.
+    /// The access log entry of the request, if it is logged.
     pub(super) log: Option<Box<Entry>>,
-    /// When it is to be found out whether the client has hung up.
+    /// When to probe whether the client has disconnected.
     pub(super) probe_at: Option<Instant>,
-    /// When what is waited for is too late.
+    /// When the current phase times out.
     pub(super) deadline: Instant,
-    /// The progress of whoever reads what the proxy wrote.
+    /// The read progress of the peer that the proxy is writing to.
     pub(super) reading: Reader,
     /// When the timer is due: never after the deadline or `probe_at`.
     pub(super) timer_at: Option<Instant>,
@@ -143,7 +144,7 @@ impl Client {
         }
     }
 
-    /// The replicas that are not tried again.
+    /// Returns the replicas that a retry must avoid.
     pub(super) fn tried(&self) -> &[ReplicaIndex] {
         let attempts = self.attempts.min(ATTEMPTS_MAX);
         &self.tried[self.attempts_forgiven.min(attempts)..attempts]
@@ -153,12 +154,12 @@ impl Client {
         self.phase == Phase::Queued && self.ticket == ticket
     }
 
-    /// Whether nothing more will arrive that was not read yet.
+    /// Whether the client has closed its sending side and all of its input has been read.
     pub(super) fn has_ended(&self) -> bool {
         self.is_read_closed && !self.is_paused
     }
 
-    /// Reads on, beginning with what waits.
+    /// Resumes reading, starting with the buffered input.
     pub(super) fn resume(&mut self, conn: ConnId, cx: &mut impl Context) {
         if core::mem::take(&mut self.is_paused) {
             redeliver_input(conn, cx);
@@ -172,8 +173,8 @@ impl Client {
     }
 }
 
-/// Has what was left unread of a connection's input delivered again, though nothing more arrives: that is done for those that
-/// are resumed after a pause.
+/// Makes the runtime deliver a connection's unread input again, even if no more arrives. The runtime does this whenever
+/// a paused connection is resumed.
 pub(super) fn redeliver_input(conn: ConnId, cx: &mut impl Context) {
     cx.pause(conn);
     cx.resume(conn);

@@ -1,4 +1,4 @@
-//! Values by connection, looked up by the index of its id.
+//! A map from connections to values, indexed by the connection id's index.
 
 use machine::ConnId;
 

@@ -1,6 +1,6 @@
 //! Requests to the balancer itself: those of the control interface and of the admin port.
 //!
-//! Who may send them is decided here, before a byte of the body is stored.
+//! Authorization is checked here, before any of the body is stored.
 
 use super::client::{ClientPort, OwnRequest, Phase};
 use super::{Proxy, ReceivedRequest};
@@ -33,7 +33,7 @@ impl Proxy {
             return self.reject(conn, 403, "Pages of other sites may not change anything", cx);
         }
         if is_change && !is_authorized {
-            // 401 makes a browser ask for a token, which is of use only where there are tokens.
+            // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
             let takes_token = client.port == ClientPort::Admin && !self.config.tokens.is_empty();
             let status = if takes_token { 401 } else { 403 };
             return self.reject(conn, status, "Only from this machine, or with a token", cx);
@@ -58,7 +58,7 @@ impl Proxy {
         self.finish_own_request(conn);
     }
 
-    /// Whether this client may change something: it is on this machine, or has a token.
+    /// Whether the client may make changes, which requires a local connection or a token.
     fn is_authorized(&self, conn: ConnId, head: &RequestHead<'_>) -> bool {
         let Some(client) = self.clients.get(conn) else { return false };
         let tokens = Tokens::new(self.config.tokens.clone());
@@ -87,7 +87,7 @@ impl Proxy {
         }
     }
 
-    /// Hands the request over once its body has arrived whole.
+    /// Queues the request for its handler once the body is complete.
     fn finish_own_request(&mut self, conn: ConnId) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         if client.phase == Phase::ReceivingOwn && client.body.is_done() {
@@ -104,7 +104,7 @@ pub(super) fn is_control_path(path: &str) -> bool {
     matches!(path, "/rep" | "/add" | "/rm")
 }
 
-/// What `Allow` says of a path.
+/// Returns the value of the `Allow` header for a path.
 fn allowed_methods(path: &str) -> &'static str {
     match path {
         "/add" => "GET, POST",

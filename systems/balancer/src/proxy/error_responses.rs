@@ -1,5 +1,5 @@
-//! Responses that the balancer itself makes: errors in place of a replica's response (502, 503, 504), errors about a request
-//! (400 and on), and responses to requests for the balancer.
+//! Responses that the balancer generates: gateway errors (502, 503, 504), errors for invalid requests (4xx), and
+//! responses to requests for the balancer itself.
 
 use super::Proxy;
 use super::client::Phase;
@@ -10,7 +10,8 @@ use web::{BASIC, page_headers};
 use wire::http::{Asked, Framing, HeadWriter, Version};
 
 impl Proxy {
-    /// Sends an error in place of a replica's response. The connection stays open if the request has arrived whole.
+    /// Sends an error in place of a replica's response. The connection stays open if the request was received
+    /// completely.
     pub(super) fn send_error_response(
         &mut self,
         conn: ConnId,
@@ -34,7 +35,7 @@ impl Proxy {
         self.await_request(conn, cx);
     }
 
-    /// Sends an error and closes the connection, since it is not known where another request would begin.
+    /// Sends an error and closes the connection, because the start of the next request is unknown.
     pub(super) fn reject(&mut self, conn: ConnId, status: u16, sentence: &str, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
         if client.is_traffic {
@@ -90,7 +91,7 @@ impl Proxy {
         writer.framing(Framing::Length(body.len() as u64));
         writer.persistence(client.version, keep_alive);
         writer.end();
-        // Without a request, `asked` is that of the one before.
+        // In the idle phase, `asked` still describes the previous request.
         let is_head = client.asked == Asked::Head && client.phase != Phase::Idle;
         if !is_head {
             self.scratch.extend_from_slice(body);

@@ -1,24 +1,24 @@
-//! For whom a request is passed on: `X-Forwarded-*`, `Forwarded` and `Via`.
+//! The forwarding headers: `X-Forwarded-*`, `Forwarded` and `Via`.
 //!
-//! Anybody can write these headers, so they are believed only from a trusted proxy: what it says is kept and continued, and what
-//! anybody else says is replaced. The hard thing is that an application takes the last word on `https` and on its own name from
-//! here: a proxy that ends TLS knows both, and we behind it do not.
+//! Any client can send these headers, so their values are kept and extended only if they come from a trusted proxy.
+//! Otherwise they are replaced. Applications rely on them for the scheme and their public host name, which a
+//! TLS-terminating proxy knows but the balancer behind it does not.
 
 use crate::config::{ForwardedHeaders, Network};
 use machine::Address;
 use std::net::{IpAddr, SocketAddr};
 use wire::http::{Field, Fields, HeadWriter, RequestHead, Unsayable, tokens};
 
-/// The proxy's name in `Via` (RFC 9110 section 7.6.3): a pseudonym, which tells nothing about the machine.
+/// The balancer's entry in `Via` (RFC 9110 section 7.6.3). It is a pseudonym that reveals nothing about the machine.
 pub(super) const VIA: &str = "1.1 ringwise";
 
-/// A client's address, as replicas get it.
+/// A client's address, as it is reported to replicas.
 #[derive(Debug, Clone)]
 pub(super) struct ClientAddress {
     pub(super) text: Box<str>,
     /// `None` for a unix socket of this machine.
     pub(super) ip: Option<IpAddr>,
-    /// It is a proxy that is believed.
+    /// Whether the client is a trusted proxy.
     pub(super) is_trusted: bool,
 }
 
@@ -38,7 +38,7 @@ impl ClientAddress {
         self.is_trusted = self.ip.is_some_and(|ip| is_one_of(trusted, ip));
     }
 
-    /// Who has sent a request with these fields, as far as trusted proxies say.
+    /// Returns the address of the original client, as reported by trusted proxies, or else the peer's address.
     pub(super) fn origin<'a>(&'a self, fields: &Fields<'a>, trusted: &[Network]) -> &'a str {
         let address = if self.is_trusted { Origin::find(fields, trusted).address } else { None };
         address.unwrap_or(&self.text)
@@ -49,13 +49,15 @@ impl ClientAddress {
 #[derive(Debug, Default)]
 struct Origin<'a> {
     address: Option<&'a str>,
-    /// What that proxy wrote: an address, or an element of `Forwarded`.
+    /// The entry that the proxy wrote: an address, or an element of `Forwarded`.
     entry: &'a [u8],
 }
 
 impl<'a> Origin<'a> {
-    /// The last entry that names no trusted proxy; the first where all do. What stands before an entry that names no address is
-    /// not believed. Nor is `Forwarded` beside `X-Forwarded-For`: a proxy that writes one may pass on the other from anybody.
+    /// Finds the last entry that is not a trusted proxy, or the first entry if all are trusted.
+    ///
+    /// Entries before one without a valid address are ignored. `Forwarded` is ignored if `X-Forwarded-For` is present,
+    /// because a proxy that writes one header may pass the other through unchecked.
     fn find(fields: &Fields<'a>, trusted: &[Network]) -> Self {
         let has_for = fields.all("x-forwarded-for").any(|value| !value.is_empty());
         let header = if has_for { "x-forwarded-for" } else { "forwarded" };
@@ -72,7 +74,8 @@ impl<'a> Origin<'a> {
         origin
     }
 
-    /// What was said in a header of its own, else in `Forwarded`; none if it could end the value into which it is written.
+    /// Returns the first value of `own_header`, or without that header, the `Forwarded` parameter `name`. Returns
+    /// `None` if the value has characters that could break out of the header into which it is written.
     fn value_of(&self, own_header: Option<&'a [u8]>, name: &str) -> Option<&'a str> {
         let value = match own_header {
             Some(list) => tokens(list).next(),
@@ -90,7 +93,8 @@ fn is_one_of(networks: &[Network], ip: IpAddr) -> bool {
 
 /// A parameter in an element of `Forwarded` (RFC 7239 section 4).
 fn parameter<'a>(element: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    // Half a quote: a stranger has put a comma into a value, such as the host. What it cuts off says nothing.
+    // An unbalanced quote means that a client put a comma into a value, such as the host. The fragment cannot be
+    // trusted.
     if element.iter().filter(|byte| **byte == b'"').count() % 2 == 1 {
         return None;
     }
@@ -118,7 +122,7 @@ fn address_in(entry: &[u8]) -> Option<(&str, IpAddr)> {
     Some((text, text.parse().ok()?))
 }
 
-/// One of these headers.
+/// A forwarding header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProxyHeader {
     Via,
@@ -129,7 +133,7 @@ pub(super) enum ProxyHeader {
 }
 
 impl ProxyHeader {
-    /// Which of them a field is, if any.
+    /// Returns the forwarding header that `field` is, if any.
     #[inline]
     pub(super) fn of(field: &Field<'_>) -> Option<Self> {
         // The length is compared first, since most names differ in it.
@@ -155,7 +159,7 @@ impl ProxyHeader {
     }
 }
 
-/// What a trusted proxy has said.
+/// Records which forwarding headers a trusted proxy has sent.
 #[derive(Debug, Default)]
 pub(super) struct Received([bool; 5]);
 
@@ -169,7 +173,8 @@ impl Received {
     }
 }
 
-/// Writes these headers: what was said before, and ours. Applications read one family or the other, so both say the same.
+/// Writes the forwarding headers with the received values and our own. Applications read either `X-Forwarded-*` or
+/// `Forwarded`, so the two must agree.
 pub(super) fn write(
     writer: &mut HeadWriter<'_>,
     head: &RequestHead<'_>,
@@ -179,7 +184,7 @@ pub(super) fn write(
     received: &Received,
 ) -> Result<(), Unsayable> {
     let (has_for, has_forwarded) = (received.has(ProxyHeader::For), received.has(ProxyHeader::Forwarded));
-    // The family that was not said is made from the other.
+    // If only one of the two header families was received, derive the other from it.
     let is_one_missing = if has_for { added.forwarded && !has_forwarded } else { has_forwarded };
     let origin = if is_one_missing { Origin::find(&head.fields, trusted) } else { Origin::default() };
     let value =
@@ -213,13 +218,13 @@ fn node(address: &str) -> String {
     if address.contains(':') { format!("\"[{address}]\"") } else { address.to_owned() }
 }
 
-/// What is ours, or nothing where that is off.
+/// Returns `own` if the header is enabled, and otherwise an empty string.
 fn if_on(is_on: bool, own: &str) -> &str {
     if is_on { own } else { "" }
 }
 
-/// Writes a list that every proxy continues: all lines of those before, then ours. It is one line, because many
-/// applications read only one.
+/// Writes a list header with all received values followed by ours. It uses one line, because many applications read
+/// only one.
 fn write_list(
     writer: &mut HeadWriter<'_>,
     head: &RequestHead<'_>,
@@ -238,7 +243,7 @@ fn write_list(
     }
 }
 
-/// Writes what only the first proxy can know: as it said, else as we see it.
+/// Writes a value that only the first proxy knows. The received value takes precedence over ours.
 fn write_one(
     writer: &mut HeadWriter<'_>,
     header: ProxyHeader,

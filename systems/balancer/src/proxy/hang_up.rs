@@ -1,9 +1,11 @@
-//! Clients that hang up: their replica is to know at once, and not work for nobody.
+//! Detects clients that have disconnected, so that their replicas can stop working on the request.
 //!
-//! The hard thing is that the end of what a client sends (FIN) does not tell: it may have closed only its sending half and wait
-//! for the response. A closed socket answers whatever is written to it with a reset, so a little later something is written that
-//! every client skips. HTTP/1.0 has no such thing; a proxy that speaks it, as nginx does unless told otherwise, never closes only
-//! a half.
+//! A FIN is ambiguous: the client may have closed only its sending side and still be waiting for the response. A fully
+//! closed socket answers any write with a reset, so after a short delay the proxy writes bytes that every client
+//! ignores.
+//!
+//! HTTP/1.0 has no such bytes. Proxies that use it, as nginx does by default, never half-close, so a FIN from a trusted
+//! HTTP/1.0 proxy counts as a disconnect.
 
 use super::Proxy;
 use super::client::Phase;
@@ -12,11 +14,11 @@ use machine::ConnId;
 use std::time::Duration;
 use wire::http::Version;
 
-/// How long the response has after the FIN, before something is written for its own sake.
+/// The delay between the client's FIN and the probe.
 const GRACE: Duration = Duration::from_millis(50);
 
 impl Proxy {
-    /// The client will send nothing more, and its request is under way.
+    /// Schedules a probe for a client that has sent a FIN during its request.
     pub(super) fn expect_hang_up(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.probe_at = Some(cx.now() + GRACE);
@@ -24,7 +26,7 @@ impl Proxy {
         self.set_deadline(conn, deadline, cx);
     }
 
-    /// Writes something to a client that changes nothing for it, where its protocol has such a thing.
+    /// Writes bytes that the client will ignore, if its protocol and the phase allow that.
     pub(super) fn probe_client(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.probe_at = None;
@@ -35,8 +37,8 @@ impl Proxy {
             Phase::Queued | Phase::Sent if client.version == Version::Http11 => {
                 cx.write(conn, b"HTTP/1.1 100 Continue\r\n\r\n");
             }
-            // The size of the chunk that follows, be it the last, may begin with zeros (RFC 9112 section 7.1). If none follows,
-            // some clients take this for the last chunk.
+            // The size of the next chunk, even the last one, may have leading zeros (RFC 9112 section 7.1). If no chunk
+            // follows, some clients mistake this zero for the last chunk.
             Phase::Responding if upstream.is_some_and(|upstream| upstream.is_chunked) => {
                 client.fin_looks_whole = true;
                 cx.write(conn, b"0");

@@ -1,8 +1,8 @@
 //! The heads of forwarded requests and responses.
 //!
-//! RFC 9110 section 7.6: a proxy passes on what it does not know, and nothing that concerns one connection alone. Which fields
-//! those are is known to [`Fields::end_to_end`](wire::http::Fields::end_to_end); what is added about client and
-//! proxies is in `forwarded`.
+//! A proxy forwards unknown fields and drops hop-by-hop fields (RFC 9110 section 7.6), as
+//! [`Fields::end_to_end`](wire::http::Fields::end_to_end) implements. The `forwarded` module adds the headers about the
+//! client and the proxies.
 
 use super::forwarded::{self, ClientAddress, ProxyHeader, Received, VIA};
 use crate::config::{ForwardedHeaders, Network};
@@ -14,7 +14,7 @@ use wire::http::{
 /// Appends the head that goes to a replica.
 ///
 /// # Errors
-/// [`Unsayable`], which cannot happen to what our reader accepted.
+/// Returns [`Unsayable`] for a value that cannot be written. This does not happen for a head that our parser accepted.
 pub(super) fn write_request(
     into: &mut Vec<u8>,
     head: &RequestHead<'_>,
@@ -35,7 +35,7 @@ pub(super) fn write_request(
         target
     };
     let mut writer = HeadWriter::request(into, head.method, target)?;
-    // HTTP/1.0 needs none, and HTTP/1.1 with an empty one is refused by nginx and others.
+    // HTTP/1.0 requests may omit `Host`, but nginx and others reject HTTP/1.1 requests with an empty one.
     writer.field("Host", head.host.unwrap_or("localhost"))?;
     let mut received = Received::default();
     for field in head.fields.end_to_end() {
@@ -43,7 +43,7 @@ pub(super) fn write_request(
             Some(header) if client.is_trusted && !field.value().is_empty() => received.note(header),
             Some(_) => {}
             None if field.name().len() == 4 && field.is("host") => {}
-            // No proxy writes `_` there, but some pass it on.
+            // Proxies never write these names with `_`, but some pass them through from clients.
             None if is_of_proxy(field.name()) && (!client.is_trusted || field.name().contains(&b'_')) => {}
             None => writer.pass(field),
         }
@@ -64,18 +64,18 @@ pub(super) fn write_request(
     Ok(())
 }
 
-/// Whether the client reads trailers. `TE` concerns one connection, so `Connection` names it (RFC 9110 section 10.1.4).
+/// Whether the client accepts trailers. `TE` is hop-by-hop, so `Connection` must list it (RFC 9110 section 10.1.4).
 fn takes_trailers(head: &RequestHead<'_>) -> bool {
     let has = |name: &str, token: &str| head.fields.all(name).any(|value| has_token(value, token));
     head.fields.connection().names_others && has("connection", "te") && has("te", "trailers")
 }
 
-/// Whether a body of no bytes was announced: some servers insist on that (RFC 9110 section 8.6).
+/// Whether an empty request had `Content-Length: 0`, which some servers require (RFC 9110 section 8.6).
 fn has_length(head: &RequestHead<'_>) -> bool {
     !matches!(head.method, Method::Get | Method::Head) && head.fields.get("content-length").is_some()
 }
 
-/// Appends the head that goes to a client; gives the framing of its body.
+/// Appends the head that goes to a client, and returns the framing of its body.
 pub(super) fn write_response(
     into: &mut Vec<u8>,
     head: &ResponseHead<'_>,
@@ -127,7 +127,7 @@ mod tests {
         [Network::new([10, 0, 0, 0].into(), 8).expect("a prefix of IPv4")]
     }
 
-    /// Reads a request with these fields, which came from that address.
+    /// Parses a request with these fields from the address `from`, and passes it to `look`.
     fn with_head<T>(from: &str, fields: &str, look: impl FnOnce(&RequestHead<'_>, &ClientAddress) -> T) -> T {
         let text = format!("GET / HTTP/1.1\r\nHost: inner\r\n{fields}\r\n");
         let Outcome::Done { value: head, .. } = RequestReader::new(Limits::default()).next(text.as_bytes())
@@ -138,12 +138,12 @@ mod tests {
         look(&head, &ClientAddress::new(&from, &trusted()))
     }
 
-    /// What a replica gets of a request with these fields.
+    /// Checks the headers that a replica receives for a request with these fields.
     #[track_caller]
     fn check_request(from: &str, fields: &str, added: ForwardedHeaders, expected: &str) {
         let mut out = Vec::new();
         with_head(from, fields, |head, client| {
-            write_request(&mut out, head, client, &trusted(), added).expect("it was read");
+            write_request(&mut out, head, client, &trusted(), added).expect("a parsed head can be written");
         });
         let expected = format!("GET / HTTP/1.1\r\nHost: inner\r\n{expected}\r\n");
         assert_eq!(String::from_utf8_lossy(&out), expected);
@@ -215,7 +215,7 @@ mod tests {
             "X-Forwarded-For: 2001:db8::1, 10.0.0.1\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: shop\r\n\
              Forwarded: for=\"[2001:db8::1]\";host=\"shop\";proto=https, for=10.0.0.1;host=\"shop\";proto=https\r\n",
         );
-        // A stranger's, which the proxy has passed on.
+        // Values from an untrusted client that the proxy has passed through.
         for stranger in [
             "X-Forwarded-For: 1.1.1.1\r\nForwarded: for=2.2.2.2;proto=https\r\n",
             "Forwarded: for=2.2.2.2;proto=https, for=1.1.1.1\r\n",
@@ -224,7 +224,7 @@ mod tests {
         ] {
             with_head("10.0.0.1", stranger, |head, client| {
                 let mut out = Vec::new();
-                write_request(&mut out, head, client, &trusted(), ALL).expect("it was read");
+                write_request(&mut out, head, client, &trusted(), ALL).expect("a parsed head can be written");
                 let text = String::from_utf8_lossy(&out);
                 assert!(text.contains("X-Forwarded-Proto: http\r\n"), "{text}");
                 assert_ne!(client.origin(&head.fields, &trusted()), "2.2.2.2");

@@ -1,7 +1,7 @@
-//! What the access log gets to know of a request: one line for each on the traffic port, whatever ends it.
+//! Access log entries. Each request on the traffic port gets one, however it ends.
 //!
-//! An entry lives in its client while the request does. It is written where the response ends, be it the replica's or ours; what
-//! is left when the connection ends was cut.
+//! The client holds the entry during the request. The entry is written when the response ends, whether the response
+//! came from a replica or the balancer. An entry that remains when the connection closes is logged as `cut`.
 
 use super::Proxy;
 use super::client::{Client, ClientPort, Phase};
@@ -19,7 +19,7 @@ impl Proxy {
         }
     }
 
-    /// Refuses what could not be read as a request.
+    /// Rejects a request that could not be parsed.
     pub(super) fn reject_unread(&mut self, conn: ConnId, status: u16, sentence: &str, cx: &mut impl Context) {
         if let Some(client) = self.clients.get_mut(conn)
             && client.port == ClientPort::Traffic
@@ -29,7 +29,7 @@ impl Proxy {
         self.reject(conn, status, sentence, cx);
     }
 
-    /// The request is sent to that replica, perhaps not the first.
+    /// Records in the log entry that the request is being sent to this replica.
     pub(super) fn note_attempt(&mut self, conn: ConnId, index: ReplicaIndex, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(entry) = &mut client.log else { return };
@@ -38,7 +38,8 @@ impl Proxy {
         entry.replica = self.view.replica(index).map(|replica| replica.name.clone());
     }
 
-    /// The client's connection is gone, and perhaps a request with it. A tunnel has no other end.
+    /// Logs the unfinished request of a closed connection. Closing is the normal end of a tunnel, so a tunnel is not
+    /// `cut`.
     pub(super) fn end_entry(&mut self, client: &mut Client, cx: &mut impl Context) {
         if let Some(mut entry) = client.log.take() {
             entry.is_cut = client.phase != Phase::Tunnel;

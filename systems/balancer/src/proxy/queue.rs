@@ -1,4 +1,4 @@
-//! Requests that wait: for a replica that has as many as it may, or because there is none.
+//! Queues for requests whose replica is at its limit, or for which no replica is available.
 
 use super::Proxy;
 use super::client::Phase;
@@ -8,7 +8,8 @@ use crate::replica_id::ReplicaIndex;
 use machine::ConnId;
 
 impl Proxy {
-    /// Sends a request to a replica, or lets it wait for one. Where none is to be expected it is refused at once.
+    /// Sends a request to a replica or queues it. If no replica is expected to serve, the request gets status 503
+    /// immediately.
     pub(super) fn place(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         match self.view.place(client.key, client.tried(), &mut self.rng) {
@@ -43,8 +44,8 @@ impl Proxy {
         ticket
     }
 
-    /// Sends waiting requests to replicas that may have more in flight than before. Called after every event, so that no request
-    /// begins in the midst of another's end.
+    /// Sends queued requests to replicas that have gained capacity. It runs after each event, so that no request starts
+    /// while another is only partly finished.
     pub(crate) fn send_queued(&mut self, cx: &mut impl Context) {
         while let Some(index) = self.freed.pop() {
             self.send_queued_for(index, cx);
@@ -72,7 +73,7 @@ impl Proxy {
         !self.unplaced.is_empty()
     }
 
-    /// Looks for replicas again for those requests.
+    /// Tries again to place the requests that had no replica.
     pub(crate) fn place_unplaced(&mut self, cx: &mut impl Context) {
         for _ in 0..self.unplaced.len() {
             let Some((conn, ticket)) = self.unplaced.pop_front() else { return };
@@ -84,7 +85,7 @@ impl Proxy {
         }
     }
 
-    /// Places the requests elsewhere that wait for a replica which takes no more.
+    /// Moves the queued requests of a replica that has left the rotation to other replicas.
     pub(super) fn disperse_queue(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
         let Some(replica) = self.view.replica_mut(index) else { return };
         for (conn, ticket) in core::mem::take(&mut replica.queue) {

@@ -1,4 +1,4 @@
-//! From a client to a replica: reading requests, sending them, and their bodies.
+//! Reads requests from clients and forwards their heads and bodies to replicas.
 
 use super::client::{ATTEMPTS_MAX, Client, ClientPort, Phase};
 use super::control_requests::is_control_path;
@@ -32,7 +32,7 @@ impl Proxy {
 
     pub(crate) fn on_client_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         self.read_client(conn, input, cx);
-        // The end may have been reported while these bytes waited.
+        // The client's FIN may have been reported while these bytes were buffered.
         if self.clients.get(conn).is_some_and(|client| client.is_read_closed) {
             self.end_input(conn, cx);
         }
@@ -61,7 +61,8 @@ impl Proxy {
         }
     }
 
-    /// What has arrived waits. As much as a head is received all the same, since the client's end is told only behind it.
+    /// Leaves the input buffered. Receiving continues up to the size of a head, because a FIN is only reported after
+    /// the data that precedes it.
     fn leave_unread(&mut self, conn: ConnId, input: &Input<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.is_paused = true;
@@ -70,7 +71,7 @@ impl Proxy {
         }
     }
 
-    /// Reads a head; false when it is not whole or malformed.
+    /// Reads a request head. Returns false if it is incomplete or malformed.
     fn read_head(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) -> bool {
         let Some(client) = self.clients.get_mut(conn) else { return false };
         let had_begun = client.reader.has_begun();
@@ -144,7 +145,7 @@ impl Proxy {
         self.place(conn, cx);
     }
 
-    /// Sends the request to that replica, on a connection of the pool or a new one.
+    /// Sends the request to the replica, on a pooled or new connection.
     pub(super) fn send_request(&mut self, conn: ConnId, index: ReplicaIndex, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
         let can_repeat = client.is_idempotent && client.body.is_done();
@@ -190,7 +191,7 @@ impl Proxy {
         self.set_deadline(conn, cx.now() + span, cx);
     }
 
-    /// Resumes a paused client, if what it sends can go anywhere now.
+    /// Resumes a paused client if its input can be processed now.
     pub(super) fn resume_client(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(to) = client.upstream else {
@@ -206,7 +207,7 @@ impl Proxy {
         }
     }
 
-    /// Passes on what has arrived of a request's body; false when it must wait or is malformed.
+    /// Forwards the received part of a request body. Returns false if the body must wait or is malformed.
     fn pass_request_body(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) -> bool {
         let Some(client) = self.clients.get_mut(conn) else { return false };
         let Some(to) = client.upstream else { return false };
@@ -253,7 +254,7 @@ impl Proxy {
         self.end_input(conn, cx);
     }
 
-    /// The client will send nothing more. While it is paused, the rest of its request may wait unread.
+    /// Handles the end of the client's input. If the client is paused, the rest of its request may still be buffered.
     fn end_input(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
         match client.phase {
@@ -273,7 +274,7 @@ impl Proxy {
         }
     }
 
-    /// A client's connection is gone, and with it its request.
+    /// Handles a closed client connection and cancels its request.
     pub(crate) fn on_client_close(&mut self, conn: ConnId, cx: &mut impl Context) {
         self.end_client(conn, |_| {}, cx);
     }
@@ -283,8 +284,8 @@ impl Proxy {
         self.end_client(conn, |cx| cx.close(conn), cx);
     }
 
-    /// Ends a response whose rest will not come. The client still gets what has, and sees by the framing that something lacks;
-    /// where it would not, a reset shows it.
+    /// Ends a truncated response. The client receives the data so far and detects the truncation from the framing. If
+    /// the framing would not show it, the connection is reset instead.
     pub(super) fn cut_response(&mut self, conn: ConnId, cx: &mut impl Context) {
         if self.clients.get(conn).is_some_and(|client| client.fin_looks_whole) {
             self.abort_client(conn, cx);
@@ -293,7 +294,7 @@ impl Proxy {
         }
     }
 
-    /// Resets a client's connection: what it has not got yet is dropped.
+    /// Resets a client's connection and discards unsent data.
     pub(super) fn abort_client(&mut self, conn: ConnId, cx: &mut impl Context) {
         self.end_client(conn, |cx| cx.abort(conn), cx);
     }

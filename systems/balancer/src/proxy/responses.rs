@@ -1,4 +1,4 @@
-//! From a replica back to the client: reading responses and passing them on.
+//! Reads responses from replicas and forwards them to clients.
 
 use super::client::{Phase, redeliver_input};
 use super::timeouts::{TUNNEL_IDLE, timer_of};
@@ -18,7 +18,7 @@ impl Proxy {
     pub(crate) fn on_upstream_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         let Some(client) = upstream.client else {
-            // There is no request: whatever this is, the connection cannot be trusted any more.
+            // The connection has no request, so any data on it is a protocol error.
             input.consume(input.bytes().len());
             return self.end_upstream(conn, cx);
         };
@@ -39,7 +39,7 @@ impl Proxy {
         }
     }
 
-    /// Reads a response's head; false when it is not whole, or the response is over.
+    /// Reads a response head. Returns false if it is incomplete or the response has ended.
     fn read_response(
         &mut self,
         conn: ConnId,
@@ -55,7 +55,7 @@ impl Proxy {
             Outcome::Partial { need: _ } => return false,
             Outcome::Fault(fault) => return self.refuse_response(conn, input, fault, cx),
         };
-        // A first chunk that is broken is found out while the client has nothing of the response.
+        // Detect a malformed first chunk before any of the response is sent to the client.
         if head.framing == Framing::Chunked {
             let behind = &input.bytes()[used..];
             if let Err(fault) = Body::new(head.framing, response_limits()).next(behind) {
@@ -86,7 +86,7 @@ impl Proxy {
         client.fin_looks_whole = framing == Framing::UntilClose;
         client.keep_alive &= !client.fin_looks_whole;
         client.phase = if framing == Framing::Tunnel { Phase::Tunnel } else { Phase::Responding };
-        // Until now it was the replica that read.
+        // From now on, the client's read progress is tracked instead of the replica's.
         client.reading = machine::Reader::default();
         if let Some(entry) = &mut client.log {
             entry.status = head.status;
@@ -100,7 +100,7 @@ impl Proxy {
         cx.write(to, &self.scratch);
         input.consume(used);
         if is_whole {
-            // What follows a whole response belongs to none, such as the body that a HEAD is not to have.
+            // Discard stray bytes after a complete response, such as a body in response to HEAD.
             upstream.keep_alive &= input.bytes().is_empty();
             input.consume(input.bytes().len());
         }
@@ -117,7 +117,7 @@ impl Proxy {
         true
     }
 
-    /// The first chunk takes long, so the head is passed on without it.
+    /// Forwards the head without the first chunk, which has not arrived in time.
     pub(super) fn stop_awaiting_chunk(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         if upstream.first_chunk_by.is_some() && !upstream.is_paused {
@@ -125,7 +125,7 @@ impl Proxy {
         }
     }
 
-    /// What came is no response: the request is tried elsewhere, or the client gets an error. Always false, nothing goes on.
+    /// Handles an invalid response by retrying the request or sending an error. Always returns false, to stop reading.
     fn refuse_response(
         &mut self,
         conn: ConnId,
@@ -144,7 +144,7 @@ impl Proxy {
         self.set_deadline(to, cx.now() + span, cx);
     }
 
-    /// Passes on what has arrived of a response's body; false when the response is over.
+    /// Forwards the received part of a response body. Returns false if the response has ended.
     fn pass_response_body(
         &mut self,
         conn: ConnId,
@@ -180,7 +180,7 @@ impl Proxy {
         true
     }
 
-    /// The response was passed on whole: both connections are ready for another request, or end.
+    /// Completes a forwarded response. Each of the two connections is kept for another request or closed.
     pub(super) fn finish_response(&mut self, conn: ConnId, to: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(to) else { return };
         client.upstream = None;
@@ -200,7 +200,7 @@ impl Proxy {
         }
     }
 
-    /// A connection can be written to again: the one whose bytes go there is resumed.
+    /// Resumes reading from the other side when `conn` becomes writable again.
     pub(crate) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         if let Some(upstream) = self.upstreams.get(conn) {
             if let Some(client) = upstream.client {
@@ -219,7 +219,7 @@ impl Proxy {
         }
     }
 
-    /// The client may send another request.
+    /// Prepares the client's connection for its next request.
     pub(super) fn await_request(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.phase = Phase::Idle;

@@ -1,17 +1,17 @@
-//! Retries: when a request is sent to another replica, and how many may be.
+//! Decides whether a failed request is retried, and limits the rate of retries.
 //!
-//! Retries help when one replica dies and hurt when all are slow: then each adds load to what is overloaded. So they may be a
-//! fifth of all requests, with a reserve for the moment in which a replica dies with all that was in flight to it.
+//! Retries help when one replica dies, but they add load when all replicas are overloaded. They are therefore limited
+//! to a fifth of all requests. A reserve covers the burst of retries when a replica dies with requests in flight.
 
 use super::Proxy;
 use super::client::{ATTEMPTS_MAX, Client, Phase};
 use crate::message::Context;
 use machine::ConnId;
 
-/// Retries in reserve at most: more than can be in flight to one replica from one core, four times over.
+/// The maximum number of retries in reserve per core: four times the default limit on requests in flight to a replica.
 const RESERVE_MAX: u64 = 1024;
 
-/// A retry costs what so many requests earn.
+/// Each request adds one token to the budget, and a retry costs this many.
 const COST: u64 = 5;
 
 /// The retries that a core may still make.
@@ -29,7 +29,7 @@ impl RetryBudget {
         self.left = (self.left + 1).min(RESERVE_MAX * COST);
     }
 
-    /// Whether a retry may be made; if so it is paid.
+    /// Takes the cost of one retry from the budget. Returns false if the budget is too low.
     fn spend(&mut self) -> bool {
         let can = self.left >= COST;
         self.left -= if can { COST } else { 0 };
@@ -37,14 +37,14 @@ impl RetryBudget {
     }
 }
 
-/// Whether the request can be sent to another replica: all of it is still here, and the first one either did not get it, because
-/// there never was a connection, or may get it twice.
+/// Whether the request can be retried. None of its body may have been sent, and it must have attempts left. It must
+/// also be idempotent, unless the connection was never established.
 fn can_retry(client: &Client, was_connected: bool) -> bool {
     !client.is_body_sent && (client.is_idempotent || !was_connected) && client.attempts < ATTEMPTS_MAX
 }
 
 impl Proxy {
-    /// The replica's side of a request failed: it is tried elsewhere, or the client gets an error.
+    /// Handles a failure on the replica's side by retrying the request or reporting the failure to the client.
     pub(super) fn fail_upstream(&mut self, conn: ConnId, why: &str, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         let (to, was_connected) = (upstream.client, upstream.is_connected);

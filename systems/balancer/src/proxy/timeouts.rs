@@ -1,11 +1,11 @@
-//! Timeouts: how long a client's connection may stay as it is.
+//! Timeouts of client connections.
 //!
-//! Each has one deadline and one timer. A deadline that moves later leaves the timer as it is, which then is set again when it is
-//! due; so a busy connection sets a timer once in a while and not with every request. The same timer serves `hang_up`.
-//! A replica's connection has one only while a response waits for its first chunk.
+//! Each connection has one deadline and one timer. Extending the deadline does not touch the timer, which is re-armed
+//! when it fires, so a busy connection does not set a timer for every request. `hang_up` uses the same timer. A replica
+//! connection has a timer only while a response waits for its first chunk.
 //!
-//! Progress counts, not time: where the next piece does not arrive because one side still reads the last, the deadline applies to
-//! that side, and whoever may still be reading what they received gets as long again.
+//! Timeouts measure the time without progress. If a transfer is waiting for one side to read earlier data, the timeout
+//! applies to that side and restarts whenever it reads more.
 
 use super::Proxy;
 use super::client::Phase;
@@ -13,17 +13,17 @@ use crate::message::Context;
 use machine::{ConnId, Instant, TimerId};
 use std::time::Duration;
 
-/// A tunnel without any bytes for so long is closed.
+/// A tunnel is closed after this long without traffic.
 pub(super) const TUNNEL_IDLE: Duration = Duration::from_secs(3600);
 
-/// Somebody who has not read yet all that was written to them.
+/// A peer that has not yet read everything that was written to it.
 struct SlowReader {
     is_replica: bool,
-    /// When their time is up, unless they read more.
+    /// When the peer times out, unless it reads more.
     until: Instant,
 }
 
-/// The timer of a connection: never under 2^32, as the timers of the service are.
+/// Returns a connection's timer id. It is at least 2^32, so it cannot collide with the service's timers.
 pub(super) fn timer_of(conn: ConnId) -> TimerId {
     TimerId(conn.to_bits())
 }
@@ -60,7 +60,7 @@ impl Proxy {
         }
     }
 
-    /// Who delays a request by still reading what was written to them, if anybody does.
+    /// Returns the peer that delays the request by reading slowly, if any.
     fn slow_reader(&mut self, conn: ConnId, cx: &impl Context) -> Option<SlowReader> {
         let client = self.clients.get_mut(conn)?;
         let response = self.config.timeouts.response;
@@ -90,7 +90,7 @@ impl Proxy {
             Phase::Sent => self.send_error_response(conn, 504, "The replica did not answer in time", cx),
             Phase::Queued => self.send_error_response(conn, 503, "No replica is free", cx),
             Phase::Responding | Phase::Tunnel => self.abort_client(conn, cx),
-            // The response comes in any case: how long it takes is bounded by the start of replicas.
+            // A response always follows, at the latest when the replicas' start timeout expires.
             Phase::AwaitingOwn => self.set_deadline(conn, cx.now() + self.config.timeouts.start, cx),
         }
     }

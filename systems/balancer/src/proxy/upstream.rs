@@ -1,4 +1,4 @@
-//! Connections to replicas: idle in the pool of their replica, or with one request each.
+//! Connections to replicas. Each is either idle in its replica's pool or carries one request.
 
 use super::Proxy;
 use super::client::Phase;
@@ -10,20 +10,21 @@ use machine::{ConnId, Instant};
 use std::time::Duration;
 use wire::http::{Body, ResponseReader, chunk, trailers};
 
-/// A connection that was used so recently is not being ended by its replica: gunicorn waits for two seconds, Node for five.
+/// A replica is assumed not to close a connection that was used this recently. gunicorn waits two seconds, and Node
+/// five.
 const FRESH: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Upstream {
     pub(super) replica: ReplicaInstance,
-    /// Whose request is on it; `None` when it is idle.
+    /// The client whose request is on this connection, or `None` if the connection is idle.
     pub(super) client: Option<ConnId>,
     pub(super) reader: ResponseReader,
     /// The response's body, once its head has arrived.
     pub(super) body: Option<Body>,
     /// The body is passed on in chunks.
     pub(super) is_chunked: bool,
-    /// What has arrived of the trailers behind a chunked body.
+    /// The trailers received so far after a chunked body.
     pub(super) trailers: Vec<u8>,
     /// Until when the response's head waits for the first chunk.
     pub(super) first_chunk_by: Option<Instant>,
@@ -108,7 +109,7 @@ impl Proxy {
         self.fail_upstream(conn, "The replica cannot be reached", cx);
     }
 
-    /// Counts a response's status for or against its replica.
+    /// Records a response for passive health checking.
     pub(super) fn count_response(&mut self, index: ReplicaIndex, is_error: bool) {
         if self.config.health.eject_after_5xx > 0
             && let Some(replica) = self.view.replica_mut(index)
@@ -118,7 +119,7 @@ impl Proxy {
         }
     }
 
-    /// A connection whose request was answered returns to the pool, or ends.
+    /// Returns a connection to the pool after its response, or closes it if it cannot be reused.
     pub(super) fn release_upstream(&mut self, conn: ConnId, is_request_whole: bool, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get_mut(conn) else { return };
         if !is_request_whole || !upstream.keep_alive {
@@ -140,8 +141,8 @@ impl Proxy {
         self.finish_request(instance);
     }
 
-    /// Ends a connection to a replica; its request is no longer in flight. An idle one is closed: many applications log a reset
-    /// where they wait for another request.
+    /// Ends a connection to a replica, and its request if it has one. An idle connection is closed gracefully, because
+    /// many applications log a reset while they wait for a request.
     pub(super) fn end_upstream(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {
@@ -154,8 +155,9 @@ impl Proxy {
         }
     }
 
-    /// A connection to the replica from its pool, if there is one that will do. Servers end idle connections after a second or
-    /// more, perhaps just now; so a request that could not be sent again takes none that was idle for so long.
+    /// Takes a usable connection from the replica's pool. A server may close an idle connection at any moment after a
+    /// second or so. A request that cannot be retried therefore only uses a connection that was idle for less than
+    /// [`FRESH`].
     pub(super) fn take_idle(
         &mut self,
         index: ReplicaIndex,
@@ -168,7 +170,7 @@ impl Proxy {
         if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) {
             return Some(conn);
         }
-        // The new one takes its place, so that there are no more than before.
+        // A new connection replaces this one, so the number of connections does not grow.
         self.end_upstream(conn, cx);
         None
     }
@@ -192,7 +194,7 @@ impl Proxy {
         old.into_iter().for_each(|conn| self.end_upstream(conn, cx));
     }
 
-    /// A replica gets no new requests, and core 0 learns when it has none.
+    /// Stops new requests to a replica. Core 0 is notified when none are left in flight.
     pub(crate) fn drain_replica(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
         self.view.set_rotation(index, Rotation::Draining);
         self.disperse_queue(index, cx);
@@ -204,7 +206,7 @@ impl Proxy {
         }
     }
 
-    /// A replica is gone: what was in flight to it is tried elsewhere.
+    /// Removes a replica. Its requests in flight are retried if possible.
     pub(crate) fn remove_replica(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
         self.view.set_rotation(index, Rotation::Draining);
         self.disperse_queue(index, cx);
@@ -218,8 +220,8 @@ impl Proxy {
     }
 }
 
-/// Writes a piece of a body to a client or replica, in a chunk if need be. After the last piece come the last chunk and the
-/// trailers, which only chunked bodies have.
+/// Writes part of a body to a client or replica, as a chunk if `is_chunked`. `trailers` is `Some` for the last part,
+/// which in a chunked body is followed by the last chunk and the trailers.
 pub(super) fn write_body_piece(
     to: ConnId,
     payload: &[u8],

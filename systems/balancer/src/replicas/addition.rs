@@ -1,4 +1,5 @@
-//! `/add`: its replicas join the rotation together or not at all. Also how the first replicas join, one by one.
+//! Adds replicas to the rotation. The replicas of one `/add` join together or not at all. The initial replicas join one
+//! by one.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry, taken_names};
@@ -8,8 +9,8 @@ use crate::message::ReplicaChange;
 use machine::{Address, Instant, Now};
 use std::time::Duration;
 
-/// How long a replica that is ready waits for those that are to join before it: one of them may hang. Ours start together, well
-/// within it.
+/// How long a ready replica waits for the replicas that should join before it, in case one of them hangs. Demo replicas
+/// start well within this time.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ReplicaRegistry {
@@ -33,7 +34,7 @@ impl ReplicaRegistry {
         Ok(())
     }
 
-    /// A new addition, which is answered when all of its replicas are healthy.
+    /// Registers an addition and returns its number. The request is answered when all of its replicas are healthy.
     pub(super) fn begin_addition(&mut self, requester: Requester) -> u32 {
         let number = self.next_addition;
         self.next_addition += 1;
@@ -63,8 +64,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Of the replicas that join in order, those join that are ready, up to the first that is not; behind it, those that have waited
-    /// for long enough.
+    /// Lets ready replicas join in order. A replica behind one that is not ready joins after [`ORDER_TIMEOUT`].
     pub(super) fn join_in_order(&mut self, now: Instant) {
         let mut must_wait = false;
         for index in 0..self.replicas.len() {
@@ -119,7 +119,8 @@ impl ReplicaRegistry {
         self.actions.push(Action::SendChange(replica.instance, change));
     }
 
-    /// A replica did not start: none of its addition joins, and the response says which one failed and why.
+    /// Rolls back an addition because one of its replicas failed to start. The response names the replica and the
+    /// reason.
     pub(super) fn cancel_addition(&mut self, number: u32, failed: usize, why: &str, now: Instant) {
         let name = self.replicas[failed].name.clone();
         let of_addition = self.replicas.iter().filter(|replica| replica.addition == Some(number));
@@ -127,7 +128,7 @@ impl ReplicaRegistry {
         for index in 0..self.replicas.len() {
             let replica = &mut self.replicas[index];
             let is_new = replica.addition == Some(number);
-            // Further addresses of an added name leave with the first.
+            // The replicas at the other addresses of an added host name are removed too.
             let is_further = addresses.iter().any(|written| replica.is_at(written));
             let is_configured =
                 replica.written.as_ref().is_some_and(|written| self.config.driver.has_address(written));
@@ -137,7 +138,7 @@ impl ReplicaRegistry {
             if !is_configured && (is_new || is_further) {
                 self.drain(index, now);
             } else if is_new {
-                // A reload has its address too, so it stays, and is checked until it is healthy.
+                // A reload has added the same address, so the replica stays and is checked until it is healthy.
                 self.stop(index, now);
             }
         }

@@ -1,4 +1,4 @@
-//! What the registry does upon health checks, and requests that fail. The rules are in [`crate::health`].
+//! Applies the results of health checks and failed requests to the registry. The rules are in [`crate::health`].
 //!
 //! The kernel reports the exit of a process at once; checks find replicas that hang. A check cannot tell a replica that hangs
 //! from one that is busy with a slow request, so failed checks only stop new requests. A restart follows much later.
@@ -13,7 +13,7 @@ use crate::replica_id::ReplicaInstance;
 use machine::Instant;
 
 impl ReplicaRegistry {
-    /// Begins a health check that is due, or counts one that took too long.
+    /// Starts a health check that is due, or fails one that has timed out.
     pub(super) fn check_health(&mut self, index: usize, now: Instant) {
         let replica = &mut self.replicas[index];
         if !replica.state.is_checked() {
@@ -21,7 +21,7 @@ impl ReplicaRegistry {
         }
         let config = &self.config.health;
         let Some(address) = replica.reached_at() else {
-            // It is checked as soon as it has one.
+            // The replica is checked as soon as it has an address.
             return replica.checks.schedule(now + config.interval);
         };
         if replica.checks.is_overdue(now) {
@@ -36,7 +36,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// What a replica is asked. Its `Host` is the address as somebody wrote it: an application may know its name, and refuse others.
+    /// Returns the health check for a replica. `Host` defaults to the address as configured, because an application may
+    /// accept only its own host name.
     pub(crate) fn health_check_of(&self, instance: ReplicaInstance) -> HealthCheck {
         let mut check = self.config.health.check.clone();
         if let HealthCheck::Http { host, .. } = &mut check
@@ -100,7 +101,8 @@ impl ReplicaRegistry {
         let has_timed_out = replica.checks.is_overdue(now);
         let Some(failure) = check_rest_of_localhost(replica, failure, now) else { return };
         match replica.state {
-            // Nobody knows whether somebody is about to start it; only who has just added it is.
+            // A static replica may never come up, so the first failed check counts. Only an `/add` waits for the start
+            // timeout.
             ReplicaState::Starting { .. } if is_static && replica.addition.is_none() => {
                 self.on_start_failed(index, &failure.to_string(), now);
             }
@@ -174,7 +176,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Requests to a replica fail on one core, one after another.
+    /// Ejects a replica that has reached the limit of consecutive failures on one core, unless too many are ejected
+    /// already.
     pub(crate) fn on_failing(&mut self, instance: ReplicaInstance, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let joined = self.replicas.iter().filter(|replica| replica.state.is_available()).count();
@@ -191,8 +194,11 @@ impl ReplicaRegistry {
     }
 }
 
-/// `localhost` is `127.0.0.1` and `::1`, and many applications listen at one of them alone. So a replica that is not found at the
-/// first is looked for at the other, and what failed is told once both have: of the first, unless somebody is at the other.
+/// Retries a failed check at `::1` if the replica is at `localhost`, because many applications listen on only one of
+/// the two loopback addresses.
+///
+/// Returns `None` while the second check is pending. If both fail, it returns the failure at `127.0.0.1`, unless a
+/// server responded at `::1`.
 fn check_rest_of_localhost(
     replica: &mut Replica,
     failure: CheckFailure,

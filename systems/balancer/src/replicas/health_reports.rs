@@ -1,26 +1,26 @@
-//! What follows for others from the health of all replicas: the operator gets a sentence, and every core learns whether a request
-//! without a replica should wait for one.
+//! Reports the overall health of the replicas. The operator gets log messages, and each core is notified whether
+//! requests should wait for a replica.
 //!
-//! A replica that fails again and again has one cause, so it gets few lines.
+//! Repeated failures of a replica usually have one cause, so their messages are rate-limited.
 
 use super::{Action, ReplicaRegistry};
 use machine::Instant;
 use std::time::Duration;
 
-/// Between two lines about a replica whose starts fail.
+/// The minimum time between two messages about a replica's failed starts.
 const FAILED_START_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Replicas that one sentence names.
+/// The maximum number of replicas that one message names.
 const NAMED_MAX: usize = 5;
 
-/// What was reported already.
+/// The state that was last reported.
 #[derive(Debug)]
 pub(super) struct Reported {
-    /// Cores expect a replica, as they do at first.
+    /// The cores expect a replica to serve. This is true initially.
     is_expected: bool,
     /// A replica has been healthy.
     has_served: bool,
-    /// The operator knows that none is.
+    /// The warning that no replica is healthy has been logged.
     is_down: bool,
 }
 
@@ -29,7 +29,7 @@ impl Reported {
 }
 
 impl ReplicaRegistry {
-    /// Reports what has changed for all replicas together.
+    /// Reports changes in the overall health of the replicas.
     pub(super) fn report_health(&mut self) {
         let is_expected = self.replicas.iter().chain(&self.exported).any(|replica| replica.is_expected());
         if is_expected != self.reported.is_expected {
@@ -53,7 +53,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// A sentence with the reason of each replica; `None` while one is healthy, or another process has them all.
+    /// Returns a message with each replica's problem, or `None` if a replica is healthy or another process has taken
+    /// them over.
     pub(crate) fn why_none_is_healthy(&self) -> Option<String> {
         if self.has_exported() || self.listed().any(|replica| replica.state.is_available()) {
             return None;
@@ -64,7 +65,7 @@ impl ReplicaRegistry {
             reasons.push(format!("{} {why}", replica.name));
         }
         match self.listed().count() {
-            0 => reasons.push("there is none, and /add adds some".to_owned()),
+            0 => reasons.push("there are no replicas; use /add to add some".to_owned()),
             count if count > NAMED_MAX => reasons.push(format!("and {} more", count - NAMED_MAX)),
             _ => {}
         }
@@ -77,7 +78,7 @@ impl ReplicaRegistry {
         self.actions.push(Action::Warn(sentence));
     }
 
-    /// A start failed: the first in a row is reported, and of the others one now and then.
+    /// Logs a failed start. Consecutive failures are logged at most once per [`FAILED_START_INTERVAL`].
     pub(super) fn report_failed_start(&mut self, index: usize, why: &str, now: Instant) {
         let what = if self.is_static() { "is not healthy" } else { "did not start" };
         let replica = &mut self.replicas[index];

@@ -1,11 +1,13 @@
-//! Hot upgrade: the next process of the program takes over the replicas, which go on serving.
+//! Hot upgrade: a new process takes over the replicas while they keep serving.
 //!
-//! The old process gives nothing up. It keeps a copy, receives the ends of its replicas' processes, and owns them again when the
-//! new one does not come to serve. Replicas that are being removed stay with it to the end, because requests of its clients are
-//! in flight to them. The hard thing is what is half done: an `/add` is waited for, and control requests that arrive meanwhile
-//! wait, to be forwarded to the new process.
+//! The old process keeps a copy of the state and still receives the exits of its children, so it can resume control if
+//! the new process fails to start. Replicas that are being removed stay with the old process, because its clients have
+//! requests in flight to them.
 //!
-//! A process of one version exports to a process of another, so the JSON keeps its fields.
+//! The export waits for any `/add` in progress. Control requests that arrive in the meantime are deferred and then
+//! forwarded to the new process.
+//!
+//! The two processes may be different versions, so the JSON field names must not change.
 
 use super::replica::{Replica, ReplicaState};
 use super::static_addresses::ExportedAddresses;
@@ -17,13 +19,13 @@ use crate::replica_id::ReplicaIndex;
 use machine::{Address, ChildId, Instant, Now};
 use serde::{Deserialize, Serialize};
 
-/// How far the hand-over to another process is.
+/// The progress of a hot upgrade.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum UpgradePhase {
-    /// There is none.
+    /// No upgrade is in progress.
     #[default]
     None,
-    /// Another process waits for the state, which is exported once nothing is half done.
+    /// The new process is waiting for the state, which is exported once no addition or launch is in progress.
     Requested,
     /// Another process has the state.
     Exported,
@@ -34,7 +36,7 @@ struct ExportedState {
     #[serde(rename = "lives")]
     last_id: u32,
     replicas: Vec<ExportedReplica>,
-    /// Where replicas are static.
+    /// Present only for static replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     addresses: Option<ExportedAddresses>,
     #[serde(default)]
@@ -80,7 +82,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// The state for the other process, once, when nothing is half done. From then on that one checks the replicas.
+    /// Returns the state for the new process, once per upgrade, as soon as no addition or launch is in progress. The
+    /// new process then takes over the health checks.
     pub(crate) fn export_state(&mut self) -> Option<String> {
         if self.upgrade != UpgradePhase::Requested {
             return None;
@@ -107,7 +110,7 @@ impl ReplicaRegistry {
             .ok()
     }
 
-    /// The other process did not come to serve: all replicas are this one's again.
+    /// Resumes control of all replicas because the new process failed to start.
     pub(crate) fn abort_upgrade(&mut self, now: Now) {
         if core::mem::take(&mut self.upgrade) == UpgradePhase::Exported {
             let leaving = core::mem::take(&mut self.replicas);
@@ -135,7 +138,8 @@ impl ReplicaRegistry {
         core::mem::take(&mut self.deferred)
     }
 
-    /// A process that another program owns too has ended: here its replica only leaves the rotation.
+    /// Handles the exit of an exported replica's process. It is only taken out of rotation here, because the new
+    /// process replaces it.
     pub(super) fn on_exported_ended(&mut self, child: ChildId, now: Instant) {
         let found = self.exported.iter_mut().find(|replica| replica.child == Some(child));
         let Some(replica) = found else { return };
@@ -147,7 +151,7 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    /// Reads what the previous process exported. What cannot be read is ignored: then new replicas are started.
+    /// Imports the state of the previous process. Malformed state is ignored, and new replicas are started instead.
     pub(crate) fn import_state(&mut self, state: &[u8]) {
         let Ok(state) = serde_json::from_slice::<ExportedState>(state) else { return };
         self.last_id = self.last_id.max(state.last_id);
@@ -170,14 +174,14 @@ impl ReplicaRegistry {
         self.has_imported = true;
     }
 
-    /// A replica of the previous process; it is to be started anew where it does not fit this configuration.
+    /// Converts an exported replica. It will be started again if it does not match the configured driver.
     fn imported(&self, exported: ExportedReplica, index: ReplicaIndex) -> Replica {
         let mut address = exported.address.as_deref().map(parse_address);
         let mut replica = Replica::new(&exported.name, index, None, Instant::ZERO);
         let was_started = exported.child.is_some() || exported.container.is_some();
         if self.is_static() && !was_started {
             replica.written = exported.written.as_deref().map(parse_address).or_else(|| address.clone());
-            // Earlier versions had names looked up with each connection.
+            // Earlier versions exported host names, which they resolved for each connection.
             address = address.filter(|address| !matches!(address, Address::Name(..)));
         }
         let still_runs = match &self.config.driver {

@@ -1,4 +1,4 @@
-//! `/rm`, `/kill`, and the stop of all replicas when the program ends.
+//! `/rm`, `/kill`, and stopping all replicas at shutdown.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -15,7 +15,7 @@ impl ReplicaRegistry {
         mut selection: ReplicaSelection,
         now: Instant,
     ) -> Result<(), ControlError> {
-        // The address of static replicas, as it was configured or added, stands for all of them.
+        // An address as it was configured or added selects all static replicas that it resolves to.
         let mut addresses: Vec<Address> = Vec::new();
         for named in &mut selection.hostnames {
             let is_written = |replica: &&Replica| {
@@ -45,7 +45,8 @@ impl ReplicaRegistry {
                 self.drain(index, now);
             }
         }
-        // A name whose last replica was removed is no longer looked up: its next address would bring it back.
+        // Stop resolving a name whose last replica was removed. Otherwise its next new address would add a replica
+        // again.
         removed.retain(|written| !self.replicas.iter().any(|replica| replica.is_at(written)));
         self.watched_names.retain(|name| !removed.contains(&name.written));
         self.respond_with_list(requester);
@@ -108,7 +109,7 @@ impl ReplicaRegistry {
         self.config.start_batch.saturating_sub(stopping)
     }
 
-    /// Kills a replica, which is then replaced like any other that dies. False when there is none of that name.
+    /// Kills a replica, which is then replaced like any dead replica. Returns false if no replica has that name.
     pub(crate) fn kill(&mut self, name: &str, now: Instant) -> bool {
         let Some(index) = self.find_listed(name) else { return false };
         match self.replicas[index].child {

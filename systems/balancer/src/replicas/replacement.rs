@@ -1,4 +1,4 @@
-//! The end of a replica's run, and its replacement under the same name.
+//! Handles the end of a replica's run and replaces it under the same name.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -8,14 +8,14 @@ use crate::replica_id::ReplicaInstance;
 use machine::{ChildEvent, ChildId, Instant, Signal};
 use std::time::Duration;
 
-/// A replica that served and died is replaced at once, but in the long run not more often than once in this time.
+/// A replica that dies after serving is replaced immediately, but on average at most once per this interval.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How far replacements may be ahead of that: twenty in a row. Who kills replicas to see what happens does not reach it, and a
-/// program that dies of its first request does.
+/// The burst allowance of that rate limit, which permits twenty immediate replacements. An operator who kills replicas
+/// as a test stays below it, but a program that crashes on its first request does not.
 const REPLACEMENTS_AHEAD: Duration = Duration::from_secs(10);
 
-/// The wait after a start that failed, doubled with each.
+/// The delay after a failed start. It doubles with each consecutive failure, up to [`RETRY_MAX`].
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// A run is over, whoever ended it.
+    /// Handles the end of a run, whether or not the balancer caused it.
     pub(super) fn on_ended(&mut self, index: usize, why: &str, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.child = None;
@@ -90,7 +90,7 @@ impl ReplicaRegistry {
         self.end_run(index, mode, now);
     }
 
-    /// A start failed: it is tried again, or the whole addition is cancelled.
+    /// Handles a failed start by retrying it, or by cancelling the addition that the replica belongs to.
     pub(super) fn on_start_failed(&mut self, index: usize, why: &str, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.last_error = Some(why.to_owned());
@@ -102,7 +102,7 @@ impl ReplicaRegistry {
         self.stop(index, now);
     }
 
-    /// After the end of a run another one follows, unless the replica leaves.
+    /// Schedules the replica's next run, unless it is being removed.
     fn schedule_restart(&mut self, index: usize, now: Instant) {
         let is_static = self.is_static();
         let replica = &mut self.replicas[index];
@@ -161,7 +161,8 @@ impl ReplicaRegistry {
     }
 }
 
-/// How long the next start waits: by how many failed in a row, or because too many replacements were needed lately.
+/// Returns the delay before the next start: the longer of the backoff after failed starts and the replacement rate
+/// limit.
 fn restart_delay(replica: &Replica, now: Instant) -> Duration {
     let after_failures = match replica.failed_starts {
         0 => Duration::ZERO,

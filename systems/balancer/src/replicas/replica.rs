@@ -1,4 +1,4 @@
-//! One replica in the registry: where it is in its life.
+//! The registry's record of one replica.
 
 use crate::health::{CheckFailure, CheckSchedule};
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
@@ -6,22 +6,22 @@ use machine::{Address, ChildId, CoreId, Instant};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// Where a replica is in its life.
+/// The lifecycle state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaState {
-    /// It is to be started, not before this.
+    /// The replica will be started at `at` or later.
     Waiting { at: Instant },
-    /// It gets a port: this one is checked, after so many others.
+    /// The balancer is checking whether `port` is free, after rejecting `tried` other ports.
     CheckingPort { port: u16, tried: u16 },
-    /// It was started, and fails if it is not healthy by then.
+    /// The replica was started and must pass a health check before `until`.
     Starting { until: Instant },
-    /// It is healthy, and joins together with others that have not.
+    /// The replica is healthy, but waits for other replicas before it joins the rotation.
     Ready,
-    /// It serves.
+    /// The replica is serving.
     Healthy,
-    /// It serves, but its last health check failed.
+    /// The replica is serving, but its last health check failed.
     Suspect,
-    /// Requests to it failed: it gets none until then.
+    /// Requests to the replica failed, so it gets none before `until`.
     Ejected { until: Instant },
     /// It failed too many checks. It finishes its requests and gets no new ones until it passes a check.
     ///
@@ -29,11 +29,11 @@ pub(crate) enum ReplicaState {
     Unhealthy { is_busy: bool },
     /// It is being removed or restarted. It is stopped when no core has requests in flight to it, or at the deadline.
     Draining { until: Instant },
-    /// It was asked to end, and is killed then.
+    /// The replica has received its stop signal and is killed at `until`.
     Stopping { until: Instant },
-    /// It was killed, and its end was not reported yet.
+    /// The replica was killed, but its exit has not been reported yet.
     Killed,
-    /// It is not healthy, and the balancer cannot start it: it is checked again and again.
+    /// The replica is down and the balancer will not start it. A static replica is checked until it recovers.
     Dead,
 }
 
@@ -43,7 +43,7 @@ impl ReplicaState {
         matches!(self, Self::Healthy | Self::Suspect)
     }
 
-    /// Whether requests may reach it: one that is ejected gets them where no other is left.
+    /// Whether requests may reach the replica. An ejected replica gets requests if no other is left.
     pub(crate) const fn is_available(&self) -> bool {
         matches!(self, Self::Healthy | Self::Suspect | Self::Ejected { .. })
     }
@@ -53,7 +53,7 @@ impl ReplicaState {
         self.is_available() || matches!(self, Self::Unhealthy { .. } | Self::Draining { .. })
     }
 
-    /// Whether it is being started or stopped: there is a limit for how many are.
+    /// Whether the replica is starting or stopping, and so counts against `start_batch`.
     pub(crate) const fn is_changing(&self) -> bool {
         self.is_stopping() || matches!(self, Self::CheckingPort { .. } | Self::Starting { .. })
     }
@@ -63,7 +63,7 @@ impl ReplicaState {
         matches!(self, Self::Stopping { .. } | Self::Killed)
     }
 
-    /// When it has been in this state for too long.
+    /// Returns the deadline of this state, if it has one.
     pub(crate) const fn deadline(&self) -> Option<Instant> {
         match self {
             Self::Starting { until }
@@ -96,13 +96,13 @@ pub struct Replica {
     pub name: Box<str>,
     pub(crate) state: ReplicaState,
     pub(crate) instance: ReplicaInstance,
-    /// Since when it has been in its state.
+    /// When the replica entered its current state.
     pub(crate) since: Instant,
-    /// Where it is, once that is known.
+    /// The replica's address, once it is known.
     pub(crate) address: Option<Address>,
-    /// It listens at `::1` and not at `127.0.0.1`, which is its address here: `localhost` is both.
+    /// The replica listens on `::1`, although `address` holds `127.0.0.1`.
     pub(super) is_at_ipv6_localhost: bool,
-    /// Where somebody else runs it: its address as it was configured or added, which may be a name.
+    /// The address of a static replica as it was configured or added. It may be a host name.
     pub(super) written: Option<Address>,
     pub(crate) child: Option<ChildId>,
     pub(crate) container: Option<Box<str>>,
@@ -111,29 +111,29 @@ pub struct Replica {
     /// The cores that have finished their requests to it since it stopped getting new ones.
     pub(super) idle_cores: BTreeSet<CoreId>,
     pub(crate) checks: CheckSchedule,
-    /// Why the last check since its start failed, until it is healthy.
+    /// Why the latest check failed while the replica was starting.
     pub(super) check_failure: Option<CheckFailure>,
-    /// Starts that failed in a row.
+    /// The number of consecutive failed starts.
     pub(crate) failed_starts: u32,
-    /// When the operator was last told of one.
+    /// When a failed start was last logged.
     pub(super) reported_at: Instant,
-    /// When all of its replacements would have been due, had they been evenly spaced.
+    /// The state of the replacement rate limit: when the next replacement would be due if all had been evenly spaced.
     pub(super) replacements_due: Instant,
     pub(super) ejections: u32,
-    /// The addition that it is part of, until that is answered.
+    /// The addition that the replica belongs to, until that request is answered.
     pub(super) addition: Option<u32>,
-    /// It is one of the first, and joins only after those before it: the ring of 512 slots gives shares by the order of joining,
-    /// and `Server-1` is to have the first.
+    /// This initial replica must join after its predecessors. Shares in the 512-slot ring depend on the join order, and
+    /// `Server-1` must get the first number.
     pub(super) joins_in_order: bool,
     /// It was removed, or its addition failed.
     pub(super) is_leaving: bool,
-    /// Its address is gone from the configuration or from its name: it leaves once another serves.
+    /// Its address has disappeared from the configuration or from DNS. It is removed once another replica serves.
     pub(super) is_obsolete: bool,
     pub(crate) last_error: Option<String>,
 }
 
 impl Replica {
-    /// To be started at once.
+    /// Creates a replica that is due to start immediately.
     pub(super) fn new(name: &str, index: ReplicaIndex, addition: Option<u32>, now: Instant) -> Self {
         Self {
             name: name.into(),
@@ -161,7 +161,7 @@ impl Replica {
         }
     }
 
-    /// Where it is reached.
+    /// Returns the address to connect to.
     pub(crate) fn reached_at(&self) -> Option<Address> {
         match &self.address {
             Some(Address::Ip(at)) if self.is_at_ipv6_localhost => {
@@ -171,7 +171,7 @@ impl Replica {
         }
     }
 
-    /// Whether nobody has said which address of `localhost` is meant.
+    /// Whether the replica may be on either loopback address, because no IP address was specified for it.
     pub(super) fn is_at_localhost(&self) -> bool {
         let is_number = matches!(self.written, Some(Address::Ip(_)));
         !is_number && matches!(&self.address, Some(Address::Ip(at)) if at.ip() == Ipv4Addr::LOCALHOST)
@@ -220,7 +220,7 @@ impl Replica {
             }
     }
 
-    /// Whether it stays, and is one of this address or name.
+    /// Whether the replica belongs to this configured address or name and is not being removed.
     pub(super) fn is_at(&self, written: &Address) -> bool {
         !self.is_leaving && self.written.as_ref() == Some(written)
     }

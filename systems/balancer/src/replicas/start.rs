@@ -1,7 +1,8 @@
-//! How replicas are started: as processes, as containers, or by somebody else.
+//! Starts replicas as processes or containers, and begins checking static replicas.
 //!
-//! A process is given a port. No port can be reserved for a child, so one counts as free when nobody answers there just before
-//! the start; and a child that ends before it answered has failed, whoever answers at its port.
+//! A port cannot be reserved for a child process, so it counts as free if nothing accepts connections there just before
+//! the start. A child that exits before its first successful check has failed, even if another program answers on its
+//! port.
 
 use super::replica::ReplicaState;
 use super::{Action, ReplicaRegistry};
@@ -56,7 +57,7 @@ impl ReplicaRegistry {
         self.actions.push(Action::CheckPort(replica.instance, port));
     }
 
-    /// Whether the port that was to be checked is free.
+    /// Handles the result of a port check.
     pub(crate) fn on_port_checked(&mut self, instance: ReplicaInstance, is_free: bool, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let ReplicaState::CheckingPort { port, tried } = self.replicas[index].state else { return };
@@ -73,7 +74,7 @@ impl ReplicaRegistry {
         self.actions.push(Action::Spawn(replica.instance, port));
     }
 
-    /// Why a replica that is not healthy in time did not start.
+    /// Describes why a replica did not become healthy within the start timeout.
     pub(super) fn why_late(&self, index: usize, now: Instant) -> String {
         let limit = self.config.timeouts.start;
         let replica = &self.replicas[index];
@@ -102,7 +103,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// The id and address of the container that was to be started, or why there is none.
+    /// Handles the result of a container start: the container's id and address, or an error message.
     pub(crate) fn on_container_started(
         &mut self,
         instance: ReplicaInstance,

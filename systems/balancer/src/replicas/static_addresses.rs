@@ -1,10 +1,11 @@
-//! Replicas that somebody else runs: which there are follows from the addresses of the configuration, and from `/add`.
+//! Static replicas, which are managed externally. Their addresses come from the configuration and from `/add`.
 //!
-//! An address may be a name: see `watched_names.rs`. The hard thing is that an operator adds and removes replicas by hand as
-//! well. So what there is gets never compared with what there should be: a reload, a hot upgrade and a look-up apply only what
-//! has changed since the one before, and what was done by hand stays.
+//! An address may be a host name (see `watched_names.rs`). Operators can also add and remove replicas manually, so the
+//! registry never reconciles the replicas against the configuration. A reload, a hot upgrade or a DNS lookup applies
+//! only the difference from the previous one, which preserves manual changes.
 //!
-//! A replica whose address is gone is *obsolete*. It serves on until another does: the new address may not answer yet, or never.
+//! A replica whose address has disappeared is *obsolete*. It keeps serving until another replica does, because the new
+//! address may be slow to respond or may never respond.
 
 use super::{ReplicaRegistry, taken_names};
 use crate::config::Driver;
@@ -14,12 +15,12 @@ use machine::{Address, Instant};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// What the next process of the program needs to know of addresses.
+/// The address state that is exported in a hot upgrade.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ExportedAddresses {
-    /// Those of the configuration.
+    /// The addresses in the configuration.
     configured: Vec<String>,
-    /// Each name that is looked up, with the addresses that it is known to have.
+    /// Each watched host name with its known addresses.
     names: Vec<(String, Vec<IpAddr>)>,
 }
 
@@ -44,8 +45,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Replicas whose addresses are gone are obsolete, and names that are gone are no longer looked up. What was added by hand was
-    /// never there before.
+    /// Marks replicas as obsolete and stops resolving names if their addresses were removed from the configuration.
+    /// Manually added replicas are unaffected, because they are not in `before`.
     pub(super) fn drop_old_addresses(&mut self, before: &[Address], after: &[Address]) {
         let is_gone = |written: &Address| before.contains(written) && !after.contains(written);
         for replica in &mut self.replicas {
@@ -54,7 +55,8 @@ impl ReplicaRegistry {
         self.watched_names.retain(|name| !is_gone(&name.written));
     }
 
-    /// Obsolete replicas leave once another serves; those that do not serve themselves, as soon as there is another.
+    /// Removes obsolete replicas once another replica serves. One that is not serving is removed as soon as another
+    /// exists.
     pub(super) fn drain_obsolete(&mut self, now: Instant) {
         let staying = || self.replicas.iter().filter(|replica| !replica.is_obsolete && !replica.is_leaving);
         let has_others = staying().next().is_some();
@@ -72,7 +74,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// `/add`, whose names are addresses.
+    /// Handles `/add` for static replicas, where the names are addresses.
     pub(super) fn add_by_hand(
         &mut self,
         requester: Requester,
@@ -105,7 +107,7 @@ impl ReplicaRegistry {
         (replica.written, replica.address) = (Some(written.clone()), address);
     }
 
-    /// The first name of a series that no replica has.
+    /// Returns the first unused name among `name(first)`, `name(first + 1)` and so on.
     pub(super) fn free_name(&self, first: usize, name: impl Fn(usize) -> String) -> String {
         let is_free = |name: &String| self.replicas.iter().all(|replica| *replica.name != **name);
         (first..).map(name).find(is_free).expect("there are more names than replicas")
@@ -120,8 +122,8 @@ impl ReplicaRegistry {
         })
     }
 
-    /// Goes on with the imported replicas, and applies what the configuration has changed. A process of an earlier version tells no
-    /// addresses but those of its replicas.
+    /// Applies configuration changes to the imported replicas. Earlier versions export no address state, so the
+    /// previous configuration is then inferred from their replicas.
     pub(super) fn import_addresses(&mut self, exported: Option<ExportedAddresses>) {
         let Driver::Static(after) = &self.config.driver else { return };
         let after = after.clone();
@@ -157,7 +159,7 @@ mod tests {
         ReplicaRegistry::new(&Config::new(here.into(), here.into(), driver).into(), 1, &Seed::new(1))
     }
 
-    /// Carries out all actions: everybody is healthy, and names have one address.
+    /// Simulates all actions: every check passes, and every name resolves to one address.
     fn carry_out(registry: &mut ReplicaRegistry) {
         loop {
             let actions = registry.take_actions();
@@ -192,7 +194,7 @@ mod tests {
         request(&mut old, ControlAction::Remove, r#"{"n":1,"hostnames":["Server-1"]}"#);
         assert_eq!(old.names().collect::<Vec<_>>(), ["Server-2", "web:80"]);
         old.begin_upgrade();
-        let state = old.export_state().expect("nothing is half done");
+        let state = old.export_state().expect("no operation is in progress");
 
         let mut new = registry(&["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
         new.import_state(state.as_bytes());

@@ -1,7 +1,7 @@
-//! Names among the addresses of static replicas: each address that a name has is a replica.
+//! Periodically resolves the host names of static replicas. Each address of a name is one replica.
 //!
-//! Name servers leave addresses out for a moment, and some give a few of many each time. So an address is gone only when several
-//! look-ups in a row were without it.
+//! DNS servers may omit an address briefly, and some return only a subset each time. An address is therefore dropped
+//! only after several consecutive lookups without it.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -9,21 +9,21 @@ use crate::control::{REPLICAS_MAX, replica_names};
 use machine::{Address, Instant, Ticket};
 use std::net::{IpAddr, SocketAddr};
 
-/// So many look-ups in a row without an address, and it is gone.
+/// An address is dropped when this many consecutive lookups omit it.
 const MISSED_MAX: u32 = 3;
 
-/// A name that is looked up again and again.
+/// A host name that is resolved periodically.
 #[derive(Debug)]
 pub(super) struct WatchedName {
     ticket: Ticket,
     pub(super) written: Address,
     host: Box<str>,
     port: u16,
-    /// The addresses that it has, each with the look-ups in a row that were without it.
+    /// The known addresses, each with the number of consecutive lookups that omitted it.
     known: Vec<(IpAddr, u32)>,
-    /// When the next is due; `None` while one is under way.
+    /// When the next lookup is due, or `None` while one is in progress.
     next_lookup: Option<Instant>,
-    /// The operator knows that it cannot be looked up.
+    /// The last lookup failed, and the failure has been reported.
     is_failing: bool,
 }
 
@@ -37,7 +37,7 @@ impl WatchedName {
         self.next_lookup = self.next_lookup.map(|next| next.min(at));
     }
 
-    /// Notes what a look-up found; gives what is new, and what is gone.
+    /// Records the result of a lookup. Returns the new addresses and the dropped addresses.
     fn update(&mut self, found: &[IpAddr]) -> (Vec<IpAddr>, Vec<IpAddr>) {
         let new = found.iter().copied().filter(|address| self.addresses().all(|known| known != *address));
         let new: Vec<IpAddr> = new.collect();
@@ -53,8 +53,8 @@ impl WatchedName {
 }
 
 impl ReplicaRegistry {
-    /// Looks a name up from now on, if it is one. It is known to have these addresses and those of its replicas; each other one
-    /// that is found is new.
+    /// Starts watching `written` if it is a host name. The addresses in `known` and those of its replicas do not count
+    /// as new.
     pub(super) fn watch_name(&mut self, written: &Address, mut known: Vec<IpAddr>, now: Instant) {
         let Address::Name(host, port) = written else { return };
         for replica in self.replicas.iter().filter(|replica| replica.is_at(written)) {
@@ -77,7 +77,7 @@ impl ReplicaRegistry {
         });
     }
 
-    /// Has the names looked up that are due, and forgets those that are not configured and of which no replica is left.
+    /// Starts the lookups that are due, and forgets names that are not configured and have no replicas left.
     pub(super) fn look_up_names(&mut self, now: Instant) {
         if self.has_exported() {
             return;
@@ -99,7 +99,7 @@ impl ReplicaRegistry {
         names.filter_map(|name| name.next_lookup).min()
     }
 
-    /// The addresses of a name, or why there are none.
+    /// Handles the result of a lookup.
     pub(crate) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, now: Instant) {
         let Some(index) = self.watched_names.iter().position(|name| name.ticket == ticket) else { return };
         self.watched_names[index].next_lookup = Some(now + self.config.resolve_interval);
@@ -114,9 +114,9 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    /// New addresses of a name join, and the replicas at those that are gone are obsolete.
+    /// Adds replicas for a name's new addresses, and marks those at dropped addresses as obsolete.
     fn follow_name(&mut self, index: usize, mut found: Vec<IpAddr>, now: Instant) {
-        // Addresses of both families are those of one server, such as 127.0.0.1 and ::1.
+        // IPv4 and IPv6 addresses are assumed to belong to the same servers, like 127.0.0.1 and ::1.
         if found.iter().any(IpAddr::is_ipv4) {
             found.retain(IpAddr::is_ipv4);
         }
@@ -138,7 +138,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// The first address of a name is that of the replica which waits for it; each other one gets a replica of its own.
+    /// Assigns an address to the name's replica that has none yet, or else creates a new replica for it.
     fn add_address_of(&mut self, written: &Address, address: Address, now: Instant) {
         if self.replicas.iter().any(|each| each.is_at(written) && each.address.as_ref() == Some(&address)) {
             return;
@@ -157,7 +157,7 @@ impl ReplicaRegistry {
         (replica.written, replica.address) = (Some(written.clone()), Some(address));
     }
 
-    /// The replicas of the name stay where they are; one that waits for its first address has failed.
+    /// Handles a failed lookup. The name's replicas keep their addresses, and one without an address fails to start.
     fn on_lookup_failed(&mut self, index: usize, why: &str, now: Instant) {
         let name = &mut self.watched_names[index];
         let is_first = !core::mem::replace(&mut name.is_failing, true);

@@ -10,7 +10,7 @@ const find = (id) => document.getElementById(id);
 /** A quantile is 0 while there are no requests. */
 const latency = (micros) => (micros > 0 ? kit.micros(micros) : "–");
 const rate = kit.rates();
-const lines = kit.lines(find("rates"), { label: "Requests a second by replica" });
+const lines = kit.lines(find("rates"), { label: "Requests per second by replica" });
 /** Rows and bars by the replica's name, so that a button stays where it is while somebody clicks. */
 const rows = new Map();
 const bars = new Map();
@@ -51,7 +51,7 @@ async function run(promise, done) {
 
 const remove = (name) => run(kit.ask("DELETE", "/rm", { n: 1, hostnames: [name] }), () => `${name} was removed.`);
 const kill = (name) =>
-  run(kit.ask("POST", `/kill?hostname=${encodeURIComponent(name)}`), () => `${name} was killed; another takes its name.`);
+  run(kit.ask("POST", `/kill?hostname=${encodeURIComponent(name)}`), () => `${name} was killed; it will be replaced under the same name.`);
 const add = (names) =>
   run(kit.ask("POST", "/add", { n: 1, hostnames: names }), (answer) => `There are ${answer.message.N} replicas.`);
 const reload = () =>
@@ -199,9 +199,9 @@ function show(data) {
   kit.say("p99", latency(data.p99_us));
   kit.say("p99-more", `since the start ${latency(data.p99_ever_us)}`);
   kit.say("clients", kit.whole(data.clients));
-  kit.say("clients-more", `${kit.whole(data.waiting)} wait for a replica`);
+  kit.say("clients-more", `${kit.whole(data.waiting)} waiting for a replica`);
   kit.say("failed", kit.whole(data.failed));
-  kit.say("failed-more", `${kit.whole(data.retries)} tried again elsewhere`);
+  kit.say("failed-more", `${kit.whole(data.retries)} retried`);
   kit.say("healthy", healthy);
   kit.say("healthy-more", `of ${all.length}`);
   show_problems(all, data.held_back);
@@ -224,7 +224,7 @@ async function refresh() {
 
 function pause() {
   is_paused = !is_paused;
-  kit.say("pause", is_paused ? "Go on" : "Pause");
+  kit.say("pause", is_paused ? "Resume" : "Pause");
   find("pause").setAttribute("aria-pressed", String(is_paused));
   if (is_paused) show_state("paused", "paused");
   else refresh();
@@ -242,7 +242,7 @@ find("explain").addEventListener("submit", async (event) => {
     const data = await kit.ask("GET", `/explain?key=${encodeURIComponent(event.target.key.value)}`);
     const load = (each) => `${each.in_flight} ${each.bound === NO_BOUND ? "in flight" : `of ${each.bound}`}`;
     const order = data.candidates.map((each) => `${each.hostname} (${load(each)})`).join(", ");
-    kit.say("explained", `${data.chosen ?? "nobody"}: ${data.why}. In order: ${order}`);
+    kit.say("explained", `${data.chosen ?? "No replica"}: ${data.why}. In order: ${order}`);
   } catch (error) {
     kit.say("explained", error.message);
   }

@@ -26,7 +26,7 @@ fn registry() -> ReplicaRegistry {
     ReplicaRegistry::new(&config().into(), 1, &Seed::new(1))
 }
 
-/// Carries out all actions, successfully, until there are no more; gives the changes that were sent.
+/// Simulates the success of all actions until none remain. Returns the changes that were sent.
 fn carry_out(registry: &mut ReplicaRegistry, ms: u64) -> Vec<(ReplicaInstance, ReplicaChange)> {
     let mut sent = Vec::new();
     loop {
@@ -96,7 +96,7 @@ fn the_next_process_has_the_same_replicas_and_their_children() {
     let mut old = serving();
     assert_eq!(old.export_state(), None, "there is no upgrade");
     old.begin_upgrade();
-    let state = old.export_state().expect("nothing is half done");
+    let state = old.export_state().expect("no operation is in progress");
     assert_eq!(old.export_state(), None, "it is exported once");
     let mut new = registry();
     new.import_state(state.as_bytes());
@@ -112,7 +112,7 @@ fn the_next_process_has_the_same_replicas_and_their_children() {
         .filter(|action| matches!(action, Action::SendChange(_, ReplicaChange::Join { is_warm: true, .. })));
     assert_eq!(joined.count(), 2);
     assert_eq!(new.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
-    // A replacement gets an id that none had before.
+    // A replacement gets an id that was not used before.
     new.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
     carry_out(&mut new, 2000);
     assert_eq!(new.replicas().iter().map(|replica| replica.instance.id).max(), Some(3));
