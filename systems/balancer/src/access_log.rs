@@ -15,7 +15,7 @@ use std::sync::Arc;
 use wire::http::RequestHead;
 
 /// The buffer is flushed when it reaches this size. A timer flushes smaller amounts.
-const HANDED_OVER_BYTES: usize = 32 * 1024;
+const FLUSH_BYTES: usize = 32 * 1024;
 
 /// The format of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,17 +100,17 @@ impl AccessLog {
         client: &str,
         received_at: Instant,
     ) -> Option<Box<Entry>> {
-        self.takes_next().then(|| Entry::new(RequestText::new(Some(head), client), received_at))
+        self.should_log().then(|| Entry::new(RequestText::new(Some(head), client), received_at))
     }
 
     /// Starts an entry for a request that could not be parsed (status 400, 408, 431 and so on).
-    pub(crate) fn begin_unread(&mut self, client: &str, now: Instant) -> Option<Box<Entry>> {
-        self.takes_next().then(|| Entry::new(RequestText::new(None, client), now))
+    pub(crate) fn begin_unparsed(&mut self, client: &str, now: Instant) -> Option<Box<Entry>> {
+        self.should_log().then(|| Entry::new(RequestText::new(None, client), now))
     }
 
     /// Decides whether the next request is logged.
-    fn takes_next(&mut self) -> bool {
-        self.config.as_ref().is_some_and(|config| config.sample.takes(&mut self.rng))
+    fn should_log(&mut self) -> bool {
+        self.config.as_ref().is_some_and(|config| config.sample.selects(&mut self.rng))
     }
 
     /// Writes the line of a request that has ended.
@@ -118,7 +118,7 @@ impl AccessLog {
         // The log may have been turned off since the request began.
         if let Some(config) = &self.config {
             line::write(&entry, config.format, now, &mut self.date, &mut self.lines);
-            if self.lines.len() >= HANDED_OVER_BYTES {
+            if self.lines.len() >= FLUSH_BYTES {
                 self.flush();
             }
         }
@@ -133,7 +133,7 @@ impl AccessLog {
     }
 
     /// Whether there are buffered lines to flush.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn has_buffered_lines(&self) -> bool {
         !self.lines.is_empty()
     }
 }
@@ -191,21 +191,21 @@ mod tests {
         let (mut log, taken) = log(format);
         let entry = match RequestReader::new(Limits::default()).next(request) {
             Outcome::Done { value: head, .. } => log.begin(&head, "127.0.0.1", RECEIVED),
-            _ => log.begin_unread("127.0.0.1", RECEIVED),
+            _ => log.begin_unparsed("127.0.0.1", RECEIVED),
         };
         let mut entry = entry.expect("every request gets a line");
         fill(&mut entry);
         log.write(entry, now(Duration::from_micros(3_449)));
-        assert!(log.is_waiting() && taken.lock().unwrap().is_empty());
+        assert!(log.has_buffered_lines() && taken.lock().unwrap().is_empty());
         log.flush();
-        assert!(!log.is_waiting());
+        assert!(!log.has_buffered_lines());
         assert_eq!(String::from_utf8_lossy(&taken.lock().unwrap()), expected);
     }
 
     const WHOLE: &[u8] =
         b"GET /a?b HTTP/1.1\r\nHost: a\r\nReferer: http://a/\r\nUser-Agent: curl/8 (x)\r\n\r\n";
     /// A request that tries to break out of a quoted value and forge the rest of the line.
-    const FORGER: &[u8] = b"GET /\"\\ HTTP/1.1\r\nHost: a\r\nUser-Agent: a\" 200 \\\t\xc3\xa9\r\n\r\n";
+    const MALICIOUS: &[u8] = b"GET /\"\\ HTTP/1.1\r\nHost: a\r\nUser-Agent: a\" 200 \\\t\xc3\xa9\r\n\r\n";
 
     fn whole(entry: &mut Entry) {
         (entry.status, entry.bytes, entry.replica) = (200, 1234, Some("Server-1".into()));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_the_combined_format_and_more() {
+    fn text_line_extends_the_combined_format() {
         check(
             AccessLogFormat::Text,
             WHOLE,
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_an_object() {
+    fn json_line_has_all_fields() {
         check(
             AccessLogFormat::Json,
             WHOLE,
@@ -253,28 +253,29 @@ mod tests {
     }
 
     #[test]
-    fn nobody_forges_a_line() {
+    fn client_text_is_escaped() {
         check(
             AccessLogFormat::Text,
-            FORGER,
+            MALICIOUS,
             |_| {},
             "127.0.0.1 - - [21/Dec/2026:18:24:22 +0000] \"GET /\\x22\\x5c HTTP/1.1\" - 0 \"-\" \
              \"a\\x22 200 \\x5c\\x09\\xc3\\xa9\" replica=- retries=0 wait_ms=- response_ms=- total_ms=3.4\n",
         );
         let (mut log, taken) = log(AccessLogFormat::Json);
-        let Outcome::Done { value: head, .. } = RequestReader::new(Limits::default()).next(FORGER) else {
-            panic!("it is a request")
+        let Outcome::Done { value: head, .. } = RequestReader::new(Limits::default()).next(MALICIOUS) else {
+            panic!("the request did not parse")
         };
         let entry = log.begin(&head, "127.0.0.1", RECEIVED).unwrap();
         log.write(entry, now(Duration::ZERO));
         log.flush();
-        let line: serde_json::Value = serde_json::from_slice(&taken.lock().unwrap()).expect("it is JSON");
+        let line: serde_json::Value =
+            serde_json::from_slice(&taken.lock().unwrap()).expect("the text is valid JSON");
         assert_eq!((&line["target"], &line["status"]), (&"/\"\\".into(), &serde_json::Value::Null));
         assert_eq!(line["user_agent"], "a\" 200 \\\t\u{e9}");
     }
 
     #[test]
-    fn json_has_the_text_that_a_client_sent() {
+    fn json_preserves_client_text() {
         // The format changes from text to JSON while the request is in flight.
         #[track_caller]
         fn check(user_agent: &[u8], expected: &str) {
@@ -284,7 +285,7 @@ mod tests {
             request.extend_from_slice(b"\r\n\r\n");
             let Outcome::Done { value: head, .. } = RequestReader::new(Limits::default()).next(&request)
             else {
-                panic!("it is a request")
+                panic!("the request did not parse")
             };
             let entry = log.begin(&head, "127.0.0.1", RECEIVED).unwrap();
             let mut config = log.config.clone().unwrap();
@@ -292,7 +293,8 @@ mod tests {
             log.reload(Some(&config));
             log.write(entry, now(Duration::ZERO));
             log.flush();
-            let line: serde_json::Value = serde_json::from_slice(&taken.lock().unwrap()).expect("it is JSON");
+            let line: serde_json::Value =
+                serde_json::from_slice(&taken.lock().unwrap()).expect("the text is valid JSON");
             assert_eq!(line["user_agent"], expected);
         }
         check("caf\u{e9} \u{1f600}".as_bytes(), "caf\u{e9} \u{1f600}");
@@ -302,10 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_handed_over_in_large_pieces_before_a_change_and_at_the_end() {
+    fn buffer_is_flushed_when_full_on_reload_and_on_drop() {
         let (mut log, taken) = log(AccessLogFormat::Text);
         let write = |log: &mut AccessLog| {
-            let entry = log.begin_unread("127.0.0.1", RECEIVED).unwrap();
+            let entry = log.begin_unparsed("127.0.0.1", RECEIVED).unwrap();
             log.write(entry, now(Duration::ZERO));
         };
         let mut written = 0;
@@ -315,12 +317,12 @@ mod tests {
         }
         let lines = || taken.lock().unwrap().iter().filter(|byte| **byte == b'\n').count();
         assert_eq!(lines(), written);
-        assert!(taken.lock().unwrap().len() >= HANDED_OVER_BYTES && !log.is_waiting());
+        assert!(taken.lock().unwrap().len() >= FLUSH_BYTES && !log.has_buffered_lines());
         let config = log.config.clone();
         write(&mut log);
         log.reload(None);
         assert_eq!(lines(), written + 1);
-        assert!(log.begin_unread("127.0.0.1", RECEIVED).is_none());
+        assert!(log.begin_unparsed("127.0.0.1", RECEIVED).is_none());
         log.reload(config.as_ref());
         write(&mut log);
         drop(log);

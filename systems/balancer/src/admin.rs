@@ -123,7 +123,7 @@ impl AdminPort {
             Route::File(text, content_type) => (200, content_type, text.to_owned()),
             Route::Health => match registry.why_none_is_healthy() {
                 None => (200, "text/plain", "ok\n".to_owned()),
-                Some(sentence) => (503, "text/plain", sentence + "\n"),
+                Some(message) => (503, "text/plain", message + "\n"),
             },
             Route::Report(report) => {
                 let ticket = self.next_ticket;
@@ -142,7 +142,7 @@ impl AdminPort {
                 self.reloading.push(conn);
                 return cx.reload_config();
             }
-            Route::Error(status, sentence) => (status, JSON, error_body(sentence)),
+            Route::Error(status, message) => (status, JSON, error_body(message)),
         };
         proxy.respond(conn, status, content_type, text.as_bytes(), cx);
     }

@@ -28,8 +28,8 @@ pub fn list_body(names: &[&str]) -> String {
 
 /// `{"message":"<Error> …","status":"failure"}` and a newline.
 #[must_use]
-pub fn error_body(sentence: &str) -> String {
-    let message = serde_json::to_string(&format!("<Error> {sentence}")).unwrap_or_default();
+pub fn error_body(message: &str) -> String {
+    let message = serde_json::to_string(&format!("<Error> {message}")).unwrap_or_default();
     format!("{{\"message\":{message},\"status\":\"failure\"}}\n")
 }
 

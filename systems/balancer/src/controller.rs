@@ -183,14 +183,14 @@ impl Controller {
     }
 
     /// Executes the registry's actions, including any that they trigger.
-    pub(crate) fn carry_out_actions(&mut self, cx: &mut impl Context) {
+    pub(crate) fn execute_actions(&mut self, cx: &mut impl Context) {
         loop {
             let actions = self.registry.take_actions();
             if actions.is_empty() {
                 break;
             }
             for action in actions {
-                self.carry_out(action, cx);
+                self.execute(action, cx);
             }
         }
         if self.has_successor {
@@ -200,7 +200,7 @@ impl Controller {
         }
     }
 
-    fn carry_out(&mut self, action: Action, cx: &mut impl Context) {
+    fn execute(&mut self, action: Action, cx: &mut impl Context) {
         match action {
             Action::CheckPort(replica, port) => self.probes.check_port(replica, port, cx),
             Action::Spawn(replica, port) => {
@@ -237,14 +237,14 @@ impl Controller {
             Action::SendExpected(is_expected) => {
                 cx.send_to_all_cores(Message::ReplicasExpected { is_expected });
             }
-            Action::Warn(sentence) => {
+            Action::Warn(message) => {
                 if let Some(warn) = self.config.warn {
-                    warn(&sentence);
+                    warn(&message);
                 }
             }
-            Action::Inform(sentence) => {
+            Action::Inform(message) => {
                 if let Some(inform) = self.config.inform {
-                    inform(&sentence);
+                    inform(&message);
                 }
             }
             Action::Respond(requester, status, body) => requester.respond(status, body, cx),

@@ -75,8 +75,8 @@ enum Step {
     FollowOutput(OutputLines),
     Create(NewContainer),
     /// Checks whether an existing container with the same name is ours.
-    InspectNamesake(NewContainer),
-    RemoveNamesake(NewContainer),
+    InspectConflict(NewContainer),
+    RemoveConflict(NewContainer),
     Start(NewContainer, Box<str>),
     Inspect(ReplicaInstance, Box<str>),
     /// Reads the log of a new container that is not running. Holds its id and exit reason.
@@ -266,7 +266,7 @@ impl Engine {
     /// Handles bytes received from the engine.
     pub fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(call) = self.calls.get_mut(&conn) else { return };
-        let is_whole = call.response.read(input);
+        let is_complete = call.response.read(input);
         if call.step == Step::WatchEvents && call.is_success() {
             let events = call.take_lines();
             self.on_deaths(&events, cx);
@@ -274,7 +274,7 @@ impl Engine {
         if let Some(call) = self.calls.get_mut(&conn) {
             output::forward(call, self.output.as_ref());
         }
-        match is_whole {
+        match is_complete {
             Ok(false) => {}
             Ok(true) => {
                 if let Some(call) = self.calls.remove(&conn) {

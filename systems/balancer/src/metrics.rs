@@ -145,15 +145,15 @@ impl RequestMetrics {
         into: &mut Metrics,
     ) {
         into.counter("balancer_requests_total", "requests received for the replicas", self.requests);
-        into.counter("balancer_retries_total", "requests sent to a second replica", self.retries);
+        into.counter("balancer_retries_total", "retries of failed requests", self.retries);
         into.counter(
             "balancer_refused_total",
-            "requests refused for what they are, such as with 400 or 431",
+            "requests rejected as invalid, such as with 400 or 431",
             self.rejected,
         );
         into.counter(
             "balancer_timeouts_total",
-            "timeouts of clients and replicas, those of idle connections too",
+            "timeouts of clients and replicas, including idle connections",
             self.timeouts,
         );
         for (status, count) in ERROR_STATUSES.into_iter().zip(self.errors) {
@@ -167,7 +167,7 @@ impl RequestMetrics {
         }
         if let Some((healthy, listed)) = replicas {
             into.gauge(REPLICAS_HEALTHY, "replicas that serve", healthy as i64);
-            into.gauge(REPLICAS, "replicas that there should be", listed as i64);
+            into.gauge(REPLICAS, "listed replicas, healthy or not", listed as i64);
         }
         let mut recent = self.recent_times[0].clone();
         recent.add(&self.recent_times[1]).expect("the histograms have the same range");

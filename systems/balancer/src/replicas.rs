@@ -198,7 +198,7 @@ impl ReplicaRegistry {
         let index =
             (0..u16::MAX).find(|index| !taken.contains(index)).expect("there are more indices than replicas");
         self.replicas.push(Replica::new(name, ReplicaIndex(index), addition, now));
-        self.replicas.last_mut().expect("it was just added")
+        self.replicas.last_mut().expect("a replica was just added")
     }
 
     pub(crate) fn on_control_request(&mut self, request: ControlRequest, now: Now) {
@@ -223,8 +223,8 @@ impl ReplicaRegistry {
                 control::parse(is_json, &body).and_then(|selection| self.remove(requester, selection, now.at))
             }
         };
-        if let Err(ControlError(sentence)) = outcome {
-            self.actions.push(Action::Respond(requester, 400, control::error_body(&sentence)));
+        if let Err(ControlError(message)) = outcome {
+            self.actions.push(Action::Respond(requester, 400, control::error_body(&message)));
         }
     }
 
@@ -275,7 +275,7 @@ impl ReplicaRegistry {
         let is_late = replica.state.deadline().is_some_and(|until| until <= now);
         match replica.state {
             ReplicaState::Starting { .. } if is_late => {
-                let why = self.why_late(index, now);
+                let why = self.start_timeout_reason(index, now);
                 self.on_start_failed(index, &why, now);
             }
             ReplicaState::Ejected { .. } if is_late => {

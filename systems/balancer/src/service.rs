@@ -216,7 +216,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                     controller.registry.stop_all(cx.now());
                 }
             }
-            of_a_connection => self.proxy.on_timer(of_a_connection, cx),
+            connection_timer => self.proxy.on_timer(connection_timer, cx),
         }
         self.after_event(cx);
     }
@@ -312,7 +312,7 @@ impl<C> Balancer<C> {
             self.is_placing = true;
             cx.set_timer(UNPLACED, UNPLACED_INTERVAL);
         }
-        if self.proxy.access_log.is_waiting() && !self.is_logging {
+        if self.proxy.access_log.has_buffered_lines() && !self.is_logging {
             self.is_logging = true;
             cx.set_timer(ACCESS_LOG, ACCESS_LOG_INTERVAL);
         }
@@ -334,7 +334,7 @@ impl<C> Balancer<C> {
                 self.has_exported = true;
                 cx.export_state(state.as_bytes());
             }
-            controller.carry_out_actions(cx);
+            controller.execute_actions(cx);
             let next = controller.next_tick();
             if next != self.next_tick {
                 self.next_tick = next;

@@ -1,4 +1,4 @@
-//! Shares, moved keys and bounds of every algorithm, and the golden tables of the ring of 512 slots.
+//! Tests the shares, key movement and load bounds of every algorithm, and the golden tables of the 512-slot ring.
 
 use balancer::ReplicaIndex;
 use balancer::balancing::hash_ring::{HashPair, HashRing};
@@ -16,7 +16,7 @@ fn owners(algorithm: Algorithm, members: u16) -> KeyOwners {
 }
 
 fn golden() -> serde_json::Value {
-    serde_json::from_str(GOLDEN).expect("it is JSON")
+    serde_json::from_str(GOLDEN).expect("the text is valid JSON")
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn the_hash_ring_has_the_golden_shares() {
 }
 
 #[test]
-fn who_leaves_the_hash_ring_leaves_its_number_and_slots_to_the_next() {
+fn hash_ring_reuses_the_number_and_slots_of_a_removed_replica() {
     let mut ring = HashRing::new(HashPair::Plain);
     (0..3).for_each(|index| assert!(ring.join(ReplicaIndex(index))));
     let before = *ring.slots();
@@ -90,7 +90,7 @@ fn shares_seen(owners: &mut KeyOwners) -> Vec<f64> {
 }
 
 #[test]
-fn keys_are_shared_as_the_algorithm_says() {
+fn observed_shares_match_the_computed_shares() {
     let algorithms = [
         Algorithm::Rendezvous,
         Algorithm::Maglev,
@@ -102,7 +102,7 @@ fn keys_are_shared_as_the_algorithm_says() {
         for members in 1..=7 {
             let mut owners = owners(algorithm, members);
             for (seen, ideal) in shares_seen(&mut owners).iter().zip(owners.shares()) {
-                // Five standard deviations of a share of so many keys.
+                // Allow five standard deviations for a sample of `KEYS` keys.
                 let allowed = 5.0 * (ideal * (1.0 - ideal) / KEYS as f64).sqrt() + 1e-9;
                 assert!((seen - ideal).abs() <= allowed, "{algorithm:?} of {members}: {seen} is not {ideal}");
             }
@@ -111,7 +111,7 @@ fn keys_are_shared_as_the_algorithm_says() {
 }
 
 #[test]
-fn who_joins_or_leaves_moves_little_more_than_its_own_keys() {
+fn membership_change_moves_few_keys_of_other_replicas() {
     for (algorithm, slack) in [(Algorithm::Rendezvous, 0.0), (Algorithm::Maglev, 0.03)] {
         let mut before = owners(algorithm, 8);
         let mut after = before.clone();
@@ -148,7 +148,7 @@ fn the_default_changes_from_rendezvous_to_maglev_and_stays_fair() {
     }
 }
 
-/// Places `requests` that never end and gives the load of each member.
+/// Places `requests` that never finish. Returns each member's load and the number of requests that missed their owner.
 fn placed(algorithm: Algorithm, members: u16, requests: u32, factor: u32) -> (Vec<Load>, usize) {
     let mut owners = owners(algorithm, members);
     let mut loads = vec![Load { max: u32::MAX, ..Load::NONE }; usize::from(members)];
@@ -189,7 +189,7 @@ fn bounds_are_rounded_up_and_lower_during_a_slow_start() {
 }
 
 #[test]
-fn who_was_tried_is_not_chosen_and_those_that_wait_are_load() {
+fn choice_skips_tried_replicas_and_counts_queued_requests() {
     let mut owners = owners(Algorithm::Rendezvous, 3);
     let mut loads = vec![Load { max: 2, ..Load::NONE }; 3];
     let mut rng = Seed::new(3).stream("draws");
@@ -204,8 +204,8 @@ fn who_was_tried_is_not_chosen_and_those_that_wait_are_load() {
         let found = choose(&mut owners, Key::random(&mut rng), &loads, 18, 1250, &[], &mut rng);
         assert_eq!(found.map(|found| found.replica), Some(ReplicaIndex(1)));
     }
-    let everybody = [ReplicaIndex(0), ReplicaIndex(1), ReplicaIndex(2)];
-    assert_eq!(choose(&mut owners, Key::of_id(123_456), &loads, 18, 1250, &everybody, &mut rng), None);
-    let mut nobody = KeyOwners::new(Algorithm::TwoChoices);
-    assert_eq!(choose(&mut nobody, Key::of_id(123_456), &[], 0, 1250, &[], &mut rng), None);
+    let all = [ReplicaIndex(0), ReplicaIndex(1), ReplicaIndex(2)];
+    assert_eq!(choose(&mut owners, Key::of_id(123_456), &loads, 18, 1250, &all, &mut rng), None);
+    let mut no_members = KeyOwners::new(Algorithm::TwoChoices);
+    assert_eq!(choose(&mut no_members, Key::of_id(123_456), &[], 0, 1250, &[], &mut rng), None);
 }

@@ -1,4 +1,4 @@
-//! `/add` and `/rm` as tables: each line a body and what comes of it.
+//! Table tests of `/add` and `/rm`. Each case is a request body and its expected result.
 
 use balancer::control::{self, ControlError, ReplicaSelection};
 use machine::{Seed, WallTime};
@@ -12,7 +12,7 @@ fn added(body: &str, slots_left: Option<usize>) -> Result<Vec<String>, String> {
         .and_then(|selection| {
             control::add(selection, &PRESENT, slots_left, WallTime::from_millis(7), &mut rng)
         })
-        .map_err(|ControlError(sentence)| sentence)
+        .map_err(|ControlError(message)| message)
 }
 
 #[track_caller]
@@ -20,7 +20,7 @@ fn removed(body: &str) -> Result<Vec<String>, String> {
     let mut rng = Seed::new(5).stream("names");
     control::parse(true, body.as_bytes())
         .and_then(|selection| control::remove(selection, &PRESENT, &mut rng))
-        .map_err(|ControlError(sentence)| sentence)
+        .map_err(|ControlError(message)| message)
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_body_without_a_json_type_is_an_empty_payload() {
 }
 
 #[test]
-fn both_names_of_the_fields_are_read() {
+fn field_aliases_are_accepted() {
     let expected = Ok(ReplicaSelection { count: 2, hostnames: vec!["S5".into()] });
     for body in [
         r#"{"n":2,"hostnames":["S5"]}"#,
@@ -83,13 +83,13 @@ fn both_names_of_the_fields_are_read() {
 
 #[test]
 fn names_that_are_missing_are_generated() {
-    let names = added(r#"{"n":3,"hostnames":["S5"]}"#, Some(3)).expect("it is right");
+    let names = added(r#"{"n":3,"hostnames":["S5"]}"#, Some(3)).expect("the request is valid");
     assert_eq!((names.len(), names[0].as_str()), (3, "S5"));
     assert!(names[1..].iter().all(|name| name.starts_with("Server-") && name.ends_with("-007")), "{names:?}");
 }
 
 #[test]
-fn there_are_names_for_as_many_as_there_may_be() {
+fn generated_names_are_unique_up_to_the_replica_limit() {
     let names = added(r#"{"n":1021}"#, None).unwrap();
     let different: std::collections::BTreeSet<&String> = names.iter().collect();
     assert_eq!((names.len(), different.len()), (1021, 1021));
@@ -114,10 +114,10 @@ fn rm_is_refused_by_the_first_check_that_fails() {
 
 #[test]
 fn rm_removes_the_named_and_random_others() {
-    let names = removed(r#"{"n":2,"hostnames":["Server-2"]}"#).expect("it is right");
+    let names = removed(r#"{"n":2,"hostnames":["Server-2"]}"#).expect("the request is valid");
     assert_eq!((names.len(), names[0].as_str()), (2, "Server-2"));
     assert!(names[1] == "Server-1" || names[1] == "Server-3");
-    let all = removed(r#"{"n":3}"#).expect("it is right");
+    let all = removed(r#"{"n":3}"#).expect("the request is valid");
     assert!(PRESENT.iter().all(|name| all.iter().any(|removed| removed == name)));
 }
 

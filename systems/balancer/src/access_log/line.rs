@@ -126,15 +126,15 @@ pub(super) fn write(
 /// Caches the formatted timestamp of the current second.
 #[derive(Debug, Default)]
 pub(super) struct DateText {
-    made_for: Option<(u64, AccessLogFormat)>,
+    cached_for: Option<(u64, AccessLogFormat)>,
     text: String,
 }
 
 impl DateText {
     fn write(&mut self, unix_millis: u64, line: &mut Line<'_>) {
         let (second, millis) = (unix_millis / 1000, unix_millis % 1000);
-        if self.made_for != Some((second, line.format)) {
-            self.made_for = Some((second, line.format));
+        if self.cached_for != Some((second, line.format)) {
+            self.cached_for = Some((second, line.format));
             self.text = match line.format {
                 // From `Mon, 21 Dec 2026 18:24:22 GMT`.
                 AccessLogFormat::Text => {

@@ -17,7 +17,7 @@ impl Default for Sample {
 
 impl Sample {
     /// Decides whether to log the next request. Does not use `rng` if all requests are logged.
-    pub(super) fn takes(self, rng: &mut Rng) -> bool {
+    pub(super) fn selects(self, rng: &mut Rng) -> bool {
         self.0 == ALL || rng.below(u64::from(ALL)) < u64::from(self.0)
     }
 }
@@ -49,7 +49,7 @@ mod tests {
     use machine::Seed;
 
     #[test]
-    fn a_share_is_written_in_three_ways() {
+    fn sample_parses_decimals_percentages_and_fractions() {
         #[track_caller]
         fn check(text: &str, expected: Option<u32>) {
             assert_eq!(text.parse::<Sample>().ok(), expected.map(Sample), "{text:?}");
@@ -69,12 +69,12 @@ mod tests {
     }
 
     #[test]
-    fn as_many_are_taken_as_were_asked_for() {
+    fn sample_selects_the_configured_fraction() {
         let mut rng = Seed::new(4).stream("test");
-        let taken = (0..100_000).filter(|_| Sample(ALL / 10).takes(&mut rng)).count();
+        let taken = (0..100_000).filter(|_| Sample(ALL / 10).selects(&mut rng)).count();
         assert!((9_500..10_500).contains(&taken), "{taken}");
         let mut same = rng.clone();
-        assert!(Sample::default().takes(&mut rng));
+        assert!(Sample::default().selects(&mut rng));
         assert_eq!(rng.next_u64(), same.next_u64());
     }
 }

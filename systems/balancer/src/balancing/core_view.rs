@@ -72,7 +72,7 @@ pub struct CoreView {
 }
 
 /// Returns this core's portion of the limit on requests in flight to a replica.
-fn part(max: u32, core: u16, cores: u16) -> u32 {
+fn core_limit(max: u32, core: u16, cores: u16) -> u32 {
     let (each, rest) = (max / u32::from(cores), max % u32::from(cores));
     each + u32::from(u32::from(core) < rest)
 }
@@ -85,7 +85,7 @@ impl CoreView {
             loads: Vec::new(),
             total: 0,
             changes: 0,
-            max: part(config.replica_max, core, cores),
+            max: core_limit(config.replica_max, core, cores),
             factor: config.load_factor,
             slow_start: config.timeouts.slow_start,
             is_expecting: true,
@@ -103,7 +103,7 @@ impl CoreView {
     }
 
     pub(crate) fn reload(&mut self, config: &Config, core: u16, cores: u16) {
-        self.max = part(config.replica_max, core, cores);
+        self.max = core_limit(config.replica_max, core, cores);
         (self.factor, self.slow_start) = (config.load_factor, config.timeouts.slow_start);
         for load in &mut self.loads {
             load.max = self.max;

@@ -200,7 +200,7 @@ mod tests {
     use crate::balancing::key::{ID_FIRST, IDS};
 
     #[test]
-    fn the_table_has_the_counts_of_the_hashes() {
+    fn precomputed_sha256_counts_are_correct() {
         let mut counts = [0; SLOTS];
         (ID_FIRST..ID_FIRST + IDS).for_each(|id| counts[HashPair::Sha256.request(id)] += 1);
         assert_eq!(counts, SHA256_REQUESTS);

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_goes_elsewhere_and_always_to_the_same_place() {
+    fn jump_changes_the_key_deterministically() {
         let key = Key::of_text(b"apples");
         assert_eq!(key.jump(0), key);
         assert_ne!(key.jump(1), key);

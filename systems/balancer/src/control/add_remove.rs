@@ -29,8 +29,8 @@ pub struct ReplicaSelection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlError(pub String);
 
-fn refuse<T>(sentence: impl Into<String>) -> Result<T, ControlError> {
-    Err(ControlError(sentence.into()))
+fn refuse<T>(message: impl Into<String>) -> Result<T, ControlError> {
+    Err(ControlError(message.into()))
 }
 
 /// Whether a content type is JSON: `application/json`, also with a suffix or parameters.

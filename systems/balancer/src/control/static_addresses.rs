@@ -90,7 +90,7 @@ mod tests {
         let add = |count, hostnames: &[&str]| {
             let hostnames = hostnames.iter().map(|name| (*name).to_owned()).collect();
             let added = add_addresses(&ReplicaSelection { count, hostnames }, &["web1:80"], None);
-            added.map(|addresses| addresses.len()).map_err(|ControlError(sentence)| sentence)
+            added.map(|addresses| addresses.len()).map_err(|ControlError(message)| message)
         };
         assert_eq!(add(2, &["web2:80", "web3:80"]), Ok(2));
         assert!(add(1, &[]).expect_err("no address").contains("hostnames"));

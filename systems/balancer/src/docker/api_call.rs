@@ -89,13 +89,13 @@ impl<S> Call<S> {
 const LINE_SHOWN_MAX: usize = 300;
 
 /// The size of a log frame's header: the stream id, three zero bytes, and the length in big-endian order.
-pub(super) const PIECE_HEAD: usize = 8;
+pub(super) const FRAME_HEADER_LEN: usize = 8;
 
 /// Returns the last non-empty line of a log in the engine's framed format.
 pub(super) fn last_log_line(log: &[u8]) -> Option<String> {
     let mut text = Vec::new();
     let mut rest = log;
-    while let Some((head, after)) = rest.split_first_chunk::<PIECE_HEAD>() {
+    while let Some((head, after)) = rest.split_first_chunk::<FRAME_HEADER_LEN>() {
         let length = u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize;
         let (piece, after) = after.split_at(length.min(after.len()));
         text.extend_from_slice(piece);
@@ -114,7 +114,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_oldest_version_that_both_know_is_used() {
+    fn oldest_common_api_version_is_used() {
         let check =
             |response: Value, expected| assert_eq!(ApiVersion::to_use(&response), expected, "{response}");
         check(json!({ "ApiVersion": "1.41", "MinAPIVersion": "1.12" }), ApiVersion(1, 41));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_that_ends_early_is_none() {
+    fn truncated_response_is_incomplete() {
         for cut in 0..RESPONSE.len() {
             let mut call = Call::new((), None);
             let mut input = Input::lent(&RESPONSE[..cut], Instant::ZERO, None);

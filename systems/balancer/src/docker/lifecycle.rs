@@ -22,8 +22,8 @@ impl Engine {
             Step::FollowOutput(lines) => lines.finish(self.output.as_ref()),
             Step::ReadLog(id, how) => self.events.push(ContainerEvent::Died(id, how)),
             Step::Create(NewContainer { replica, .. })
-            | Step::InspectNamesake(NewContainer { replica, .. })
-            | Step::RemoveNamesake(NewContainer { replica, .. }) => self.report_failed_start(replica, why),
+            | Step::InspectConflict(NewContainer { replica, .. })
+            | Step::RemoveConflict(NewContainer { replica, .. }) => self.report_failed_start(replica, why),
             Step::Start(NewContainer { replica, .. }, id) | Step::Inspect(replica, id) => {
                 self.remove_failed(replica, &id, why, cx);
             }
@@ -56,9 +56,9 @@ impl Engine {
                 self.events.push(ContainerEvent::Died(id.clone(), how));
             }
             Step::Create(container) => self.on_created(container, &call, cx),
-            Step::InspectNamesake(container) => self.on_namesake(container, &call, cx),
+            Step::InspectConflict(container) => self.on_name_conflict(container, &call, cx),
             // If the removal failed, the next create call reports the error.
-            Step::RemoveNamesake(container) => {
+            Step::RemoveConflict(container) => {
                 self.create(NewContainer { is_name_cleared: true, ..container.clone() }, cx);
             }
             Step::Start(NewContainer { replica, name, .. }, id) if is_success => {
@@ -105,7 +105,7 @@ impl Engine {
     fn on_created(&mut self, container: &NewContainer, call: &Call<Step>, cx: &mut impl Context) {
         if call.response.status == 409 && !container.is_name_cleared {
             let path = format!("/containers/{}/json", container.name);
-            return self.call(Step::InspectNamesake(container.clone()), "GET", &path, None, cx);
+            return self.call(Step::InspectConflict(container.clone()), "GET", &path, None, cx);
         }
         match call.json()["Id"].as_str().filter(|id| call.is_success() && is_id(id)) {
             Some(id) => {
@@ -119,12 +119,12 @@ impl Engine {
     }
 
     /// Handles a name conflict. The existing container is removed only if it has our label.
-    fn on_namesake(&mut self, container: &NewContainer, call: &Call<Step>, cx: &mut impl Context) {
+    fn on_name_conflict(&mut self, container: &NewContainer, call: &Call<Step>, cx: &mut impl Context) {
         let response = call.json();
         let label = response["Config"]["Labels"][&*self.config.label].as_str();
         let is_ours = label == Some(&*self.config.network);
         match response["Id"].as_str().filter(|id| call.is_success() && is_id(id)) {
-            Some(id) if is_ours => self.delete(Step::RemoveNamesake(container.clone()), id, cx),
+            Some(id) if is_ours => self.delete(Step::RemoveConflict(container.clone()), id, cx),
             Some(_) => {
                 let why = format!(
                     "has no container: there is a container {} that is not of network {}",

@@ -3,7 +3,7 @@
 //! The engine sends a container's standard output and standard error as one stream of frames. A frame can end within a line,
 //! and a read can end within a frame.
 
-use super::api_call::{Call, PIECE_HEAD};
+use super::api_call::{Call, FRAME_HEADER_LEN};
 use super::{Engine, Step};
 use crate::access_log::LogSink;
 use crate::message::Context;
@@ -41,7 +41,7 @@ impl OutputLines {
                 self.partial.extend((byte != b'\n').then_some(byte));
             }
             rest = after;
-            let Some((head, after)) = rest.split_first_chunk::<PIECE_HEAD>() else { break };
+            let Some((head, after)) = rest.split_first_chunk::<FRAME_HEADER_LEN>() else { break };
             self.frame_left = u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize;
             rest = after;
         }

@@ -37,7 +37,7 @@ pub enum CheckFailure {
 
 impl CheckFailure {
     /// Returns the failure of a replica that did not respond at all.
-    pub(crate) fn silence(check: &HealthCheck, at: &Address) -> Self {
+    pub(crate) fn no_response(check: &HealthCheck, at: &Address) -> Self {
         Self::DidNot(match check {
             HealthCheck::Connect => format!("accept a connection at {at}"),
             HealthCheck::Http { path, .. } => format!("answer GET {path} at {at}"),
@@ -100,7 +100,7 @@ impl HttpProbe {
             }
             Outcome::Done { value, .. } if is_expected(value.status) => return Some(Ok(())),
             Outcome::Done { value, .. } => {
-                format!("status {}, expected {}", value.status, shown(&self.statuses))
+                format!("status {}, expected {}", value.status, format_statuses(&self.statuses))
             }
             Outcome::Partial { need: _ } => return None,
             Outcome::Fault(fault) => format!("invalid HTTP: {fault}"),
@@ -110,7 +110,7 @@ impl HttpProbe {
 }
 
 /// Formats status ranges, such as `200 to 204 or 301`.
-fn shown(statuses: &[(u16, u16)]) -> String {
+fn format_statuses(statuses: &[(u16, u16)]) -> String {
     let range = |(first, last): &(u16, u16)| {
         if first == last { first.to_string() } else { format!("{first} to {last}") }
     };
@@ -226,8 +226,8 @@ impl Probes {
             ProbeKind::Http(http) if http.is_open => {
                 CheckFailure::Did(format!("ended the connection of GET {} without a response", http.path))
             }
-            ProbeKind::Connect(at) => CheckFailure::silence(&HealthCheck::Connect, &at),
-            ProbeKind::Http(http) => CheckFailure::silence(&HealthCheck::Connect, &http.at),
+            ProbeKind::Connect(at) => CheckFailure::no_response(&HealthCheck::Connect, &at),
+            ProbeKind::Http(http) => CheckFailure::no_response(&HealthCheck::Connect, &http.at),
         };
         Some(ProbeResult::Health(replica, Err(failure)))
     }

@@ -71,7 +71,7 @@ pub(super) struct Client {
     /// Whether another request may follow on the connection.
     pub(super) keep_alive: bool,
     /// The client would mistake a FIN for the normal end of the response.
-    pub(super) fin_looks_whole: bool,
+    pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
@@ -121,7 +121,7 @@ impl Client {
             asked: Asked::Plain,
             version: Version::Http11,
             keep_alive: true,
-            fin_looks_whole: false,
+            fin_hides_truncation: false,
             is_idempotent: false,
             body: Body::new(Framing::None, limits),
             is_chunked: false,

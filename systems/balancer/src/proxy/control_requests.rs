@@ -34,8 +34,8 @@ impl Proxy {
         }
         if is_change && !is_authorized {
             // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
-            let takes_token = client.port == ClientPort::Admin && !self.config.tokens.is_empty();
-            let status = if takes_token { 401 } else { 403 };
+            let accepts_token = client.port == ClientPort::Admin && !self.config.tokens.is_empty();
+            let status = if accepts_token { 401 } else { 403 };
             return self.reject(conn, status, "Only from this machine, or with a token", cx);
         }
         client.own_request = Some(match action {

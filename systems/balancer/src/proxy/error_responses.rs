@@ -16,16 +16,16 @@ impl Proxy {
         &mut self,
         conn: ConnId,
         status: u16,
-        sentence: &str,
+        message: &str,
         cx: &mut impl Context,
     ) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         if !client.body.is_done() || !client.keep_alive || self.is_shutting_down {
-            return self.reject(conn, status, sentence, cx);
+            return self.reject(conn, status, message, cx);
         }
         let (upstream, queued_for) = (client.upstream.take(), client.queued_for.take());
         self.metrics.count_error(status);
-        self.write_response(conn, status, JSON, control::error_body(sentence).as_bytes(), true, cx);
+        self.write_response(conn, status, JSON, control::error_body(message).as_bytes(), true, cx);
         if let Some(to) = upstream {
             self.end_upstream(to, cx);
         }
@@ -36,7 +36,7 @@ impl Proxy {
     }
 
     /// Sends an error and closes the connection, because the start of the next request is unknown.
-    pub(super) fn reject(&mut self, conn: ConnId, status: u16, sentence: &str, cx: &mut impl Context) {
+    pub(super) fn reject(&mut self, conn: ConnId, status: u16, message: &str, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
         if client.is_traffic {
             self.metrics.count_error(status);
@@ -44,7 +44,7 @@ impl Proxy {
         if matches!(client.phase, Phase::Responding | Phase::Tunnel) {
             return self.abort_client(conn, cx);
         }
-        self.write_response(conn, status, JSON, control::error_body(sentence).as_bytes(), false, cx);
+        self.write_response(conn, status, JSON, control::error_body(message).as_bytes(), false, cx);
         self.close_client(conn, cx);
     }
 

@@ -207,8 +207,8 @@ pub(super) fn write(
         Some(_) | None => element(&client.text),
     };
     write_list(writer, head, ProxyHeader::For, received, if_on(added.x_forwarded, addresses))?;
-    write_one(writer, ProxyHeader::Proto, proto_before, if_on(added.x_forwarded, proto))?;
-    write_one(writer, ProxyHeader::Host, host_before, if_on(added.x_forwarded, host))?;
+    write_single(writer, ProxyHeader::Proto, proto_before, if_on(added.x_forwarded, proto))?;
+    write_single(writer, ProxyHeader::Host, host_before, if_on(added.x_forwarded, host))?;
     write_list(writer, head, ProxyHeader::Forwarded, received, &elements)?;
     write_list(writer, head, ProxyHeader::Via, received, if_on(added.via, VIA))
 }
@@ -244,7 +244,7 @@ fn write_list(
 }
 
 /// Writes a value that only the first proxy knows. The received value takes precedence over ours.
-fn write_one(
+fn write_single(
     writer: &mut HeadWriter<'_>,
     header: ProxyHeader,
     before: Option<&[u8]>,

@@ -40,7 +40,7 @@ impl Proxy {
             // The size of the next chunk, even the last one, may have leading zeros (RFC 9112 section 7.1). If no chunk
             // follows, some clients mistake this zero for the last chunk.
             Phase::Responding if upstream.is_some_and(|upstream| upstream.is_chunked) => {
-                client.fin_looks_whole = true;
+                client.fin_hides_truncation = true;
                 cx.write(conn, b"0");
             }
             Phase::Idle

@@ -52,7 +52,7 @@ pub(super) fn write_request(
     if let Some(upgrade) = head.upgrade {
         writer.field("Connection", "upgrade")?;
         writer.field("Upgrade", upgrade)?;
-    } else if takes_trailers(head) {
+    } else if accepts_trailers(head) {
         writer.known("Connection", "te");
         writer.known("TE", "trailers");
     }
@@ -65,7 +65,7 @@ pub(super) fn write_request(
 }
 
 /// Whether the client accepts trailers. `TE` is hop-by-hop, so `Connection` must list it (RFC 9110 section 10.1.4).
-fn takes_trailers(head: &RequestHead<'_>) -> bool {
+fn accepts_trailers(head: &RequestHead<'_>) -> bool {
     let has = |name: &str, token: &str| head.fields.all(name).any(|value| has_token(value, token));
     head.fields.connection().names_others && has("connection", "te") && has("te", "trailers")
 }
@@ -150,21 +150,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_trusted_proxy_is_believed() {
+    fn only_trusted_proxy_headers_are_kept() {
         let check = check_request;
-        let said = "X-Forwarded-For: 1.1.1.1\r\nx-forwarded-for: 2.2.2.2, 10.0.0.2\r\nX-Forwarded-Proto: https\r\n\
+        let received = "X-Forwarded-For: 1.1.1.1\r\nx-forwarded-for: 2.2.2.2, 10.0.0.2\r\nX-Forwarded-Proto: https\r\n\
             X-Forwarded-Host: shop\r\nForwarded: for=1.1.1.1\r\nVia: 1.1 a\r\nVia: 1.1 b\r\n";
         let ours = "X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-Proto: http\r\nX-Forwarded-Host: inner\r\n\
             Forwarded: for=9.9.9.9;host=\"inner\";proto=http\r\nVia: 1.1 ringwise\r\n";
         check("9.9.9.9", "", ALL, ours);
-        check("9.9.9.9", said, ALL, ours);
-        check("9.9.9.9", said, NONE, "");
+        check("9.9.9.9", received, ALL, ours);
+        check("9.9.9.9", received, NONE, "");
         check("9.9.9.9", "Connection: TE\r\nTE: trailers\r\n", NONE, "Connection: te\r\nTE: trailers\r\n");
         check("9.9.9.9", "Connection: x\r\nTE: trailers\r\n", NONE, "");
         check("10.0.0.1", "", ALL, &ours.replace("9.9.9.9", "10.0.0.1"));
         check(
             "10.0.0.1",
-            said,
+            received,
             ALL,
             "X-Forwarded-For: 1.1.1.1, 2.2.2.2, 10.0.0.2, 10.0.0.1\r\nX-Forwarded-Proto: https\r\n\
             X-Forwarded-Host: shop\r\nForwarded: for=1.1.1.1, for=10.0.0.1;host=\"shop\";proto=https\r\n\
@@ -172,7 +172,7 @@ mod tests {
         );
         check(
             "10.0.0.1",
-            said,
+            received,
             NONE,
             "X-Forwarded-For: 1.1.1.1, 2.2.2.2, 10.0.0.2\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: shop\r\n\
             Forwarded: for=1.1.1.1\r\nVia: 1.1 a, 1.1 b\r\n",
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_cannot_pass_for_a_proxy_by_another_spelling() {
+    fn alternative_spellings_of_proxy_headers_are_dropped() {
         for (from, fields, expected) in [
             (
                 "9.9.9.9",
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn both_families_say_the_same() {
+    fn forwarded_and_x_forwarded_agree() {
         let both = ForwardedHeaders { via: false, ..ALL };
         let edge = "Forwarded: for=1.1.1.1;proto=https";
         check_request(
@@ -216,13 +216,13 @@ mod tests {
              Forwarded: for=\"[2001:db8::1]\";host=\"shop\";proto=https, for=10.0.0.1;host=\"shop\";proto=https\r\n",
         );
         // Values from an untrusted client that the proxy has passed through.
-        for stranger in [
+        for spoofed in [
             "X-Forwarded-For: 1.1.1.1\r\nForwarded: for=2.2.2.2;proto=https\r\n",
             "Forwarded: for=2.2.2.2;proto=https, for=1.1.1.1\r\n",
             "Forwarded: for=1.1.1.1;host=\"a;proto=https\"\r\n",
             "Forwarded: for=1.1.1.1;host=\"a,for=2.2.2.2;proto=https\"\r\n",
         ] {
-            with_head("10.0.0.1", stranger, |head, client| {
+            with_head("10.0.0.1", spoofed, |head, client| {
                 let mut out = Vec::new();
                 write_request(&mut out, head, client, &trusted(), ALL).expect("a parsed head can be written");
                 let text = String::from_utf8_lossy(&out);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_origin_is_the_last_that_is_no_trusted_proxy() {
+    fn origin_is_the_last_untrusted_address() {
         #[track_caller]
         fn check(from: &str, lines: &[&str], expected: &str) {
             let fields: String = lines.iter().map(|line| format!("X-Forwarded-For: {line}\r\n")).collect();

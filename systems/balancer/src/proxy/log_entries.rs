@@ -20,13 +20,19 @@ impl Proxy {
     }
 
     /// Rejects a request that could not be parsed.
-    pub(super) fn reject_unread(&mut self, conn: ConnId, status: u16, sentence: &str, cx: &mut impl Context) {
+    pub(super) fn reject_unparsed(
+        &mut self,
+        conn: ConnId,
+        status: u16,
+        message: &str,
+        cx: &mut impl Context,
+    ) {
         if let Some(client) = self.clients.get_mut(conn)
             && client.port == ClientPort::Traffic
         {
-            client.log = self.access_log.begin_unread(&client.address.text, cx.now());
+            client.log = self.access_log.begin_unparsed(&client.address.text, cx.now());
         }
-        self.reject(conn, status, sentence, cx);
+        self.reject(conn, status, message, cx);
     }
 
     /// Records in the log entry that the request is being sent to this replica.

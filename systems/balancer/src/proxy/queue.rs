@@ -86,7 +86,7 @@ impl Proxy {
     }
 
     /// Moves the queued requests of a replica that has left the rotation to other replicas.
-    pub(super) fn disperse_queue(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
+    pub(super) fn redistribute_queue(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
         let Some(replica) = self.view.replica_mut(index) else { return };
         for (conn, ticket) in core::mem::take(&mut replica.queue) {
             let Some(client) = self.clients.get_mut(conn) else { continue };

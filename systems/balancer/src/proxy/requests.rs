@@ -98,7 +98,7 @@ impl Proxy {
             }
             Outcome::Fault(fault) => {
                 input.consume(input.bytes().len());
-                self.reject_unread(conn, fault.status(), &fault.to_string(), cx);
+                self.reject_unparsed(conn, fault.status(), &fault.to_string(), cx);
                 false
             }
         }
@@ -177,17 +177,17 @@ impl Proxy {
         }
         client.attempts += 1;
         cx.write(to, &client.buffer);
-        let is_whole = client.body.is_done();
+        let is_complete = client.body.is_done();
         if client.log.is_some() {
             self.note_attempt(conn, index, cx);
         }
-        self.await_body_or_response(conn, is_whole, cx);
+        self.await_body_or_response(conn, is_complete, cx);
         self.resume_client(conn, cx);
     }
 
-    fn await_body_or_response(&mut self, conn: ConnId, is_whole: bool, cx: &mut impl Context) {
+    fn await_body_or_response(&mut self, conn: ConnId, is_complete: bool, cx: &mut impl Context) {
         let timeouts = &self.config.timeouts;
-        let span = if is_whole { timeouts.response } else { timeouts.body };
+        let span = if is_complete { timeouts.response } else { timeouts.body };
         self.set_deadline(conn, cx.now() + span, cx);
     }
 
@@ -228,11 +228,11 @@ impl Proxy {
         };
         client.is_body_sent = true;
         client.trailers.extend_from_slice(&bytes[piece.trailers]);
-        let is_whole = client.body.is_done();
-        let trailers = is_whole.then_some(&client.trailers[..]);
+        let is_complete = client.body.is_done();
+        let trailers = is_complete.then_some(&client.trailers[..]);
         write_body_piece(to, &bytes[piece.payload], client.is_chunked, trailers, cx);
         input.consume(piece.used);
-        self.await_body_or_response(conn, is_whole, cx);
+        self.await_body_or_response(conn, is_complete, cx);
         true
     }
 
@@ -287,7 +287,7 @@ impl Proxy {
     /// Ends a truncated response. The client receives the data so far and detects the truncation from the framing. If
     /// the framing would not show it, the connection is reset instead.
     pub(super) fn cut_response(&mut self, conn: ConnId, cx: &mut impl Context) {
-        if self.clients.get(conn).is_some_and(|client| client.fin_looks_whole) {
+        if self.clients.get(conn).is_some_and(|client| client.fin_hides_truncation) {
             self.abort_client(conn, cx);
         } else {
             self.close_client(conn, cx);

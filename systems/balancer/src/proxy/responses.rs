@@ -24,11 +24,11 @@ impl Proxy {
         };
         while !input.bytes().is_empty() {
             let Some(upstream) = self.upstreams.get(conn) else { return };
-            let goes_on = match upstream.body {
+            let should_continue = match upstream.body {
                 None => self.read_response(conn, client, input, cx),
                 Some(_) => self.pass_response_body(conn, client, input, cx),
             };
-            if !goes_on {
+            if !should_continue {
                 break;
             }
         }
@@ -83,8 +83,8 @@ impl Proxy {
         client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
         let framing =
             headers::write_response(&mut self.scratch, &head, client.version, client.keep_alive, added);
-        client.fin_looks_whole = framing == Framing::UntilClose;
-        client.keep_alive &= !client.fin_looks_whole;
+        client.fin_hides_truncation = framing == Framing::UntilClose;
+        client.keep_alive &= !client.fin_hides_truncation;
         client.phase = if framing == Framing::Tunnel { Phase::Tunnel } else { Phase::Responding };
         // From now on, the client's read progress is tracked instead of the replica's.
         client.reading = machine::Reader::default();
@@ -96,16 +96,16 @@ impl Proxy {
         upstream.keep_alive = head.persistent;
         upstream.is_chunked = framing == Framing::Chunked && client.asked != Asked::Head;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
-        let is_whole = upstream.is_whole();
+        let is_complete = upstream.is_complete();
         cx.write(to, &self.scratch);
         input.consume(used);
-        if is_whole {
+        if is_complete {
             // Discard stray bytes after a complete response, such as a body in response to HEAD.
             upstream.keep_alive &= input.bytes().is_empty();
             input.consume(input.bytes().len());
         }
         self.count_response(index, is_error);
-        if is_whole {
+        if is_complete {
             self.finish_response(conn, to, cx);
             return false;
         }
@@ -134,8 +134,8 @@ impl Proxy {
         cx: &mut impl Context,
     ) -> bool {
         input.consume(input.bytes().len());
-        let sentence = format!("The replica's answer cannot be passed on: {fault}");
-        self.fail_upstream(conn, &sentence, cx);
+        let message = format!("The replica's answer cannot be passed on: {fault}");
+        self.fail_upstream(conn, &message, cx);
         false
     }
 
@@ -161,15 +161,15 @@ impl Proxy {
             self.cut_response(to, cx);
             return false;
         };
-        let is_whole = body.is_done();
+        let is_complete = body.is_done();
         if let Some(entry) = &mut client.log {
             entry.bytes += piece.payload.len() as u64;
         }
         upstream.trailers.extend_from_slice(&bytes[piece.trailers]);
-        let trailers = is_whole.then_some(&upstream.trailers[..]);
+        let trailers = is_complete.then_some(&upstream.trailers[..]);
         write_body_piece(to, &bytes[piece.payload], upstream.is_chunked, trailers, cx);
         input.consume(piece.used);
-        if is_whole {
+        if is_complete {
             upstream.keep_alive &= input.bytes().is_empty();
             input.consume(input.bytes().len());
             self.finish_response(conn, to, cx);
@@ -188,11 +188,11 @@ impl Proxy {
             self.access_log.write(entry, cx.clocks());
         }
         let took = cx.now().since(client.received_at);
-        let (keep_alive, is_request_whole) = (client.keep_alive, client.body.is_done());
+        let (keep_alive, is_request_complete) = (client.keep_alive, client.body.is_done());
         if let Some(upstream) = self.upstreams.get(conn) {
             self.metrics.count_response(upstream.replica.index, took);
         }
-        self.release_upstream(conn, is_request_whole, cx);
+        self.release_upstream(conn, is_request_complete, cx);
         if keep_alive {
             self.await_request(to, cx);
         } else {

@@ -80,7 +80,7 @@ impl Proxy {
         self.metrics.timeouts += u64::from(client.is_traffic);
         match client.phase {
             Phase::Idle if client.reader.has_begun() => {
-                self.reject_unread(conn, 408, "The request's head took too long", cx);
+                self.reject_unparsed(conn, 408, "The request's head took too long", cx);
             }
             Phase::Idle => self.close_client(conn, cx),
             Phase::ReceivingOwn => self.reject(conn, 408, "The request's body took too long", cx),

@@ -55,7 +55,7 @@ impl Upstream {
         }
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.body.as_ref().is_some_and(Body::is_done)
     }
 }
@@ -85,8 +85,8 @@ impl Proxy {
                 self.finish_response(conn, client, cx);
             }
             Some(Err(_)) | None => {
-                let sentence = "The replica ended the connection without an answer";
-                self.fail_upstream(conn, sentence, cx);
+                let message = "The replica ended the connection without an answer";
+                self.fail_upstream(conn, message, cx);
             }
         }
     }
@@ -97,8 +97,8 @@ impl Proxy {
             return self.end_upstream(conn, cx);
         }
         if upstream.is_connected {
-            let sentence = "The replica ended the connection without an answer";
-            return self.fail_upstream(conn, sentence, cx);
+            let message = "The replica ended the connection without an answer";
+            return self.fail_upstream(conn, message, cx);
         }
         let instance = upstream.replica;
         if let Some(replica) = self.view.replica_mut(instance.index)
@@ -120,9 +120,14 @@ impl Proxy {
     }
 
     /// Returns a connection to the pool after its response, or closes it if it cannot be reused.
-    pub(super) fn release_upstream(&mut self, conn: ConnId, is_request_whole: bool, cx: &mut impl Context) {
+    pub(super) fn release_upstream(
+        &mut self,
+        conn: ConnId,
+        is_request_complete: bool,
+        cx: &mut impl Context,
+    ) {
         let Some(upstream) = self.upstreams.get_mut(conn) else { return };
-        if !is_request_whole || !upstream.keep_alive {
+        if !is_request_complete || !upstream.keep_alive {
             return self.end_upstream(conn, cx);
         }
         let instance = upstream.replica;
@@ -197,7 +202,7 @@ impl Proxy {
     /// Stops new requests to a replica. Core 0 is notified when none are left in flight.
     pub(crate) fn drain_replica(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
         self.view.set_rotation(index, Rotation::Draining);
-        self.disperse_queue(index, cx);
+        self.redistribute_queue(index, cx);
         let Some(replica) = self.view.replica_mut(index) else { return };
         let (instance, idle) = (replica.instance, core::mem::take(&mut replica.idle));
         idle.into_iter().for_each(|conn| self.end_upstream(conn, cx));
@@ -209,7 +214,7 @@ impl Proxy {
     /// Removes a replica. Its requests in flight are retried if possible.
     pub(crate) fn remove_replica(&mut self, index: ReplicaIndex, cx: &mut impl Context) {
         self.view.set_rotation(index, Rotation::Draining);
-        self.disperse_queue(index, cx);
+        self.redistribute_queue(index, cx);
         let to_replica = self.upstreams.iter().filter(|(_, upstream)| upstream.replica.index == index);
         let conns: Vec<ConnId> = to_replica.map(|(conn, _)| conn).collect();
         for conn in conns {

@@ -21,7 +21,7 @@ impl ReplicaRegistry {
         now: Now,
     ) -> Result<(), ControlError> {
         if self.is_static() {
-            return self.add_by_hand(requester, &selection, now.at);
+            return self.add_static(requester, &selection, now.at);
         }
         let slots_left = self.slots_left();
         let taken = taken_names(&self.replicas);
@@ -143,13 +143,13 @@ impl ReplicaRegistry {
             }
         }
         if let Some(requester) = self.additions.remove(&number) {
-            let sentence = format!("Server `{name}` did not start: it {why}");
-            self.actions.push(Action::Respond(requester, 400, control::error_body(&sentence)));
+            let message = format!("Server `{name}` did not start: it {why}");
+            self.actions.push(Action::Respond(requester, 400, control::error_body(&message)));
         }
     }
 }
 
-/// When a replica that is ready no longer waits for those before it.
+/// Returns the time at which a ready replica stops waiting for its predecessors.
 pub(super) fn order_deadline(replica: &Replica) -> Instant {
     replica.since + ORDER_TIMEOUT
 }

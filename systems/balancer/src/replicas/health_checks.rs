@@ -25,7 +25,7 @@ impl ReplicaRegistry {
             return replica.checks.schedule(now + config.interval);
         };
         if replica.checks.is_overdue(now) {
-            let failure = CheckFailure::silence(&config.check, &address);
+            let failure = CheckFailure::no_response(&config.check, &address);
             self.actions.push(Action::CancelProbes(replica.instance));
             self.on_check_failed(index, failure, now);
         } else if replica.checks.is_due(now) {
@@ -99,7 +99,7 @@ impl ReplicaRegistry {
         let config = &self.config.health;
         let replica = &mut self.replicas[index];
         let has_timed_out = replica.checks.is_overdue(now);
-        let Some(failure) = check_rest_of_localhost(replica, failure, now) else { return };
+        let Some(failure) = retry_on_ipv6_loopback(replica, failure, now) else { return };
         match replica.state {
             // A static replica may never come up, so the first failed check counts. Only an `/add` waits for the start
             // timeout.
@@ -164,9 +164,9 @@ impl ReplicaRegistry {
         if self.restart_due(replica).is_some_and(|due| due <= now) {
             let seconds = self.restart_after.unwrap_or_default().as_secs_f64();
             let name = &replica.name;
-            let sentence =
+            let message =
                 format!("restarting {name}, which has been unhealthy for {seconds} s (--restart-after)");
-            self.actions.push(Action::Warn(sentence));
+            self.actions.push(Action::Warn(message));
             self.drain_and_stop(index, now);
         } else if self.is_static()
             && replica.state == (ReplicaState::Unhealthy { is_busy: false })
@@ -199,13 +199,13 @@ impl ReplicaRegistry {
 ///
 /// Returns `None` while the second check is pending. If both fail, it returns the failure at `127.0.0.1`, unless a
 /// server responded at `::1`.
-fn check_rest_of_localhost(
+fn retry_on_ipv6_loopback(
     replica: &mut Replica,
     failure: CheckFailure,
     now: Instant,
 ) -> Option<CheckFailure> {
-    let is_sought = matches!(replica.state, ReplicaState::Starting { .. } | ReplicaState::Dead);
-    if !is_sought || !replica.is_at_localhost() {
+    let is_down = matches!(replica.state, ReplicaState::Starting { .. } | ReplicaState::Dead);
+    if !is_down || !replica.is_at_localhost() {
         return Some(failure);
     }
     let is_silent = matches!(failure, CheckFailure::DidNot(_));

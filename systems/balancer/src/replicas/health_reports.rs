@@ -43,13 +43,13 @@ impl ReplicaRegistry {
         if healthy > 0 {
             self.reported.has_served = true;
             if core::mem::take(&mut self.reported.is_down) {
-                let sentence = format!("{healthy} of {} replicas are healthy again", self.listed().count());
-                self.actions.push(Action::Inform(sentence));
+                let message = format!("{healthy} of {} replicas are healthy again", self.listed().count());
+                self.actions.push(Action::Inform(message));
             }
         } else if !self.reported.is_down && (self.reported.has_served || !is_expected) {
             self.reported.is_down = true;
-            let sentence = self.why_none_is_healthy();
-            self.actions.extend(sentence.map(Action::Warn));
+            let message = self.why_none_is_healthy();
+            self.actions.extend(message.map(Action::Warn));
         }
     }
 
@@ -74,8 +74,8 @@ impl ReplicaRegistry {
 
     /// Logs that a replica which had served has exited or become unhealthy.
     pub(super) fn report_death(&mut self, index: usize, why: &str) {
-        let sentence = format!("{} is not healthy any more: it {why}", self.replicas[index].name);
-        self.actions.push(Action::Warn(sentence));
+        let message = format!("{} is not healthy any more: it {why}", self.replicas[index].name);
+        self.actions.push(Action::Warn(message));
     }
 
     /// Logs a failed start. Consecutive failures are logged at most once per [`FAILED_START_INTERVAL`].

@@ -88,14 +88,14 @@ impl ReplicaRegistry {
         if self.upgrade != UpgradePhase::Requested {
             return None;
         }
-        let is_half_done = |replica: &Replica| match replica.state {
+        let is_launching = |replica: &Replica| match replica.state {
             ReplicaState::CheckingPort { .. } => true,
             ReplicaState::Starting { .. } => {
                 replica.child.is_none() && replica.container.is_none() && !self.is_static()
             }
             _ => false,
         };
-        if !self.additions.is_empty() || self.replicas.iter().any(is_half_done) {
+        if !self.additions.is_empty() || self.replicas.iter().any(is_launching) {
             return None;
         }
         self.upgrade = UpgradePhase::Exported;

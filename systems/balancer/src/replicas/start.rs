@@ -75,7 +75,7 @@ impl ReplicaRegistry {
     }
 
     /// Describes why a replica did not become healthy within the start timeout.
-    pub(super) fn why_late(&self, index: usize, now: Instant) -> String {
+    pub(super) fn start_timeout_reason(&self, index: usize, now: Instant) -> String {
         let limit = self.config.timeouts.start;
         let replica = &self.replicas[index];
         if matches!(self.config.driver, Driver::Docker(_)) && replica.container.is_none() {
@@ -83,7 +83,7 @@ impl ReplicaRegistry {
         }
         let unanswered = replica.reached_at().filter(|_| replica.checks.elapsed(now) >= UNANSWERED_MIN);
         let failure = unanswered
-            .map(|at| CheckFailure::silence(&self.config.health.check, &at))
+            .map(|at| CheckFailure::no_response(&self.config.health.check, &at))
             .or_else(|| replica.check_failure.clone())
             .unwrap_or_else(|| CheckFailure::DidNot("answer".to_owned()));
         let why = failure.within(limit);

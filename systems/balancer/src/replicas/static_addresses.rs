@@ -75,7 +75,7 @@ impl ReplicaRegistry {
     }
 
     /// Handles `/add` for static replicas, where the names are addresses.
-    pub(super) fn add_by_hand(
+    pub(super) fn add_static(
         &mut self,
         requester: Requester,
         selection: &ReplicaSelection,
@@ -160,7 +160,7 @@ mod tests {
     }
 
     /// Simulates all actions: every check passes, and every name resolves to one address.
-    fn carry_out(registry: &mut ReplicaRegistry) {
+    fn execute(registry: &mut ReplicaRegistry) {
         loop {
             let actions = registry.take_actions();
             if actions.is_empty() {
@@ -182,14 +182,14 @@ mod tests {
         let requester = Requester { core: CoreId(0), conn: ConnId::from_bits(1 << 32) };
         let request = ControlRequest { requester, action, is_json: true, body: body.into() };
         registry.on_control_request(request, Now::default());
-        carry_out(registry);
+        execute(registry);
     }
 
     #[test]
-    fn what_was_done_by_hand_stays_after_a_hot_upgrade() {
+    fn manual_changes_survive_a_hot_upgrade() {
         let mut old = registry(&["10.0.0.1:80", "10.0.0.2:80"]);
         old.begin(Instant::ZERO);
-        carry_out(&mut old);
+        execute(&mut old);
         request(&mut old, ControlAction::Add, r#"{"n":1,"hostnames":["web:80"]}"#);
         request(&mut old, ControlAction::Remove, r#"{"n":1,"hostnames":["Server-1"]}"#);
         assert_eq!(old.names().collect::<Vec<_>>(), ["Server-2", "web:80"]);
@@ -199,17 +199,17 @@ mod tests {
         let mut new = registry(&["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
         new.import_state(state.as_bytes());
         new.begin(Instant::ZERO);
-        carry_out(&mut new);
+        execute(&mut new);
         assert_eq!(new.names().collect::<Vec<_>>(), ["Server-2", "web:80", "Server-1"]);
         let addresses = new.listed().filter_map(|replica| replica.address.as_ref().map(ToString::to_string));
         assert_eq!(addresses.collect::<Vec<_>>(), ["10.0.0.2:80", "10.0.0.9:80", "10.0.0.3:80"]);
     }
 
     #[test]
-    fn there_are_no_more_than_there_may_be() {
+    fn add_enforces_the_replica_limit() {
         let mut registry = registry(&["10.0.0.1:80"]);
         registry.begin(Instant::ZERO);
-        carry_out(&mut registry);
+        execute(&mut registry);
         for (count, expected) in [(REPLICAS_MAX, 1), (REPLICAS_MAX - 1, REPLICAS_MAX)] {
             let names: Vec<String> =
                 (0..count).map(|number| format!("10.1.{}.{}:80", number / 256, number % 256)).collect();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replicas_of_an_earlier_version_are_those_of_its_configuration() {
+    fn replicas_from_an_earlier_version_count_as_configured() {
         let replica = |name: &str, at: &str| {
             format!(
                 r#"{{"name":"{name}","life":1,"standing":"Serving","at":"{at}","child":null,"container":null,"ejections":0}}"#
@@ -231,7 +231,7 @@ mod tests {
         new.import_state(format!(r#"{{"lives":2,"replicas":[{first},{second}]}}"#).as_bytes());
         assert_eq!(new.names().collect::<Vec<_>>(), ["Server-1", "Server-2", "Server-3"]);
         new.begin(Instant::ZERO);
-        carry_out(&mut new);
+        execute(&mut new);
         assert_eq!(new.names().collect::<Vec<_>>(), ["Server-2", "Server-3"], "others serve");
     }
 }

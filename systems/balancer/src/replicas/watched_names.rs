@@ -170,9 +170,9 @@ impl ReplicaRegistry {
             }
             Some(_) => {}
             None if is_first => {
-                let sentence =
+                let message =
                     format!("{} could not be looked up, and keeps the addresses it had: {why}", name.host);
-                self.actions.push(Action::Warn(sentence));
+                self.actions.push(Action::Warn(message));
             }
             None => {}
         }

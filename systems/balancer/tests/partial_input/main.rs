@@ -1,4 +1,4 @@
-//! Input in two pieces, cut at every byte: responses of a Docker Engine, heartbeats of a replica, bodies of control requests.
+//! Splits input at every byte offset: Docker Engine responses, heartbeat responses and the bodies of control requests.
 
 mod test_context;
 
@@ -43,14 +43,14 @@ fn send(engine: &mut Engine, cx: &mut TestContext, conn: ConnId, bytes: &[u8], c
     }
 }
 
-/// The open connection whose request begins like this.
+/// Returns the open connection whose request starts with `beginning`.
 fn requested(cx: &TestContext, beginning: &str) -> ConnId {
     let text = |written: &Vec<u8>| String::from_utf8_lossy(written).into_owned();
     let found = cx.open.iter().find(|(_, written)| text(written).starts_with(beginning));
     *found
         .unwrap_or_else(|| {
             let requests = cx.open.values().map(text).collect::<Vec<_>>();
-            panic!("{beginning} was not requested, but {requests:?}")
+            panic!("{beginning} was not requested; the requests are {requests:?}")
         })
         .0
 }
@@ -116,7 +116,7 @@ fn a_response_that_ends_early_fails_the_start() {
             let mut input = Input::lent(&bytes[..cut], Instant::ZERO, None);
             engine.on_bytes(conn, &mut input, &mut cx);
             engine.on_close(conn, &mut cx);
-            // Later calls are not answered either; only the stream of events goes on.
+            // Later calls fail too. Only the event stream stays open.
             let mut events = engine.take_events();
             let is_call = |(_, written): &(&ConnId, &Vec<u8>)| !written.starts_with(b"GET /v1.41/events");
             while let Some((next, _)) = cx.open.iter().find(is_call) {
@@ -152,7 +152,7 @@ fn a_death_is_reported_wherever_its_event_is_cut() {
 }
 
 #[test]
-fn a_container_that_cannot_be_stopped_is_removed_all_the_same() {
+fn container_is_removed_even_if_stopping_fails() {
     let (mut engine, mut cx) = (engine(), TestContext::default());
     engine.remove(REPLICA, "dd", StopMode::Graceful, &mut cx);
     let stop = requested(&cx, "POST /v1.41/containers/dd/stop?t=5");
@@ -163,13 +163,13 @@ fn a_container_that_cannot_be_stopped_is_removed_all_the_same() {
 }
 
 #[test]
-fn an_engine_that_does_not_answer_is_given_up() {
+fn unresponsive_engine_times_out() {
     let (mut engine, mut cx) = (engine(), TestContext::default());
     engine.start(REPLICA, "S5", &mut cx);
     cx.now = engine.next_tick().expect("there is a deadline");
     engine.tick(&mut cx);
     let [ContainerEvent::Started(REPLICA, Err(why))] = &engine.take_events()[..] else {
-        panic!("it is reported")
+        panic!("the failed start was not reported")
     };
     assert!(why.contains("did not answer in time"), "{why}");
     assert!(cx.open.is_empty(), "nothing is left open");
@@ -184,7 +184,7 @@ fn a_heartbeat_is_read_wherever_it_is_cut() {
         for cut in 0..bytes.len() {
             let (mut probes, mut cx) = (Probes::default(), TestContext::default());
             probes.check_health(REPLICA, at(), &HealthCheck::heartbeat(), Instant::ZERO, &mut cx);
-            let conn = cx.nth(0).expect("it is dialled");
+            let conn = cx.nth(0).expect("the probe has connected");
             let mut input = Input::lent(&bytes[..cut], Instant::ZERO, None);
             assert_eq!(probes.on_bytes(conn, &mut input, &mut cx), None, "cut at {cut}");
             let used = cut - input.bytes().len();
@@ -221,7 +221,7 @@ fn a_port_is_free_when_nobody_listens_at_either_address_of_localhost() {
 }
 
 #[test]
-fn a_body_is_read_whole_or_refused_at_every_cut() {
+fn truncated_control_body_is_rejected() {
     let whole = br#"{"n":2,"hostnames":["S5","S6"]}"#;
     let expected = ReplicaSelection { count: 2, hostnames: vec!["S5".into(), "S6".into()] };
     assert_eq!(control::parse(true, whole), Ok(expected));

@@ -1,4 +1,4 @@
-//! A context that only writes down what core 0 requests: for what must hold at every cut of the input.
+//! A minimal context that records connections and writes, for tests that split input at every offset.
 
 use balancer::message::Message;
 use machine::id::Key;
@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 /// The open connections, with what was written to each.
 #[derive(Debug, Default)]
 pub(crate) struct TestContext {
-    /// The time of the event at hand.
+    /// The time of the current event.
     pub(crate) now: Instant,
     pub(crate) open: BTreeMap<ConnId, Vec<u8>>,
     pub(crate) dialled: Vec<Address>,
 }
 
 impl TestContext {
-    /// The open connection of this number, counted around.
+    /// Returns the nth open connection, wrapping around.
     pub(crate) fn nth(&self, number: usize) -> Option<ConnId> {
         let count = self.open.len();
         self.open.keys().nth(number.checked_rem(count)?).copied()
@@ -40,7 +40,7 @@ impl Context for TestContext {
     fn writable_bytes(&self, _: ConnId) -> usize {
         usize::MAX
     }
-    // A connection that has ended may be closed all the same.
+    // Closing a connection that has already ended is allowed.
     fn close(&mut self, conn: ConnId) {
         self.open.remove(&conn);
     }

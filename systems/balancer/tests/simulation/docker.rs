@@ -1,4 +1,4 @@
-//! Replicas in containers, with a Docker Engine of the test's own that knows the calls which the balancer makes.
+//! Tests container replicas against a fake Docker Engine that implements the calls the balancer makes.
 
 use super::config;
 use balancer::Balancer;
@@ -13,7 +13,7 @@ const SEEDS: u64 = 40;
 const NODE: NodeId = NodeId(0);
 pub(super) const SOCKET: &str = "/run/docker.sock";
 
-/// Its containers by id, each with its name and whether it runs; and every call in order.
+/// The fake engine's state: each container's name and running flag by id, and all calls in order.
 #[derive(Default)]
 pub(super) struct Engine {
     containers: BTreeMap<String, (String, bool)>,
@@ -53,7 +53,7 @@ impl Engine {
                 (201, format!("{{\"Id\":\"{id}\"}}"))
             }
             ("POST", ["containers", id, "start"]) => {
-                self.containers.get_mut(*id).expect("it was made").1 = true;
+                self.containers.get_mut(*id).expect("the container exists").1 = true;
                 (204, String::new())
             }
             ("GET", ["containers", name, "json"]) if !self.containers.contains_key(*name) => {
@@ -69,14 +69,14 @@ impl Engine {
                 (200, format!("{{\"NetworkSettings\":{{\"Networks\":{networks}}}}}"))
             }
             ("POST", ["containers", id, "stop"]) => {
-                self.containers.get_mut(*id).expect("it was made").1 = false;
+                self.containers.get_mut(*id).expect("the container exists").1 = false;
                 (204, String::new())
             }
             ("DELETE", ["containers", id]) => match self.containers.remove(*id) {
                 Some(_) => (204, String::new()),
                 None => (404, "{}".into()),
             },
-            _ => panic!("the engine knows no {call}"),
+            _ => panic!("unexpected call to the engine: {call}"),
         }
     }
 }
@@ -109,7 +109,7 @@ fn replica(_: Client, input: &mut Vec<u8>, output: &mut Say) {
     }
 }
 
-/// Containers of that image, by the engine at [`SOCKET`]. The first made is at 10.2.0.1:5000, and so on.
+/// Returns a Docker driver for `image` and the engine at [`SOCKET`]. The nth container gets the address 10.2.0.n:5000.
 pub(super) fn driver(image: &str) -> Driver {
     Driver::Docker(Docker {
         socket: SOCKET.into(),
@@ -133,7 +133,7 @@ fn simulation(seed: u64, image: &str, replicas: usize, engine: &Rc<RefCell<Engin
     sim
 }
 
-fn ask(sim: &mut Simulation<Balancer>, text: &str) -> String {
+fn fetch(sim: &mut Simulation<Balancer>, text: &str) -> String {
     let client = sim.connect(NODE, 0);
     sim.send(client, text.as_bytes());
     sim.run_until(|sim| sim.received(client).ends_with(b"}\n"));
@@ -163,7 +163,7 @@ fn containers_of_an_earlier_run_are_removed_and_others_added_and_removed() {
         engine.borrow_mut().containers.insert("ffff".into(), ("Server-1".into(), true));
         let mut sim = simulation(seed, "hello", 2, &engine);
         let healthy = |sim: &Simulation<Balancer>| {
-            let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has it");
+            let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has the registry");
             registry
                 .replicas()
                 .iter()
@@ -173,9 +173,9 @@ fn containers_of_an_earlier_run_are_removed_and_others_added_and_removed() {
         sim.run_until(|sim| healthy(sim) == 2);
         assert_eq!(names(&engine), ["Server-1", "Server-2"]);
         assert!(!engine.borrow().containers.contains_key("ffff"), "the leftover is removed");
-        let response = ask(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
+        let response = fetch(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
         assert!(response.contains(r#"["Server-1","Server-2","S5"]"#), "{response}");
-        let response = ask(&mut sim, &change("DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#));
+        let response = fetch(&mut sim, &change("DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#));
         assert!(response.contains(r#"["Server-2","S5"]"#), "{response}");
         sim.run_until(|_| engine.borrow().containers.len() == 2);
         assert_eq!(names(&engine), ["S5", "Server-2"]);
@@ -186,10 +186,10 @@ fn containers_of_an_earlier_run_are_removed_and_others_added_and_removed() {
 fn a_container_of_the_same_name_without_the_label_stays() {
     let engine = Rc::new(RefCell::new(Engine::default()));
     let mut sim = simulation(1, "hello", 0, &engine);
-    let response = ask(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S4"]}"#));
+    let response = fetch(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S4"]}"#));
     assert!(response.contains(r#"["S4"]"#), "{response}");
     engine.borrow_mut().containers.insert("ffff".into(), ("S5".into(), true));
-    let response = ask(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
+    let response = fetch(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
     assert!(response.contains("there is a container S5 that is not of network net"), "{response}");
     assert_eq!(names(&engine), ["S4", "S5"]);
 }
@@ -198,11 +198,11 @@ fn a_container_of_the_same_name_without_the_label_stays() {
 fn a_missing_image_is_reported() {
     let engine = Rc::new(RefCell::new(Engine::default()));
     let mut sim = simulation(1, "none", 0, &engine);
-    let response = ask(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
+    let response = fetch(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
     assert!(
         response.contains("Server `S5` did not start") && response.contains("No such image: none"),
         "{response}"
     );
-    let response = ask(&mut sim, "GET /rep HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let response = fetch(&mut sim, "GET /rep HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert!(response.contains(r#"{"N":0,"replicas":[]}"#), "{response}");
 }

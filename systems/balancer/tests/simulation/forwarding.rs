@@ -1,4 +1,4 @@
-//! What is passed on between clients and replicas, and when there is nobody to pass it to.
+//! Tests forwarding between clients and replicas, and the behaviour when no replica is available.
 
 use balancer::Balancer;
 use balancer::config::{Config, Driver, Network};
@@ -19,10 +19,10 @@ fn config() -> Config {
     super::config(Driver::Static(vec![replica_at()]), 1)
 }
 
-/// All that came on each connection, and on which.
+/// The requests that the replica received, each with its connection.
 type Received = Rc<RefCell<Vec<(Client, String)>>>;
 
-/// A replica that answers each piece of bytes that ends a request with this text.
+/// Starts a replica that answers every request with `response`.
 fn serve(sim: &mut Simulation<Balancer>, response: &'static str) -> Received {
     let received = Received::default();
     let seen = received.clone();
@@ -45,8 +45,8 @@ fn simulation(seed: u64, config: Config, response: &'static str) -> (Simulation<
     (sim, received)
 }
 
-/// What a client gets that sends this, and closes nothing.
-fn ask(sim: &mut Simulation<Balancer>, text: &str) -> String {
+/// Sends `text` on a new connection, leaves it open, and returns the response.
+fn fetch(sim: &mut Simulation<Balancer>, text: &str) -> String {
     let client = sim.connect(NODE, 0);
     sim.send(client, text);
     sim.run_until(|sim| !sim.received(client).is_empty());
@@ -62,9 +62,12 @@ fn without_a_replica_a_request_is_refused_at_once() {
         let mut sim = Simulation::<Balancer>::new(seed, Setup::new(config()).cores(2).faults(Faults::none()));
         let early = sim.connect(NODE, 0);
         sim.send(early, "GET /early HTTP/1.1\r\nHost: a\r\n\r\n");
-        // Less than a request may wait in a queue.
+        // The time limit is shorter than the queue timeout.
         let is_refused = |sim: &Simulation<Balancer>| sim.received(early).starts_with(b"HTTP/1.1 503 ");
-        assert!(sim.run_within(Duration::from_secs(20), is_refused), "it waits for nobody");
+        assert!(
+            sim.run_within(Duration::from_secs(20), is_refused),
+            "the request was queued although no replica is expected"
+        );
         let before = sim.now();
         let late = sim.connect(NODE, 0);
         sim.send(late, "HEAD /late HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -75,7 +78,7 @@ fn without_a_replica_a_request_is_refused_at_once() {
 }
 
 #[test]
-fn only_a_trusted_proxy_names_protocol_and_client() {
+fn only_a_trusted_proxy_can_set_protocol_and_client_address() {
     let request =
         "GET / HTTP/1.1\r\nHost: inner\r\nX-Forwarded-For: 1.1.1.1\r\nX-Forwarded-Proto: https\r\n\r\n";
     for (is_trusted, proto) in [(true, "https"), (false, "http")] {
@@ -84,30 +87,30 @@ fn only_a_trusted_proxy_names_protocol_and_client() {
             config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
         }
         let (mut sim, received) = simulation(1, config, OK);
-        ask(&mut sim, request);
-        let text = received.borrow().last().expect("it was asked").1.clone();
+        fetch(&mut sim, request);
+        let text = received.borrow().last().expect("the replica received a request").1.clone();
         assert!(text.contains(&format!("X-Forwarded-Proto: {proto}\r\n")), "{text}");
         assert_eq!(text.contains("X-Forwarded-For: 1.1.1.1, "), is_trusted, "{text}");
     }
 }
 
 #[test]
-fn who_names_no_host_is_passed_on_with_one() {
+fn missing_host_header_is_added() {
     let (mut sim, received) = simulation(1, config(), OK);
-    ask(&mut sim, "GET / HTTP/1.0\r\n\r\n");
-    let text = received.borrow().last().expect("it was asked").1.clone();
+    fetch(&mut sim, "GET / HTTP/1.0\r\n\r\n");
+    let text = received.borrow().last().expect("the replica received a request").1.clone();
     assert!(text.starts_with("GET / HTTP/1.1\r\nHost: localhost\r\n"), "{text}");
 }
 
 #[test]
-fn a_reload_changes_who_is_believed_on_open_connections() {
+fn reload_updates_proxy_trust_on_open_connections() {
     let (mut sim, received) = simulation(1, config(), OK);
     let client = sim.connect(NODE, 0);
     for proto in ["http", "https"] {
         sim.take_received(client);
         sim.send(client, "GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-Proto: https\r\n\r\n");
         sim.run_until(|sim| !sim.received(client).is_empty());
-        let text = received.borrow().last().expect("it was asked").1.clone();
+        let text = received.borrow().last().expect("the replica received a request").1.clone();
         assert!(text.contains(&format!("X-Forwarded-Proto: {proto}\r\n")), "{text}");
         let mut config = config();
         config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
@@ -123,18 +126,18 @@ fn trailers_pass_in_both_directions() {
     let (mut sim, received) = simulation(1, config(), response);
     let body = "Transfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\nDigest: a\r\nContent-Length: 9\r\n\r\n";
     let text =
-        ask(&mut sim, &format!("POST / HTTP/1.1\r\nHost: a\r\nConnection: te\r\nTE: trailers\r\n{body}"));
+        fetch(&mut sim, &format!("POST / HTTP/1.1\r\nHost: a\r\nConnection: te\r\nTE: trailers\r\n{body}"));
     assert!(text.ends_with("2\r\nok\r\n0\r\nDigest: b\r\n\r\n"), "{text}");
-    let sent = received.borrow().last().expect("it was asked").1.clone();
+    let sent = received.borrow().last().expect("the replica received a request").1.clone();
     assert!(sent.ends_with("2\r\nhi\r\n0\r\nDigest: a\r\n\r\n"), "{sent}");
     assert!(sent.contains("Connection: te\r\nTE: trailers\r\n"), "{sent}");
-    let text = ask(&mut sim, "GET / HTTP/1.0\r\nHost: a\r\n\r\n");
-    assert!(text.ends_with("\r\n\r\nok"), "HTTP/1.0 knows no trailers: {text}");
+    let text = fetch(&mut sim, "GET / HTTP/1.0\r\nHost: a\r\n\r\n");
+    assert!(text.ends_with("\r\n\r\nok"), "HTTP/1.0 has no trailers: {text}");
 }
 
 #[test]
-fn a_response_whose_first_chunk_is_broken_is_none() {
-    // Many servers send the head first; it does not wait for long.
+fn malformed_first_chunk_gives_502_if_it_arrives_promptly() {
+    // Many servers send the head separately. The proxy waits only briefly for the first chunk.
     for (pause, status) in [(0, 502), (2, 502), (100, 200)] {
         let (mut sim, _) = simulation(1, config(), OK);
         sim.unserve(&replica_at());
@@ -146,14 +149,14 @@ fn a_response_whose_first_chunk_is_broken_is_none() {
                 output.bytes(b"xyz\r\n");
             }
         });
-        let text = ask(&mut sim, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n");
+        let text = fetch(&mut sim, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n");
         assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "after {pause} ms: {text}");
     }
 }
 
 #[test]
-fn what_came_of_a_response_that_breaks_off_is_passed_on() {
-    // The end of the connection would be that of a body which HTTP/1.0 gets, so only a reset shows that it is not.
+fn truncated_response_is_forwarded_and_detectable() {
+    // An HTTP/1.0 client would take a normal close for the end of the body, so only a reset shows the truncation.
     for (version, needs_reset) in [("1.1", false), ("1.0", true)] {
         for is_reset in [false, true] {
             let (mut sim, _) = simulation(1, config(), OK);
@@ -177,12 +180,12 @@ fn what_came_of_a_response_that_breaks_off_is_passed_on() {
 }
 
 #[test]
-fn what_cannot_be_repeated_takes_no_old_connection() {
+fn non_idempotent_request_avoids_long_idle_connections() {
     let (mut sim, received) = simulation(1, config(), OK);
     let mut connection_of = |method: &str, pause: Duration| {
         sim.run_for(pause);
-        ask(&mut sim, &format!("{method} / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n"));
-        received.borrow().last().expect("it was asked").0
+        fetch(&mut sim, &format!("{method} / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n"));
+        received.borrow().last().expect("the replica received a request").0
     };
     let (short, long) = (Duration::from_millis(500), Duration::from_millis(1500));
     let first = connection_of("POST", short);

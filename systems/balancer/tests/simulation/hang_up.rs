@@ -1,4 +1,4 @@
-//! Clients that hang up free their replica; one that has only closed its sending half gets its response.
+//! Tests that a disconnected client frees its replica, and that a half-closed client still gets its response.
 
 use super::take_head;
 use balancer::Balancer;
@@ -15,10 +15,10 @@ const SLOW: Duration = Duration::from_secs(1);
 /// How soon a replica must be free.
 const FREED: Duration = Duration::from_millis(100);
 
-/// Who has asked the replica, and for what.
+/// The connection and path of each request that the replica received.
 type Asked = Rc<RefCell<Vec<(Client, String)>>>;
 
-/// A replica that takes a second, in one path after a first chunk.
+/// A replica that responds after a second. For `/chunks`, it sends a first chunk immediately.
 fn replica(asked: Asked) -> impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static {
     move |client, input, output| {
         while let Some(head) = take_head(input) {
@@ -56,7 +56,7 @@ fn request(sim: &mut Simulation<Balancer>, path: &str) -> Client {
     client
 }
 
-/// Closes the client's socket, which answers whatever still comes with a reset. False when nothing comes.
+/// Simulates closing the client's socket, which answers further data with a reset. Returns whether the proxy probed it.
 fn close(sim: &mut Simulation<Balancer>, client: Client) -> bool {
     let before = sim.received(client).len();
     sim.finish(client);
@@ -73,15 +73,15 @@ fn a_client_that_hangs_up_frees_its_replica() {
             let client = request(&mut sim, path);
             sim.run_until(|_| asked.borrow().iter().any(|(_, asked)| asked == path));
             sim.run_for(Duration::from_millis(5));
-            let replica = asked.borrow().last().expect("it was asked").0;
+            let replica = asked.borrow().last().expect("the replica received a request").0;
             let until = sim.now() + FREED;
             if is_reset {
                 sim.reset(client);
             } else {
-                assert!(close(&mut sim, client), "{path}: nothing is written to a client that may be gone");
+                assert!(close(&mut sim, client), "{path}: the client was not probed");
             }
             sim.run_until(|sim| sim.disconnected(replica).is_some());
-            assert!(sim.now() <= until, "{path}: the replica works for nobody");
+            assert!(sim.now() <= until, "{path}: the replica was not freed in time");
         }
     });
 }
@@ -92,38 +92,38 @@ fn a_replica_that_waits_for_another_request_is_not_reset() {
         let (mut sim, asked) = simulation(seed, 256);
         let client = request(&mut sim, "/slow");
         sim.run_until(|sim| sim.received(client).ends_with(b"ok"));
-        let replica = asked.borrow().last().expect("it was asked").0;
+        let replica = asked.borrow().last().expect("the replica received a request").0;
         assert!(
             sim.run_within(Duration::from_secs(120), |sim| sim.is_closed(replica)),
-            "it is kept for ever"
+            "the idle connection was never closed"
         );
         assert_ne!(sim.disconnected(replica), Some(DisconnectReason::Reset));
     });
 }
 
 #[test]
-fn a_client_that_hangs_up_behind_another_request_frees_its_replica() {
+fn disconnect_after_a_pipelined_request_frees_the_replica() {
     for_seeds(10, |seed| {
         let (mut sim, asked) = simulation(seed, 256);
         let client = request(&mut sim, "/slow");
         sim.run_until(|_| asked.borrow().iter().any(|(_, asked)| asked == "/slow"));
         sim.send(client, b"GET /next HTTP/1.1\r\nHost: a\r\n\r\n");
         sim.run_for(Duration::from_millis(5));
-        let replica = asked.borrow().last().expect("it was asked").0;
-        assert!(close(&mut sim, client), "nothing is written to a client that may be gone");
+        let replica = asked.borrow().last().expect("the replica received a request").0;
+        assert!(close(&mut sim, client), "the client was not probed");
         assert!(
             sim.run_within(FREED, |sim| sim.disconnected(replica).is_some()),
-            "the replica works for nobody"
+            "the replica was not freed in time"
         );
     });
 }
 
 #[test]
-fn all_requests_of_a_client_that_closed_its_half_are_answered() {
+fn half_closed_client_gets_all_pipelined_responses() {
     for_seeds(10, |seed| {
         let (mut sim, _) = simulation(seed, 256);
         let client = sim.connect(NODE, 0);
-        // The last ones wait beyond what is received without a pause.
+        // The last request is larger than the input that the proxy buffers before it pauses the connection.
         let mut text = "GET /slow HTTP/1.1\r\nHost: a\r\n\r\n".repeat(3);
         text +=
             &format!("POST /slow HTTP/1.1\r\nHost: a\r\nContent-Length: 40000\r\n\r\n{}", "a".repeat(40_000));
@@ -136,7 +136,7 @@ fn all_requests_of_a_client_that_closed_its_half_are_answered() {
 }
 
 #[test]
-fn a_client_that_closed_its_half_gets_its_response() {
+fn half_closed_client_gets_its_response() {
     for_seeds(10, |seed| {
         let (mut sim, _) = simulation(seed, 256);
         for (path, beginning, end) in [
@@ -153,14 +153,14 @@ fn a_client_that_closed_its_half_gets_its_response() {
 }
 
 #[test]
-fn a_response_that_breaks_off_behind_a_probe_does_not_look_whole() {
+fn response_truncated_after_a_probe_resets_the_client() {
     for_seeds(10, |seed| {
         let (mut sim, asked) = simulation(seed, 256);
         let client = request(&mut sim, "/chunks");
         sim.finish(client);
-        // Some clients take the 0 for the last chunk when the connection ends behind it.
+        // Some clients mistake the probe's `0` for the last chunk if the connection closes after it.
         sim.run_until(|sim| sim.received(client).ends_with(b"ab\r\n0"));
-        let replica = asked.borrow().last().expect("it was asked").0;
+        let replica = asked.borrow().last().expect("the replica received a request").0;
         sim.reset(replica);
         sim.run_until(|sim| sim.disconnected(client).is_some());
         assert_eq!(sim.disconnected(client), Some(DisconnectReason::Reset));
@@ -168,7 +168,7 @@ fn a_response_that_breaks_off_behind_a_probe_does_not_look_whole() {
 }
 
 #[test]
-fn a_proxy_that_speaks_http_1_0_hangs_up_by_its_fin() {
+fn fin_from_an_http_1_0_proxy_is_a_disconnect() {
     for_seeds(10, |seed| {
         for path in ["/slow", "/chunks"] {
             let (mut sim, asked) = simulation(seed, 256);
@@ -176,18 +176,18 @@ fn a_proxy_that_speaks_http_1_0_hangs_up_by_its_fin() {
             sim.send(client, format!("GET {path} HTTP/1.0\r\nHost: a\r\n\r\n").as_bytes());
             sim.run_until(|_| asked.borrow().iter().any(|(_, asked)| asked == path));
             sim.run_for(Duration::from_millis(5));
-            let replica = asked.borrow().last().expect("it was asked").0;
+            let replica = asked.borrow().last().expect("the replica received a request").0;
             sim.finish(client);
             let is_freed = sim.run_within(FREED, |sim| sim.disconnected(replica).is_some());
-            assert!(is_freed, "{path}: the replica works for nobody");
+            assert!(is_freed, "{path}: the replica was not freed in time");
         }
     });
 }
 
 #[test]
-fn an_upload_whose_client_closed_its_half_is_read_later() {
+fn waiting_upload_of_a_half_closed_client_is_forwarded() {
     for_seeds(10, |seed| {
-        // It waits in the queue behind another, or for a new connection.
+        // The upload waits either in the queue or for a new connection.
         for replica_max in [1, 256] {
             let (mut sim, _) = simulation(seed, replica_max);
             request(&mut sim, "/first");
@@ -210,7 +210,7 @@ fn a_request_whose_client_hung_up_leaves_the_queue() {
         sim.run_for(Duration::from_millis(5));
         let second = request(&mut sim, "/second");
         sim.run_for(Duration::from_millis(5));
-        assert!(close(&mut sim, second), "nothing is written to a client that may be gone");
+        assert!(close(&mut sim, second), "the client was not probed");
         let third = request(&mut sim, "/third");
         sim.run_until(|sim| [first, third].iter().all(|client| sim.received(*client).ends_with(b"ok")));
         assert!(!asked.borrow().iter().any(|(_, path)| path == "/second"));

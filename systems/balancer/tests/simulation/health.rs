@@ -1,6 +1,6 @@
-//! Which replicas count as healthy, and what clients and operators hear while none is.
+//! Tests which replicas count as healthy, and the responses and log messages while none is.
 
-use super::{ADMIN, TRAFFIC, ask, at, take_head};
+use super::{ADMIN, TRAFFIC, at, fetch, take_head};
 use balancer::Balancer;
 use balancer::config::{Config, Driver, HealthCheck};
 use machine::{Address, NodeId};
@@ -15,21 +15,21 @@ const NODE: NodeId = NodeId(0);
 const AT_ONCE: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// What the operator was told.
-    static TOLD: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    /// The messages that the balancer has logged.
+    static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-fn tell(sentence: &str) {
-    TOLD.with_borrow_mut(|told| told.push(sentence.to_owned()));
+fn log(message: &str) {
+    LOGGED.with_borrow_mut(|logged| logged.push(message.to_owned()));
 }
 
-fn take_told() -> Vec<String> {
-    TOLD.take()
+fn take_logged() -> Vec<String> {
+    LOGGED.take()
 }
 
 fn simulation(seed: u64, config: Config) -> Simulation<Balancer> {
-    take_told();
-    let config = Config { warn: Some(tell), inform: Some(tell), ..config };
+    take_logged();
+    let config = Config { warn: Some(log), inform: Some(log), ..config };
     Simulation::new(seed, Setup::new(config).faults(Faults::none()))
 }
 
@@ -46,7 +46,7 @@ fn replica_at() -> Address {
     Address::Ip(([10, 1, 0, 1], 80).into())
 }
 
-/// Answers every path with this status, and notes the path.
+/// A replica that answers every request with `status` and records its path.
 fn replica(
     status: u16,
     asked: Rc<RefCell<Vec<String>>>,
@@ -60,21 +60,21 @@ fn replica(
 }
 
 #[test]
-fn who_accepts_connections_is_healthy_and_is_asked_nothing() {
+fn connect_check_passes_without_sending_a_request() {
     for_seeds(10, |seed| {
         let asked = Rc::new(RefCell::new(Vec::new()));
         let mut sim = simulation(seed, static_config());
         sim.serve_at(replica_at(), replica(404, asked.clone()));
         sim.run_for(Duration::from_secs(5));
         assert_eq!(*asked.borrow(), Vec::<String>::new());
-        assert_eq!(ask(&mut sim, TRAFFIC, "GET", "/page", "").0, 404, "the replica's own answer");
-        assert_eq!(ask(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
-        assert_eq!(take_told(), Vec::<String>::new());
+        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/page", "").0, 404, "the replica's own answer");
+        assert_eq!(fetch(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
+        assert_eq!(take_logged(), Vec::<String>::new());
     });
 }
 
 #[test]
-fn a_path_with_another_status_is_named() {
+fn unexpected_health_status_is_reported() {
     for_seeds(10, |seed| {
         let mut config = static_config();
         config.health.check =
@@ -84,19 +84,19 @@ fn a_path_with_another_status_is_named() {
         sim.serve_at(replica_at(), replica(404, asked.clone()));
         sim.run_for(Duration::from_secs(1));
         let why = "answered GET /up with status 404, expected 200 to 204 or 301";
-        let sentence = format!("no replica is healthy: Server-1 {why}");
-        assert_eq!(ask(&mut sim, ADMIN, "GET", "/healthz", ""), (503, format!("{sentence}\n")));
-        assert_eq!(take_told(), [format!("Server-1 is not healthy: it {why}"), sentence]);
+        let message = format!("no replica is healthy: Server-1 {why}");
+        assert_eq!(fetch(&mut sim, ADMIN, "GET", "/healthz", ""), (503, format!("{message}\n")));
+        assert_eq!(take_logged(), [format!("Server-1 is not healthy: it {why}"), message]);
         sim.unserve(&replica_at());
         sim.serve_at(replica_at(), replica(301, asked));
         sim.run_for(Duration::from_secs(3));
-        assert_eq!(ask(&mut sim, TRAFFIC, "GET", "/page", "").0, 301);
-        assert_eq!(take_told(), ["1 of 1 replicas are healthy again"]);
+        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/page", "").0, 301);
+        assert_eq!(take_logged(), ["1 of 1 replicas are healthy again"]);
     });
 }
 
 #[test]
-fn a_page_is_asked_for_by_the_name_that_was_given() {
+fn health_check_sends_the_configured_host_name() {
     for_seeds(5, |seed| {
         let mut config = super::config(Driver::Static(vec![Address::Name("web".into(), 80)]), 1);
         config.health.check =
@@ -110,12 +110,12 @@ fn a_page_is_asked_for_by_the_name_that_was_given() {
             }
         });
         sim.run_for(Duration::from_secs(7));
-        assert_eq!(ask(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
+        assert_eq!(fetch(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
     });
 }
 
 #[test]
-fn an_ejected_replica_that_serves_alone_is_enough() {
+fn ejected_replica_serves_when_no_other_is_left() {
     for_seeds(5, |seed| {
         let other = Address::Ip(([10, 1, 0, 2], 80).into());
         let mut config = super::config(Driver::Static(vec![replica_at(), other.clone()]), 1);
@@ -126,12 +126,12 @@ fn an_ejected_replica_that_serves_alone_is_enough() {
         sim.serve_at(other.clone(), replica(200, asked));
         sim.run_for(Duration::from_secs(2));
         for _ in 0..40 {
-            ask(&mut sim, TRAFFIC, "GET", "/", "");
+            fetch(&mut sim, TRAFFIC, "GET", "/", "");
         }
         sim.unserve(&other);
         sim.run_for(Duration::from_secs(4));
-        assert_eq!(ask(&mut sim, TRAFFIC, "GET", "/", "").0, 500, "the replica's own answer");
-        assert_eq!(ask(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
+        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/", "").0, 500, "the replica's own answer");
+        assert_eq!(fetch(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
     });
 }
 
@@ -146,11 +146,11 @@ fn a_request_is_refused_at_once_where_no_replica_is_expected() {
         });
         sim.run_for(Duration::from_secs(1));
         let before = sim.now();
-        assert_eq!(ask(&mut sim, TRAFFIC, "GET", "/", "").0, 503);
+        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/", "").0, 503);
         assert!(sim.now().since(before) < AT_ONCE);
     };
     for_seeds(10, |seed| {
-        // Nobody answers there; there is none; it ends before it answers.
+        // The cases are an unreachable replica, no replicas, and a process that exits before it answers.
         check(seed, static_config());
         check(seed, super::config(Driver::Static(Vec::new()), 1));
         check(seed, process_config(&["app", "{port}"]));
@@ -173,7 +173,11 @@ fn requests_wait_while_the_only_replica_is_replaced() {
         sim.run_until(|_| ports.borrow().len() == 1);
         let first = at(ports.borrow()[0]);
         sim.serve_at(first.clone(), replica(200, asked.clone()));
-        assert_eq!(ask(&mut sim, TRAFFIC, "GET", "/a", "").0, 200, "it waits for the first too");
+        assert_eq!(
+            fetch(&mut sim, TRAFFIC, "GET", "/a", "").0,
+            200,
+            "a request also waits for the initial start"
+        );
         sim.run_for(Duration::from_secs(4));
         sim.unserve(&first);
         sim.run_until(|_| ports.borrow().len() == 2);
@@ -188,12 +192,12 @@ fn requests_wait_while_the_only_replica_is_replaced() {
 }
 
 #[test]
-fn starts_that_fail_are_told_now_and_then_with_their_reason() {
+fn failed_starts_are_logged_with_a_reason_and_a_rate_limit() {
     let mut sim = simulation(1, process_config(&["app"]));
     sim.children(|_, _| ChildScript::Hangs);
     sim.run_for(Duration::from_secs(11));
-    let told = take_told();
-    let [first, all] = &told[..] else { panic!("{told:?}") };
+    let logged = take_logged();
+    let [first, all] = &logged[..] else { panic!("{logged:?}") };
     assert!(
         first.starts_with("Server-1 did not start: it did not accept a connection at 127.0.0.1:"),
         "{first}"
@@ -206,8 +210,8 @@ fn starts_that_fail_are_told_now_and_then_with_their_reason() {
     let mut sim = simulation(1, process_config(&["app", "{port}"]));
     sim.children(|_, _| ChildScript::Exits { says: Vec::new(), after: Duration::from_millis(5), status: 7 });
     sim.run_for(Duration::from_secs(60));
-    let told = take_told();
-    assert_eq!(told[0], "Server-1 did not start: it exited with status 7 before it answered");
-    assert!(told.len() < 9, "{told:?}");
-    assert!(told.last().is_some_and(|last| last.contains("times in a row")), "{told:?}");
+    let logged = take_logged();
+    assert_eq!(logged[0], "Server-1 did not start: it exited with status 7 before it answered");
+    assert!(logged.len() < 9, "{logged:?}");
+    assert!(logged.last().is_some_and(|last| last.contains("times in a row")), "{logged:?}");
 }

@@ -1,4 +1,4 @@
-//! The balancer in simulations. They are one program, because a simulation is compiled anew for each.
+//! Simulation tests of the balancer. They share one binary, because each binary would compile the simulation again.
 
 mod docker;
 mod forwarding;
@@ -27,7 +27,7 @@ fn config(driver: Driver, replicas: usize) -> Config {
     Config { replicas, ..Config::new(at(5000), at(5001), driver) }
 }
 
-/// Sends a request with a body of JSON on a connection of its own.
+/// Sends a request with a JSON body on a new connection.
 fn send_request(
     sim: &mut Simulation<impl Service>,
     listener: usize,
@@ -45,8 +45,8 @@ fn send_request(
     client
 }
 
-/// Sends a request, and gives the response's status and body.
-fn ask(
+/// Sends a request and returns the response's status and body.
+fn fetch(
     sim: &mut Simulation<Balancer>,
     listener: usize,
     method: &str,
@@ -61,7 +61,7 @@ fn ask(
     (status.expect("a status"), body.to_owned())
 }
 
-/// Takes the next head of a request from what has arrived.
+/// Removes and returns the next complete request head from `input`.
 fn take_head(input: &mut Vec<u8>) -> Option<String> {
     let end = input.windows(4).position(|four| four == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&input[..end]).into_owned();

@@ -1,7 +1,7 @@
-//! Requests through the balancer: replicas of the test's own at fixed addresses, clients that pipeline requests, faults between.
+//! Sends pipelined requests through the balancer to fake replicas, with network faults.
 //!
-//! The model is the simplest that is surely right: every request is answered once, by a replica that received it, or by the
-//! balancer with a status that says why not; and no request that must not be repeated reaches two replicas.
+//! Every request must be answered exactly once, either by a replica that received it or by the balancer with an error
+//! status. A non-idempotent request must never be delivered twice.
 
 use super::{ADMIN, TRAFFIC, at, take_head};
 use balancer::balancing::{Algorithm, hash_ring::HashPair};
@@ -57,18 +57,18 @@ fn simulation(
     cores: u16,
     config: Config,
     faults: Faults,
-    lies: BrokenGuarantees,
+    broken: BrokenGuarantees,
 ) -> (Simulation<Balancer>, Received) {
     let received = Received::default();
     let replicas = config.replicas as u16;
-    let mut sim = Simulation::new(seed, Setup::new(config).cores(cores).faults(faults).lies(lies));
+    let mut sim = Simulation::new(seed, Setup::new(config).cores(cores).faults(faults).lies(broken));
     for index in 0..replicas {
         sim.serve_at(replica_at(index), replica(received.clone()));
     }
     (sim, received)
 }
 
-/// The responses that a client received: status and body. None while the last is not whole.
+/// Parses a client's responses into status and body. Returns `None` if the last one is incomplete.
 fn responses(mut input: &[u8]) -> Option<Vec<(u16, String)>> {
     let mut found = Vec::new();
     while !input.is_empty() {
@@ -100,10 +100,16 @@ fn responses(mut input: &[u8]) -> Option<Vec<(u16, String)>> {
     Some(found)
 }
 
-/// Clients pipeline requests. Gives the hash of the trace, or what differs from the model.
-fn run(seed: u64, cores: u16, config: Config, faults: Faults, lies: BrokenGuarantees) -> Result<u64, String> {
+/// Runs clients that pipeline requests. Returns the trace hash, or a description of the first violation.
+fn run(
+    seed: u64,
+    cores: u16,
+    config: Config,
+    faults: Faults,
+    broken: BrokenGuarantees,
+) -> Result<u64, String> {
     let resets = faults.reset > 0;
-    let (mut sim, received) = simulation(seed, cores, config, faults, lies);
+    let (mut sim, received) = simulation(seed, cores, config, faults, broken);
     let clients: Vec<Client> = (0..CLIENTS).map(|_| sim.connect(NODE, TRAFFIC)).collect();
     for (number, client) in clients.iter().enumerate() {
         for request in 0..REQUESTS {
@@ -125,7 +131,7 @@ fn run(seed: u64, cores: u16, config: Config, faults: Faults, lies: BrokenGuaran
         let found = match responses(sim.received(*client)) {
             Some(found) => found,
             None if resets && ended => continue,
-            None => return Err(format!("client {number} received what is not HTTP")),
+            None => return Err(format!("client {number} received invalid HTTP")),
         };
         if found.len() != REQUESTS && !(resets && ended) {
             return Err(format!("client {number}: {} responses", found.len()));
@@ -165,7 +171,7 @@ fn every_request_is_answered_once_and_in_order() {
         let first = run(seed, cores, config.clone(), Faults::rough(), BrokenGuarantees::none());
         let first = first.unwrap_or_else(|why| panic!("{why}"));
         let again = run(seed, cores, config, Faults::rough(), BrokenGuarantees::none());
-        assert_eq!(again, Ok(first), "the same seed took other steps");
+        assert_eq!(again, Ok(first), "the same seed produced a different trace");
     });
 }
 
@@ -178,7 +184,7 @@ fn under_resets_and_failed_dials_nothing_is_answered_wrongly_or_sent_twice() {
 }
 
 #[test]
-fn a_simulation_that_loses_messages_or_changes_bytes_is_found_out() {
+fn detects_lost_messages_and_corrupted_bytes() {
     let broken = [
         BrokenGuarantees { lose_tell: 300, ..BrokenGuarantees::none() },
         BrokenGuarantees { wrong_byte: 20, ..BrokenGuarantees::none() },
@@ -192,17 +198,17 @@ fn a_simulation_that_loses_messages_or_changes_bytes_is_found_out() {
     }
 }
 
-fn ask(sim: &mut Simulation<Balancer>, path: &str) -> (u16, String) {
+fn fetch(sim: &mut Simulation<Balancer>, path: &str) -> (u16, String) {
     let client = sim.connect(NODE, TRAFFIC);
     sim.send(client, format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes());
     sim.run_until(|sim| responses(sim.received(client)).is_some_and(|found| found.len() == 1));
-    let found = responses(sim.received(client)).expect("it is whole").remove(0);
+    let found = responses(sim.received(client)).expect("the response is complete").remove(0);
     sim.reset(client);
     found
 }
 
 fn states(sim: &Simulation<Balancer>) -> Vec<&'static str> {
-    let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has it");
+    let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has the registry");
     registry.replicas().iter().map(|replica| replica.status()).collect()
 }
 
@@ -214,7 +220,7 @@ fn a_replica_that_ends_gets_no_requests_until_it_answers_again() {
         sim.unserve(&replica_at(1));
         sim.run_until(|sim| states(sim) == ["healthy", "dead", "healthy"]);
         for request in 0..30 {
-            assert_eq!(ask(&mut sim, &format!("/x{request}")).0, 200);
+            assert_eq!(fetch(&mut sim, &format!("/x{request}")).0, 200);
         }
         sim.serve_at(replica_at(1), replica(received.clone()));
         sim.run_until(|sim| states(sim) == ["healthy"; 3]);
@@ -222,7 +228,7 @@ fn a_replica_that_ends_gets_no_requests_until_it_answers_again() {
 }
 
 #[test]
-fn what_has_no_connection_yet_goes_elsewhere_when_its_replica_dies() {
+fn unconnected_request_is_retried_when_its_replica_dies() {
     for_seeds(10, |seed| {
         let delay = Duration::from_millis(50);
         let faults = Faults { delay: (delay, delay), ..Faults::none() };
@@ -232,7 +238,7 @@ fn what_has_no_connection_yet_goes_elsewhere_when_its_replica_dies() {
         for client in &clients {
             sim.send(*client, b"POST /a HTTP/1.1\r\nHost: a\r\n\r\n");
         }
-        assert_eq!(super::ask(&mut sim, ADMIN, "POST", "/kill?hostname=Server-1", "").0, 200);
+        assert_eq!(super::fetch(&mut sim, ADMIN, "POST", "/kill?hostname=Server-1", "").0, 200);
         sim.run_until(|sim| clients.iter().all(|client| !sim.received(*client).is_empty()));
         for client in clients {
             let received = sim.received(client);
@@ -242,7 +248,7 @@ fn what_has_no_connection_yet_goes_elsewhere_when_its_replica_dies() {
 }
 
 #[test]
-fn all_tables_are_equal_after_as_many_changes() {
+fn all_cores_have_the_same_replica_table() {
     let (mut sim, _) = simulation(7, 4, config(5), Faults::rough(), BrokenGuarantees::none());
     sim.run_until(|sim| states(sim) == ["healthy"; 5]);
     sim.unserve(&replica_at(0));
@@ -262,7 +268,7 @@ fn last_port(log: &Rc<RefCell<Vec<u16>>>) -> u16 {
 }
 
 #[test]
-fn a_first_replica_that_hangs_keeps_no_other_out() {
+fn hanging_first_replica_does_not_block_the_others() {
     for_seeds(5, |seed| {
         let command = ["replica", "{port}", "{id}"].map(Into::into).to_vec();
         let mut config = super::config(Driver::Process { command, ports: (20_000, 20_099) }, 3);
@@ -302,13 +308,13 @@ fn a_process_that_dies_is_replaced_under_its_own_name() {
         let received = Received::default();
         sim.serve_at(at(last_port(&log)), replica(received.clone()));
         sim.run_until(|sim| states(sim) == ["healthy"]);
-        assert_eq!(ask(&mut sim, "/a").0, 200);
+        assert_eq!(fetch(&mut sim, "/a").0, 200);
         sim.unserve(&at(last_port(&log)));
         sim.run_until(|_| log.borrow().len() == 2);
         sim.serve_at(at(last_port(&log)), replica(received.clone()));
         sim.run_until(|sim| states(sim) == ["healthy"]);
-        let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has it");
+        let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has the registry");
         assert_eq!(registry.names().collect::<Vec<_>>(), ["Server-1"]);
-        assert_eq!(ask(&mut sim, "/b").0, 200);
+        assert_eq!(fetch(&mut sim, "/b").0, 200);
     });
 }

@@ -1,4 +1,4 @@
-//! Slow connections, of clients and replicas: whoever goes on reading is waited for, and whoever does not is given up.
+//! Tests slow clients and replicas. The balancer waits for a peer that keeps reading, and disconnects one that stops.
 
 use balancer::Balancer;
 use balancer::config::{Config, Driver};
@@ -7,7 +7,8 @@ use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
-/// Bytes of a body, and how many a second a slow side reads: a piece takes longer than the next may take to arrive.
+/// The body size in bytes. At `PACE` bytes per second, reading one buffered part takes longer than the timeout between
+/// parts.
 const BODY: usize = 600_000;
 const PACE: usize = 2_000;
 const LONG: Duration = Duration::from_secs(2_000);
@@ -20,7 +21,7 @@ fn config() -> Config {
     super::config(Driver::Static(vec![replica_at()]), 1)
 }
 
-/// Answers a request once it has arrived whole, a GET with a long body.
+/// Answers a request once it is complete. A GET receives a long body.
 fn replica(_: Client, input: &mut Vec<u8>, output: &mut Say) {
     let Some(end) = input.windows(4).position(|four| four == b"\r\n\r\n") else { return };
     if input.starts_with(b"POST") {
@@ -58,7 +59,7 @@ fn slow_clients_get_whole_responses_during_reload_and_shutdown() {
         sim.reload(config());
         sim.run_for(Duration::from_secs(5));
         sim.drain_within(NODE, LONG);
-        assert!(sim.run_within(LONG, |sim| sim.drained(NODE)), "it never ends");
+        assert!(sim.run_within(LONG, |sim| sim.drained(NODE)), "the shutdown never completed");
         sim.kill(NODE);
         sim.run_within(LONG, |sim| clients.iter().all(|client| sim.is_closed(*client)));
         for client in clients {
@@ -82,8 +83,9 @@ fn a_replica_that_reads_slowly_does_not_fail_its_client() {
         sim.send(client, head.as_bytes());
         let before = sim.served().len();
         sim.run_until(|sim| sim.served().len() > before || !sim.received(client).is_empty());
-        let replica = *sim.served().last().expect("it was dialled");
-        // In all it takes longer than a response may, but less for what its kernel holds once the last byte is sent.
+        let replica = *sim.served().last().expect("the balancer has connected");
+        // The whole upload takes longer than the response timeout, but the part that is buffered after the last write
+        // does not.
         sim.slow_down(replica, 4 * PACE);
         sim.send(client, [b'x'; BODY]);
         sim.run_within(LONG, |sim| sim.received(client).ends_with(b"read") || sim.is_closed(client));
@@ -96,7 +98,7 @@ fn a_replica_that_reads_slowly_does_not_fail_its_client() {
 }
 
 #[test]
-fn who_stops_reading_is_given_up() {
+fn stalled_client_is_reset() {
     for_seeds(4, |seed| {
         let mut sim = simulation(seed);
         let client = sim.connect(NODE, 0);

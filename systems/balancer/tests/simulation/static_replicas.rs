@@ -1,6 +1,6 @@
-//! Replicas that somebody else runs: their addresses are given, changed by a reload, by hand, or by whoever keeps a name.
+//! Tests static replicas whose addresses change through reloads, `/add` and `/rm`, and DNS.
 
-use super::{TRAFFIC, ask, send_request, take_head};
+use super::{TRAFFIC, fetch, send_request, take_head};
 use balancer::Balancer;
 use balancer::config::{Config, Driver};
 use machine::{Address, CoreId, NodeId};
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
 const PORT: u16 = 80;
-/// Servers that there are, whether their addresses are given or not.
+/// The number of running servers, whether or not they are configured.
 const SERVERS: u8 = 6;
-/// Until a name was looked up so often that what it no longer has is gone.
+/// Long enough for the lookups that drop an address which has disappeared from DNS.
 const LOOKUPS: Duration = Duration::from_secs(20);
 
 fn ip(number: u8) -> IpAddr {
@@ -26,7 +26,7 @@ fn at(ip: IpAddr) -> Address {
 
 fn config(numbers: &[u8]) -> Config {
     let addresses = numbers.iter().map(|number| at(ip(*number)));
-    // How many processes there would be does not matter.
+    // The replica count is ignored for static replicas.
     super::config(Driver::Static(addresses.collect()), 1)
 }
 
@@ -53,14 +53,14 @@ fn simulation(seed: u64, config: Config) -> Simulation<Balancer> {
 }
 
 fn names(sim: &Simulation<Balancer>) -> Vec<String> {
-    let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has it");
+    let registry = sim.shard(NODE, CoreId(0)).registry().expect("core 0 has the registry");
     registry.names().map(str::to_owned).collect()
 }
 
 /// The servers that answer, by their numbers.
 fn answering(sim: &mut Simulation<Balancer>) -> BTreeSet<String> {
     (0..60)
-        .map(|_| ask(sim, TRAFFIC, "GET", "/", ""))
+        .map(|_| fetch(sim, TRAFFIC, "GET", "/", ""))
         .filter(|(status, _)| *status == 200)
         .map(|(_, body)| body)
         .collect()
@@ -71,7 +71,7 @@ fn set(numbers: &[u8]) -> BTreeSet<String> {
 }
 
 #[test]
-fn there_are_as_many_as_addresses() {
+fn each_configured_address_is_a_replica() {
     for_seeds(5, |seed| {
         let mut sim = simulation(seed, config(&[1, 2, 3, 4, 5]));
         assert_eq!(answering(&mut sim), set(&[1, 2, 3, 4, 5]));
@@ -105,14 +105,15 @@ fn no_request_fails_while_reloads_add_and_remove_addresses() {
 }
 
 #[test]
-fn what_was_added_and_removed_by_hand_stays_after_a_reload() {
+fn manual_changes_survive_a_reload() {
     for_seeds(5, |seed| {
         let mut sim = simulation(seed, config(&[1, 2]));
-        let (status, body) = ask(&mut sim, TRAFFIC, "POST", "/add", r#"{"n":1}"#);
+        let (status, body) = fetch(&mut sim, TRAFFIC, "POST", "/add", r#"{"n":1}"#);
         assert!(status == 400 && body.contains("hostnames"), "{body}");
-        let (status, body) = ask(&mut sim, TRAFFIC, "POST", "/add", r#"{"n":1,"hostnames":["10.1.0.3:80"]}"#);
+        let (status, body) =
+            fetch(&mut sim, TRAFFIC, "POST", "/add", r#"{"n":1,"hostnames":["10.1.0.3:80"]}"#);
         assert!(status == 200 && body.contains(r#"["Server-1","Server-2","10.1.0.3:80"]"#), "{body}");
-        let (status, body) = ask(&mut sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#);
+        let (status, body) = fetch(&mut sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#);
         assert!(status == 200 && body.contains(r#"["Server-2","10.1.0.3:80"]"#), "{body}");
         sim.reload(config(&[1, 2, 4]));
         sim.run_for(Duration::from_secs(2));
@@ -124,9 +125,9 @@ fn what_was_added_and_removed_by_hand_stays_after_a_reload() {
 }
 
 #[test]
-fn an_address_where_nobody_answers_is_not_added() {
+fn unreachable_address_is_not_added() {
     let mut sim = simulation(1, config(&[1]));
-    let (status, body) = ask(&mut sim, TRAFFIC, "POST", "/add", r#"{"n":1,"hostnames":["10.1.0.99:80"]}"#);
+    let (status, body) = fetch(&mut sim, TRAFFIC, "POST", "/add", r#"{"n":1,"hostnames":["10.1.0.99:80"]}"#);
     let why =
         "Server `10.1.0.99:80` did not start: it did not accept a connection at 10.1.0.99:80 within 10 s";
     assert!(status == 400 && body.contains(why), "{body}");
@@ -134,27 +135,27 @@ fn an_address_where_nobody_answers_is_not_added() {
 }
 
 #[test]
-fn each_address_of_a_name_is_a_replica_as_long_as_the_name_has_it() {
+fn replicas_follow_the_addresses_of_a_name() {
     for_seeds(5, |seed| {
         let mut sim = simulation(seed, config_of_name("web"));
         sim.run_for(Duration::from_secs(1));
-        assert_eq!((ask(&mut sim, TRAFFIC, "GET", "/", "").0, names(&sim)), (503, vec!["Server-1".into()]));
-        let mut lead_to = |numbers: &[u8], expected: &[u8]| {
+        assert_eq!((fetch(&mut sim, TRAFFIC, "GET", "/", "").0, names(&sim)), (503, vec!["Server-1".into()]));
+        let mut resolve_to = |numbers: &[u8], expected: &[u8]| {
             sim.set_addresses("web", numbers.iter().map(|number| ip(*number)).collect());
             sim.run_for(LOOKUPS);
-            assert_eq!(answering(&mut sim), set(expected), "the name leads to {numbers:?}");
+            assert_eq!(answering(&mut sim), set(expected), "the name resolves to {numbers:?}");
             assert_eq!(names(&sim).len(), expected.len());
         };
-        lead_to(&[1, 2], &[1, 2]);
-        lead_to(&[2, 3, 4], &[2, 3, 4]);
-        lead_to(&[5], &[5]);
-        // Without an answer those there are stay.
-        lead_to(&[], &[5]);
+        resolve_to(&[1, 2], &[1, 2]);
+        resolve_to(&[2, 3, 4], &[2, 3, 4]);
+        resolve_to(&[5], &[5]);
+        // If the lookup returns nothing, the existing replicas stay.
+        resolve_to(&[], &[5]);
     });
 }
 
 #[test]
-fn addresses_that_come_and_go_stay() {
+fn addresses_in_rotating_dns_answers_are_kept() {
     for_seeds(5, |seed| {
         let mut sim = simulation(seed, config_of_name("web"));
         for round in 0..8 {
@@ -167,12 +168,12 @@ fn addresses_that_come_and_go_stay() {
 }
 
 #[test]
-fn a_name_is_followed_whatever_was_removed_by_hand() {
+fn name_is_still_resolved_after_one_replica_is_removed() {
     for_seeds(5, |seed| {
         let mut sim = simulation(seed, config_of_name("web"));
         sim.set_addresses("web", vec![ip(1), ip(2)]);
         sim.run_for(LOOKUPS);
-        assert_eq!(ask(&mut sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#).0, 200);
+        assert_eq!(fetch(&mut sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#).0, 200);
         sim.set_addresses("web", vec![ip(1)]);
         sim.run_for(LOOKUPS);
         assert_eq!(answering(&mut sim), set(&[2]), "no other is left");
@@ -189,11 +190,11 @@ fn a_name_is_removed_and_added_with_all_its_addresses() {
         sim.set_addresses("web", vec![ip(1), ip(2)]);
         sim.run_for(LOOKUPS);
         let body = r#"{"n":1,"hostnames":["web:80"]}"#;
-        assert_eq!((ask(&mut sim, TRAFFIC, "DELETE", "/rm", body).0, names(&sim).len()), (200, 0));
+        assert_eq!((fetch(&mut sim, TRAFFIC, "DELETE", "/rm", body).0, names(&sim).len()), (200, 0));
         sim.set_addresses("web", vec![ip(1), ip(3)]);
         sim.run_for(LOOKUPS);
         assert_eq!(names(&sim).len(), 0, "a new address does not bring it back");
-        assert_eq!(ask(&mut sim, TRAFFIC, "POST", "/add", body).0, 200);
+        assert_eq!(fetch(&mut sim, TRAFFIC, "POST", "/add", body).0, 200);
         sim.run_for(Duration::from_secs(2));
         assert_eq!(answering(&mut sim), set(&[1, 3]));
     });
@@ -227,7 +228,7 @@ fn a_server_at_either_address_of_localhost_is_found() {
 }
 
 #[test]
-fn an_address_serves_on_until_the_new_one_does() {
+fn old_address_serves_until_the_new_one_is_healthy() {
     for_seeds(5, |seed| {
         let mut sim = simulation(seed, config(&[1]));
         sim.run_for(Duration::from_secs(1));
@@ -241,7 +242,7 @@ fn an_address_serves_on_until_the_new_one_does() {
 }
 
 #[test]
-fn an_addition_is_answered_when_its_name_leads_elsewhere() {
+fn addition_fails_when_its_address_disappears_from_dns() {
     for_seeds(5, |seed| {
         let mut config = config(&[1]);
         config.timeouts.start = Duration::from_secs(60);

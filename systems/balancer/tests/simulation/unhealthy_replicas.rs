@@ -1,6 +1,6 @@
 //! A failed health check only stops new requests. A restart comes much later, and begins with the stop signal.
 
-use super::{ADMIN, TRAFFIC, ask, at, send_request, take_head};
+use super::{ADMIN, TRAFFIC, at, fetch, send_request, take_head};
 use balancer::config::{Config, Driver, HealthCheck};
 use balancer::{Balancer, Settings};
 use machine::{CoreId, NodeId, Signal};
@@ -65,7 +65,9 @@ fn start<C: Clone + Into<Settings> + 'static>(
         while let Some(head) = take_head(input) {
             match head.split(' ').nth(1) {
                 Some("/heartbeat") => output.bytes(shared.health.get()),
-                Some("/slow") => assert!(shared.slow.replace(Some(client)).is_none(), "it was retried"),
+                Some("/slow") => {
+                    assert!(shared.slow.replace(Some(client)).is_none(), "the slow request was retried")
+                }
                 _ => output.bytes(OK),
             }
         }
@@ -75,7 +77,7 @@ fn start<C: Clone + Into<Settings> + 'static>(
 }
 
 fn status<C: Clone + Into<Settings> + 'static>(sim: &Simulation<Balancer<C>>) -> &'static str {
-    sim.shard(NODE, CoreId(0)).registry().expect("core 0 has it").replicas()[0].status()
+    sim.shard(NODE, CoreId(0)).registry().expect("core 0 has the registry").replicas()[0].status()
 }
 
 #[test]
@@ -109,7 +111,7 @@ fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
         app.health.set(b"HTTP/1.1 503 X\r\nContent-Length: 0\r\n\r\n");
         let download = send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
         sim.run_until(|sim| status(sim) == "unhealthy");
-        assert_eq!(ask(&mut sim, TRAFFIC, "GET", "/", "").0, 503);
+        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/", "").0, 503);
         let upstream = app.slow.get().expect("the request has arrived");
         sim.send(upstream, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n");
         sim.run_for(seconds(55));
@@ -175,5 +177,5 @@ fn a_shorter_health_interval_applies_from_the_reload() {
     app.health.set(b"");
     sim.reload(with_health_path(process_config()));
     sim.run_for(seconds(5));
-    assert_eq!(ask(&mut sim, ADMIN, "GET", "/healthz", "").0, 503);
+    assert_eq!(fetch(&mut sim, ADMIN, "GET", "/healthz", "").0, 503);
 }

@@ -147,9 +147,9 @@ function remove_missing(map, all, end) {
 
 function show_algorithms(rings, used, names, ideals) {
   find("rings").replaceChildren(
-    ...Object.entries(rings).map(([ring, anew]) => {
+    ...Object.entries(rings).map(([ring, computed]) => {
       // The algorithm in use has the shares that it has; the others those that they would have, had all joined in this order.
-      const shares = ring === used ? ideals : anew;
+      const shares = ring === used ? ideals : computed;
       const parts = shares.map((share, index) => {
         const made = kit.element("i", { title: `${names[index]}: ${kit.share(share)}` });
         made.style.cssText = `width:${100 * share}%;background:${colour(names[index])}`;

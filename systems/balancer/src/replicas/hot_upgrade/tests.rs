@@ -27,7 +27,7 @@ fn registry() -> ReplicaRegistry {
 }
 
 /// Simulates the success of all actions until none remain. Returns the changes that were sent.
-fn carry_out(registry: &mut ReplicaRegistry, ms: u64) -> Vec<(ReplicaInstance, ReplicaChange)> {
+fn execute(registry: &mut ReplicaRegistry, ms: u64) -> Vec<(ReplicaInstance, ReplicaChange)> {
     let mut sent = Vec::new();
     loop {
         registry.tick(at(ms));
@@ -66,8 +66,8 @@ fn request(action: ControlAction, body: &str) -> ControlRequest {
 fn serving() -> ReplicaRegistry {
     let mut registry = registry();
     registry.begin(at(0));
-    carry_out(&mut registry, 0);
-    carry_out(&mut registry, 100);
+    execute(&mut registry, 0);
+    execute(&mut registry, 100);
     assert!(registry.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
     registry
 }
@@ -114,12 +114,12 @@ fn the_next_process_has_the_same_replicas_and_their_children() {
     assert_eq!(new.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
     // A replacement gets an id that was not used before.
     new.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
-    carry_out(&mut new, 2000);
+    execute(&mut new, 2000);
     assert_eq!(new.replicas().iter().map(|replica| replica.instance.id).max(), Some(3));
 }
 
 #[test]
-fn one_that_could_not_be_adopted_is_replaced() {
+fn replica_that_cannot_be_adopted_is_replaced() {
     let mut old = serving();
     old.begin_upgrade();
     let state = old.export_state().unwrap();
@@ -127,38 +127,38 @@ fn one_that_could_not_be_adopted_is_replaced() {
     new.import_state(state.as_bytes());
     new.begin(at(200));
     new.on_child(ChildId(2), &ChildEvent::Unstarted("it is gone".into()), at(201));
-    let sent = carry_out(&mut new, 5000);
+    let sent = execute(&mut new, 5000);
     assert!(sent.iter().any(|(replica, change)| replica.id == 2 && *change == ReplicaChange::Leave));
-    carry_out(&mut new, 5100);
+    execute(&mut new, 5100);
     assert!(new.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
 }
 
 #[test]
-fn the_old_process_receives_ends_and_owns_all_again_if_the_upgrade_is_aborted() {
+fn old_process_tracks_exits_and_resumes_control_after_an_aborted_upgrade() {
     let mut old = serving();
     old.begin_upgrade();
     assert!(old.export_state().is_some());
     old.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
-    let sent = carry_out(&mut old, 300);
+    let sent = execute(&mut old, 300);
     assert_eq!(sent.iter().map(|(replica, _)| replica.id).collect::<Vec<_>>(), [1], "it left");
     assert_eq!(sent[0].1, ReplicaChange::Leave);
     old.abort_upgrade(now(400));
-    carry_out(&mut old, 400);
-    carry_out(&mut old, 500);
+    execute(&mut old, 400);
+    execute(&mut old, 500);
     assert_eq!(old.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
     assert!(old.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
     assert_eq!(old.replicas()[0].instance.id, 3, "it was started again");
 }
 
 #[test]
-fn an_addition_is_waited_for_and_requests_during_the_upgrade_wait() {
+fn upgrade_waits_for_additions_and_defers_control_requests() {
     let mut old = serving();
     old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S5"]}"#), now(150));
     old.begin_upgrade();
     assert_eq!(old.export_state(), None, "an addition is under way");
     old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S6"]}"#), now(151));
-    carry_out(&mut old, 200);
-    carry_out(&mut old, 300);
+    execute(&mut old, 200);
+    execute(&mut old, 300);
     let state = old.export_state().expect("the addition is complete");
     assert!(state.contains("S5") && !state.contains("S6"));
     old.on_control_request(request(ControlAction::List, ""), now(301));
@@ -182,7 +182,7 @@ fn upgraded_to(config: Config) -> ReplicaRegistry {
     let mut new = ReplicaRegistry::new(&config.into(), 1, &Seed::new(2));
     new.import_state(old.export_state().unwrap().as_bytes());
     new.begin(at(200));
-    carry_out(&mut new, 200);
+    execute(&mut new, 200);
     new
 }
 
@@ -197,20 +197,20 @@ fn ids(registry: &ReplicaRegistry) -> Vec<u32> {
 #[test]
 fn unchanged_replicas_are_not_restarted() {
     let mut new = upgraded_to(config());
-    carry_out(&mut new, 31_000);
+    execute(&mut new, 31_000);
     assert_eq!((ids(&new), new.held_back()), (vec![1, 2], vec![]));
 }
 
 #[test]
 fn a_new_command_is_rolled_out_one_replica_at_a_time() {
     let mut new = upgraded_to(with_new_command());
-    carry_out(&mut new, 29_000);
+    execute(&mut new, 29_000);
     assert_eq!(ids(&new), [1, 2], "the previous process is still draining");
     assert!(new.held_back()[0].starts_with("2 of 2 replicas still run"));
-    carry_out(&mut new, 31_000);
+    execute(&mut new, 31_000);
     assert_eq!(ids(&new), [3, 2]);
     assert!(new.held_back()[0].starts_with("1 of 2 replicas still run"));
-    carry_out(&mut new, 31_100);
+    execute(&mut new, 31_100);
     assert_eq!((ids(&new), new.held_back()), (vec![3, 4], vec![]));
 }
 
@@ -218,7 +218,7 @@ fn a_new_command_is_rolled_out_one_replica_at_a_time() {
 fn a_rollout_pauses_while_the_new_command_fails() {
     let mut new = upgraded_to(with_new_command());
     for ms in (31_000..200_000).step_by(20_000) {
-        carry_out(&mut new, ms);
+        execute(&mut new, ms);
         let child = new.replicas()[0].child.expect("it is starting");
         new.on_child(child, &ChildEvent::Exited(1), at(ms));
         assert_eq!((ids(&new)[1], new.replicas()[1].state), (2, ReplicaState::Healthy));
@@ -237,7 +237,7 @@ fn processes_of_the_previous_driver_are_stopped() {
     let mut new =
         upgraded_to(Config { driver: Driver::Static(vec![parse_address("10.0.0.1:80")]), ..config() });
     assert_eq!((new.replicas().len(), new.names().count()), (3, 1));
-    carry_out(&mut new, 31_000);
+    execute(&mut new, 31_000);
     assert_eq!(new.replicas().len(), 1);
 }
 
