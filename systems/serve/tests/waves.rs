@@ -61,7 +61,7 @@ fn a_generated_topology_can_be_run() {
     std::fs::write(&file, bytes).expect("a file");
     drop(start(&["--topology", named, "--unit-ports", "0"]));
     std::fs::write(&file, "{\"nodes\":[\"a\"],\"links\":[[0,1]]}").expect("a file");
-    check_refusal(PROGRAM, &["up", "--port", "0", "--topology", named], 2, "which is no node");
+    check_refusal(PROGRAM, &["up", "--port", "0", "--topology", named], 2, "which matches no node");
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! Measures how many wave messages a second one thread handles: echoes over 10,000 units and 30,000 links, with every
-//! message archived and read as between cores.
+//! Measures how many wave messages per second one thread handles. It runs Echo over 10,000 units and 30,000 links, and
+//! archives and reads every message as it would be between cores.
 //!
-//! `cargo run --release -p waves --example echo_throughput -- [waves] [cores]`: with more than one core, their units
-//! take turns on one thread. That shows what the exchange between cores costs, and not what parallel cores gain.
+//! Run it with `cargo run --release -p waves --example echo_throughput -- [waves] [cores]`. Multiple cores take turns
+//! on one thread, so the result shows the cost of messages between cores, not the gain from parallelism.
 
 use machine::message::{Batch, Message as _};
 use machine::{CoreId, Instant, NodeId, Seed, ShardInfo};
@@ -24,13 +24,13 @@ struct Core {
     units: Vec<UnitState>,
 }
 
-/// What is on its way between cores.
+/// The messages in transit between cores.
 #[derive(Default)]
 struct Channels {
     queue: VecDeque<(usize, Batch)>,
-    /// Batches whose memory is used again.
+    /// Empty batches, kept to reuse their memory.
     spare: Vec<Batch>,
-    /// How many units the last decision rests on.
+    /// The number of units that the last decision covers.
     decided_on: u32,
 }
 
@@ -54,7 +54,7 @@ fn main() {
     #[allow(clippy::disallowed_methods, reason = "an example measures; no service sees this")]
     let took = started.elapsed();
     let expected = waves * 2 * network.links().len() as u64;
-    assert_eq!(messages, expected, "two messages a link");
+    assert_eq!(messages, expected, "two messages per link");
     println!(
         "{waves} echoes over {UNITS} units and {} links on {cores} core(s): {messages} messages in {:.3} s, {:.2} million/s",
         network.links().len(),
@@ -71,7 +71,7 @@ fn run_echo(all: &mut [Core], number: u32) -> u64 {
     let core = all[0].partition.location(initiator).expect("the unit exists").core;
     let mut channels = Channels::default();
     run(&mut all[core.index()], &mut channels, |waves, state| {
-        assert!(waves.start(wave, info, initiator, state), "it can be started");
+        assert!(waves.start(wave, info, initiator, state), "the wave starts");
     });
     while let Some((core, mut batch)) = channels.queue.pop_front() {
         for message in batch.heard::<Message>() {
@@ -87,11 +87,11 @@ fn run_echo(all: &mut [Core], number: u32) -> u64 {
         batch.clear();
         channels.spare.push(batch);
     }
-    assert_eq!(channels.decided_on, UNITS, "an echo rests on all units");
+    assert_eq!(channels.decided_on, UNITS, "an echo covers all units");
     all.iter_mut().map(|core| core.waves.finish(wave, Instant::ZERO).sent).sum()
 }
 
-/// An event on a core, and the messages that it sends.
+/// Runs an event on a core and queues the messages that it sends.
 fn run(core: &mut Core, channels: &mut Channels, event: impl FnOnce(&mut RunningWaves, CoreState<'_>)) {
     let Core { partition, waves, units } = core;
     let cut = &BTreeSet::new();

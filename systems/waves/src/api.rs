@@ -1,10 +1,10 @@
-//! The HTTP interface of the balancer and of each unit, and what the page needs.
+//! The HTTP interfaces of the balancer and the units, including the endpoints for the page.
 //!
-//! The same [routes] serve all listeners. Where a path means something at both (`/echo`, `/ws`), the listener
-//! decides. A unit without a port of its own is reached through the balancer, below `/units/{port}`. What concerns
-//! units is sent to their cores; the answer returns with the id of the request.
+//! All listeners share the same [routes]. For paths that both interfaces have (`/echo`, `/ws`), the listener determines
+//! the meaning. A unit without its own port is reached through the balancer, under `/units/{port}`. A request for a
+//! unit is sent to the unit's core, and the reply carries the request's id.
 
-mod askers;
+mod echo_requests;
 pub(crate) mod live_events;
 mod load_query;
 mod receivers;
@@ -19,7 +19,7 @@ use crate::config::Config;
 use crate::message::{COORDINATOR, Cx, Message, Recipient, ReplyTo};
 use crate::topology::{NetworkState, UnitId};
 use crate::wave::WaveId;
-use askers::{Asked, Asker, Destination};
+use echo_requests::{Destination, EchoRequest, Requester};
 use load_query::LoadQuery;
 use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, ListenerId, Rng, Seed};
 use receivers::Deliveries;
@@ -32,19 +32,19 @@ use web::{HttpEvent, HttpServer, Message as SocketMessage, RequestId, Response};
 /// The topic of live events among the server's event streams.
 const LIVE_EVENTS: u16 = 1;
 
-/// Whose interface a listener serves.
+/// The interface that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Interface {
-    /// The balancer's, with the page.
+    /// The balancer's interface, which includes the page.
     Balancer,
-    /// That of a unit; none when no unit has its port any more.
+    /// A unit's interface. The unit is `None` if no unit has the listener's port any more.
     Unit(Option<UnitId>),
 }
 
 /// A connection to a listener.
 #[derive(Clone, Copy, Debug)]
 struct Accepted {
-    /// The listener's port, as `listeners` has it.
+    /// The unit port of the listener, or `None` for the balancer's listeners.
     port: Option<u16>,
     /// Whether the other end is on this machine.
     is_local: bool,
@@ -53,29 +53,29 @@ struct Accepted {
 #[derive(Debug)]
 pub(crate) struct Api {
     pub(crate) server: HttpServer<Endpoint>,
-    /// The port of the unit whose interface it is; none for the balancer's.
+    /// The unit port of each listener, or `None` for the balancer's listeners.
     listeners: BTreeMap<ListenerId, Option<u16>>,
     connections: BTreeMap<ConnId, Accepted>,
     /// WebSockets of the balancer's interface: they receive the results of waves.
     sockets: BTreeSet<ConnId>,
     queries: BTreeMap<u64, LoadQuery>,
     last_query: u64,
-    askers: BTreeMap<u64, Asker>,
-    last_asker: u64,
+    echo_requests: BTreeMap<u64, EchoRequest>,
+    last_echo_request: u64,
     pub(crate) deliveries: Deliveries,
-    /// Hosts besides this one where programs may wait for results.
+    /// Other hosts to which results may be delivered.
     receiver_hosts: Vec<Box<str>>,
     /// The names of this machine.
     host_names: Vec<Box<str>>,
     /// The ports of the balancer's interface.
     balancer_ports: Vec<u16>,
-    /// Where this network listens, on all cores.
+    /// The listen addresses of all cores.
     addresses: Vec<SocketAddr>,
-    /// Picks units for tasks that name none.
+    /// Picks a unit for tasks that do not specify one.
     rng: Rng,
-    /// Each unit is a process, and others send messages to our WebSockets.
+    /// Each unit is a process, and the other processes send messages to our WebSockets.
     is_multiprocess: bool,
-    /// What those have sent and nobody has taken yet.
+    /// Messages from the other processes that have not been handled yet.
     pub(crate) member_messages: Vec<MemberMessage>,
     is_draining: bool,
 }
@@ -89,8 +89,8 @@ impl Api {
             sockets: BTreeSet::new(),
             queries: BTreeMap::new(),
             last_query: 0,
-            askers: BTreeMap::new(),
-            last_asker: 0,
+            echo_requests: BTreeMap::new(),
+            last_echo_request: 0,
             deliveries: Deliveries::new(seed.stream("nonces")),
             receiver_hosts: config.receiver_hosts.clone(),
             host_names: config.host_names.clone(),
@@ -175,7 +175,7 @@ impl Api {
         self.is_draining && self.server.is_empty()
     }
 
-    /// To be called after every event: forgets connections that have ended.
+    /// Forgets closed connections. Must be called after every event.
     pub(crate) fn forget_closed(&mut self) {
         while let Some(ended) = self.server.ended() {
             match ended {
@@ -188,52 +188,52 @@ impl Api {
         }
     }
 
-    /// A wave was started, or could not be.
+    /// Responds to a request to start a wave. `wave` is `None` if the wave could not be started.
     pub(crate) fn wave_started(&mut self, recipient: Recipient, wave: Option<WaveId>, cx: &mut impl Context) {
-        let (by, but) = match recipient {
+        let (requester, warning) = match recipient {
             Recipient::Request(id) | Recipient::ResultRequest(id) => {
-                (Asked::Request(RequestId::from_bits(id)), String::new())
+                (Requester::Request(RequestId::from_bits(id)), String::new())
             }
-            Recipient::Asker(number) => match self.askers.get(&number) {
-                Some(Asker { by, destination: Destination::Refused(sentence), .. }) => {
-                    (*by, format!("; {sentence}"))
+            Recipient::Asker(number) => match self.echo_requests.get(&number) {
+                Some(EchoRequest { requester, destination: Destination::Refused(message), .. }) => {
+                    (*requester, format!("; {message}"))
                 }
-                Some(Asker { by, .. }) => (*by, String::new()),
+                Some(EchoRequest { requester, .. }) => (*requester, String::new()),
                 None => return,
             },
             Recipient::LoadQuery(_) | Recipient::Nobody => return,
         };
-        match (wave, by) {
-            (Some(_), Asked::Socket(_)) => {}
-            (Some(wave), Asked::Request(id)) => {
-                let message = json!(format!("wave {wave} is under way{but}"));
+        match (wave, requester) {
+            (Some(_), Requester::Socket(_)) => {}
+            (Some(wave), Requester::Request(id)) => {
+                let message = json!(format!("wave {wave} is under way{warning}"));
                 let text = format!("{{\"status\":\"success\",\"message\":{message},\"wave\":\"{wave}\"}}");
                 self.respond(id, text.as_bytes(), cx);
             }
-            (None, by) => {
-                let sentence = "the wave cannot be started: too many are under way, the unit is dead, or the network is \
+            (None, requester) => {
+                let message = "the wave cannot be started: too many are under way, the unit is dead, or the network is \
                                 too large for this algorithm";
                 if let Recipient::Asker(number) = recipient {
-                    self.askers.remove(&number);
+                    self.echo_requests.remove(&number);
                 }
-                match by {
-                    Asked::Request(id) => self.server.refuse(id, 503, sentence, cx),
-                    Asked::Socket(conn) => self.refuse_socket(conn, sentence, cx),
+                match requester {
+                    Requester::Request(id) => self.server.refuse(id, 503, message, cx),
+                    Requester::Socket(conn) => self.refuse_socket(conn, message, cx),
                 }
             }
         }
     }
 
-    /// The spanning tree of an echo has come for who waits for it.
+    /// Delivers the spanning tree of an echo to its recipient.
     pub(crate) fn spanning_tree(&mut self, recipient: Recipient, tree: &[u8], cx: &mut impl Cx) {
         match recipient {
             Recipient::ResultRequest(id) => self.respond(RequestId::from_bits(id), tree, cx),
-            Recipient::Asker(number) => self.answer_asker(number, tree, cx),
+            Recipient::Asker(number) => self.deliver_tree(number, tree, cx),
             Recipient::Request(_) | Recipient::LoadQuery(_) | Recipient::Nobody => {}
         }
     }
 
-    /// What a request asked for is done, or could not be.
+    /// Responds to a request with the success or failure of its operation.
     pub(crate) fn done(&mut self, recipient: Recipient, is_done: bool, cx: &mut impl Context) {
         if let Recipient::Request(id) = recipient {
             let text: &[u8] = if is_done { br#"{"status":"ok"}"# } else { br#"{"status":"error"}"# };
@@ -249,7 +249,7 @@ impl Api {
         }
     }
 
-    /// Sends the live events of a core to the listeners here. Without listeners, all cores are told to send no more.
+    /// Sends a core's live events to this core's listeners. If there are none, it unsubscribes from all cores.
     pub(crate) fn publish(&mut self, events: &[u8], cx: &mut impl Cx) {
         if self.server.has_listeners(LIVE_EVENTS) {
             self.server.publish(LIVE_EVENTS, "", &String::from_utf8_lossy(events), cx);
@@ -258,7 +258,7 @@ impl Api {
         }
     }
 
-    /// Answers with JSON and a line end, for people at a terminal.
+    /// Responds with JSON and a trailing newline, for readability in a terminal.
     fn respond(&mut self, id: RequestId, json: &[u8], cx: &mut impl Context) {
         self.server.respond(id, Response::json(200, &[json, b"\n"].concat()), cx);
     }

@@ -1,4 +1,4 @@
-//! Load balancing: from the loads of all units, each balancer plans which tasks move where.
+//! Load balancing. A balancer takes the loads of all units and plans which tasks to move.
 //!
 //! There are three: greedy, diffusion and random matchings. [`compare`] runs them side by side.
 
@@ -16,30 +16,30 @@ use machine::Rng;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) tasks: u32,
-    /// Its processors: at least 1.
+    /// The number of CPUs, at least 1.
     pub(crate) cpu: u32,
 }
 
 impl Load {
-    /// Tasks for each processor.
+    /// Returns the number of tasks per CPU.
     pub(crate) fn per_cpu(self) -> f64 {
         f64::from(self.tasks) / f64::from(self.cpu)
     }
 
-    /// Processors without a task; negative when tasks wait.
+    /// Returns the number of idle CPUs, which is negative if tasks are waiting.
     pub(crate) fn free_cpu(self) -> i64 {
         i64::from(self.cpu) - i64::from(self.tasks)
     }
 }
 
-/// The difference between the highest load and the lowest, in tasks for each processor.
+/// Returns the difference between the highest and the lowest load, in tasks per CPU.
 pub(crate) fn discrepancy(loads: &[Load]) -> f64 {
     let all = || loads.iter().map(|load| load.per_cpu());
     let highest = all().fold(0.0, f64::max);
     all().fold(highest, f64::min).max(0.0).mul_add(-1.0, highest)
 }
 
-/// Tasks for each processor, on average: what `/imbalance` answers.
+/// Returns the average number of tasks per CPU, which `/imbalance` reports.
 pub(crate) fn mean_load(loads: impl Iterator<Item = Load>) -> f64 {
     let sum =
         |(tasks, cpu): (u64, u64), load: Load| (tasks + u64::from(load.tasks), cpu + u64::from(load.cpu));
@@ -47,7 +47,7 @@ pub(crate) fn mean_load(loads: impl Iterator<Item = Load>) -> f64 {
     if cpu == 0 { 0.0 } else { tasks as f64 / cpu as f64 }
 }
 
-/// So many tasks that are to move from one unit to another.
+/// A planned move of `count` tasks from one unit to another.
 pub(crate) struct Move {
     pub(crate) from: UnitId,
     pub(crate) to: UnitId,
@@ -56,23 +56,23 @@ pub(crate) struct Move {
 
 /// The plan of a balancer for one round.
 pub(crate) struct Round {
-    /// No unit gives more than it has.
+    /// The moves. No unit gives away more tasks than it has.
     pub(crate) moves: Vec<Move>,
     /// How many messages units exchange for this plan.
     pub(crate) messages: u64,
 }
 
-/// A way to balance.
+/// A load balancing algorithm.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Balancer {
-    /// From the fullest units to the emptiest.
+    /// Moves tasks from the most loaded units to the least loaded.
     Greedy {
-        /// Only units that use so many per cent of their processors give tasks.
+        /// Only units with at least this CPU utilization, in per cent, give tasks away.
         max_cpu: f64,
     },
-    /// All neighbours reduce a part of their difference.
+    /// Every pair of neighbours evens out part of its load difference.
     Diffusion,
-    /// Random pairs of neighbours remove their difference.
+    /// Random pairs of neighbours even out their whole load difference.
     Matching,
 }
 
@@ -83,7 +83,7 @@ impl Balancer {
         all.into_iter().find(|balancer| balancer.name() == name)
     }
 
-    /// Its name.
+    /// Returns the name used in options and reports.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Greedy { .. } => "greedy",
@@ -92,7 +92,7 @@ impl Balancer {
         }
     }
 
-    /// Plans one round. `loads` are by unit, and links name units by their index there.
+    /// Plans one round. `loads` is indexed by unit, and `links` refers to those indices.
     pub(crate) fn round(self, loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) -> Round {
         match self {
             Self::Greedy { max_cpu } => {

@@ -1,9 +1,8 @@
 //! A network of units with task queues, balanced by wave algorithms and shown live on a page.
 //!
-//! A unit is a process in the sense of distributed algorithms: it knows its own links and nothing else. Units are
-//! distributed over cores by consistent hashing, and all messages between them travel from core to core, even where
-//! both are on the same. A wave (Echo or Finn) passes over all units and collects their loads; a balancer then moves
-//! tasks.
+//! A unit is a process in the sense of distributed algorithms: it knows only its own links. Units are distributed over
+//! cores by consistent hashing. All messages between units use the inter-core channels, even if both units are on the
+//! same core. A wave (Echo or Finn) visits all units and collects their loads, and a balancer then moves tasks.
 //!
 //! | to find | look in |
 //! |---|---|
@@ -11,13 +10,13 @@
 //! | the graph: files, generators, dead units and cut links | [`topology`] |
 //! | balancers and measures of imbalance | [`balancing`] |
 //! | the HTTP interface | `api` |
-//! | units as processes of their own | [`multiprocess`] |
+//! | running each unit as a separate process | [`multiprocess`] |
 //!
-//! What holds:
+//! Invariants:
 //!
-//! - A wave without failures takes exactly the messages that its publication says, and its decision rests on every
-//!   unit. [`wave::monitor`] checks each one.
-//! - A wave with failures ends, and its result says what is missing.
+//! - Without failures, a wave stays within its algorithm's message bound, and its decision depends on every unit.
+//!   [`wave::monitor`] checks this for each wave.
+//! - With failures, a wave still terminates, and its result lists the missing units.
 //! - Any number of waves may run at once.
 //! - A task is finished once, or lost with its unit.
 //! - While no unit has a task and no wave is running, no timer is set.

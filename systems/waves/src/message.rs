@@ -1,7 +1,7 @@
-//! The messages that cores send to each other, or, when each unit is a process, processes.
+//! Messages between cores, or between processes if each unit is a process.
 //!
-//! A question has the [`ReplyTo`] of who waits for the answer, so the core that answers keeps nothing. Long texts
-//! travel as a blob beside the message.
+//! A request carries a [`ReplyTo`] that the reply returns, so the replying core keeps no state. Long texts are sent as
+//! a blob alongside the message.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -21,23 +21,23 @@ impl<C: Context<Message = Message>> Cx for C {}
 /// A message from one core to another.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq)]
 pub enum Message {
-    /// Messages of waves, for units of the receiver.
+    /// Wave messages for the receiver's units.
     Wave(MessageBatch),
-    /// A unit of the receiver is to start a wave.
+    /// Makes one of the receiver's units start a wave.
     StartWave { algorithm: Algorithm, purpose: Purpose, unit: u32, reply_to: ReplyTo },
-    /// The answer to `StartWave`: the wave, none when it could not be started.
+    /// The reply to `StartWave`. `wave` is `None` if the wave could not be started.
     WaveStarted { reply_to: ReplyTo, wave: Option<u64> },
     /// The result of an echo: its spanning tree is the blob.
     SpanningTree(ReplyTo),
     /// These units of the sender have decided, in a wave that the receiver started.
     UnitsDecided { wave: u64, units: Vec<u32> },
-    /// A question: what has the receiver counted of this wave? When it is over, the receiver forgets it.
+    /// Requests the receiver's counts for a wave. If `is_over`, the receiver also forgets the wave.
     CountWave { wave: u64, is_over: bool },
     /// The answer to `CountWave`.
     WaveCounted { wave: u64, counts: WaveCounts },
     /// The blob is for all WebSockets of the balancer's interface.
     Broadcast,
-    /// A request to the first core, which decides on all changes of the network.
+    /// Requests a network change from the first core, which orders all changes.
     RequestChange { change: NetworkChange, reply_to: ReplyTo },
     /// The network changes. All cores receive the same changes in the same order.
     ApplyChange { change: NetworkChange, at: u64 },
@@ -45,7 +45,7 @@ pub enum Message {
     AddTasks { unit: u32, count: u32, reply_to: ReplyTo },
     /// The answer to `RequestChange`, `AddTasks` and `MoveTasks`.
     Done { reply_to: ReplyTo, is_done: bool },
-    /// Units of the receiver are to give tasks to others.
+    /// Makes the receiver's units give tasks to other units.
     MoveTasks { moves: Vec<TaskMove>, reply_to: ReplyTo },
     /// Tasks for units of the receiver.
     OfferTasks(Vec<TaskOffer>),
@@ -53,20 +53,21 @@ pub enum Message {
     AnswerOffers(Vec<(u64, bool)>),
     /// Whether the sender wants the receiver's live events.
     Subscribe(bool),
-    /// Live events of the sender are the blob.
+    /// The blob holds the sender's live events.
     LiveEvents,
-    /// A question: how many tasks has each unit of the receiver? And what was recorded there of this wave?
+    /// Requests the task count of each of the receiver's units, and the recorded steps of `wave` if it is given.
     GetLoads { reply_to: ReplyTo, wave: Option<u64> },
-    /// The answer to `GetLoads`: unit and tasks, and the reports on waves that the sender has, as JSON. When a wave was
-    /// named only its report, with the steps that were kept and the number of others.
+    /// The reply to `GetLoads`, with pairs of unit and task count, and the sender's wave reports as JSON. If the
+    /// request named a wave, it holds only that wave's report, its recorded steps, and the number of steps that were
+    /// not recorded.
     Loads { reply_to: ReplyTo, loads: Vec<(u32, u32)>, reports: String, steps: Vec<Step>, steps_more: u64 },
     /// Whether units of the sender have tasks.
     HasTasks(bool),
-    /// A wave of the sender is over. The report is the blob.
+    /// A wave that the sender started has finished. The blob holds its report.
     WaveReport { is_violated: bool },
 }
 
-/// Who waits for an answer. A question to another core has it, and the answer returns it.
+/// The destination of a reply. A request carries it, and the reply returns it.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTo {
     /// The core of the recipient.
@@ -75,11 +76,11 @@ pub struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// Nobody waits.
+    /// No reply is wanted.
     pub const NOBODY: Self = Self { core: 0, recipient: Recipient::Nobody };
 }
 
-/// Who waits for an answer, on their core.
+/// Identifies the recipient of a reply within its core.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipient {
     Nobody,
@@ -87,13 +88,13 @@ pub enum Recipient {
     Request((u64, u64)),
     /// An HTTP request that waits for the result of a wave, and not only for its start.
     ResultRequest((u64, u64)),
-    /// Somebody who waits for a spanning tree elsewhere than in the answer to a request, by their number.
+    /// A pending echo request whose tree goes to WebSockets or a receiver address, by its number.
     Asker(u64),
     /// A query for the loads of all units, by its number.
     LoadQuery(u64),
 }
 
-/// So many tasks that are to move from one unit to another.
+/// A request to move `count` tasks from one unit to another.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskMove {
     pub from: u32,
@@ -110,7 +111,7 @@ pub struct TaskOffer {
     pub to: u32,
 }
 
-/// The core that decides on changes of the network, starts the waves that balance, and keeps reports.
+/// The core that orders network changes, starts the rebalancing waves and stores reports.
 pub(crate) const COORDINATOR: CoreId = CoreId(0);
 
 /// Sends a message to the core of a unit that exists.
@@ -126,7 +127,7 @@ pub(crate) fn broadcast(text: String, cx: &mut impl Cx) {
     }
 }
 
-/// Tells who waits, if anybody does, whether something was done.
+/// Reports success or failure to `reply_to`, unless no reply is wanted.
 pub(crate) fn send_done(reply_to: ReplyTo, is_done: bool, cx: &mut impl Cx) {
     if reply_to.recipient != Recipient::Nobody {
         cx.send_to_core(CoreId(reply_to.core), Message::Done { reply_to, is_done });

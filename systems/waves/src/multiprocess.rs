@@ -1,12 +1,10 @@
-//! Units as processes of their own.
+//! Runs each unit as a separate process.
 //!
-//! The first process is the balancer: it serves the page and starts a process for each unit. Every process runs the
-//! same service [`Waves`] as a core does otherwise, and its messages to other cores go to other processes. Wave
-//! messages arrive at the unit's own `/ws` as JSON, in the format of the classic exercise. All other
-//! messages arrive there in a binary format of ours (`packet.rs`).
+//! The first process is the balancer, which serves the page and starts a process for each unit. Every process runs the
+//! [`Waves`] service as if it were one core, and messages to other cores go to other processes instead. Wave messages
+//! arrive at the unit's `/ws` as JSON (`wave/json.rs`). All other messages use a binary format (`packet.rs`).
 //!
-//! A process may die, which a core does not. What it was asked and had not answered is then answered in its name
-//! (`pending_replies.rs`).
+//! Unlike a core, a process can die. Its outstanding requests are then answered on its behalf (`pending_replies.rs`).
 
 mod config;
 mod connections;
@@ -34,11 +32,11 @@ use packet::Packet;
 use pending_replies::PendingReplies;
 use processes::Processes;
 
-/// The most units that can be processes. A wave's tree is nested in JSON as deep as a line of units is long; JSON
-/// readers accept 128 levels, and each unit takes two.
+/// The maximum number of unit processes. A line of units produces a JSON tree with two nesting levels per unit, and
+/// JSON parsers accept 128 levels.
 pub const PROCESSES_MAX: usize = 60;
 
-/// Another process is dialled again. The service has the timers before it.
+/// The timer for reconnecting to other processes. The service uses the lower ids.
 const REDIAL: TimerId = TimerId(7);
 
 /// One process of a network of units.
@@ -85,7 +83,7 @@ impl Service for MemberProcess {
             self.waves.apply(change, cx.now());
         }
         if self.config.is_late {
-            // Now, so that older waves find the unit too young.
+            // The unit's start time is now, so that it takes no part in older waves.
             self.waves.apply(&NetworkChange::Revive(u32::from(self.config.member) - 1), cx.now());
         }
         if self.config.member == COORDINATOR.0 {
@@ -193,7 +191,7 @@ impl Service for MemberProcess {
     }
 }
 
-/// A process as a core: there are as many as there can be processes.
+/// Presents a process as a core. The core count is the maximum number of processes.
 fn shard(member: u16, cx: &impl Context) -> ShardInfo {
     ShardInfo { core: CoreId(member), cores: PROCESSES_MAX as u16 + 1, ..cx.shard() }
 }
@@ -218,14 +216,14 @@ impl MemberProcess {
         event(&mut self.waves, &mut MemberContext { cx, shard, deliveries, is_complete });
     }
 
-    /// A process ends after its children.
+    /// Completes the shutdown once all child processes have exited.
     fn finish_shutdown(&mut self, cx: &mut impl Cx) {
         if self.is_complete && self.processes.units.is_empty() {
             cx.shutdown_complete();
         }
     }
 
-    /// A process of a unit has started: it reads its configuration from its standard input.
+    /// Sets up a pipe of a new unit process, which reads its configuration from standard input.
     fn on_pipe(&mut self, conn: ConnId, child: ChildId, kind: PipeKind, cx: &mut impl Cx) {
         let Some(&(unit, is_late)) = self.processes.units.get(&child) else { return };
         match kind {
@@ -239,7 +237,7 @@ impl MemberProcess {
                 cx.write(conn, self.config.write(unit, &changes, is_late).as_bytes());
                 cx.close_write(conn);
                 if self.waves.has_listeners(COORDINATOR) {
-                    // It does not listen yet; the message waits until it does.
+                    // The process is not listening yet, so the message is queued until it is.
                     let packet = Packet::new(&Message::Subscribe(true), None);
                     self.deliver(Deliveries::from([Delivery::To(unit.0 as u16 + 1, packet)]), cx);
                 }

@@ -1,4 +1,4 @@
-//! Receives the events of one core and passes each on to the part that it concerns.
+//! The service on each core. It routes each event to the component that handles it.
 
 mod coordinator;
 mod peer_messages;
@@ -116,7 +116,7 @@ impl Service for Waves {
             }
             timers::LIVE_EVENTS => self.send_live_events(cx),
             timers::REBALANCE => self.rebalance(cx),
-            timers::DELIVERIES => self.api.deliveries.give_up_due(cx),
+            timers::DELIVERIES => self.api.deliveries.abort_expired(cx),
             other => assert!(self.api.server.on_timer(other, cx), "timer {} was never set", other.0),
         }
         self.after_event(cx);
@@ -126,7 +126,7 @@ impl Service for Waves {
         self.api.server.on_metrics(ticket, cores, cx);
     }
 
-    /// Only settings and the balancer change. The network is changed by requests.
+    /// Reloads only the settings and the balancer. The network changes only through requests.
     fn on_reload(&mut self, config: &Config, cx: &mut impl Cx) {
         (self.config.settings, self.config.balancer) = (config.settings, config.balancer);
         self.after_event(cx);
@@ -146,7 +146,7 @@ impl Service for Waves {
 }
 
 impl Waves {
-    /// Passes on what the event has caused, and sets the timers.
+    /// Sends the messages that an event has produced, and updates the timers.
     fn after_event(&mut self, cx: &mut impl Cx) {
         self.on_wave_events(cx);
         self.waves.answer_undecided(cx);
@@ -229,7 +229,7 @@ impl Waves {
         }
     }
 
-    /// Applies a change, as all cores do.
+    /// Applies a network change on this core.
     pub(crate) fn apply(&mut self, change: &NetworkChange, at: Instant) {
         self.network.apply(change);
         self.units.apply(change, at, &self.network, &mut self.events);
@@ -252,7 +252,7 @@ impl Waves {
         self.events.subscribers().any(|subscriber| subscriber == core)
     }
 
-    /// The process that stands for that core is gone.
+    /// Forgets a core whose process has died.
     pub(crate) fn forget_core(&mut self, core: CoreId) {
         self.coordinator.set_has_tasks(core, false);
         self.events.subscribe(core, false);

@@ -6,7 +6,7 @@ use core::time::Duration;
 /// How long tasks take, and when they are moved.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Settings {
-    /// Tasks are moved away from a unit that uses at least so many per cent of its processors.
+    /// Tasks are moved away from a unit whose CPU utilization is at least this many per cent.
     pub max_cpu: f64,
     /// How long a task takes.
     pub task_time: Duration,
@@ -24,19 +24,20 @@ impl Default for Settings {
 /// The longest duration of a setting: a day.
 const SECONDS_MAX: f64 = 86_400.0;
 
-/// Reads `config.json`. Settings that it does not name have their defaults; unknown ones are an error.
+/// Parses `config.json`. Missing settings get their defaults.
 ///
 /// # Errors
-/// A [`FileError`].
+/// Returns a [`FileError`] for invalid JSON, an unknown setting or a value out of range.
 pub fn read(text: &str) -> Result<Settings, FileError> {
     let value = parse(text)?;
-    let object =
-        value.as_object().ok_or_else(|| FileError::InvalidValue("a configuration is an object".into()))?;
+    let object = value
+        .as_object()
+        .ok_or_else(|| FileError::InvalidValue("the configuration must be a JSON object".into()))?;
     let mut settings = Settings::default();
     for (key, value) in object {
         let number = |max: f64| {
             value.as_f64().filter(|number| (0.0..=max).contains(number)).ok_or_else(|| {
-                FileError::InvalidValue(format!("{key} is a number from 0 to {max}, not {value}"))
+                FileError::InvalidValue(format!("{key} must be a number from 0 to {max}, not {value}"))
             })
         };
         match &**key {

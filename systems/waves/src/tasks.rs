@@ -1,9 +1,9 @@
-//! The task queues of units. A task waits in the queue of its unit until a processor is free, and keeps that busy for
-//! a while.
+//! The task queues of units. A task waits in its unit's queue until a CPU is free, and then occupies that CPU for its
+//! duration.
 //!
-//! A task that moves is neither lost nor duplicated. It is taken from its unit before it is offered to another, and
-//! kept here until the answer comes. When it is refused it returns to its unit; when that has died meanwhile it is
-//! counted as lost. So `created = finished + lost + present + moving` holds at any time, summed over all cores.
+//! Moving a task neither loses nor duplicates it. The task is removed from its unit before it is offered to another,
+//! and is kept here until the reply arrives. A refused task returns to its unit, or counts as lost if the unit has
+//! died. Summed over all cores, `created = finished + lost + present + moving` always holds.
 
 use crate::topology::partition::LocalId;
 use core::time::Duration;
@@ -14,11 +14,11 @@ pub(crate) const TASKS_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Task {
-    /// How long it still keeps a processor busy.
+    /// The remaining CPU time.
     pub(crate) left: Duration,
 }
 
-/// Identifies a task on its way to another unit, among those that left this core.
+/// Identifies a task in transit. It is unique among the transfers from this core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransferId(pub(crate) u64);
 
@@ -27,7 +27,7 @@ struct Queue {
     cpu: u32,
     is_alive: bool,
     waiting: VecDeque<Task>,
-    /// By when each is finished, and a number that tells apart those of one instant.
+    /// The finish time of each running task, with a sequence number to distinguish equal times.
     running: BTreeSet<(Instant, u64)>,
 }
 
@@ -41,11 +41,11 @@ impl Queue {
 pub(crate) struct TaskCounts {
     pub(crate) created: u64,
     pub(crate) finished: u64,
-    /// Their unit died.
+    /// Tasks whose unit died.
     pub(crate) lost: u64,
-    /// They went to another unit.
+    /// Tasks that moved to another unit.
     pub(crate) moved_out: u64,
-    /// They were refused and returned.
+    /// Tasks that were refused and returned.
     pub(crate) bounced: u64,
 }
 
@@ -61,41 +61,41 @@ pub(crate) struct TaskQueues {
 }
 
 impl TaskQueues {
-    /// Adds a unit with so many processors.
+    /// Adds a unit with `cpu` CPUs.
     pub(crate) fn add(&mut self, cpu: u32) -> LocalId {
         let (waiting, running) = (VecDeque::new(), BTreeSet::new());
         self.queues.push(Queue { cpu, is_alive: true, waiting, running });
         LocalId(self.queues.len() as u32 - 1)
     }
 
-    /// Tasks of all units here.
+    /// Returns the number of tasks on all local units.
     pub(crate) fn present(&self) -> u64 {
         self.queues.iter().map(|queue| u64::from(queue.load())).sum()
     }
 
-    /// Tasks that have left a unit here and not arrived elsewhere.
+    /// Returns the number of tasks that have left a local unit and are still in transit.
     pub(crate) fn moving(&self) -> u64 {
         self.moving.len() as u64
     }
 
-    /// Tasks of a unit, running or waiting.
+    /// Returns the number of a unit's running and waiting tasks.
     pub(crate) fn load(&self, local: LocalId) -> u32 {
         self.queues[local.index()].load()
     }
 
-    /// When a task is next finished: [`finish_due`](Self::finish_due) is to be called then.
+    /// Returns when [`finish_due`](Self::finish_due) must be called next.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Creates a task for a unit. False when the unit is dead or has [`TASKS_MAX`] tasks.
+    /// Creates a task for a unit. Returns false if the unit is dead or has [`TASKS_MAX`] tasks.
     pub(crate) fn create(&mut self, local: LocalId, task: Task, now: Instant) -> bool {
         let is_accepted = self.accept(local, task, now);
         self.counts.created += u64::from(is_accepted);
         is_accepted
     }
 
-    /// A unit receives a task. False when it refuses.
+    /// Adds an existing task to a unit. Returns false if the unit is dead or full.
     pub(crate) fn accept(&mut self, local: LocalId, task: Task, now: Instant) -> bool {
         let Some(queue) = self.queues.get_mut(local.index()) else { return false };
         if !queue.is_alive || queue.load() as usize >= TASKS_MAX {
@@ -122,7 +122,7 @@ impl TaskQueues {
         self.queues[local.index()].running.first().map(|(at, _)| *at)
     }
 
-    /// After a change of what runs on a unit: `before` is its [`next_end`](Self::next_end) before that.
+    /// Updates `due` after a unit's running tasks have changed. `before` is its previous [`next_end`](Self::next_end).
     fn update_due(&mut self, local: LocalId, before: Option<Instant>) {
         let after = self.next_end(local);
         if before != after {
@@ -131,7 +131,7 @@ impl TaskQueues {
         }
     }
 
-    /// Finishes tasks whose time has passed, and starts waiting ones, of at most `units_max` units. Returns these.
+    /// Finishes due tasks and starts waiting ones on at most `units_max` units. Returns those units.
     pub(crate) fn finish_due(&mut self, now: Instant, units_max: usize) -> Vec<LocalId> {
         let mut changed = Vec::new();
         while let Some(&(at, local)) = self.due.first()
@@ -150,8 +150,8 @@ impl TaskQueues {
         changed
     }
 
-    /// Takes a task from a unit, to offer it to another: a waiting one, or else the one with most work left. None
-    /// when the unit is dead or has no task.
+    /// Takes a task from a unit to offer it to another. It prefers a waiting task, and otherwise takes the running task
+    /// with the most work left. Returns `None` if the unit is dead or has no tasks.
     pub(crate) fn take(&mut self, local: LocalId, now: Instant) -> Option<(TransferId, Task)> {
         let before = self.next_end(local);
         let queue = self.queues.get_mut(local.index()).filter(|queue| queue.is_alive)?;
@@ -169,8 +169,8 @@ impl TaskQueues {
         Some((id, task))
     }
 
-    /// The answer to the offer of a task: it was accepted, or returns to its unit. Returns the unit if its load
-    /// changes. A second answer changes nothing.
+    /// Completes a transfer, and gives a refused task back to its unit. Returns the unit if its load changed. A
+    /// duplicate reply has no effect.
     pub(crate) fn finish_transfer(
         &mut self,
         id: TransferId,
@@ -190,7 +190,7 @@ impl TaskQueues {
         None
     }
 
-    /// A unit has died: its tasks are lost, except those that are moving.
+    /// Marks a unit as dead. Its tasks are lost, except those in transit.
     pub(crate) fn kill(&mut self, local: LocalId) {
         let before = self.next_end(local);
         let queue = &mut self.queues[local.index()];
@@ -201,8 +201,8 @@ impl TaskQueues {
         self.update_due(local, before);
     }
 
-    /// All units are removed, and their tasks are lost. One that is moving goes where it was sent, if there is such a
-    /// unit again.
+    /// Removes all units and counts their tasks as lost. A task in transit still reaches its target if that unit exists
+    /// again.
     pub(crate) fn remove_all(&mut self) {
         for local in 0..self.queues.len() as u32 {
             self.kill(LocalId(local));

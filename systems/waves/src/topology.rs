@@ -1,8 +1,8 @@
 //! The graph: units, and the links between them, in the order in which they were added.
 //!
-//! Units and links are never removed: one that is killed or cut keeps its number, so a wave that runs while the
-//! network changes cannot mistake one unit for another. A link (a, b) makes b a child of a. Waves use both directions
-//! of it, except for the algorithm `Directed`.
+//! Units and links are never removed. A killed unit or cut link keeps its number, so a wave that runs during a change
+//! cannot confuse two units. A link (a, b) makes b a child of a. All algorithms except `Directed` use links in both
+//! directions.
 
 pub mod change;
 pub mod file;
@@ -15,16 +15,16 @@ pub(crate) use state::NetworkState;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most units of a network: their numbers fit two bytes, and a set of them takes 8 KiB.
+/// The maximum number of units. A unit number fits in two bytes, and a set of units takes 8 KiB.
 pub const UNITS_MAX: usize = 65_536;
 
-/// The most links of a network.
+/// The maximum number of links.
 pub const LINKS_MAX: usize = 1 << 20;
 
-/// The most processors of a unit.
+/// The maximum number of CPUs of a unit.
 pub const CPU_MAX: u32 = 4096;
 
-/// The most bytes of a unit's name.
+/// The maximum length of a unit's name in bytes.
 pub const NAME_MAX: usize = 64;
 
 /// A unit, by its position in [`Network::units`].
@@ -32,7 +32,7 @@ pub const NAME_MAX: usize = 64;
 pub struct UnitId(pub u32);
 
 impl UnitId {
-    /// As an index.
+    /// Returns the id as a `usize`.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
@@ -42,18 +42,18 @@ impl UnitId {
 /// A unit's properties.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnitSpec {
-    /// Its name, for people.
+    /// The unit's display name.
     pub name: String,
-    /// The port that identifies it in requests, whether it listens there or not.
+    /// The port that identifies the unit in requests, even if the unit does not listen on it.
     pub port: u16,
-    /// How many tasks it runs at once.
+    /// The number of tasks that the unit runs concurrently.
     pub cpu: u32,
 }
 
-/// Why units and links do not make a network.
+/// The reason why units and links do not form a valid network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NetworkError {
-    /// It has no unit.
+    /// The network has no units.
     Empty,
     /// More than [`UNITS_MAX`] units or [`LINKS_MAX`] links.
     TooLarge,
@@ -72,19 +72,19 @@ impl std::error::Error for NetworkError {}
 impl core::fmt::Display for NetworkError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
-            Self::Empty => f.write_str("a network has at least one unit"),
-            Self::TooLarge => write!(f, "a network has at most {UNITS_MAX} units and {LINKS_MAX} links"),
+            Self::Empty => f.write_str("a network must have at least one unit"),
+            Self::TooLarge => write!(f, "a network may have at most {UNITS_MAX} units and {LINKS_MAX} links"),
             Self::BadLink(a, b) => {
                 write!(f, "the link from {a} to {b} does not join two units of the network")
             }
             Self::DuplicatePort(port) => write!(f, "two units have port {port}"),
-            Self::BadCpu(name) => write!(f, "unit {name:?} has not between 1 and {CPU_MAX} processors"),
-            Self::BadName(name) => write!(f, "a unit's name has 1 to {NAME_MAX} bytes: {name:?}"),
+            Self::BadCpu(name) => write!(f, "unit {name:?} must have between 1 and {CPU_MAX} processors"),
+            Self::BadName(name) => write!(f, "a unit's name must have 1 to {NAME_MAX} bytes: {name:?}"),
         }
     }
 }
 
-/// Units and links.
+/// A graph of units and links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {
     units: Vec<UnitSpec>,
@@ -93,10 +93,10 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network of these units and links. A link that is listed twice, in either direction, counts once.
+    /// Creates a network. A link that is listed twice, in either direction, counts once.
     ///
     /// # Errors
-    /// The first [`NetworkError`].
+    /// Returns the first [`NetworkError`] found.
     pub fn new(units: Vec<UnitSpec>, links: &[(u32, u32)]) -> Result<Self, NetworkError> {
         if units.is_empty() {
             return Err(NetworkError::Empty);
@@ -137,10 +137,10 @@ impl Network {
         Ok(id)
     }
 
-    /// Adds a unit with links to these.
+    /// Adds a unit with links to the units in `linked_to`.
     ///
     /// # Errors
-    /// A [`NetworkError`]; the network is unchanged then.
+    /// Returns a [`NetworkError`] and leaves the network unchanged if the unit or a link is invalid.
     pub(crate) fn add(&mut self, spec: UnitSpec, linked_to: &[UnitId]) -> Result<UnitId, NetworkError> {
         if self.units.len() >= UNITS_MAX || self.links.len() + linked_to.len() > LINKS_MAX {
             return Err(NetworkError::TooLarge);
@@ -175,7 +175,7 @@ impl Network {
         self.units.get(unit.index())
     }
 
-    /// A unit, and all to which links lead from there; only those over which one can go.
+    /// Returns the units that are reachable from `from`, including itself, over links for which `is_open` is true.
     pub(crate) fn reachable(
         &self,
         from: UnitId,
@@ -199,7 +199,7 @@ impl Network {
         self.by_port.get(&port).copied()
     }
 
-    /// The port after the highest in use; none when that is the last one.
+    /// Returns the port after the highest one in use, or `None` if that is 65535.
     pub(crate) fn next_port(&self) -> Option<u16> {
         self.by_port.last_key_value().and_then(|(port, _)| port.checked_add(1))
     }
@@ -211,8 +211,8 @@ impl Network {
     }
 }
 
-/// `count` units named `unit-0`, `unit-1` and so on, with `cpu` processors each and ports from 8000 on (from 0 on
-/// where those do not suffice).
+/// Returns `count` units named `unit-0`, `unit-1` and so on, with `cpu` CPUs each. Their ports start at 8000, or at 0
+/// if there are more than 57,000 units.
 #[must_use]
 pub fn plain_units(count: usize, cpu: u32) -> Vec<UnitSpec> {
     let first = if count <= 57_000 { 8000 } else { 0 };

@@ -1,11 +1,12 @@
 //! Wave algorithms: messages spread from one unit over all links of the network until every unit has taken part.
 //!
-//! `echo` and `finn` are the algorithms, for the units of one core in one wave. A unit knows its own links and
-//! nothing else of the network. The published algorithms assume that nothing fails. Here a unit that waits for others
-//! sends heartbeats to those that wait for it, a neighbour that is silent for too long is given up, and the result
-//! names what is missing. So every wave ends. A wave that ends within one heartbeat interval sends no heartbeat.
+//! `echo` and `finn` implement the algorithms for one core's units in one wave. A unit knows only its own links.
 //!
-//! [`running`] has the waves that pass over a core, `started` those that its own units have started.
+//! The published algorithms assume that nothing fails. Here, a waiting unit sends heartbeats to the units that wait for
+//! it. It *gives up* on a neighbour that stays silent for too long, and the result lists the missing units, so every
+//! wave terminates. A wave that ends within one heartbeat interval sends no heartbeats.
+//!
+//! [`running`] tracks the waves that pass over a core, and `started` tracks those that the core's own units initiated.
 
 pub mod algorithm;
 pub mod counts;

@@ -1,5 +1,5 @@
-//! Programs that ask for an echo by other means than `GET /echo`, and where its tree goes: to the WebSocket that asked,
-//! and to the address that was named.
+//! Echo requests other than `GET /echo`. The resulting tree goes to the requesting WebSocket and to the address that
+//! the request names.
 
 use super::receivers::Receiver;
 use super::{Accepted, Api, Interface, routes};
@@ -10,17 +10,17 @@ use machine::{ConnId, Context};
 use serde_json::json;
 use web::RequestId;
 
-/// How many may wait. The oldest are forgotten: their initiator has died.
-const ASKERS_MAX: usize = 4096;
+/// The maximum number of pending requests. Beyond it the oldest is dropped, because its initiator has probably died.
+const ECHO_REQUESTS_MAX: usize = 4096;
 
-/// How an asker hears whether the wave has begun.
+/// The HTTP request or WebSocket that receives the outcome of starting the wave.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Asked {
+pub(super) enum Requester {
     Request(RequestId),
     Socket(ConnId),
 }
 
-/// Where the tree is sent, besides to the asker.
+/// Where the tree is sent, in addition to the requester.
 #[derive(Debug)]
 pub(super) enum Destination {
     /// The text is not an address, or it is the address of a unit.
@@ -34,20 +34,21 @@ pub(super) enum Destination {
 }
 
 #[derive(Debug)]
-pub(super) struct Asker {
-    pub(super) by: Asked,
-    /// The result of [`Api::destination`] for the address that the asker named.
+pub(super) struct EchoRequest {
+    pub(super) requester: Requester,
+    /// The result of [`Api::destination`] for the address in the request.
     pub(super) destination: Destination,
-    /// Comes back with the tree, as it was sent.
+    /// The request's `purpose`, which is returned unchanged with the tree.
     pub(super) purpose: String,
 }
 
 impl Api {
-    /// Decides what an address means when it is named on the connection `asked_by`.
-    pub(super) fn destination(&self, text: &str, asked_by: ConnId) -> Destination {
+    /// Classifies a receiver address that was sent on the connection `conn`.
+    pub(super) fn destination(&self, text: &str, conn: ConnId) -> Destination {
         let Some(receiver) = Receiver::parse(text) else { return Destination::Nowhere };
         let is_listed = receiver.is_on(&self.receiver_hosts);
-        // This machine may have names that it does not know, so with one of our ports only a listed host is another one.
+        // This machine may have unknown aliases, so an address with one of our ports is remote only if its host is
+        // listed.
         let is_here = !is_listed || receiver.is_local(&self.addresses) || receiver.is_on(&self.host_names);
         if is_here && self.balancer_ports.contains(&receiver.port()) {
             return Destination::Viewers;
@@ -58,8 +59,8 @@ impl Api {
         if self.addresses.iter().any(|own| own.port() == receiver.port()) {
             return Destination::Nowhere;
         }
-        // Others would reach by us what only this machine may.
-        let is_local = self.connections.get(&asked_by).is_some_and(|asker| asker.is_local);
+        // Remote clients must not be able to reach local-only services through us.
+        let is_local = self.connections.get(&conn).is_some_and(|client| client.is_local);
         if is_local && receiver.is_local(&self.addresses) {
             return Destination::Program(receiver);
         }
@@ -68,52 +69,54 @@ impl Api {
         ))
     }
 
-    /// Starts an echo at a unit for somebody who waits for its tree.
+    /// Starts an echo at a unit and registers the request for its tree.
     pub(super) fn start_echo(
         &mut self,
         unit: UnitId,
-        asker: Asker,
+        request: EchoRequest,
         network: &NetworkState,
         cx: &mut impl Cx,
     ) {
-        if self.askers.len() >= ASKERS_MAX {
-            self.askers.pop_first();
+        if self.echo_requests.len() >= ECHO_REQUESTS_MAX {
+            self.echo_requests.pop_first();
         }
-        self.last_asker += 1;
-        self.askers.insert(self.last_asker, asker);
-        let reply_to = super::reply_here(Recipient::Asker(self.last_asker), cx);
+        self.last_echo_request += 1;
+        self.echo_requests.insert(self.last_echo_request, request);
+        let reply_to = super::reply_here(Recipient::Asker(self.last_echo_request), cx);
         let (algorithm, purpose) = (Algorithm::Echo, Purpose::Status);
         send_to_unit(unit, Message::StartWave { algorithm, purpose, unit: unit.0, reply_to }, network, cx);
     }
 
-    /// The tree has come for that asker.
-    pub(super) fn answer_asker(&mut self, number: u64, tree: &[u8], cx: &mut impl Cx) {
-        let Some(Asker { by, destination, purpose }) = self.askers.remove(&number) else { return };
+    /// Delivers the tree for the pending request `number`.
+    pub(super) fn deliver_tree(&mut self, number: u64, tree: &[u8], cx: &mut impl Cx) {
+        let Some(EchoRequest { requester, destination, purpose }) = self.echo_requests.remove(&number) else {
+            return;
+        };
         let (tree, purpose) = (String::from_utf8_lossy(tree), json!(purpose));
         let text = format!("{{\"route\":\"echo_back\",\"payload\":{tree},\"purpose\":{purpose}}}");
         if let Destination::Program(receiver) = &destination {
             self.deliveries.send(receiver, text.clone(), cx);
         }
-        match by {
-            Asked::Socket(conn) if matches!(destination, Destination::Viewers) => {
-                // An asker that is itself a viewer receives the broadcast.
+        match requester {
+            Requester::Socket(conn) if matches!(destination, Destination::Viewers) => {
+                // A requester that is itself a viewer receives the broadcast.
                 if !self.sockets.contains(&conn) {
                     self.server.send_text(conn, &text, cx);
                 }
                 broadcast(text, cx);
             }
-            Asked::Socket(conn) => drop(self.server.send_text(conn, &text, cx)),
-            // As the results of all waves that are started so.
-            Asked::Request(_) => broadcast(format!("{{\"route\":\"echo_back\",\"payload\":{tree}}}"), cx),
+            Requester::Socket(conn) => drop(self.server.send_text(conn, &text, cx)),
+            // The result of a wave that was started over HTTP goes to all viewers.
+            Requester::Request(_) => broadcast(format!("{{\"route\":\"echo_back\",\"payload\":{tree}}}"), cx),
         }
     }
 
-    /// Refuses what a WebSocket asked for.
-    pub(super) fn refuse_socket(&mut self, conn: ConnId, sentence: &str, cx: &mut impl Context) {
-        self.server.send_text(conn, &routes::error(sentence), cx);
+    /// Sends an error message to a WebSocket.
+    pub(super) fn refuse_socket(&mut self, conn: ConnId, message: &str, cx: &mut impl Context) {
+        self.server.send_text(conn, &routes::error(message), cx);
     }
 
-    /// Whose interface a connection uses.
+    /// Returns the interface that a connection uses.
     pub(super) fn interface_of(&self, conn: ConnId, network: &NetworkState) -> Interface {
         match self.connections.get(&conn) {
             Some(Accepted { port: Some(port), .. }) => Interface::Unit(network.graph.by_port(*port)),

@@ -1,8 +1,8 @@
-//! What happens on a core, as events for the page: loads, wave messages, moved tasks, reports and changes.
+//! A core's live events for the page: loads, wave messages, task moves, reports and topology changes.
 //!
-//! They are collected while a core has listeners, sent a few times a second, and limited: of many wave messages only
-//! a sample is sent, and the number of all. So a wave over ten thousand units costs a page no more than one over a
-//! hundred.
+//! Events are collected only while some core has listeners, and are sent in bounded batches several times per second.
+//! If there are too many wave messages, a batch holds a sample and their count. A wave over ten thousand units
+//! therefore costs the page no more than one over a hundred.
 
 use crate::topology::UnitId;
 use crate::wave::message::MessageKind;
@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How often events are sent.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The most wave messages, and the most moved tasks, that are sent at once. Of more messages every second is sent, or
-/// every fourth, and so on, so that all of a wave is seen; of more tasks the first.
+/// The maximum number of wave messages, and of task moves, in a batch. Excess messages are sampled (every second, every
+/// fourth and so on), so that the whole wave stays visible. Excess moves are only counted.
 const LINES_MAX: usize = 1500;
 
-/// The most reports and changes that are sent at once: the newest.
+/// The maximum number of reports and changes in a batch. The newest are kept.
 const NOTES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ pub(crate) struct LiveEvents {
 struct Pending {
     loads: BTreeMap<UnitId, u32>,
     sent: Vec<(WaveId, UnitId, UnitId, MessageKind)>,
-    /// All wave messages, in `sent` or not.
+    /// The number of all wave messages, including those omitted from `sent`.
     sent_count: u64,
-    /// One of 2 to this power wave messages is in `sent`.
+    /// `sent` holds one in every 2^`sampling` messages.
     sampling: u32,
     moves: Vec<(UnitId, UnitId)>,
     moves_more: u64,
@@ -42,7 +42,7 @@ struct Pending {
 }
 
 impl LiveEvents {
-    /// A core has listeners from now on, or has none any more.
+    /// Records whether a core has listeners.
     pub(crate) fn subscribe(&mut self, core: CoreId, has_listeners: bool) {
         if has_listeners {
             self.subscribers.insert(core);
@@ -107,7 +107,7 @@ impl LiveEvents {
         });
     }
 
-    /// Any other event: a JSON object with a `what`, made only when somebody watches.
+    /// Adds any other event, as a JSON object with a `what` field. `json` is called only if there are listeners.
     pub(crate) fn note(&mut self, json: impl FnOnce() -> String) {
         if !self.is_watched() {
             return;
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(sent.len() as u64 + value["wrote_more"].as_u64().unwrap(), 4 * LINES_MAX as u64);
         assert!(
             sent.last().unwrap()[2].as_u64().unwrap() > 3 * LINES_MAX as u64,
-            "the end of the wave is there"
+            "the sample includes the end of the wave"
         );
         assert_eq!(sent[0], serde_json::json!(["1.2", 1, 0, "out"]));
         assert_eq!(value["notes"][0]["what"], 1);

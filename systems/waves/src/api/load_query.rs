@@ -1,4 +1,4 @@
-//! Requests whose answer needs the loads of all units: every core is asked, and the last answer completes the response.
+//! Requests that need the loads of all units. Every core is queried, and the response is sent after the last reply.
 
 use super::{Api, reply_here, state};
 use crate::config::Config;
@@ -10,37 +10,37 @@ use std::collections::BTreeMap;
 use web::RequestId;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Question {
+pub(super) enum QueryKind {
     /// A unit's properties and load.
     Specs(UnitId),
-    /// Tasks for each processor, on average.
+    /// The average number of tasks per CPU.
     Imbalance,
-    /// All that a page needs to begin.
+    /// The initial state for a page.
     State,
-    /// The same with the steps of a wave that is over.
+    /// The state together with the steps of a finished wave.
     Wave(WaveId),
 }
 
 #[derive(Debug)]
 pub(super) struct LoadQuery {
     request: RequestId,
-    question: Question,
-    /// Tasks of each unit that is alive.
+    kind: QueryKind,
+    /// The number of tasks of each live unit.
     loads: BTreeMap<UnitId, u32>,
     /// Reports on waves, as a list of JSON objects without brackets.
     reports: String,
     steps: Vec<Step>,
     steps_more: u64,
-    /// Cores that have not answered.
+    /// The number of cores that have not replied yet.
     waiting: u16,
 }
 
 impl Api {
-    pub(super) fn query_loads(&mut self, request: RequestId, question: Question, cx: &mut impl Cx) {
+    pub(super) fn query_loads(&mut self, request: RequestId, kind: QueryKind, cx: &mut impl Cx) {
         self.last_query += 1;
         let query = LoadQuery {
             request,
-            question,
+            kind,
             loads: BTreeMap::new(),
             reports: String::new(),
             steps: Vec::new(),
@@ -49,7 +49,7 @@ impl Api {
         };
         self.queries.insert(self.last_query, query);
         let reply_to = reply_here(Recipient::LoadQuery(self.last_query), cx);
-        let wave = if let Question::Wave(wave) = question { Some(wave.to_bits()) } else { None };
+        let wave = if let QueryKind::Wave(wave) = kind { Some(wave.to_bits()) } else { None };
         cx.send_to_all_cores(Message::GetLoads { reply_to, wave });
     }
 
@@ -73,24 +73,24 @@ impl Api {
             return;
         }
         let Some(query) = self.queries.remove(&number) else { return };
-        let text = match query.question {
-            Question::Specs(unit) => {
+        let text = match query.kind {
+            QueryKind::Specs(unit) => {
                 let load = query.loads.get(&unit);
                 match load.and_then(|load| state::specs(unit, *load, &network.graph)) {
                     Some(specs) => specs,
                     None => return self.refuse_unit(query.request, cx),
                 }
             }
-            Question::Imbalance => state::imbalance(&query.loads, &network.graph),
-            Question::State => state::all(&query.loads, &query.reports, network, config, cx),
-            Question::Wave(wave) if query.reports.is_empty() || query.steps.is_empty() => {
-                let sentence = format!(
-                    "there is no record of a wave {wave} that is over: the last 64 are kept, and of networks with \
-                     more than 256 units only those that a page has watched"
+            QueryKind::Imbalance => state::imbalance(&query.loads, &network.graph),
+            QueryKind::State => state::all(&query.loads, &query.reports, network, config, cx),
+            QueryKind::Wave(wave) if query.reports.is_empty() || query.steps.is_empty() => {
+                let message = format!(
+                    "there is no record of a finished wave {wave}: only the last 64 are kept, and networks with \
+                     more than 256 units are recorded only while a page is open"
                 );
-                return self.server.refuse(query.request, 404, &sentence, cx);
+                return self.server.refuse(query.request, 404, &message, cx);
             }
-            Question::Wave(wave) => {
+            QueryKind::Wave(wave) => {
                 let all = state::all(&query.loads, &query.reports, network, config, cx);
                 state::with_steps(all, wave, &query.reports, (&query.steps, query.steps_more))
             }

@@ -1,8 +1,8 @@
-//! Programs of others that wait at an address of their own for the tree of an echo, as those of the classic exercise
-//! do: the address is dialled, the tree is sent by WebSocket, and the connection ends.
+//! Delivers the tree of an echo to an external program. The service connects to the program's WebSocket address, sends
+//! the tree and closes the connection.
 //!
-//! Whoever may start a wave names the address. So only hosts that the operator has named are dialled, and this machine
-//! for who is on it.
+//! Any client that may start a wave can supply the address. The service therefore connects only to hosts that the
+//! operator has listed, and to this machine if the client is local.
 
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Rng};
@@ -14,16 +14,16 @@ use wire::websocket::{Reason, Socket, request};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A receiver that has not taken its tree by then is given up.
+/// A delivery is aborted if it has not finished within this time.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// So many deliveries may be under way; the oldest is given up for another.
+/// The maximum number of concurrent deliveries. A further one aborts the oldest.
 const OPEN_MAX: usize = 64;
 
-/// The longest address.
+/// The maximum length of an address in bytes.
 const ADDRESS_MAX: usize = 1024;
 
-/// Nothing is read of what a receiver says.
+/// The size limit for messages from a receiver. They are never read, so it is small.
 const MESSAGE_MAX: usize = 1024;
 
 /// An address of the form `ws://HOST:PORT/PATH`.
@@ -35,12 +35,12 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// None when the text is no such address.
+    /// Parses an address. Returns `None` if the text does not have this form.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let rest = text.strip_prefix("ws://")?;
         let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
         let (name, port) = host.rsplit_once(':')?;
-        // They become a part of the request.
+        // The host and path are written into the handshake, so they must be printable ASCII.
         let is_plain = text.len() <= ADDRESS_MAX && text.bytes().all(|byte| byte.is_ascii_graphic());
         let port = port.parse().ok().filter(|port| *port != 0 && is_plain && !name.is_empty())?;
         let ip = match name {
@@ -59,12 +59,12 @@ impl Receiver {
         }
     }
 
-    /// Whether it is on this machine for sure: see [`is_local`].
+    /// Whether the receiver is known to be on this machine. See [`is_local`].
     pub(super) fn is_local(&self, own: &[SocketAddr]) -> bool {
         is_local(&self.to, own)
     }
 
-    /// Whether it is on one of these hosts.
+    /// Whether the receiver is on one of these hosts.
     pub(super) fn is_on(&self, hosts: &[Box<str>]) -> bool {
         match &self.to {
             Address::Ip(at) => {
@@ -76,7 +76,7 @@ impl Receiver {
     }
 }
 
-/// Whether an address is on this machine for sure. `own` are those at which the program listens.
+/// Whether an address is known to be on this machine. `own` holds the program's listen addresses.
 pub(super) fn is_local(address: &Address, own: &[SocketAddr]) -> bool {
     let Address::Ip(at) = address else { return false };
     let ip = at.ip().to_canonical();
@@ -85,12 +85,12 @@ pub(super) fn is_local(address: &Address, own: &[SocketAddr]) -> bool {
 
 #[derive(Debug)]
 struct Delivery {
-    /// When it is given up.
+    /// The deadline of the delivery.
     until: Instant,
     reader: ResponseReader,
-    /// What the response must have as its `Sec-WebSocket-Accept`.
+    /// The expected `Sec-WebSocket-Accept` header of the response.
     accept: String,
-    /// None when it was sent.
+    /// The message to deliver, or `None` once it has been sent.
     text: Option<String>,
 }
 
@@ -125,13 +125,13 @@ impl Deliveries {
         self.open.insert(conn, Delivery { until, reader, accept, text: Some(text) });
     }
 
-    /// When [`give_up_due`](Self::give_up_due) is to be called.
+    /// Returns when [`abort_expired`](Self::abort_expired) must be called next.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.open.values().map(|delivery| delivery.until).min()
     }
 
-    /// Gives up receivers that are too slow.
-    pub(crate) fn give_up_due(&mut self, cx: &mut impl Context) {
+    /// Aborts the deliveries that have timed out.
+    pub(crate) fn abort_expired(&mut self, cx: &mut impl Context) {
         let now = cx.now();
         for (conn, _) in self.open.extract_if(.., |_, delivery| delivery.until <= now) {
             cx.abort(conn);
@@ -154,7 +154,7 @@ impl Deliveries {
                 socket.text(&text, &mut bytes);
                 socket.close(Reason::Normal, &mut bytes);
                 cx.write(conn, &bytes);
-                // They close when they have read it: closed here at once, it could be lost on its way.
+                // The receiver closes after reading. A full close here could discard the message in transit.
                 cx.close_write(conn);
             } else {
                 self.open.remove(&conn);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_addresses() {
+    fn invalid_addresses_are_rejected() {
         for text in
             ["", "8001", "http://localhost:1/", "ws://localhost/ws", "ws://:1/", "ws://a:0/", "ws://a:1/ b"]
         {

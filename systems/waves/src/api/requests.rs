@@ -1,7 +1,7 @@
-//! Requests: each is checked here and sent to the core that carries it out.
+//! Validates HTTP requests and sends each to the core that executes it.
 
-use super::askers::{Asked, Asker, Destination};
-use super::load_query::Question;
+use super::echo_requests::{Destination, EchoRequest, Requester};
+use super::load_query::QueryKind;
 use super::routes::Endpoint;
 use super::{Api, Interface, LIVE_EVENTS, reply_here};
 use crate::message::{COORDINATOR, Cx, Message, Recipient, TaskMove, send_to_unit};
@@ -9,7 +9,7 @@ use crate::topology::{NAME_MAX, NetworkChange, NetworkState, UnitId, file};
 use crate::wave::{Algorithm, Purpose, WaveId};
 use web::RequestId;
 
-/// The most tasks that one request adds.
+/// The maximum number of tasks that one request can add.
 const TASKS_MAX: u32 = 10_000;
 
 type Request<'a> = web::Request<'a, Endpoint>;
@@ -20,9 +20,9 @@ impl Api {
         let unit = unit_of(request, interface, network);
         match (request.to, unit) {
             (Endpoint::Echo, _) => {
-                let names_none =
+                let has_no_unit =
                     interface == Interface::Balancer && request.parameters.get("port").is_empty();
-                let unit = if names_none { network.alive().next() } else { unit };
+                let unit = if has_no_unit { network.alive().next() } else { unit };
                 self.start_wave(request, unit, (Algorithm::Echo, Purpose::Status), network, cx);
             }
             (Endpoint::BroadcastEcho, _) => self.broadcast_echo(request, network, cx),
@@ -36,15 +36,15 @@ impl Api {
                 Ok(kind) => {
                     self.start_wave(request, named_unit(request, "unit", network), kind, network, cx);
                 }
-                Err(sentence) => self.server.refuse(id, 400, sentence, cx),
+                Err(message) => self.server.refuse(id, 400, message, cx),
             },
-            (Endpoint::Imbalance, _) => self.query_loads(id, Question::Imbalance, cx),
-            (Endpoint::State, _) => self.query_loads(id, Question::State, cx),
+            (Endpoint::Imbalance, _) => self.query_loads(id, QueryKind::Imbalance, cx),
+            (Endpoint::State, _) => self.query_loads(id, QueryKind::State, cx),
             (Endpoint::Wave, _) => match WaveId::parse(&request.parameters.get("id")) {
-                Some(wave) => self.query_loads(id, Question::Wave(wave), cx),
-                None => self.server.refuse(id, 400, "a wave is named by two numbers: 0.1", cx),
+                Some(wave) => self.query_loads(id, QueryKind::Wave(wave), cx),
+                None => self.server.refuse(id, 400, "a wave id consists of two numbers, such as 0.1", cx),
             },
-            (Endpoint::Specs, Some(unit)) => self.query_loads(id, Question::Specs(unit), cx),
+            (Endpoint::Specs, Some(unit)) => self.query_loads(id, QueryKind::Specs(unit), cx),
             (Endpoint::AddTask, Some(unit)) => add_tasks(unit, 1, id, network, cx),
             (Endpoint::MoveTask, unit) => self.move_task(request, unit, network, cx),
             (Endpoint::Specs | Endpoint::AddTask, None) => self.refuse_unit(id, cx),
@@ -57,38 +57,38 @@ impl Api {
             (Endpoint::Events, _) => {
                 self.server.begin_events(id, LIVE_EVENTS, cx);
                 cx.send_to_all_cores(Message::Subscribe(true));
-                // The page asks for the state after this event, and so misses nothing.
+                // The page requests the state after this event, so it misses no update.
                 let text = format!("{{\"at_us\":{},\"hello\":true}}", cx.now().nanos() / 1000);
                 self.server.publish(LIVE_EVENTS, "", &text, cx);
             }
             (Endpoint::Topology, _) if self.is_multiprocess => {
-                let sentence = "units that are processes of their own keep their topology; `waves up --processes \
-                                --topology FILE` starts another";
-                self.server.refuse(id, 409, sentence, cx);
+                let message = "the topology cannot be replaced while units run as processes; restart with \
+                                `waves up --processes --topology FILE`";
+                self.server.refuse(id, 409, message, cx);
             }
             (Endpoint::Topology, _) => match new_topology(request) {
                 Ok(change) => request_change(id, change, cx),
-                Err(sentence) => self.server.refuse(id, 400, &sentence, cx),
+                Err(message) => self.server.refuse(id, 400, &message, cx),
             },
             (Endpoint::Kill | Endpoint::Revive | Endpoint::Cut | Endpoint::Heal | Endpoint::AddUnit, _) => {
                 match change(request, network) {
                     Some(change) => request_change(id, change, cx),
                     None => {
-                        let sentence = match request.to {
+                        let message = match request.to {
                             Endpoint::AddUnit => {
-                                "port= and cpu= are numbers, links= ports of this network's units"
+                                "port= and cpu= must be numbers, and links= must list ports of existing units"
                             }
-                            _ => "name units of this network by their ports: unit=, or a= and b=",
+                            _ => "unit=, or a= and b=, must be ports of existing units",
                         };
-                        self.server.refuse(id, 400, sentence, cx);
+                        self.server.refuse(id, 400, message, cx);
                     }
                 }
             }
         }
     }
 
-    /// Starts an echo whose tree goes to all WebSockets of the balancer's interface, and to the program that waits for
-    /// it at the address `receiver`, if that is dialled. An address of this network's own names the unit that starts.
+    /// Starts an echo and sends its tree to all WebSockets of the balancer's interface, and to the `receiver` address
+    /// if that is permitted. If `receiver` is the address of a unit, that unit starts the echo.
     fn broadcast_echo(&mut self, request: &Request<'_>, network: &NetworkState, cx: &mut impl Cx) {
         let address = request.query().get("receiver").unwrap_or_default();
         let destination = self.destination(&address, request.id.conn());
@@ -97,8 +97,8 @@ impl Api {
             return self.start_wave(request, unit, (Algorithm::Echo, Purpose::Status), network, cx);
         }
         let Some(unit) = network.alive().next() else { return self.refuse_unit(request.id, cx) };
-        let (by, purpose) = (Asked::Request(request.id), Purpose::Status.name().to_owned());
-        self.start_echo(unit, Asker { by, destination, purpose }, network, cx);
+        let (requester, purpose) = (Requester::Request(request.id), Purpose::Status.name().to_owned());
+        self.start_echo(unit, EchoRequest { requester, destination, purpose }, network, cx);
     }
 
     /// Starts a wave at a unit. The request is answered when the wave has started, or with its result.
@@ -121,7 +121,7 @@ impl Api {
     fn add_tasks(&mut self, request: &Request<'_>, network: &NetworkState, cx: &mut impl Cx) {
         let count = request.query().get("count").map_or(Some(1), |text| text.parse().ok());
         let Some(count) = count.filter(|count| (1..=TASKS_MAX).contains(count)) else {
-            return self.server.refuse(request.id, 400, "count is a number from 1 to 10000", cx);
+            return self.server.refuse(request.id, 400, "count must be a number from 1 to 10000", cx);
         };
         let unit = match request.query().get("unit") {
             Some(_) => named_unit(request, "unit", network),
@@ -133,7 +133,8 @@ impl Api {
         }
     }
 
-    /// A move that is refused is answered as one that came too late: balancers know no other answer.
+    /// Moves one task. An invalid move gets the same response as a late one, because external balancers expect no
+    /// other.
     fn move_task(
         &mut self,
         request: &Request<'_>,
@@ -158,20 +159,20 @@ fn add_tasks(unit: UnitId, count: u32, id: RequestId, network: &NetworkState, cx
     send_to_unit(unit, Message::AddTasks { unit: unit.0, count, reply_to }, network, cx);
 }
 
-/// The wave that a request describes: by default an echo that shows all loads.
+/// Returns the algorithm and purpose of a requested wave. The default is an echo that collects all loads.
 fn wave_kind(request: &Request<'_>) -> Result<(Algorithm, Purpose), &'static str> {
     let algorithm = match request.query().get("algorithm").as_deref() {
         Some("echo") | None => Algorithm::Echo,
         Some("finn") => Algorithm::Finn,
         Some("directed") => Algorithm::Directed,
-        Some(_) => return Err("algorithm is echo, finn or directed"),
+        Some(_) => return Err("algorithm must be echo, finn or directed"),
     };
     let purpose = request.query().get("purpose").map_or(Some(Purpose::Status), |name| Purpose::named(&name));
-    Ok((algorithm, purpose.ok_or("purpose is count, status, rebalance or tasks")?))
+    Ok((algorithm, purpose.ok_or("purpose must be count, status, rebalance or tasks")?))
 }
 
-/// The unit that a request is about: the one whose port its path names, or the one whose interface it uses. None when
-/// that is dead.
+/// Returns the unit that a request addresses, by the port in its path or else by its listener. Returns `None` if the
+/// unit is dead or does not exist.
 fn unit_of(request: &Request<'_>, interface: Interface, network: &NetworkState) -> Option<UnitId> {
     let port = request.parameters.get("port");
     let unit = match interface {
@@ -181,11 +182,14 @@ fn unit_of(request: &Request<'_>, interface: Interface, network: &NetworkState) 
     Some(unit).filter(|unit| network.is_alive(*unit))
 }
 
-/// The unit whose port a query parameter has, alone or in an address (`ws://localhost:8003/ws`). The first that is
-/// alive when nothing or an address of others is there, and none when the unit is dead or does not exist.
+/// Returns the unit whose port appears in a query parameter, alone or in an address such as `ws://localhost:8003/ws`.
+///
+/// If the parameter is missing or is a foreign address, it returns the first live unit. Returns `None` if the named
+/// unit is dead or does not exist.
 fn named_unit(request: &Request<'_>, parameter: &str, network: &NetworkState) -> Option<UnitId> {
     let text = request.query().get(parameter).unwrap_or_default();
-    let numbers = text.split(|letter: char| !letter.is_ascii_digit()).filter_map(|part| part.parse().ok());
+    let numbers =
+        text.split(|character: char| !character.is_ascii_digit()).filter_map(|part| part.parse().ok());
     match numbers.filter_map(|port| network.graph.by_port(port)).next_back() {
         Some(unit) => Some(unit).filter(|unit| network.is_alive(*unit)),
         None if text.is_empty() || text.contains("://") => network.alive().next(),
@@ -198,12 +202,12 @@ fn request_change(id: RequestId, change: NetworkChange, cx: &mut impl Cx) {
     cx.send_to_core(COORDINATOR, Message::RequestChange { change, reply_to });
 }
 
-/// Another network, from the text of a file.
+/// Parses the request body as a topology file that replaces the network.
 fn new_topology(request: &Request<'_>) -> Result<NetworkChange, String> {
     let network = file::decode(&request.body).and_then(|text| file::read(&text));
     let network = network.map_err(|error| error.to_string())?;
-    // It becomes a part of addresses.
-    let is_plain = |letter: &char| letter.is_ascii_alphanumeric() || "-_.".contains(*letter);
+    // The name becomes part of the page's URL.
+    let is_plain = |character: &char| character.is_ascii_alphanumeric() || "-_.".contains(*character);
     let name: String =
         request.query().get("name").unwrap_or_default().chars().filter(is_plain).take(NAME_MAX).collect();
     let name = if name.is_empty() { "topology.json".to_owned() } else { name };
@@ -224,7 +228,8 @@ fn change(request: &Request<'_>, network: &NetworkState) -> Option<NetworkChange
     }
 }
 
-/// A new unit. `links` has the ports of its neighbours, separated by commas; by default the first unit that is alive.
+/// Parses a request to add a unit. `links` lists its neighbours' ports, separated by commas. By default it is linked to
+/// the first live unit.
 fn new_unit(request: &Request<'_>, network: &NetworkState) -> Option<NetworkChange> {
     let (query, graph) = (request.query(), &network.graph);
     let port = match query.get("port") {

@@ -6,41 +6,41 @@ use web::{Asset, BodyRule, HttpConfig, HttpServer, Route, Tokens};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
-    /// The result of a new echo.
+    /// Starts an echo and responds with its result.
     Echo,
-    /// A new echo, whose result is broadcast.
+    /// Starts an echo and broadcasts its result.
     BroadcastEcho,
-    /// A new wave of Finn's algorithm, which gives every unit a task.
+    /// Starts a wave of Finn's algorithm, which gives every unit a task.
     Finn,
-    /// Tasks for each processor, on average.
+    /// The average number of tasks per CPU.
     Imbalance,
-    /// A WebSocket: of the balancer, for results; of a unit, for requests and wave messages.
+    /// A WebSocket. The balancer's carries results, and a unit's carries requests and wave messages.
     Socket,
     /// A unit's properties and load.
     Specs,
-    /// One new task for a unit.
+    /// Adds one task to a unit.
     AddTask,
-    /// One task moves to another unit.
+    /// Moves one task to another unit.
     MoveTask,
-    /// All that a page needs to begin.
+    /// The initial state for a page.
     State,
-    /// A wave that is over, with all that a page needs to show it step by step.
+    /// A finished wave, with the data to replay it step by step.
     Wave,
     Events,
-    /// Any new wave.
+    /// Starts a wave with any algorithm and purpose.
     StartWave,
-    /// New tasks, for a unit or for a random one.
+    /// Adds tasks to a given or random unit.
     AddTasks,
     Kill,
     Revive,
     Cut,
     Heal,
     AddUnit,
-    /// Another network, from a file.
+    /// Replaces the network with an uploaded topology file.
     Topology,
 }
 
-/// The most bytes of a topology that a page sends: some hundred thousand links.
+/// The maximum size of an uploaded topology, enough for a few hundred thousand links.
 const TOPOLOGY_BYTES_MAX: usize = 4 << 20;
 
 const ASSETS: &[Asset] = &[
@@ -65,7 +65,7 @@ pub(super) fn server(config: &Config) -> HttpServer<Endpoint> {
         Route::get("/echo_ws", Endpoint::BroadcastEcho),
         Route::get("/finn_ws", Endpoint::Finn),
         Route::get("/imbalance", Endpoint::Imbalance).read_only(),
-        // The path that clients of the classic demonstration know.
+        // An alias for compatibility with existing clients.
         Route::get("/avg-disbalance", Endpoint::Imbalance).read_only(),
         Route::socket("/ws", Endpoint::Socket),
         Route::get("/specs", Endpoint::Specs).read_only(),
@@ -92,14 +92,14 @@ pub(super) fn server(config: &Config) -> HttpServer<Endpoint> {
     server
 }
 
-/// Whatever refuses a request, the answer has the form that programs of the classic exercise read.
-fn refusal(_: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str {
-    into.extend_from_slice(error(sentence).as_bytes());
+/// Formats every error response in the JSON form that external clients expect.
+fn refusal(_: u16, message: &str, into: &mut Vec<u8>) -> &'static str {
+    into.extend_from_slice(error(message).as_bytes());
     into.push(b'\n');
     web::JSON
 }
 
-/// A refusal as JSON.
-pub(super) fn error(sentence: &str) -> String {
-    format!("{{\"status\":\"error\",\"message\":{}}}", json!(sentence))
+/// Formats an error as JSON.
+pub(super) fn error(message: &str) -> String {
+    format!("{{\"status\":\"error\",\"message\":{}}}", json!(message))
 }

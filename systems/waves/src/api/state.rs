@@ -11,7 +11,7 @@ use machine::Context;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// None when there is no such unit any more.
+/// Formats a unit's properties and load. Returns `None` if the unit no longer exists.
 pub(super) fn specs(unit: UnitId, load: u32, network: &Network) -> Option<String> {
     let spec = network.spec(unit)?;
     Some(format!(
@@ -23,14 +23,14 @@ pub(super) fn specs(unit: UnitId, load: u32, network: &Network) -> Option<String
     ))
 }
 
-/// Tasks for each processor, on average.
+/// Formats the average number of tasks per CPU.
 pub(super) fn imbalance(loads: &BTreeMap<UnitId, u32>, network: &Network) -> String {
     let cpu = |unit: &UnitId| network.spec(*unit).map_or(0, |spec| spec.cpu);
     let loads = loads.iter().map(|(unit, tasks)| Load { tasks: *tasks, cpu: cpu(unit) });
     format!("{{\"load\":{}}}", mean_load(loads))
 }
 
-/// All that a page needs to begin.
+/// Formats the initial state for a page.
 pub(super) fn all(
     loads: &BTreeMap<UnitId, u32>,
     reports: &str,
@@ -75,7 +75,7 @@ pub(super) fn all(
     text
 }
 
-/// The state with a wave that can be gone through step by step. `report` is that of the wave.
+/// Adds the recorded steps of a wave to the state. `report` is the wave's report.
 pub(super) fn with_steps(
     mut state: String,
     wave: WaveId,

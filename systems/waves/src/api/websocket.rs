@@ -1,7 +1,6 @@
-//! What arrives by WebSockets: requests for waves, in the format of the classic demonstration, and messages of other
-//! processes.
+//! Handles WebSocket messages: JSON requests for waves, and messages from the network's other processes.
 
-use super::askers::{Asked, Asker};
+use super::echo_requests::{EchoRequest, Requester};
 use super::{Api, Interface};
 use crate::message::{Cx, Message, ReplyTo, send_to_unit};
 use crate::topology::{NAME_MAX, NetworkState, UnitId};
@@ -10,7 +9,7 @@ use crate::wave::{Algorithm, Purpose};
 use machine::ConnId;
 use serde_json::Value;
 
-/// What another process of the network has sent.
+/// A message from another process of the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MemberMessage {
     /// A wave message to a unit of this process.
@@ -37,8 +36,8 @@ impl Api {
                 let destination = self.destination(word("sender").unwrap_or_default(), conn);
                 let purpose = word("purpose").filter(|purpose| purpose.len() <= NAME_MAX);
                 let purpose = purpose.unwrap_or(Purpose::Status.name()).to_owned();
-                let asker = Asker { by: Asked::Socket(conn), destination, purpose };
-                self.start_echo(unit, asker, network, cx);
+                let request = EchoRequest { requester: Requester::Socket(conn), destination, purpose };
+                self.start_echo(unit, request, network, cx);
             }
             (Some("finn"), Some(unit)) => {
                 let (algorithm, purpose, reply_to) = (Algorithm::Finn, Purpose::Tasks, ReplyTo::NOBODY);
@@ -47,12 +46,13 @@ impl Api {
             }
             (Some("echo" | "finn"), None) => self.refuse_socket(conn, "the unit is dead", cx),
             (Some(_) | None, _) => {
-                self.refuse_socket(conn, r#"say {"route":"echo"} or {"route":"finn"}"#, cx);
+                self.refuse_socket(conn, r#"send {"route":"echo"} or {"route":"finn"}"#, cx);
             }
         }
     }
 
-    /// Only processes of the network send bytes; those of others are ignored.
+    /// Queues a binary message. Only the network's own processes send these, so they are ignored in single-process
+    /// mode.
     pub(super) fn on_binary(&mut self, data: &[u8]) {
         if self.is_multiprocess {
             self.member_messages.push(MemberMessage::Binary(data.to_vec()));

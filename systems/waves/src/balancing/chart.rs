@@ -1,5 +1,6 @@
-//! Draws a comparison of balancers as SVG: discrepancy over rounds, with a line for each, in the reader's light or
-//! dark colours. Both axes are logarithmic, because the discrepancy falls fast at first and slowly at the end.
+//! Draws a comparison of balancers as an SVG chart of discrepancy over rounds, with one line per balancer. It follows
+//! the viewer's light or dark theme. Both axes are logarithmic, because the discrepancy falls quickly at first and
+//! slowly later.
 
 use super::compare::BalancerRun;
 use core::fmt::Write as _;
@@ -14,7 +15,7 @@ const BOTTOM: f64 = 44.0;
 /// Lower discrepancies are drawn at the bottom.
 const LEAST: f64 = 0.1;
 
-/// Lines differ by colour, and by dashes for people who do not see it.
+/// Lines differ in dash pattern as well as colour, for colour-blind readers.
 const STROKES: [(&str, &str); 3] = [("a", "none"), ("b", "7 4"), ("c", "2 3")];
 
 const STYLE: &str = "text{font:12px system-ui,sans-serif;fill:#333}.t{font-size:14px;font-weight:600}\
@@ -22,7 +23,7 @@ const STYLE: &str = "text{font:12px system-ui,sans-serif;fill:#333}.t{font-size:
 @media(prefers-color-scheme:dark){text{fill:#ddd}.g{stroke:#3a3f45}.p{fill:#15181c}.a{stroke:#6cb2ff}\
 .b{stroke:#ff9a63}.c{stroke:#5fd39b}}";
 
-/// The chart. The title is escaped.
+/// Renders the chart as SVG. It escapes the title.
 #[must_use]
 pub fn svg(title: &str, runs: &[BalancerRun]) -> String {
     let rounds = runs.iter().map(|run| run.discrepancies.len()).max().unwrap_or(2).max(2) - 1;
@@ -79,7 +80,7 @@ impl Axes {
         let _ = write!(
             text,
             "<text x=\"{:.1}\" y=\"{}\" text-anchor=\"middle\">round</text>\
-             <text x=\"{LEFT}\" y=\"38\">tasks a processor, highest unit above lowest</text>",
+             <text x=\"{LEFT}\" y=\"38\">highest minus lowest load, in tasks per CPU</text>",
             (LEFT + right) / 2.0,
             HEIGHT - 8.0
         );
@@ -95,8 +96,8 @@ fn line(
 ) {
     let _ = write!(text, "<path class=\"l {class}\" stroke-dasharray=\"{dashes}\" d=\"");
     for (round, value) in run.discrepancies.iter().enumerate() {
-        let letter = if round == 0 { 'M' } else { 'L' };
-        let _ = write!(text, "{letter}{:.1} {:.1}", axes.x(round as f64), axes.y(*value));
+        let character = if round == 0 { 'M' } else { 'L' };
+        let _ = write!(text, "{character}{:.1} {:.1}", axes.x(round as f64), axes.y(*value));
     }
     // Names that would overlap are moved apart.
     let mut y = axes.y(run.discrepancies.last().copied().unwrap_or(LEAST)) + 4.0;

@@ -6,20 +6,20 @@ use crate::topology::generator::Family;
 use crate::topology::{Network, plain_units};
 use machine::Seed;
 
-/// Processors of every unit. The greedy balancer equalizes free processors and the others tasks for each processor,
-/// so they have the same aim only when all units are equal.
+/// The number of CPUs of every unit. The greedy balancer equalizes idle CPUs and the others equalize tasks per CPU, so
+/// they are only comparable if all units are the same size.
 const CPU: u32 = 4;
 
-/// What is compared.
+/// The network and workload of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Scenario {
     /// The family of the graph.
     pub family: Family,
-    /// How many units: at least 1.
+    /// The number of units, at least 1.
     pub units: u32,
-    /// Tasks for each processor, on average. At first a tenth of the units has all of them.
+    /// The average number of tasks per CPU. Initially, a tenth of the units hold all tasks.
     pub tasks: u32,
-    /// How many rounds.
+    /// The number of rounds.
     pub rounds: u32,
     /// The seed of all random choices.
     pub seed: u64,
@@ -29,11 +29,11 @@ pub struct Scenario {
 #[derive(Clone, Debug, PartialEq)]
 pub struct BalancerRun {
     pub(super) balancer: Balancer,
-    /// Before each round and after the last.
+    /// The discrepancy before each round and after the last.
     pub(super) discrepancies: Vec<f64>,
     /// Messages that units have exchanged.
     messages: u64,
-    /// How often a task was moved.
+    /// The number of task moves.
     moved: u64,
     /// The first round after which the discrepancy was at most 1.
     settled: Option<usize>,
@@ -50,7 +50,7 @@ pub(super) fn initial_state(scenario: &Scenario) -> (Network, Vec<Load>) {
     let loaded: Vec<usize> =
         (0..scenario.units.div_ceil(10)).map(|_| rng.below(u64::from(scenario.units)) as usize).collect();
     for _ in 0..u64::from(scenario.units) * u64::from(CPU * scenario.tasks) {
-        let unit = *rng.pick(&loaded).expect("a tenth of at least one unit is one");
+        let unit = *rng.pick(&loaded).expect("at least one unit is loaded");
         loads[unit].tasks += 1;
     }
     (network, loads)
@@ -119,7 +119,7 @@ mod tests {
     const SCENARIO: Scenario = Scenario { family: Family::Grid, units: 64, tasks: 8, rounds: 400, seed: 1 };
 
     #[test]
-    fn a_comparison_repeats_from_its_seed() {
+    fn comparison_is_deterministic() {
         assert_eq!(run(&SCENARIO, &all_balancers()), run(&SCENARIO, &all_balancers()));
         assert_ne!(initial_state(&SCENARIO).1, initial_state(&Scenario { seed: 2, ..SCENARIO }).1);
     }

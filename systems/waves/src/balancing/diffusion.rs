@@ -1,12 +1,12 @@
 //! Diffusion (Cybenko 1989): all neighbours reduce a part of their difference at the same time.
 //!
-//! Tasks are whole, so a fraction of a task moves with that probability. Rounding down would stop far from balance.
+//! Tasks are indivisible, so a fractional flow is rounded randomly. Always rounding down would stop far from balance.
 
 use super::{Load, Move, Round};
 use crate::topology::UnitId;
 use machine::Rng;
 
-/// Over each link moves `1 / (1 + the higher degree of its ends)` of the difference.
+/// Moves `1 / (1 + d)` of the load difference over each link, where `d` is the higher degree of its two ends.
 pub(super) fn plan(loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) -> Round {
     let mut degrees = vec![0u32; loads.len()];
     for (a, b) in links {
@@ -18,7 +18,7 @@ pub(super) fn plan(loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) ->
     for (a, b) in links {
         let (one, other) = (loads[a.index()], loads[b.index()]);
         let share = 1.0 / f64::from(1 + degrees[a.index()].max(degrees[b.index()]));
-        // Units with different processors get equal tasks for each processor, not equal tasks.
+        // Units of different sizes are balanced by tasks per CPU, not by their number of tasks.
         let size = 2.0 * f64::from(one.cpu) * f64::from(other.cpu) / f64::from(one.cpu + other.cpu);
         let flow = share * size * (one.per_cpu() - other.per_cpu());
         let (from, to) = if flow > 0.0 { (*a, *b) } else { (*b, *a) };

@@ -1,14 +1,14 @@
-//! The greedy balancer: with the loads of all units, it moves tasks from the fullest to the emptiest.
+//! The greedy balancer, which knows all loads and moves tasks from the most loaded units to the least loaded.
 
 use super::{Load, Move};
 use crate::topology::UnitId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most tasks that one round moves. The next continues.
+/// The maximum number of tasks moved per round. The next round moves the rest.
 const MOVES_MAX: usize = 65_536;
 
-/// Moves tasks from the unit with the fewest free processors, of those that use `max_cpu` per cent, to the one with
-/// the most, as long as that improves the balance.
+/// Moves tasks from the unit with the fewest idle CPUs to the unit with the most, as long as that improves the balance.
+/// Only units with a utilization of at least `max_cpu` per cent give tasks away.
 pub(super) fn plan(loads: &[Load], max_cpu: f64) -> Vec<Move> {
     let mut loads = loads.to_vec();
     let is_full =
@@ -20,7 +20,7 @@ pub(super) fn plan(loads: &[Load], max_cpu: f64) -> Vec<Move> {
     let mut moves: BTreeMap<(u32, u32), u32> = BTreeMap::new();
     for _ in 0..MOVES_MAX {
         let (Some(&(least, from)), Some(&(most, to))) = (full.first(), by_free.last()) else { break };
-        // With a difference of less than two, a move would only swap them.
+        // With a difference below two, a move would only swap the two loads.
         if most - least < 2 {
             break;
         }

@@ -1,27 +1,27 @@
-//! Random matchings (Ghosh and Muthukrishnan 1994; Boyd and others 2006): units form random pairs, and each pair
-//! removes its whole difference.
+//! Random matchings (Ghosh and Muthukrishnan 1994; Boyd et al. 2006). Neighbours form random pairs, and each pair evens
+//! out its load.
 
 use super::{Load, Move, Round};
 use crate::topology::UnitId;
 use machine::Rng;
 
-/// Pairs of neighbours, and their moves.
+/// Forms random pairs of neighbours and plans a move within each.
 pub(super) fn plan(loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) -> Round {
     let (pairs, messages) = pairs(loads.len(), links, rng);
     let moves = pairs.into_iter().filter_map(|(one, other)| even_out(one, other, loads, rng)).collect();
     Round { moves, messages }
 }
 
-/// A random half of the units each ask a random neighbour. One that does not ask itself accepts the first. Returns
-/// the pairs, and the number of messages.
+/// Returns a random matching and the number of messages needed to find it. Each unit proposes to a random neighbour
+/// with probability 1/2. A unit that does not propose accepts the first proposal that it receives.
 pub(super) fn pairs(units: usize, links: &[(UnitId, UnitId)], rng: &mut Rng) -> (Vec<(UnitId, UnitId)>, u64) {
     let mut neighbours: Vec<Vec<u32>> = vec![Vec::new(); units];
     for (a, b) in links {
         neighbours[a.index()].push(b.0);
         neighbours[b.index()].push(a.0);
     }
-    let asks: Vec<bool> = (0..units).map(|_| rng.below(2) == 0).collect();
-    let mut order: Vec<u32> = (0..units as u32).filter(|unit| asks[*unit as usize]).collect();
+    let proposes: Vec<bool> = (0..units).map(|_| rng.below(2) == 0).collect();
+    let mut order: Vec<u32> = (0..units as u32).filter(|unit| proposes[*unit as usize]).collect();
     for index in (1..order.len()).rev() {
         order.swap(index, rng.below(index as u64 + 1) as usize);
     }
@@ -29,9 +29,9 @@ pub(super) fn pairs(units: usize, links: &[(UnitId, UnitId)], rng: &mut Rng) -> 
     let (mut pairs, mut messages) = (Vec::new(), 0);
     for unit in order {
         let Some(&other) = rng.pick(&neighbours[unit as usize]) else { continue };
-        // A question and its answer.
+        // One proposal and one reply.
         messages += 2;
-        if !asks[other as usize] && !is_taken[other as usize] {
+        if !proposes[other as usize] && !is_taken[other as usize] {
             is_taken[other as usize] = true;
             pairs.push((UnitId(unit), UnitId(other)));
         }
@@ -39,7 +39,7 @@ pub(super) fn pairs(units: usize, links: &[(UnitId, UnitId)], rng: &mut Rng) -> 
     (pairs, messages)
 }
 
-/// Gives both units the same load, as nearly as whole tasks allow; a random one of them gets the odd task.
+/// Evens out the loads of two units as far as whole tasks allow. A random one of them gets the odd task.
 pub(super) fn even_out(one: UnitId, other: UnitId, loads: &[Load], rng: &mut Rng) -> Option<Move> {
     let (a, b) = (loads[one.index()], loads[other.index()]);
     let fair = f64::from(a.tasks + b.tasks) * f64::from(a.cpu) / f64::from(a.cpu + b.cpu);

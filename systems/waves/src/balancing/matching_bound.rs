@@ -1,7 +1,8 @@
-//! Compares random matchings with their published bound (Berenbrink and others 2025, arXiv 2510.15473).
+//! Compares random matchings with the bound of Berenbrink et al. (2025, arXiv 2510.15473).
 //!
-//! On any connected graph, with high probability, the difference between two units falls to at most 3 whole tasks, in
-//! a number of rounds of the order in which it falls to 1 if tasks can be divided. Both run here with the same pairs.
+//! The bound says that on any connected graph, with high probability, the discrepancy falls to at most 3 indivisible
+//! tasks. This takes the same order of rounds as divisible tasks need to reach a discrepancy of 1. This module
+//! simulates both cases with the same matchings.
 
 use super::Load;
 use super::compare::{Scenario, initial_state};
@@ -9,18 +10,18 @@ use super::matching::{even_out, pairs};
 use core::fmt;
 use machine::Seed;
 
-/// The bound: the difference between the fullest unit and the emptiest, in tasks.
+/// The bound on the difference in tasks between the most and the least loaded unit.
 pub const DISCREPANCY_MAX: u32 = 3;
 
-/// The same for tasks that can be divided.
+/// The target discrepancy for divisible tasks.
 const FRACTIONAL_MAX: f64 = 1.0;
 
-/// After how many rounds each difference was within its limit; none when it never was.
+/// The number of rounds needed to reach each target, or `None` if it was not reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BoundCheck {
-    /// Of whole tasks, within [`DISCREPANCY_MAX`].
+    /// Rounds until the discrepancy of whole tasks was at most [`DISCREPANCY_MAX`].
     pub whole: Option<usize>,
-    /// Of divisible tasks, within 1.
+    /// Rounds until the discrepancy of divisible tasks was at most 1.
     pub fractional: Option<usize>,
     /// The difference in whole tasks after the last round.
     pub last: u32,
@@ -65,8 +66,8 @@ impl fmt::Display for BoundCheck {
             |round: Option<usize>| round.map_or("never".to_owned(), |round| format!("after {round} rounds"));
         write!(
             f,
-            "random matchings, published bound of {DISCREPANCY_MAX} tasks: whole tasks within it {}, fractional loads \
-             over the same pairs within 1 {}; {} at the end",
+            "random matchings reach a difference of {DISCREPANCY_MAX} whole tasks: {}; of 1 with divisible tasks \
+             and the same pairs: {}; final difference in whole tasks: {}",
             when(self.whole),
             when(self.fractional),
             self.last
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
     use crate::topology::generator::Family;
 
-    /// Rounds with whole tasks for each round with divisible ones: how "of the order" is understood.
+    /// The constant factor that the test allows between the rounds for whole tasks and for divisible tasks.
     const TIMES_MAX: usize = 3;
 
     #[test]
@@ -98,7 +99,7 @@ mod tests {
                 assert!(check.whole.is_some(), "{name}, seed {seed}: {check}");
             }
         }
-        // With high probability, not always.
+        // The bound holds only with high probability.
         assert!(runs > 30 && reached * 100 >= runs * 95, "{reached} of {runs}");
     }
 }

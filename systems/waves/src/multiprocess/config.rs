@@ -1,7 +1,8 @@
 //! The configuration of a process. The balancer's process writes it, as JSON, to the standard input of each unit's
 //! process.
 //!
-//! It has the whole network, because units are numbered by their position there. A unit still only uses its own links.
+//! It includes the whole network, because units are numbered by their position in it. A unit still uses only its own
+//! links.
 
 use crate::balancing::Balancer;
 use crate::config::Config;
@@ -16,14 +17,14 @@ use std::sync::Arc;
 /// Proves that a message comes from a process of the same network.
 pub type Key = [u8; 16];
 
-/// What a process is configured with.
+/// The configuration of one process.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
     /// The configuration of the network. Only the balancer's process listens at `http`.
     pub config: Config,
-    /// The number of the process: 0 is the balancer and starts the others, `n + 1` is unit `n`.
+    /// The number of the process. Process 0 is the balancer, which starts the others, and process `n + 1` is unit `n`.
     pub member: u16,
-    /// Only processes of this network know it.
+    /// A secret that only the processes of this network know.
     pub key: Key,
     /// The address at which units listen, each at its own port.
     pub ip: IpAddr,
@@ -31,9 +32,9 @@ pub struct MemberConfig {
     pub balancer_at: SocketAddr,
     /// The program that the balancer's process starts for each unit, with the argument `unit`.
     pub program: Box<str>,
-    /// What has changed in the network before this process started.
+    /// The network changes that happened before this process started.
     pub changes: Vec<NetworkChange>,
-    /// The unit was dead or is new: it takes no part in older waves.
+    /// The unit was revived or added later, so it takes no part in older waves.
     pub is_late: bool,
     /// Logs a line.
     pub warn: fn(&str),
@@ -44,7 +45,7 @@ fn micros(span: Duration) -> u64 {
 }
 
 impl MemberConfig {
-    /// The configuration of a unit's process.
+    /// Serializes the configuration for a unit's process.
     pub(crate) fn write(&self, unit: UnitId, changes: &[NetworkChange], is_late: bool) -> String {
         let config = &self.config;
         let pair = |change: &NetworkChange| match change {
@@ -79,7 +80,7 @@ impl MemberConfig {
         .to_string()
     }
 
-    /// Reads what the balancer's process wrote. None when it is anything else.
+    /// Parses the configuration that the balancer's process wrote. Returns `None` if it is invalid.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let value: Value = serde_json::from_str(text).ok()?;
@@ -135,7 +136,7 @@ mod tests {
     use crate::topology::{Network, plain_units};
 
     #[test]
-    fn a_unit_reads_what_was_written() {
+    fn member_config_round_trips() {
         let network = Network::new(plain_units(3, 2), &[(0, 1), (1, 2)]).unwrap();
         let config = Config {
             network: Arc::new(network),

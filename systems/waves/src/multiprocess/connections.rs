@@ -1,8 +1,7 @@
-//! WebSockets to the other processes. Each is dialled when there is something to send, and again when it has ended
-//! and there is more.
+//! WebSocket connections to the other processes. Each is opened on demand, and reopened if there is more to send.
 //!
-//! What is sent before a connection is open waits, in order and limited. What is on its way when a connection ends is
-//! lost. That does not happen between living processes of one machine.
+//! Messages wait in a bounded queue until the connection is open. Messages in transit are lost if a connection ends,
+//! but that does not happen between live processes on one machine.
 
 use crate::message::Cx;
 use core::time::Duration;
@@ -13,15 +12,15 @@ use wire::Outcome;
 use wire::http::{Asked, Limits, ResponseReader};
 use wire::websocket::{Incoming, Socket, request};
 
-/// The most bytes of a received message: many times those of a tree of all units.
+/// The maximum size of a received message, far above that of a tree of all units.
 const MESSAGE_MAX: usize = 4 << 20;
 
-/// The most bytes that wait for a connection. When there are more, the oldest are dropped.
+/// The maximum number of queued bytes per connection. Beyond it, the oldest messages are dropped.
 const WAITING_MAX: usize = 8 << 20;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long until a process that refused is dialled again: it may be starting.
+/// The delay before reconnecting to a process that refused the connection. It may still be starting.
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
 
 /// A WebSocket message.
@@ -63,7 +62,7 @@ pub(super) struct Connections {
     by_member: BTreeMap<u16, Connection>,
     members: BTreeMap<ConnId, u16>,
     nonces: Rng,
-    /// For networks that need one.
+    /// The bearer token, if the network requires one.
     token: Option<Box<str>>,
 }
 
@@ -76,7 +75,7 @@ impl Connections {
         self.members.contains_key(&conn)
     }
 
-    /// When [`redial`](Self::redial) is to be called.
+    /// Returns when [`redial`](Self::redial) must be called next.
     pub(super) fn next_redial(&self) -> Option<Instant> {
         self.by_member.values().filter_map(|connection| connection.redial_at).min()
     }
@@ -119,7 +118,7 @@ impl Connections {
         self.members.insert(conn, member);
     }
 
-    /// A process has died: nothing more is sent to it.
+    /// Drops the connection to a dead process and its queued messages.
     pub(super) fn remove(&mut self, member: u16, cx: &mut impl Context) {
         let Some(connection) = self.by_member.remove(&member) else { return };
         if let State::Handshake(conn, ..) | State::Open(conn, _) = connection.state {
@@ -188,7 +187,7 @@ impl Connections {
         frames
     }
 
-    /// A connection has ended, or could not be made.
+    /// Handles a connection that was closed or could not be established.
     pub(super) fn on_close(&mut self, conn: ConnId, cx: &impl Context) {
         let Some(member) = self.members.remove(&conn) else { return };
         let Some(connection) = self.by_member.get_mut(&member) else { return };

@@ -1,4 +1,4 @@
-//! What the network's service sees as its context in a process: messages to other cores go to other processes instead.
+//! The service's context in multi-process mode. It redirects messages for other cores to other processes.
 
 use super::delivery::{Deliveries, Delivery};
 use super::packet::Packet;
@@ -16,8 +16,8 @@ pub(super) struct MemberContext<'a, C> {
     pub(super) is_complete: &'a mut bool,
 }
 
-/// Methods that pass on to the process's own context.
-macro_rules! pass_on {
+/// Defines methods that delegate to the process's own context.
+macro_rules! delegate {
     ($($method:ident($($name:ident: $type:ty),*) $(-> $result:ty)?;)*) => {
         $(fn $method(&mut self, $($name: $type),*) $(-> $result)? {
             self.cx.$method($($name),*)
@@ -46,7 +46,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         usize::MAX
     }
 
-    /// The process itself ends after its children.
+    /// Only records the completion, because the process must wait for its children.
     fn shutdown_complete(&mut self) {
         *self.is_complete = true;
     }
@@ -75,7 +75,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         self.cx.snapshot_bytes_free()
     }
 
-    pass_on! {
+    delegate! {
         write(conn: ConnId, bytes: &[u8]);
         write_blob(conn: ConnId, blob: Blob);
         pause(conn: ConnId);

@@ -1,4 +1,4 @@
-//! Delivers messages between processes, or within one, and all messages that these cause.
+//! Delivers messages between processes or within one, including any messages that they trigger.
 
 use super::connections::Frame;
 use super::packet::Packet;
@@ -24,7 +24,7 @@ pub(super) enum Delivery {
 }
 
 impl MemberProcess {
-    /// Delivers messages, and all that these cause.
+    /// Delivers messages until no more are triggered.
     pub(super) fn deliver(&mut self, mut deliveries: Deliveries, cx: &mut impl Cx) {
         loop {
             for message in core::mem::take(&mut self.waves.api.member_messages) {
@@ -43,7 +43,7 @@ impl MemberProcess {
         self.finish_shutdown(cx);
     }
 
-    /// A message of another process, or of this one.
+    /// Handles a message from another process or from this one.
     fn receive(&mut self, member: u16, packet: Packet, deliveries: &mut Deliveries, cx: &mut impl Cx) {
         let Some(message) = packet.message() else { return };
         self.pending_replies.remove(member, message);
@@ -57,14 +57,14 @@ impl MemberProcess {
         }
     }
 
-    /// A unit is dead: its process ends, and what it was asked is answered in its name.
+    /// Kills a dead unit's process and answers its outstanding requests on its behalf.
     fn remove_unit(&mut self, unit: UnitId, deliveries: &mut Deliveries, cx: &mut impl Cx) {
         let member = unit.0 as u16 + 1;
         self.processes.kill(unit, cx);
         self.connections.remove(member, cx);
         self.waves.forget_core(CoreId(member));
         let replies = self.pending_replies.take(member).into_iter();
-        deliveries.extend(replies.map(|reply| received(member, &reply.of_dead(true))));
+        deliveries.extend(replies.map(|reply| received(member, &reply.for_dead_process(true))));
     }
 
     /// Sends a message to another process, or to this one.
@@ -81,11 +81,11 @@ impl MemberProcess {
         }
         let Some(to) = self.address(member) else {
             let replies = Reply::expected(message).into_iter();
-            return deliveries.extend(replies.map(|reply| received(member, &reply.of_dead(false))));
+            return deliveries.extend(replies.map(|reply| received(member, &reply.for_dead_process(false))));
         };
         let clock = clock(cx.clocks());
         if let ArchivedMessage::Wave(batch) = message {
-            // Units that listen at every address are on this machine.
+            // A unit that listens on the wildcard address is reached through loopback.
             let ip =
                 if self.config.ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { self.config.ip };
             for (message, words) in batch.iter() {
@@ -99,8 +99,8 @@ impl MemberProcess {
         self.connections.send(member, to, Frame::Binary(bytes), cx);
     }
 
-    /// Starts or ends the process of a unit when the change concerns that unit. Whether it does: then its process
-    /// does not need the message.
+    /// Starts or kills the process of unit `own` if the change concerns that unit. Returns true in that case, because
+    /// the process then does not need the message.
     fn apply_to_process(
         &mut self,
         own: UnitId,
@@ -122,7 +122,7 @@ impl MemberProcess {
         true
     }
 
-    /// Where a process listens. None when it does not exist or is dead.
+    /// Returns a process's address, or `None` if the process does not exist or is dead.
     fn address(&self, member: u16) -> Option<SocketAddr> {
         let Some(unit) = member.checked_sub(1) else { return Some(self.config.balancer_at) };
         let (unit, network) = (UnitId(u32::from(unit)), &self.waves.network);
@@ -130,7 +130,7 @@ impl MemberProcess {
         Some(SocketAddr::new(self.config.ip, spec.port))
     }
 
-    /// The message that another process has sent; none when it is not valid.
+    /// Decodes a message from another process. Returns `None` if it is invalid.
     pub(super) fn read(&mut self, message: MemberMessage, now: Now) -> Option<Delivery> {
         let clock = clock(now);
         match message {

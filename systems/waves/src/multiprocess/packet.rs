@@ -1,5 +1,5 @@
-//! Messages between processes, as they travel: archived, with a blob, behind a key that only members of the network
-//! know.
+//! The wire format of binary messages between processes: a header with the network's secret key, the archived message,
+//! and an optional blob.
 //!
 //! | bytes | content |
 //! |---|---|
@@ -35,7 +35,7 @@ impl Packet {
         Self { batch, blob }
     }
 
-    /// The message; none when the archive is not valid.
+    /// Returns the message, or `None` if the archive is invalid.
     pub(super) fn message(&self) -> Option<&ArchivedMessage> {
         Some(self.batch.heard::<Message>().next()?.ok()?.0)
     }
@@ -52,11 +52,12 @@ impl Packet {
         bytes
     }
 
-    /// The packet and its sender, with times by the clock of this process. None when the key or the message is wrong.
+    /// Decodes a packet and its sender, and converts its times to this process's clock. Returns `None` if the key or
+    /// the message is invalid.
     pub(super) fn from_bytes(bytes: &[u8], key: &Key, clock: SharedClock) -> Option<(u16, Self)> {
         let rest = bytes.strip_prefix(MAGIC)?;
         let (their_key, rest) = rest.split_first_chunk::<16>()?;
-        // All bytes are compared, so the time that this takes tells nothing about the key.
+        // Compare in constant time, so that the timing reveals nothing about the key.
         if their_key.iter().zip(key).fold(0, |sum, (a, b)| sum | (a ^ b)) != 0 {
             return None;
         }
@@ -85,7 +86,7 @@ impl Packet {
     }
 }
 
-/// Live events with the time of this process. They begin with `{"at_us":NUMBER`.
+/// Converts the timestamp of live events to this process's clock. The events begin with `{"at_us":NUMBER`.
 fn convert_time(events: &[u8], from: SharedClock, to: SharedClock) -> Blob {
     const BEGIN: &[u8] = b"{\"at_us\":";
     let Some(rest) = events.strip_prefix(BEGIN) else { return Blob::from(events.to_vec()) };

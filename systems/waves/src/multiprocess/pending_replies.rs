@@ -1,7 +1,7 @@
-//! Questions to other processes that are not answered yet.
+//! Tracks unanswered requests to other processes.
 //!
-//! Another core always answers. A process may die first, and then its questions are answered in its name, so that
-//! nobody waits for ever.
+//! A core always replies, but a process may die first. Its requests are then answered on its behalf, so that no
+//! requester waits forever.
 
 use crate::message::{ArchivedMessage, Message, Recipient, ReplyTo};
 use crate::wave::counts::WaveCounts;
@@ -19,7 +19,7 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    /// The replies that a message asks for.
+    /// Returns the replies that a request expects.
     pub(super) fn expected(message: &ArchivedMessage) -> Vec<Self> {
         let replies = match message {
             ArchivedMessage::GetLoads { reply_to, .. } => vec![Self::Loads(to_native(reply_to))],
@@ -40,7 +40,7 @@ impl Reply {
         matches!(self, Self::WaveStarted(to) | Self::Done(to) if to.recipient == Recipient::Nobody)
     }
 
-    /// The replies that a message is.
+    /// Returns the replies that a message contains.
     fn given(message: &ArchivedMessage) -> Vec<Self> {
         match message {
             ArchivedMessage::Loads { reply_to, .. } => vec![Self::Loads(to_native(reply_to))],
@@ -56,9 +56,9 @@ impl Reply {
         }
     }
 
-    /// The reply in the name of a dead process. A task that was sent to it may have been accepted, and is lost with
-    /// it. When the question was never sent, the task returns.
-    pub(super) fn of_dead(self, was_sent: bool) -> Message {
+    /// Returns the reply on behalf of a dead process. A task that was sent to the process may have been accepted, so it
+    /// is lost with the process. A task whose offer was never sent returns to its unit.
+    pub(super) fn for_dead_process(self, was_sent: bool) -> Message {
         match self {
             Self::Loads(reply_to) => {
                 let (loads, reports, steps) = (Vec::new(), String::new(), Vec::new());
@@ -79,12 +79,12 @@ pub(super) struct PendingReplies {
 }
 
 impl PendingReplies {
-    /// A message is sent to a process.
+    /// Records the replies that a message to `member` expects.
     pub(super) fn add(&mut self, member: u16, message: &ArchivedMessage) {
         self.by_member.entry(member).or_default().extend(Reply::expected(message));
     }
 
-    /// A process has sent a message.
+    /// Removes the expected replies that a message from `member` contains.
     pub(super) fn remove(&mut self, member: u16, message: &ArchivedMessage) {
         let Some(pending) = self.by_member.get_mut(&member) else { return };
         for given in Reply::given(message) {
@@ -94,7 +94,7 @@ impl PendingReplies {
         }
     }
 
-    /// A process has died. Returns the replies that it did not give.
+    /// Removes and returns the outstanding replies of a dead process.
     pub(super) fn take(&mut self, member: u16) -> Vec<Reply> {
         self.by_member.remove(&member).unwrap_or_default()
     }

@@ -1,17 +1,17 @@
-//! The processes of units, which the balancer's process starts: their configuration, their logs and their end.
+//! Starts and stops the units' processes, and forwards their logs.
 
 use crate::topology::UnitId;
 use machine::{ChildId, Command, ConnId, Context, Input, PipeKind, Signal};
 use std::collections::BTreeMap;
 
-/// A longer line of a log is cut into pieces of so many bytes.
+/// Log lines are split at this many bytes.
 const LINE_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct Processes {
     /// The unit of each process, and whether it was started after the network.
     pub(super) units: BTreeMap<ChildId, (UnitId, bool)>,
-    /// What each process has written to its standard error since the last line end.
+    /// The incomplete last line of each process's standard error.
     pub(super) logs: BTreeMap<ConnId, (UnitId, Vec<u8>)>,
 }
 
@@ -38,7 +38,7 @@ impl Processes {
         }
     }
 
-    /// Passes each line of a standard error on, with its unit.
+    /// Passes each line of a process's standard error to `log`, together with its unit.
     pub(super) fn read_log(&mut self, conn: ConnId, input: &mut Input<'_>, log: impl Fn(UnitId, &str)) {
         let Some((unit, line)) = self.logs.get_mut(&conn) else { return };
         let bytes = input.bytes();

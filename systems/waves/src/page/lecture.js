@@ -62,10 +62,10 @@ const lecture = (page) => {
   function invitation() {
     const how = "message by message with Next and Back, or with the arrow keys.";
     const then = "Select a unit to see what it knows at each step.";
-    if (wave) return [`Go through ${wave.algorithm} ${wave.wave} ${how}`, then];
+    if (wave) return [`Step through ${wave.algorithm} ${wave.wave} ${how}`, then];
     const report = page.too_long();
-    if (!report) return [`Start a wave, and go through it ${how}`, then];
-    return [`${report.algorithm} ${report.wave} has ${kit.whole(report.messages)} messages, too many to go through one by one.`, "A smaller network has fewer."];
+    if (!report) return [`Start a wave, and step through it ${how}`, then];
+    return [`${report.algorithm} ${report.wave} has ${kit.whole(report.messages)} messages, too many to step through.`, "Try a smaller network."];
   }
 
   function when() {
@@ -75,7 +75,7 @@ const lecture = (page) => {
     return at > first() ? `${((time(at) - time(end())) / 1e6).toFixed(1)} s` : "the beginning";
   }
 
-  const DID = { out: "asks", back: "answers", sets: "its sets", gave_up: "given up", late: "too young" };
+  const DID = { out: "asks", back: "answers", sets: "sets", gave_up: "timed out", late: "joined late" };
 
   function messages(all, other) {
     const last = all.slice(-LISTED_MAX).map((each) => `${page.name(each[other])} (${DID[each.kind]})`);
@@ -98,7 +98,7 @@ const lecture = (page) => {
       ...(is_echo ? [] : [["Inc", all(unit.inc)], ["NInc", all(unit.ninc)]]),
       ["Received", messages(unit.received, "from")],
       ["Sent", messages(unit.sent, "to")],
-      ["State", unit.is_done ? (is_echo && unit.parent !== null ? "has answered" : "has decided") : "takes part"],
+      ["State", unit.is_done ? (is_echo && unit.parent !== null ? "has answered" : "has decided") : "active"],
     ];
     $("unit-knows").replaceChildren(...rows.flatMap(([name, text]) => [element("dt", {}, name), element("dd", {}, text)]));
   }
@@ -146,7 +146,7 @@ const lecture = (page) => {
   $("scrub").addEventListener("input", stopped(() => go(Number($("scrub").value))));
   const tell_speed = () => {
     const speed = 2 ** Number($("speed").value);
-    say("speed-is", speed < 1 ? `${1 / speed} s a message` : `${speed} a second`);
+    say("speed-is", speed < 1 ? `${1 / speed} s per message` : `${speed} per second`);
   };
   $("speed").addEventListener("input", tell_speed);
   tell_speed();

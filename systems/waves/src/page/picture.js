@@ -170,8 +170,8 @@ const picture = (box, choose) => {
         wave ? (reached ? (reached.is_done ? "done" : "reached") : "unreached") : "",
         chosen && chosen.unit !== undefined && drawn.of[chosen.unit] === cluster ? "chosen" : "");
       say(circle.title, drawn.alone
-        ? `${view.names[of]}, port ${view.ports[of]}: ${view.load[of]} tasks, ${view.cpu[of]} processors`
-        : `${members.length} units near ${view.names[of]}: ${tasks} tasks, ${cpus} processors`);
+        ? `${view.names[of]}, port ${view.ports[of]}: ${view.load[of]} tasks, ${view.cpu[of]} CPUs`
+        : `${members.length} units near ${view.names[of]}: ${tasks} tasks, ${cpus} CPUs`);
       const name = drawn.names[cluster];
       const text = `${view.names[of]} ${view.load[of]}/${view.cpu[of]}`;
       if (name && (!name.texts || name.texts[0] !== text)) {

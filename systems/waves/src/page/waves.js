@@ -99,7 +99,7 @@
     const reports = live.reports.filter((report) => report.messages <= STEPS_MAX).slice(-WAVES_LISTED).reverse();
     const options = reports.map((report) => [report.wave, `${report.algorithm} ${report.wave}, for ${report.purpose.toLowerCase()}`]);
     if (wave && !options.some(([id]) => id === wave.wave)) options.unshift([wave.wave, `${wave.algorithm} ${wave.wave}`]);
-    $("which").replaceChildren(...[["", "everything that happened"], ...options].map(([value, text]) => element("option", { value }, text)));
+    $("which").replaceChildren(...[["", "all events"], ...options].map(([value, text]) => element("option", { value }, text)));
     $("which").value = wave ? wave.wave : "";
   }
 
@@ -107,7 +107,7 @@
   async function open_wave(id, at = null) {
     try {
       const answer = await kit.ask("GET", `/wave/${id}`);
-      if (answer.steps_more) throw new Error(`Wave ${id} has too many messages to go through it.`);
+      if (answer.steps_more) throw new Error(`Wave ${id} has too many messages to step through.`);
       const got = answer.steps.filter((step) => step.kind !== "start").map((step) => [step.from, step.unit, step.kind]);
       const [report] = answer.reports.slice(-1);
       go_through(replay.network_then(answer, report.of, got), id, report.algorithm, got, at);
@@ -149,27 +149,27 @@
     say("over", kit.whole(live.over));
     say("over-more", last ? `the last took ${last.took_us === null ? "–" : kit.micros(last.took_us)}` : "none yet");
     say("tasks", kit.whole(tasks));
-    say("tasks-more", `${kit.whole(living)} units, ${kit.whole(cpus)} processors`);
+    say("tasks-more", `${kit.whole(living)} units, ${kit.whole(cpus)} CPUs`);
     say("discrepancy", discrepancy(view).toFixed(2));
     say("messages", last ? kit.whole(last.messages) : "–");
     const sign = last && last.algorithm === "Echo" && last.missing_count === 0 ? "exactly" : "at most";
     say("messages-more", last ? `${sign} ${kit.whole(last.most)} (${last.algorithm}, ${kit.whole(last.links)} links)` : "");
     say("verdict", live.broken ? `${kit.whole(live.broken)} broken` : last ? "none broken" : "–");
     $("verdict").className = `value ${live.broken ? "bad" : "good"}`;
-    say("verdict-more", last && last.missing_count ? `the last misses ${last.missing_count}` : PROPERTIES.join(", "));
+    say("verdict-more", last && last.missing_count ? `${last.missing_count} missing from the last wave` : PROPERTIES.join(", "));
     waves.tell(live.reports.slice(-WAVES_LISTED).reverse());
   }
 
   const waves = kit.table($("waves"), [
     { name: "wave", of: (report) => report.wave },
-    { name: "algorithm", of: (report) => (report.algorithm === "Directed" ? "Finn one way (no wave)" : report.algorithm) },
-    { name: "for", of: (report) => report.purpose.toLowerCase() },
+    { name: "algorithm", of: (report) => (report.algorithm === "Directed" ? "Finn one way (not a wave)" : report.algorithm) },
+    { name: "purpose", of: (report) => report.purpose.toLowerCase() },
     { name: "units", of: (report) => report.units, show: kit.whole, number: true },
     { name: "of", of: (report) => report.of, show: kit.whole, number: true },
     { name: "messages", of: (report) => report.messages, show: kit.whole, number: true },
-    { name: "most", of: (report) => report.most, show: kit.whole, number: true },
-    { name: "a channel", of: (report) => report.channel_max, show: kit.whole, number: true },
-    { name: "took", of: (report) => report.took_us, show: (us) => (us === null ? "–" : kit.micros(us)), number: true },
+    { name: "message limit", of: (report) => report.most, show: kit.whole, number: true },
+    { name: "max per channel", of: (report) => report.channel_max, show: kit.whole, number: true },
+    { name: "duration", of: (report) => report.took_us, show: (us) => (us === null ? "–" : kit.micros(us)), number: true },
     ...PROPERTIES.map((name) => ({ name, of: (report) => report[name] })),
     { name: "missing", of: (report) => report.missing_count, show: (count) => count || "", number: true },
   ], (report) => report.wave);
@@ -181,7 +181,7 @@
     cut: (note) => `the link from ${name_of(note.a)} to ${name_of(note.b)} was cut`,
     heal: (note) => `the link from ${name_of(note.a)} to ${name_of(note.b)} was healed`,
     add: (note) => `${note.name} was added`,
-    gave_up: (note) => `wave ${note.wave}: ${name_of(note.by)} gave up ${name_of(note.unit)} (${note.why})`,
+    gave_up: (note) => `wave ${note.wave}: ${name_of(note.by)} gave up on ${name_of(note.unit)} (${note.why})`,
     report: ({ report }) => `wave ${report.wave} (${report.algorithm}): ${report.messages} messages, ${report.units} of ${report.of} units`
       + (report.missing_count ? `, ${report.missing_count} missing` : ""),
   };
@@ -201,7 +201,7 @@
     if (time.at() !== null) time.choose(time.wave());
     try {
       const answer = await kit.ask("POST", address);
-      if (answer.status === "error") throw new Error(answer.message || "the network says no");
+      if (answer.status === "error") throw new Error(answer.message || "The request was rejected.");
       trouble(null);
     } catch (error) {
       trouble(error);
@@ -271,7 +271,7 @@
     const here = new URLSearchParams(net.label);
     const other = ["family", "units", "seed", "topology"].filter((key) => wanted.has(key) && wanted.get(key) !== here.get(key));
     const words = ["family", "units", "seed", "cpu", "topology"].filter((key) => wanted.has(key)).map((key) => `--${key} ${wanted.get(key)}`);
-    if (other.length) return trouble(new Error(`This address is of another network. It is seen by: waves up ${words.join(" ")}`));
+    if (other.length) return trouble(new Error(`This link is for another network. To view it, run: waves up ${words.join(" ")}`));
     const unit = view.ports.indexOf(Number(wanted.get("unit")));
     if (unit >= 0) choose({ unit });
     if (!wanted.has("wave")) return;
@@ -281,7 +281,7 @@
     const count = Number(wanted.get("of")) || net.units.length;
     const wave = count <= net.units.length && replay.read(id, location.hash.slice(1), count, net.links);
     if (wave) go_through(replay.network_then(net, count, wave.got), id, wave.algorithm, wave.got, at);
-    else trouble(new Error("The wave of this address does not fit this network."));
+    else trouble(new Error("The wave in this link does not match this network."));
   }
 
   // ---- the beginning
@@ -297,10 +297,10 @@
       square.style.background = `var(${variable})`;
       return element("span", {}, square, text);
     };
-    const messages = [entry("--one", "a message out"), entry("--two", "back"), entry("--four", "sets")];
+    const messages = [entry("--one", "outgoing message"), entry("--two", "answer"), entry("--four", "sets")];
     $("key").replaceChildren(...(over_wave
-      ? [entry("--one", "unit that the wave has reached"), entry("--three", "that has answered or decided, and the tree"), ...messages]
-      : [element("span", {}, "idle", ramp, "two tasks a processor"), ...messages, entry("--three", "a task moves")]));
+      ? [entry("--one", "reached by the wave"), entry("--three", "answered or decided; tree link"), ...messages]
+      : [element("span", {}, "idle", ramp, "two tasks per CPU"), ...messages, entry("--three", "moving task")]));
   }
 
   async function start() {

@@ -12,7 +12,7 @@ const words = (() => {
     return names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names[names.length - 1]}`;
   }
 
-  const missed = { gave_up: "hears nothing from", late: "learns that the wave is older than" };
+  const missed = { gave_up: "gets no reply from", late: "gets a late-joiner reply from" };
 
   function echo(state, name) {
     const { from, to, kind, is_first, asked, decides } = state.last;
@@ -28,9 +28,9 @@ const words = (() => {
         ? [`${first}.`, `It has no other neighbours to ask, so it answers ${other} at once.`]
         : [`${first}, and it asks ${list(asked, name)}.`, `It answers ${other} when it has heard from all of them.`];
     }
-    const first = missed[kind] ? `${me} ${missed[kind]} ${other}, and waits for it no longer.`
-      : kind === "back" ? `${me} has the answer of ${other}, for ${other} and all below it.`
-        : `${me} and ${other} have asked each other: their link is no part of the tree.`;
+    const first = missed[kind] ? `${me} ${missed[kind]} ${other}, and stops waiting for it.`
+      : kind === "back" ? `${me} receives the answer from ${other}, which covers ${other} and its subtree.`
+        : `${me} and ${other} have asked each other: their link is not part of the tree.`;
     if (!decides) return [first, unit.waits.size ? `It still waits for ${list(unit.waits, name)}.` : "It has answered already."];
     const done = unit.received.some((each) => missed[each.kind]) ? "It waits for nobody else" : "It has heard from all its neighbours";
     const of = state.units.size < state.wave.units ? ` of ${state.wave.units}` : "";
@@ -43,14 +43,14 @@ const words = (() => {
     const { from, to, kind, is_first, asked, decides, news } = state.last;
     const unit = state.units.get(to);
     const me = name(to);
-    const told = asked.length ? `It tells ${list(asked, name)}` : "It sends nothing";
-    if (kind === "start") return [`${me} starts: its Inc has only itself.`, `${told}; who learns something new tells all neighbours.`];
+    const told = asked.length ? `It sends an update to ${list(asked, name)}` : "It sends nothing";
+    if (kind === "start") return [`${me} starts: its Inc contains only itself.`, `${told}; a unit updates all its neighbours whenever its sets grow.`];
     const grown = [["Inc", news.inc], ["NInc", news.ninc]].filter(([, more]) => more.length)
       .map(([set, more]) => `its ${set} grows by ${list(more, name)}`).join(", ");
     const heard = missed[kind] ? `${me} ${missed[kind]} ${name(from)}` : `${me} has heard from ${name(from)}${is_first ? " for the first time" : ""}`;
     const then = decides ? " and decides: Inc and NInc are equal"
       : unit.waits.size ? ` and still waits for ${list(unit.waits, name)}` : unit.is_done ? "; it has decided" : "";
-    return [`${heard}: ${grown || "nothing is new to it"}.`, `${told}${then}.`];
+    return [`${heard}: ${grown || "its sets do not change"}.`, `${told}${then}.`];
   }
 
   /** Two sentences about the last step; `name(unit)` is what a unit is called. */

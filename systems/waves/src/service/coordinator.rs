@@ -1,25 +1,25 @@
-//! What only the first core keeps: which cores have tasks to balance, and reports on waves for pages that are opened
-//! later.
+//! State that only the first core keeps: which cores have tasks to balance, and recent wave reports for newly opened
+//! pages.
 
 use crate::wave::WaveId;
 use machine::{CoreId, Metrics};
 use std::collections::{BTreeSet, VecDeque};
 
-/// How many reports are kept, the newest.
+/// The number of recent reports that are kept.
 const REPORTS_MAX: usize = 64;
 
 /// The state of the coordinator; on other cores it stays empty.
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     with_tasks: BTreeSet<CoreId>,
-    /// As JSON, the oldest first.
+    /// The reports as JSON, oldest first.
     reports: VecDeque<String>,
     finished: u64,
     violated: u64,
 }
 
 impl Coordinator {
-    /// Units of a core have tasks from now on, or have none any more.
+    /// Records whether a core's units have tasks.
     pub(super) fn set_has_tasks(&mut self, core: CoreId, has_tasks: bool) {
         if has_tasks {
             self.with_tasks.insert(core);
@@ -32,7 +32,7 @@ impl Coordinator {
         !self.with_tasks.is_empty()
     }
 
-    /// A wave is over.
+    /// Stores the report of a finished wave.
     pub(super) fn add_report(&mut self, report: String, is_violated: bool) {
         self.finished += 1;
         self.violated += u64::from(is_violated);
@@ -49,16 +49,16 @@ impl Coordinator {
         reports.collect::<Vec<&str>>().join(",")
     }
 
-    /// Another network begins: the reports concern the one before.
+    /// Discards the reports when the network is replaced.
     pub(super) fn forget_reports(&mut self) {
         self.reports.clear();
     }
 
     pub(super) fn metrics(&self, into: &mut Metrics) {
-        into.counter("waves_over_total", "waves that are over", self.finished);
+        into.counter("waves_over_total", "finished waves", self.finished);
         into.counter(
             "waves_broken_total",
-            "waves of which a monitor says that a property is broken",
+            "waves in which a monitor found a violated property",
             self.violated,
         );
     }

@@ -1,5 +1,4 @@
-//! Messages of other cores, and of this one: each is passed on to the part that it concerns, and questions are
-//! answered.
+//! Routes messages from cores, including this one, to their handlers and replies to requests.
 
 use super::Waves;
 use super::waves::proceed;
@@ -30,7 +29,7 @@ impl Waves {
                 let reply_to: ReplyTo = to_native(reply_to);
                 let core = units.core_state(now, network, events);
                 let wave = waves.start(kind, unit, reply_to, network, core);
-                // Who waits for the result is answered by that.
+                // A request for the result gets no separate reply when the wave starts.
                 if wave.is_none() || matches!(reply_to.recipient, Recipient::Request(_) | Recipient::Asker(_))
                 {
                     let wave = wave.map(WaveId::to_bits);
@@ -119,7 +118,7 @@ impl Waves {
         }
     }
 
-    /// Somebody wants to change the network: the first core decides, so all cores apply the same changes in the same
+    /// Handles a request to change the network. Only the first core does this, so all cores apply changes in the same
     /// order.
     fn on_change_request(&mut self, change: &NetworkChange, reply_to: ReplyTo, cx: &mut impl Cx) {
         let is_allowed = self.network.allows(change);
@@ -128,7 +127,7 @@ impl Waves {
             for core in cx.shard().other_cores() {
                 cx.send_to_core(core, &message);
             }
-            // At once, because the next request may depend on it.
+            // Apply it here immediately, because the next request may depend on it.
             self.apply(change, cx.now());
             self.events.note(|| change.json());
         }

@@ -1,7 +1,7 @@
-//! Moves tasks between units, as a balancer plans or a request asks.
+//! Moves tasks between units, for a balancer's plan or an HTTP request.
 //!
-//! The core of the giving unit takes the tasks and offers them to the core of the receiving one, which accepts or
-//! refuses each.
+//! The source unit's core removes the tasks and offers them to the target unit's core, which accepts or refuses each
+//! one.
 
 use super::units::LocalUnits;
 use crate::api::live_events::LiveEvents;
@@ -23,7 +23,7 @@ struct Transfer {
 #[derive(Debug)]
 pub(super) struct TaskTransfers {
     offered: BTreeMap<TransferId, Transfer>,
-    /// For balancers.
+    /// The source of randomness for the balancers.
     rng: Rng,
 }
 
@@ -32,7 +32,7 @@ impl TaskTransfers {
         Self { offered: BTreeMap::new(), rng }
     }
 
-    /// Plans moves by the result of an echo, and sends them to the cores of the giving units.
+    /// Plans moves from the result of an echo, and sends them to the cores of the source units.
     pub(super) fn rebalance(
         &mut self,
         balancer: Balancer,
@@ -60,8 +60,8 @@ impl TaskTransfers {
         }
     }
 
-    /// Takes tasks from units here and offers them to others. `reply_to` is told when a task has arrived, or when
-    /// there is none.
+    /// Takes tasks from local units and offers them to their targets. `reply_to` is notified when an offer is answered,
+    /// or immediately if there is no task to move.
     pub(super) fn offer(
         &mut self,
         moves: impl Iterator<Item = TaskMove>,
@@ -92,7 +92,7 @@ impl TaskTransfers {
         }
     }
 
-    /// The answer to an offer.
+    /// Completes a transfer when its offer is answered.
     pub(super) fn finish(
         &mut self,
         id: TransferId,

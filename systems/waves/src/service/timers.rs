@@ -5,15 +5,15 @@ use machine::{Context, Instant, TimerId};
 
 /// Running waves send heartbeats and look for silent neighbours.
 pub(super) const HEARTBEAT: TimerId = TimerId(1);
-/// A task is finished.
+/// Finishes the tasks that are due.
 pub(super) const TASKS: TimerId = TimerId(2);
-/// The next wave that balances starts. On the coordinator only.
+/// Starts the next rebalancing wave. Only the coordinator sets it.
 pub(super) const REBALANCE: TimerId = TimerId(3);
-/// Live events are sent.
+/// Sends the pending live events.
 pub(super) const LIVE_EVENTS: TimerId = TimerId(4);
-/// A wave that was started here is checked.
+/// Checks the waves that were started on this core.
 pub(super) const STARTED_WAVES: TimerId = TimerId(5);
-/// A program that was to receive a tree is given up.
+/// Aborts deliveries to external programs that have timed out.
 pub(super) const DELIVERIES: TimerId = TimerId(6);
 
 /// When each timer is due.
@@ -23,14 +23,14 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// A timer has fired, and is not set any more.
+    /// Records that a timer has fired.
     pub(super) fn fired(&mut self, timer: TimerId) {
         if let Some(due) = self.due.get_mut(timer.0 as usize) {
             *due = None;
         }
     }
 
-    /// Sets a timer for this time; none cancels it.
+    /// Sets a timer, or cancels it if `at` is `None`.
     pub(super) fn set(&mut self, timer: TimerId, at: Option<Instant>, cx: &mut impl Context) {
         let due = &mut self.due[timer.0 as usize];
         if *due != at {

@@ -1,4 +1,4 @@
-//! The units of one core: what each knows about itself, and its tasks.
+//! The state and tasks of one core's units.
 
 use crate::api::live_events::LiveEvents;
 use crate::tasks::{Task, TaskQueues};
@@ -10,13 +10,13 @@ use core::time::Duration;
 use machine::{Instant, Metrics};
 use std::sync::Arc;
 
-/// How many units finish tasks in one event; the others follow in the next.
+/// The maximum number of units that finish tasks in one event. The rest follow in the next event.
 const UNITS_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct LocalUnits {
     partition: Arc<Partition>,
-    /// By local id.
+    /// Indexed by local id.
     states: Vec<UnitState>,
     pub(super) tasks: TaskQueues,
     had_tasks: bool,
@@ -40,7 +40,7 @@ impl LocalUnits {
         }
     }
 
-    /// What waves need to know of this core at an event.
+    /// Returns the view of this core that running waves need to handle an event.
     pub(super) fn core_state<'a>(
         &'a self,
         now: Instant,
@@ -51,13 +51,13 @@ impl LocalUnits {
         CoreState { now, partition, cut, units: &self.states, is_watched: events.is_watched() }
     }
 
-    /// Units that are alive, with their tasks.
+    /// Returns the live units and their task counts.
     pub(super) fn loads(&self) -> impl Iterator<Item = (UnitId, u32)> + '_ {
         let all = self.partition.units().iter().zip(&self.states);
         all.filter(|(_, state)| state.is_alive).map(|(unit, state)| (*unit, state.load))
     }
 
-    /// The network has changed. `network` has the change already.
+    /// Updates the units after a network change, which `network` must already include.
     pub(super) fn apply(
         &mut self,
         change: &NetworkChange,
@@ -81,7 +81,7 @@ impl LocalUnits {
                 }
             }
             NetworkChange::Add { .. } => self.add_new(network, at),
-            // All units are new, and so take no part in waves of the network before.
+            // All units are new, so they take no part in waves of the previous network.
             NetworkChange::Replace { .. } => {
                 self.tasks.remove_all();
                 self.states.clear();
@@ -91,7 +91,7 @@ impl LocalUnits {
         }
     }
 
-    /// Changes the tasks of a unit. None when it is on another core.
+    /// Applies `change` to a unit's tasks. Returns `None` if the unit is on another core.
     pub(super) fn change_tasks<T>(
         &mut self,
         unit: UnitId,
@@ -104,7 +104,8 @@ impl LocalUnits {
         Some(result)
     }
 
-    /// Creates tasks that take so long. False when the unit is dead, on another core, or has too many.
+    /// Creates `count` tasks of duration `time`. Returns false if the unit is dead, is on another core, or has too many
+    /// tasks.
     pub(super) fn add_tasks(
         &mut self,
         unit: UnitId,
@@ -130,7 +131,7 @@ impl LocalUnits {
         events.load_changed(self.partition.unit(local), load);
     }
 
-    /// Whether units here have tasks, if that has changed since the last call.
+    /// Returns whether any local unit has tasks, or `None` if that has not changed since the last call.
     pub(super) fn has_tasks_changed(&mut self) -> Option<bool> {
         let has_tasks = self.tasks.present() + self.tasks.moving() > 0;
         (core::mem::replace(&mut self.had_tasks, has_tasks) != has_tasks).then_some(has_tasks)
@@ -138,10 +139,10 @@ impl LocalUnits {
 
     pub(super) fn metrics(&self, into: &mut Metrics) {
         let (counts, alive) = (&self.tasks.counts, self.loads().count());
-        into.gauge("waves_units", "units that live here", alive as i64);
-        into.gauge("waves_tasks", "tasks of units here", self.tasks.present() as i64);
-        into.gauge("waves_tasks_moving", "tasks between two units", self.tasks.moving() as i64);
-        into.counter("waves_tasks_created_total", "tasks that came to be", counts.created);
+        into.gauge("waves_units", "live units on this core", alive as i64);
+        into.gauge("waves_tasks", "running and waiting tasks on this core", self.tasks.present() as i64);
+        into.gauge("waves_tasks_moving", "tasks in transit between units", self.tasks.moving() as i64);
+        into.counter("waves_tasks_created_total", "tasks created", counts.created);
         into.counter("waves_tasks_finished_total", "tasks that were finished", counts.finished);
         into.counter("waves_tasks_lost_total", "tasks whose unit died", counts.lost);
         into.counter("waves_tasks_moved_total", "tasks that went to another unit", counts.moved_out);

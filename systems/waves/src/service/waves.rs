@@ -24,7 +24,7 @@ impl LocalWaves {
         Self { running, started, received: 0 }
     }
 
-    /// A unit of this core starts a wave. None when it cannot.
+    /// Starts a wave at a local unit. Returns `None` if it cannot be started.
     pub(super) fn start(
         &mut self,
         (algorithm, purpose): (Algorithm, Purpose),
@@ -47,7 +47,7 @@ impl LocalWaves {
         Some(wave)
     }
 
-    /// Messages to units of this core have arrived.
+    /// Handles a batch of messages for local units.
     pub(super) fn receive(&mut self, batch: &ArchivedMessageBatch, core: CoreState<'_>) {
         self.received += batch.messages.len() as u64;
         for (message, words) in batch.iter() {
@@ -55,7 +55,7 @@ impl LocalWaves {
         }
     }
 
-    /// The initiator of an echo, a unit of this core, has decided.
+    /// Handles the decision of an echo's initiator, which is a local unit.
     pub(super) fn echo_decided(
         &mut self,
         wave: WaveId,
@@ -63,7 +63,7 @@ impl LocalWaves {
         events: &mut LiveEvents,
         cx: &mut impl Cx,
     ) {
-        // Its own network: there may be another one by now.
+        // Use the network in which the wave started, because it may have been replaced since.
         let Some((network, missing)) = self.started.missing(wave, decision) else { return };
         if self.running.info(wave).is_some_and(|info| info.purpose == Purpose::Status) {
             let tree = spanning_tree::json(network, wave.initiator, &decision.readings);
@@ -73,7 +73,7 @@ impl LocalWaves {
         proceed(wave, next, events, cx);
     }
 
-    /// Sends the spanning tree to who waits for it, or else to all WebSockets of the balancer's interface.
+    /// Sends the spanning tree to its requester, or else to all WebSockets of the balancer's interface.
     fn send_tree(&self, wave: WaveId, tree: String, cx: &mut impl Cx) {
         let reply_to = self.started.reply_to(wave).unwrap_or(ReplyTo::NOBODY);
         if let Recipient::ResultRequest(_) | Recipient::Asker(_) = reply_to.recipient {
@@ -83,7 +83,8 @@ impl LocalWaves {
         broadcast(format!("{{\"route\":\"echo_back\",\"payload\":{tree}}}"), cx);
     }
 
-    /// Who waits for a result that will not come gets the answer of a wave that cannot be started.
+    /// Fails the requests for results that will never arrive. They get the same reply as a wave that could not be
+    /// started.
     pub(super) fn answer_undecided(&mut self, cx: &mut impl Cx) {
         for reply_to in self.started.take_unanswered() {
             if let Recipient::ResultRequest(_) | Recipient::Asker(_) = reply_to.recipient {
@@ -94,13 +95,13 @@ impl LocalWaves {
 
     pub(super) fn metrics(&self, into: &mut Metrics) {
         into.gauge("waves_under_way", "waves under way", self.running.len() as i64);
-        into.counter("waves_letters_total", "messages received by units here", self.received);
-        let help = "messages to dead units, over cut links, or too late";
+        into.counter("waves_letters_total", "messages received by units on this core", self.received);
+        let help = "messages dropped because of a dead unit, a cut link or a finished wave";
         into.counter("waves_dropped_total", help, self.running.dropped());
     }
 }
 
-/// Does what is next for a wave that was started here.
+/// Executes the next step for a wave that was started on this core.
 pub(super) fn proceed(wave: WaveId, next: NextStep, events: &mut LiveEvents, cx: &mut impl Cx) {
     match next {
         NextStep::Wait => {}

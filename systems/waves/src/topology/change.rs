@@ -6,7 +6,7 @@ use super::{UnitId, UnitSpec};
 use rkyv::{Archive, Deserialize, Serialize};
 use serde_json::json;
 
-/// A change of the network. Units are numbers of [`UnitId`].
+/// A change of the network. The numbers are [`UnitId`] values.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum NetworkChange {
     /// A unit dies, and its tasks are lost.
@@ -17,21 +17,22 @@ pub enum NetworkChange {
     Cut(u32, u32),
     /// A cut link works again.
     Heal(u32, u32),
-    /// A new unit with links to these.
+    /// Adds a unit with links to the units in `linked_to`.
     Add { name: String, port: u16, cpu: u32, linked_to: Vec<u32> },
-    /// Another network begins, all of it alive: the text of its file, and how it was made, for people.
+    /// Replaces the network with an intact new one. `topology` is the text of its file, and `label` describes its
+    /// origin.
     Replace { topology: String, label: String },
 }
 
 impl NetworkChange {
-    /// The unit that [`Add`](Self::Add) adds, with those that it is linked to.
+    /// Returns the unit that [`Add`](Self::Add) adds, and its neighbours.
     pub(super) fn added(&self) -> Option<(UnitSpec, Vec<UnitId>)> {
         let Self::Add { name, port, cpu, linked_to } = self else { return None };
         let spec = UnitSpec { name: name.clone(), port: *port, cpu: *cpu };
         Some((spec, linked_to.iter().map(|unit| UnitId(*unit)).collect()))
     }
 
-    /// As the page's live events have it.
+    /// Formats the change as a live event for the page.
     pub(crate) fn json(&self) -> String {
         match self {
             Self::Kill(unit) => format!("{{\"what\":\"kill\",\"unit\":{unit}}}"),

@@ -1,9 +1,11 @@
 //! Reads and writes `topology.json`, in two forms.
 //!
 //! A tree is nested: `{"name","port","cpu","children":[…]}`. A graph is flat:
-//! `{"nodes":[{"name","port","cpu"},…],"links":[[a,b],…]}`, where an end of a link is a node's index in the list, its
-//! name, or its port (all numbers are ports when one of them is no index and one is a port). Defaults of a node are
-//! the name `unit-INDEX`, the port 8000 + INDEX, and one processor. An error names the line where it is.
+//! `{"nodes":[{"name","port","cpu"},…],"links":[[a,b],…]}`.
+//!
+//! Each end of a link is a node's index, name or port. Numbers are indices, unless at least one is not a valid index
+//! and at least one is a port. A node defaults to the name `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors
+//! include a line number.
 
 mod position;
 
@@ -12,19 +14,20 @@ use position::Part;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most bytes of a file that is read.
+/// The maximum size of a topology file in bytes.
 pub const FILE_MAX: usize = 64 << 20;
 
 /// Why a file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileError {
-    /// It is not text or not JSON, or nested deeper than 127 levels: the parser's message, with line and column.
+    /// The file is not text, is not JSON, or is nested deeper than 127 levels. Holds the parser's message, with line
+    /// and column.
     NotJson(String),
     /// A value has the wrong type, or is out of range.
     InvalidValue(String),
     /// The units and links do not make a network.
     Network(NetworkError),
-    /// One of these, and the line at which it is.
+    /// Another error, with its line number.
     At(usize, Box<Self>),
 }
 
@@ -46,32 +49,35 @@ impl From<NetworkError> for FileError {
     }
 }
 
-/// The text of a file: UTF-8, or UTF-16 with its byte order mark, which is what `>` writes in Windows PowerShell.
+/// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark, as `>` writes in Windows PowerShell.
 ///
 /// # Errors
-/// Any other encoding: a guess at it would change names unnoticed.
+/// Fails for any other encoding, because guessing could silently change names.
 pub fn decode(bytes: &[u8]) -> Result<String, FileError> {
-    let wrong = |sentence: &str| FileError::NotJson(sentence.to_owned());
+    let wrong = |message: &str| FileError::NotJson(message.to_owned());
     let from_pair = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,
         _ => {
             return core::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
                 let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-                FileError::At(line, Box::new(wrong("this is no UTF-8; save the file as UTF-8")))
+                FileError::At(line, Box::new(wrong("invalid UTF-8; save the file as UTF-8")))
             });
         }
     };
     let (pairs, rest) = bytes.as_chunks();
     let text = char::decode_utf16(pairs.iter().copied().map(from_pair)).collect::<Result<String, _>>();
-    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| wrong("this is no UTF-16; save the file as UTF-8"))
+    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| wrong("invalid UTF-16; save the file as UTF-8"))
 }
 
-/// Any JSON value. Some editors begin a file with a mark of its encoding.
+/// Parses any JSON value, skipping the byte order mark that some editors write.
 pub(crate) fn parse(text: &str) -> Result<Value, FileError> {
     serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
-        let deep =
-            if error.to_string().contains("recursion") { "; write so deep a tree as a graph" } else { "" };
+        let deep = if error.to_string().contains("recursion") {
+            "; the tree is too deep, so write it as a graph"
+        } else {
+            ""
+        };
         FileError::NotJson(format!("{error}{deep}"))
     })
 }
@@ -79,13 +85,13 @@ pub(crate) fn parse(text: &str) -> Result<Value, FileError> {
 /// Reads a network in either form.
 ///
 /// # Errors
-/// A [`FileError`].
+/// Returns a [`FileError`] if the text is not valid JSON or does not describe a valid network.
 pub fn read(text: &str) -> Result<Network, FileError> {
     let value = parse(text)?;
     let Value::Object(object) = &value else {
-        return Err(FileError::InvalidValue("a topology is an object".into()));
+        return Err(FileError::InvalidValue("the topology must be a JSON object".into()));
     };
-    // All keys have defaults, so another file, such as `config.json`, would be a network of one unit.
+    // All keys have defaults, so without this check an unrelated file such as `config.json` would parse as one unit.
     let is_tree = ["name", "port", "cpu", "children"].iter().any(|key| object.contains_key(*key));
     let network = match object.get("nodes") {
         Some(_) if object.contains_key("edges") && !object.contains_key("links") => {
@@ -98,16 +104,16 @@ pub fn read(text: &str) -> Result<Network, FileError> {
     network.map_err(|(path, error)| FileError::At(position::line(text, &path), Box::new(error)))
 }
 
-/// An error, and the way to the value that has it.
-type Fault = (Vec<Part>, FileError);
+/// The JSON path of an invalid value, and its error.
+type LocatedError = (Vec<Part>, FileError);
 
 fn invalid(what: &str) -> FileError {
     FileError::InvalidValue(what.to_owned())
 }
 
-fn tree(root: &Map<String, Value>) -> Result<Network, Fault> {
+fn tree(root: &Map<String, Value>) -> Result<Network, LocatedError> {
     let mut units = Vec::new();
-    // The parent of each unit, and its position among the children of that.
+    // The parent of each unit, and the unit's position among that parent's children.
     let mut parents: Vec<Option<(usize, usize)>> = Vec::new();
     // Breadth first, so that units are numbered level by level.
     let mut queue = std::collections::VecDeque::from([(root, None)]);
@@ -121,10 +127,10 @@ fn tree(root: &Map<String, Value>) -> Result<Network, Fault> {
         }
         let children = match node.get("children") {
             None | Some(Value::Null) => continue,
-            Some(children) => children.as_array().ok_or_else(|| at(invalid("children are a list")))?,
+            Some(children) => children.as_array().ok_or_else(|| at(invalid("children must be a list")))?,
         };
         for (position, child) in children.iter().enumerate() {
-            let child = child.as_object().ok_or_else(|| at(invalid("children are nodes")))?;
+            let child = child.as_object().ok_or_else(|| at(invalid("each child must be an object")))?;
             queue.push_back((child, Some((index, position))));
         }
     }
@@ -134,7 +140,7 @@ fn tree(root: &Map<String, Value>) -> Result<Network, Fault> {
         .map_err(|error| (path(&parents, faulty_unit(&error, &units).unwrap_or(0)), error.into()))
 }
 
-/// The way from the root to a unit.
+/// Returns the JSON path from the root to a unit.
 fn path(parents: &[Option<(usize, usize)>], mut unit: usize) -> Vec<Part> {
     let mut path = Vec::new();
     while let Some((parent, position)) = parents[unit] {
@@ -145,10 +151,11 @@ fn path(parents: &[Option<(usize, usize)>], mut unit: usize) -> Vec<Part> {
     path
 }
 
-fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, Fault> {
+fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, LocatedError> {
     let node_at = |index: usize| vec![Part::Key("nodes"), Part::Index(index)];
     let link_at = |index: usize| vec![Part::Key("links"), Part::Index(index)];
-    let nodes = nodes.as_array().ok_or_else(|| (vec![Part::Key("nodes")], invalid("nodes are a list")))?;
+    let nodes =
+        nodes.as_array().ok_or_else(|| (vec![Part::Key("nodes")], invalid("nodes must be a list")))?;
     if nodes.len() > UNITS_MAX {
         return Err((vec![Part::Key("nodes")], NetworkError::TooLarge.into()));
     }
@@ -159,7 +166,7 @@ fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, Fault> {
             Value::String(name) => {
                 spec(&Map::new(), index).map(|unit| UnitSpec { name: name.clone(), ..unit })
             }
-            _ => Err(invalid("a node is an object or a name")),
+            _ => Err(invalid("a node must be an object or a name")),
         };
         units.push(unit.map_err(|error| (node_at(index), error))?);
     }
@@ -167,19 +174,19 @@ fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, Fault> {
     let links = match links {
         None => &none,
         Some(links) => {
-            links.as_array().ok_or_else(|| (vec![Part::Key("links")], invalid("links are a list")))?
+            links.as_array().ok_or_else(|| (vec![Part::Key("links")], invalid("links must be a list")))?
         }
     };
     let mut pairs: Vec<[&Value; 2]> = Vec::with_capacity(links.len());
     for (index, link) in links.iter().enumerate() {
         let pair = link.as_array().and_then(|pair| Some([pair.first()?, pair.get(1)?]));
-        pairs.push(pair.ok_or_else(|| (link_at(index), invalid("a link is a pair [a, b]")))?);
+        pairs.push(pair.ok_or_else(|| (link_at(index), invalid("a link must be a pair [a, b]")))?);
     }
     let numbers: Vec<u64> = pairs.iter().flatten().filter_map(|end| end.as_u64()).collect();
     let ports: BTreeSet<u64> = units.iter().map(|unit| unit.port.into()).collect();
     let are_indexes = numbers.iter().all(|number| *number < units.len() as u64)
         || numbers.iter().all(|number| !ports.contains(number));
-    // By name and by number, both as JSON writes them; none for what several nodes have.
+    // Maps each name and number, in JSON notation, to its node, or to `None` if it is ambiguous.
     let mut ends: BTreeMap<String, Option<u32>> = BTreeMap::new();
     for (unit, index) in units.iter().zip(0..) {
         let number = if are_indexes { index } else { u32::from(unit.port) };
@@ -191,7 +198,7 @@ fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, Fault> {
     for (index, [a, b]) in pairs.into_iter().enumerate() {
         let find = |end: &Value| {
             let found = ends.get(&end.to_string()).copied();
-            let fault = if found.is_some() { "is more than one node" } else { "is no node" };
+            let fault = if found.is_some() { "matches more than one node" } else { "matches no node" };
             let wrong = || (link_at(index), invalid(&format!("a link ends at {end}, which {fault}")));
             found.flatten().ok_or_else(wrong)
         };
@@ -210,7 +217,7 @@ fn faulty_unit(error: &NetworkError, units: &[UnitSpec]) -> Option<usize> {
     let mut all = units.iter().enumerate();
     let found = match error {
         NetworkError::Empty | NetworkError::TooLarge | NetworkError::BadLink(..) => None,
-        // The second of them.
+        // Report the second unit with this port.
         NetworkError::DuplicatePort(port) => all.filter(|(_, unit)| unit.port == *port).nth(1),
         NetworkError::BadCpu(name) => {
             all.find(|(_, unit)| unit.name == *name && !(1..=CPU_MAX).contains(&unit.cpu))
@@ -224,12 +231,12 @@ fn spec(node: &Map<String, Value>, index: usize) -> Result<UnitSpec, FileError> 
     let name = match node.get("name") {
         None => format!("unit-{index}"),
         Some(Value::String(name)) => name.clone(),
-        Some(other) => return Err(FileError::InvalidValue(format!("a name is text, not {other}"))),
+        Some(other) => return Err(FileError::InvalidValue(format!("a name must be a string, not {other}"))),
     };
     let number = |key: &str, default: u64, max: u64| match node.get(key) {
         None => Ok(default),
         Some(value) => value.as_u64().filter(|number| *number <= max).ok_or_else(|| {
-            FileError::InvalidValue(format!("{key} of {name:?} is a number up to {max}, not {value}"))
+            FileError::InvalidValue(format!("{key} of {name:?} must be a number up to {max}, not {value}"))
         }),
     };
     let port = number("port", 8000 + index as u64, u64::from(u16::MAX))? as u16;
@@ -298,24 +305,24 @@ mod tests {
         }
         check(
             "{\"nodes\":[\"a\",\n\"b\"],\"links\":[[0,1],\n[0,7]]}",
-            "line 3: a link ends at 7, which is no node",
+            "line 3: a link ends at 7, which matches no node",
         );
         check("{\"nodes\":[\"a\",\n{\"port\":8000}]}", "line 2: two units have port 8000");
         check(
             "\u{feff}{\"nodes\":[\"a\",\"b\",\"a\"],\n\"links\":[[\"a\",\"b\"]]}",
-            "line 2: a link ends at \"a\", which is more than one node",
+            "line 2: a link ends at \"a\", which matches more than one node",
         );
         check(
             "{\"nodes\":[\"a\"],\n\"links\":[\n[0,0]]}",
             "line 3: the link from 0 to 0 does not join two units of the network",
         );
         let child = "{\"name\":\"a\",\"children\":[{\"name\":\"b\"},\n{\"name\":\"c\",\"cpu\":0}]}";
-        check(child, "line 2: unit \"c\" has not between 1 and 4096 processors");
+        check(child, "line 2: unit \"c\" must have between 1 and 4096 processors");
         assert!(read("{\n\"nodes\": [}").unwrap_err().to_string().contains("line 2"));
     }
 
     #[test]
-    fn other_json_is_no_topology() {
+    fn unrelated_json_is_rejected() {
         let error = |text: &str| read(text).unwrap_err().to_string();
         assert!(error(r#"{"max_cpu":75,"task_time":10}"#).contains(r#"has "nodes" and "links""#));
         assert_eq!(
@@ -325,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_editors_save_them() {
+    fn utf8_and_utf16_files_are_decoded() {
         let text = "\u{feff}{\r\n\"name\":\"Zürich 🌊\"}\r\n";
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -334,7 +341,7 @@ mod tests {
         }
         assert!(decode(&little[..little.len() - 1]).is_err());
         let latin = decode(b"{\n\"name\":\"Z\xfcrich\"}").unwrap_err();
-        assert_eq!(latin.to_string(), "line 2: this is no UTF-8; save the file as UTF-8");
+        assert_eq!(latin.to_string(), "line 2: invalid UTF-8; save the file as UTF-8");
     }
 
     #[test]

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 /// A family of graphs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Family {
-    /// A random recursive tree: the parent of each unit is a random one of those before it.
+    /// A random recursive tree, in which each unit's parent is a random earlier unit.
     Tree,
     /// A balanced tree, filled level by level.
     Balanced {
-        /// Children of each unit.
+        /// The number of children per unit.
         children: u32,
     },
     /// A grid, as square as the number of units allows.
@@ -29,7 +29,7 @@ pub enum Family {
     Complete,
     /// Erdős–Rényi, G(n, m): random links (Erdős and Rényi 1959).
     ErdosRenyi {
-        /// Links for each unit: half of the mean degree.
+        /// The number of links per unit, which is half of the mean degree.
         links: f64,
     },
     /// Barabási–Albert: a new unit links to others with a probability in proportion to their degree (Barabási and
@@ -95,7 +95,7 @@ fn grid(count: u32) -> Vec<(u32, u32)> {
     right.chain(down).collect()
 }
 
-/// Each link once, the lesser unit first.
+/// Links each unit to `near` neighbours on each side. Each link appears once, with the lower unit first.
 fn ring(count: u32, near: u32) -> Vec<(u32, u32)> {
     let far = near.min(count.saturating_sub(1) / 2).max(u32::from(count > 1));
     let all = (0..count).flat_map(|unit| (1..=far).map(move |step| (unit, (unit + step) % count)));
@@ -107,7 +107,7 @@ fn erdos_renyi(count: u32, links: f64, rng: &mut Rng) -> Vec<(u32, u32)> {
     let n = u64::from(count);
     let most = n * n.saturating_sub(1) / 2;
     let wanted = ((f64::from(count) * links.max(0.0)).round() as u64).min(most);
-    // Over half of all possible links, removing random ones is faster than finding missing ones.
+    // For more than half of all possible links, it is faster to remove random links from the complete graph.
     if wanted > most / 2 {
         let mut all = complete(count);
         while all.len() as u64 > wanted {
@@ -128,8 +128,7 @@ fn erdos_renyi(count: u32, links: f64, rng: &mut Rng) -> Vec<(u32, u32)> {
 fn barabasi_albert(count: u32, links: u32, rng: &mut Rng) -> Vec<(u32, u32)> {
     let first = (links + 1).min(count);
     let mut made = complete(first);
-    // Each unit once for each of its links, so a random element is a unit with a probability in proportion to its
-    // degree.
+    // Each unit appears once per link, so a random element picks a unit with a probability proportional to its degree.
     let mut ends: Vec<u32> = made.iter().flat_map(|(a, b)| [*a, *b]).collect();
     for unit in first..count {
         let mut chosen = BTreeSet::new();
@@ -158,10 +157,10 @@ fn watts_strogatz(count: u32, near: u32, rewired: f64, rng: &mut Rng) -> Vec<(u3
     made.into_iter().collect()
 }
 
-/// The same links, and one for each further component that joins it to a unit before it.
+/// Makes the graph connected by linking each additional component to a random earlier unit.
 fn connected(count: u32, mut links: Vec<(u32, u32)>, rng: &mut Rng) -> Vec<(u32, u32)> {
     let mut leaders = leaders(count, links.iter().copied());
-    // The first unit of a component leads it, so all units before that one are connected already.
+    // A component's leader is its first unit, so all units before a leader are already connected.
     for unit in 1..count {
         if leader(&mut leaders, unit) == unit {
             links.push((rng.below(u64::from(unit)) as u32, unit));
@@ -178,7 +177,7 @@ mod tests {
     use machine::{CoreId, NodeId, ShardInfo};
 
     #[test]
-    fn every_graph_is_connected_and_simple_and_repeats_from_its_seed() {
+    fn every_graph_is_connected_simple_and_deterministic() {
         for (name, family) in Family::ALL {
             for count in [1, 2, 3, 8, 50, 121] {
                 let links = family.links(count, Seed::new(7));

@@ -1,7 +1,7 @@
 //! How units are distributed over cores, and the neighbours of the units of one core.
 //!
-//! A partition never changes. When the network does, a new one is made, and running waves keep theirs. The neighbours
-//! of all units lie in one array, so a wave over a hundred thousand links reads memory in order.
+//! A partition is immutable. A network change creates a new one, and running waves keep the old one. The neighbours of
+//! all units are stored in one array, so that a wave over a hundred thousand links reads memory sequentially.
 
 use super::{Network, UnitId};
 use machine::{CoreId, NodeId, ShardInfo};
@@ -13,7 +13,7 @@ use state::ring::Ring;
 pub struct LocalId(pub u32);
 
 impl LocalId {
-    /// As an index.
+    /// Returns the id as a `usize`.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
@@ -41,23 +41,23 @@ pub enum LinkRole {
 /// The size of a connected component of the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ComponentSize {
-    /// Units.
+    /// The number of units.
     pub units: u32,
-    /// Links between them.
+    /// The number of links.
     pub links: u32,
 }
 
 /// Which core has each unit.
 #[derive(Clone, Debug)]
 pub enum Placement {
-    /// Many units a core, by consistent hashing of the unit's number.
+    /// Many units per core, assigned by consistent hashing of the unit's number.
     HashRing(Ring),
-    /// One unit a process: process `n + 1` has unit `n`, and process 0 has none.
+    /// One unit per process. Process `n + 1` has unit `n`, and process 0 has none.
     ProcessPerUnit,
 }
 
 impl Placement {
-    /// Over all cores of a node.
+    /// Creates a placement over all cores of a node.
     #[must_use]
     pub fn hash_ring(shard: ShardInfo) -> Self {
         let members: Vec<_> = shard.all_cores().map(|core| (NodeId(0), core)).collect();
@@ -74,18 +74,18 @@ impl Placement {
     }
 }
 
-/// The units of one core with their neighbours, and where all others are.
+/// One core's units with their neighbours, and the locations of all other units.
 #[derive(Clone, Debug)]
 pub struct Partition {
     core: CoreId,
     locations: Vec<Location>,
     units: Vec<UnitId>,
-    /// Where the edges of each local unit begin, and at last their number.
+    /// The index of each local unit's first edge, followed by the total number of edges.
     offsets: Vec<u32>,
-    /// By edge, like `roles`.
+    /// Indexed by edge, as is `roles`.
     neighbours: Vec<u32>,
     roles: Vec<LinkRole>,
-    /// By unit, an index of `component_sizes`.
+    /// Each unit's index into `component_sizes`.
     components: Vec<u32>,
     component_sizes: Vec<ComponentSize>,
 }
@@ -117,13 +117,13 @@ impl Partition {
         self.locations.len()
     }
 
-    /// Where a unit is; none when it does not exist.
+    /// Returns a unit's location, or `None` if the unit does not exist.
     #[must_use]
     pub fn location(&self, unit: UnitId) -> Option<Location> {
         self.locations.get(unit.index()).copied()
     }
 
-    /// A unit of this core by its position here; none for those of other cores.
+    /// Returns a unit's local id, or `None` if the unit is not on this core.
     pub(crate) fn local(&self, unit: UnitId) -> Option<LocalId> {
         self.location(unit).filter(|location| location.core == self.core).map(|location| location.local)
     }
@@ -151,7 +151,7 @@ impl Partition {
         UnitId(self.neighbours[edge])
     }
 
-    /// The role of an edge's own unit.
+    /// Returns the role of the local unit at this edge.
     pub(crate) fn role(&self, edge: usize) -> LinkRole {
         self.roles[edge]
     }
@@ -160,7 +160,7 @@ impl Partition {
     pub(crate) fn edge_to(&self, local: LocalId, neighbour: UnitId) -> Option<usize> {
         let edges = self.edges_of(local);
         let neighbours = &self.neighbours[edges.clone()];
-        // Few neighbours share a cache line or two, where a linear search is faster than a binary one.
+        // A short list fits in a cache line or two, where a linear search is faster than a binary search.
         let found = if neighbours.len() <= 16 {
             neighbours.iter().position(|unit| *unit == neighbour.0)
         } else {
@@ -224,7 +224,7 @@ fn components(network: &Network) -> (Vec<u32>, Vec<ComponentSize>) {
     (leaders, sizes)
 }
 
-/// The components that these links make, by union-find: [`leader`] tells that of a unit.
+/// Builds a union-find structure of the connected components. [`leader`] looks up a unit's component.
 pub(super) fn leaders(count: u32, links: impl Iterator<Item = (u32, u32)>) -> Vec<u32> {
     let mut leaders: Vec<u32> = (0..count).collect();
     for (a, b) in links {
@@ -234,7 +234,7 @@ pub(super) fn leaders(count: u32, links: impl Iterator<Item = (u32, u32)>) -> Ve
     leaders
 }
 
-/// The first unit of a component. Shortens the path to it for later calls.
+/// Returns the first unit of `unit`'s component, and compresses the path for later calls.
 pub(super) fn leader(leaders: &mut [u32], unit: u32) -> u32 {
     let mut at = unit;
     while leaders[at as usize] != at {

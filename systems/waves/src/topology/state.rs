@@ -1,4 +1,4 @@
-//! The network as it is now: its graph, dead units, cut links, and which core has which unit.
+//! The current state of the network: its graph, dead units, cut links, and the placement of units on cores.
 //!
 //! Every core has a copy and applies the same changes in the same order.
 
@@ -12,12 +12,12 @@ use std::sync::Arc;
 pub(crate) struct NetworkState {
     shard: ShardInfo,
     placement: Placement,
-    /// All units and links, dead and cut ones too.
+    /// All units and links, including dead and cut ones.
     pub(crate) graph: Arc<Network>,
     /// The units of this core.
     pub(crate) partition: Arc<Partition>,
     dead: BTreeSet<UnitId>,
-    /// The lower unit first.
+    /// The cut links, each with the lower unit first.
     pub(crate) cut: BTreeSet<(UnitId, UnitId)>,
     changes: u64,
 }
@@ -30,7 +30,7 @@ impl NetworkState {
         Self { shard, placement, graph, partition, dead, cut, changes: 0 }
     }
 
-    /// The core of a unit; none when the unit does not exist.
+    /// Returns a unit's core, or `None` if the unit does not exist.
     pub(crate) fn core_of(&self, unit: UnitId) -> Option<CoreId> {
         self.partition.location(unit).map(|location| location.core)
     }
@@ -48,7 +48,7 @@ impl NetworkState {
         self.cut.contains(&(a.min(b), a.max(b)))
     }
 
-    /// The units that messages of that one reach now, over units that are alive and links that work.
+    /// Returns the units that are reachable from `from` over live units and working links.
     pub(crate) fn reachable(&self, from: UnitId) -> BTreeSet<UnitId> {
         if !self.is_alive(from) {
             return BTreeSet::new();
@@ -62,8 +62,8 @@ impl NetworkState {
         dead.chain(self.cut.iter().map(|(a, b)| NetworkChange::Cut(a.0, b.0)))
     }
 
-    /// A number that grows with every change; none while a unit is dead or a link is cut. When it is the same before
-    /// and after a wave, nothing failed in between.
+    /// Returns the number of changes so far, or `None` while a unit is dead or a link is cut. If the number is the same
+    /// before and after a wave, nothing failed during the wave.
     pub(crate) fn intact_version(&self) -> Option<u64> {
         (self.dead.is_empty() && self.cut.is_empty()).then_some(self.changes)
     }
@@ -80,7 +80,7 @@ impl NetworkState {
             NetworkChange::Revive(unit) => !self.is_alive(UnitId(*unit)),
             NetworkChange::Cut(a, b) | NetworkChange::Heal(a, b) => is_linked(*a, *b),
             NetworkChange::Add { .. } => change.added().is_some_and(|(spec, linked_to)| {
-                // With a process for each unit there are only so many of them.
+                // In multi-process mode, the number of processes limits the number of units.
                 let added = Network::clone(&self.graph).add(spec, &linked_to);
                 added.is_ok_and(|unit| self.placement.core_of(unit).0 < self.shard.cores)
             }),
@@ -114,7 +114,7 @@ impl NetworkState {
             }
             NetworkChange::Replace { topology, .. } => {
                 let Ok(graph) = file::read(topology) else { return };
-                // It goes on counting, so that no wave seems to have run in an intact network.
+                // Keep the change count, so that a wave across the replacement does not appear to have run undisturbed.
                 let changes = self.changes;
                 *self = Self { changes, ..Self::new(Arc::new(graph), self.shard, self.placement.clone()) };
             }

@@ -1,4 +1,4 @@
-//! What both wave algorithms have in common: their interface, and what they may look at and request.
+//! The interface that both wave algorithms implement, and the context in which they run.
 
 use super::counts::WaveCounts;
 use super::info::{WaveId, WaveInfo};
@@ -8,52 +8,52 @@ use crate::topology::UnitId;
 use crate::topology::partition::{LocalId, Partition};
 use machine::{CoreId, Instant};
 
-/// What a unit knows about itself.
+/// A unit's local state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnitState {
-    /// Its tasks.
+    /// The number of tasks.
     pub load: u32,
-    /// Its processors.
+    /// The number of CPUs.
     pub cpu: u32,
-    /// When it started; it takes no part in older waves.
+    /// When the unit started. It takes no part in older waves.
     pub born_at: Instant,
     /// Whether it is alive. Dead units receive nothing.
     pub is_alive: bool,
 }
 
-/// What happens in a wave that others need to know.
+/// An event in a wave that the service must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaveEvent {
     /// A unit has decided.
     Decided(WaveId, UnitId, Box<Decision>),
-    /// A unit has given up a neighbour.
+    /// A unit has given up on a neighbour.
     GaveUp(WaveId, Missing),
-    /// A unit has sent a message to another. Only while somebody watches.
+    /// A unit has sent a message. This is only reported while a page is watching.
     Sent(WaveId, UnitId, UnitId, MessageKind),
 }
 
-/// What a wave keeps for each edge.
+/// A wave's state for one edge.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EdgeState {
     /// Messages of the algorithm that were sent, at most `u16::MAX`.
     pub(super) sent: u16,
     /// Messages of the algorithm that were received, where their order matters.
     pub(super) received: u16,
-    /// What the algorithm waited for has come, or was given up.
+    /// The awaited message has arrived, or the unit has given up on it.
     pub(super) is_done: bool,
-    /// Heartbeat intervals since anything came.
+    /// The number of heartbeat intervals since the last message.
     pub(super) silent_intervals: u8,
 }
 
-/// What an algorithm may look at and request while it handles an event.
+/// The state that an algorithm can read and the effects that it can produce while it handles an event.
 pub(super) struct AlgorithmContext<'a> {
     pub(super) wave: WaveId,
     pub(super) info: WaveInfo,
-    /// The units of this core and their edges, as they were when the wave came.
+    /// This core's units and edges at the time when the wave arrived.
     pub(super) partition: &'a Partition,
-    /// By local id.
+    /// Indexed by local id.
     pub(super) units: &'a [UnitState],
-    /// By edge.
+    /// Indexed by edge.
     pub(super) edges: &'a mut [EdgeState],
     pub(super) counts: &'a mut WaveCounts,
     pub(super) outgoing: &'a mut OutgoingMessages,
@@ -87,7 +87,7 @@ impl AlgorithmContext<'_> {
         self.outgoing.add(core, message, &lists.concat());
     }
 
-    /// Tells a neighbour that this unit still waits for others.
+    /// Notifies a neighbour that this unit is alive and still waiting for others.
     pub(super) fn send_heartbeat(&mut self, local: LocalId, edge: usize) {
         self.counts.heartbeats += 1;
         let (from, to) = (self.partition.unit(local), self.partition.neighbour(edge));
@@ -97,7 +97,7 @@ impl AlgorithmContext<'_> {
         }
     }
 
-    /// Notes the decision of a unit.
+    /// Records a unit's decision.
     pub(super) fn note_decided(&mut self, local: LocalId, decision: Decision) {
         self.counts.decided += 1;
         let fewest = self.counts.basis_min.map_or(decision.units, |fewest| fewest.min(decision.units));
@@ -106,7 +106,7 @@ impl AlgorithmContext<'_> {
         self.events.push(WaveEvent::Decided(self.wave, unit, Box::new(decision)));
     }
 
-    /// Notes that a neighbour was given up.
+    /// Records that a unit has given up on a neighbour.
     pub(super) fn note_gave_up(&mut self, missing: Missing) {
         self.counts.gave_up += 1;
         self.events.push(WaveEvent::GaveUp(self.wave, missing));
@@ -115,10 +115,10 @@ impl AlgorithmContext<'_> {
 
 /// A wave algorithm, for the units of one core in one wave.
 pub(super) trait WaveAlgorithm: core::fmt::Debug + Send {
-    /// A unit starts the wave. Does nothing when it takes part already.
+    /// Starts the wave at a unit. Does nothing if the unit is already taking part.
     fn start(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>);
 
-    /// A unit that is alive receives a message, with its words, over one of its edges.
+    /// Handles a message and its words, which a live unit has received over `edge`.
     fn receive(
         &mut self,
         local: LocalId,
@@ -131,18 +131,18 @@ pub(super) trait WaveAlgorithm: core::fmt::Debug + Send {
     /// Whether a unit waits for a message over that edge.
     fn awaits(&self, local: LocalId, edge: usize, cx: &AlgorithmContext<'_>) -> bool;
 
-    /// A unit waits no longer for messages over that edge.
+    /// Makes a unit stop waiting for messages over `edge`.
     fn give_up(&mut self, local: LocalId, edge: usize, reason: MissingReason, cx: &mut AlgorithmContext<'_>);
 
-    /// A unit sends heartbeats to those that may wait for it.
+    /// Sends heartbeats to the neighbours that may be waiting for this unit.
     fn send_heartbeats(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>);
 
     /// Whether a unit takes part and has not finished.
     fn is_running(&self, local: LocalId) -> bool;
 
-    /// The wave has lasted too long: a unit finishes with what it knows.
+    /// Makes a unit finish with a partial result, because the wave has exceeded its time limit.
     fn expire(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>);
 
-    /// A unit has died.
+    /// Handles the death of a unit.
     fn kill(&mut self, local: LocalId);
 }

@@ -1,4 +1,4 @@
-//! What each core counts of a wave, for the [monitors](super::monitor).
+//! Each core's counters for a wave, which the [monitors](super::monitor) check.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -12,16 +12,16 @@ pub struct WaveCounts {
     pub sent: u64,
     /// Messages of the algorithm that arrived.
     pub received: u64,
-    /// Those of them that nobody waited for: duplicates, or after their sender was given up.
+    /// Received messages that no unit was waiting for: duplicates, or messages that arrived after a timeout.
     pub unexpected: u64,
     pub heartbeats: u64,
-    /// Edges that were given up.
+    /// Edges on which a unit gave up.
     pub gave_up: u32,
     /// The most messages that were sent on one channel.
     pub channel_max: u32,
     pub decided: u32,
-    /// The fewest units that a decision rests on, each of which had taken part before it. Clocks cannot tell that: on
-    /// a core the time stands still during a turn.
+    /// The smallest number of units that any decision covers. Dependence is checked with this count instead of
+    /// timestamps, because a core's clock does not advance within a turn.
     pub basis_min: Option<u32>,
     /// Units that take part and have not finished.
     pub unfinished: u32,

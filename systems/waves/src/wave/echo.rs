@@ -13,9 +13,9 @@ use crate::topology::partition::{LocalId, Partition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Parent {
-    /// None yet: the wave has not reached the unit.
+    /// The wave has not reached the unit yet.
     Unknown,
-    /// None: the unit is the initiator.
+    /// The unit is the initiator and has no parent.
     Initiator,
     /// The neighbour at that edge.
     Edge(u32),
@@ -24,14 +24,14 @@ enum Parent {
 #[derive(Clone, Copy, Debug)]
 struct Unit {
     parent: Parent,
-    /// Edges over which nothing came yet.
+    /// The number of edges over which no message has arrived yet.
     waiting: u32,
     is_done: bool,
-    /// Units, tasks and processors of its subtree so far.
+    /// The numbers of units, tasks and CPUs in its subtree so far.
     sums: [u32; 3],
 }
 
-/// What a unit sends to its parent besides sums.
+/// The lists that a unit sends to its parent along with the sums.
 #[derive(Clone, Debug, Default)]
 struct Lists {
     readings: Vec<Word>,
@@ -47,13 +47,13 @@ pub(super) struct Echo {
 }
 
 impl Echo {
-    /// Before the wave has reached any unit.
+    /// Creates the state for a wave that has not reached any unit yet.
     pub(super) fn new(partition: &Partition) -> Self {
         let unit = Unit { parent: Parent::Unknown, waiting: 0, is_done: false, sums: [0; 3] };
         Self { units: vec![unit; partition.units().len()], lists: Vec::new() }
     }
 
-    /// A unit takes part from now on, and sends a message to all neighbours except its parent.
+    /// Makes a unit join the wave and send a message to all neighbours except its parent.
     fn join(&mut self, local: LocalId, parent: Parent, cx: &mut AlgorithmContext<'_>) {
         let state = cx.units[local.index()];
         let edges = cx.partition.edges_of(local);
@@ -83,7 +83,7 @@ impl Echo {
         &mut self.lists[local.index()]
     }
 
-    /// A unit waits no longer for that edge. After the last one it is complete.
+    /// Marks an edge as done, and completes the unit after its last edge.
     fn finish_edge(&mut self, local: LocalId, edge: usize, cx: &mut AlgorithmContext<'_>) {
         cx.edges[edge].is_done = true;
         let unit = &mut self.units[local.index()];
@@ -93,7 +93,7 @@ impl Echo {
         }
     }
 
-    /// Answers the parent; the initiator decides.
+    /// Answers the unit's parent, or decides if the unit is the initiator.
     fn complete(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         let unit = &mut self.units[local.index()];
         unit.is_done = true;
@@ -178,7 +178,7 @@ impl WaveAlgorithm for Echo {
         self.finish_edge(local, edge, cx);
     }
 
-    /// Only the parent waits for a unit: all others have its message already.
+    /// Only the parent can be waiting for a unit, because all other neighbours have already been sent its message.
     fn send_heartbeats(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         if let Parent::Edge(edge) = self.units[local.index()].parent {
             cx.send_heartbeat(local, edge as usize);
@@ -197,7 +197,7 @@ impl WaveAlgorithm for Echo {
     }
 
     fn kill(&mut self, local: LocalId) {
-        // Done without an answer: it sends no heartbeat, and ignores what comes.
+        // The unit counts as done without answering, so it sends no heartbeats and ignores messages.
         self.units[local.index()].is_done = true;
     }
 }

@@ -1,18 +1,16 @@
-//! Finn's algorithm: every unit learns which units take part, and decides when all of them have heard from all
-//! neighbours.
+//! Finn's algorithm: each unit learns which units take part, and decides when all of them have received a message from
+//! each of their neighbours.
 //!
-//! Finn 1979; Tel, *Introduction to Distributed Algorithms*, algorithm 6.9. A unit keeps two sets: Inc has the units
-//! that it knows to take part, NInc those of which it knows that they have heard from every in-neighbour. It adds
-//! itself to NInc when it has heard from every one. Whenever a set has grown, it tells every out-neighbour. It
-//! decides when both sets are equal. Each set grows at most N times, so a channel carries at most 2·N messages.
+//! Finn 1979; Tel, *Introduction to Distributed Algorithms*, algorithm 6.9. A unit keeps two sets. Inc holds the units
+//! known to take part. NInc holds the units known to be *complete*, meaning that they have received a message from
+//! every in-neighbour. Whenever a set grows, the unit sends an update to every out-neighbour. It decides when the two
+//! sets are equal. Each set grows at most N times, so a channel carries at most 2·N messages.
 //!
-//! A message has only what is new in the sets. In the published algorithm a message that says that a unit is complete
-//! also names all its neighbours; here an earlier message did. So messages must arrive in order. Those of a channel
-//! are numbered, and when one is missing, its sender is given up.
+//! The published algorithm sends whole sets, but here a message holds only the new members. Messages must therefore
+//! arrive in order. They are numbered per channel, and a unit gives up on a sender if a number is skipped.
 //!
-//! A third set has the units that were given up. It grows and travels like the others, and nobody waits for its
-//! members. A decision then rests on NInc and says who is missing. With failures a channel carries at most 3·N
-//! messages.
+//! A third set holds the units that were given up on. It propagates like the others, and no unit waits for its members.
+//! A decision then covers NInc and lists the missing units. With failures, a channel carries at most 3·N messages.
 
 use super::algorithm::{AlgorithmContext, WaveAlgorithm};
 use super::info::Algorithm;
@@ -22,7 +20,7 @@ use super::unit_set::UnitSet;
 use crate::topology::UnitId;
 use crate::topology::partition::{LinkRole, LocalId, Partition};
 
-/// The most units of a network for this algorithm: each unit has three sets of so many bits.
+/// The maximum network size for this algorithm. Each unit keeps three sets with one bit per unit.
 pub(crate) const FINN_UNITS_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -32,12 +30,12 @@ struct Unit {
     given_up: UnitSet,
     /// Units of Inc that are neither in NInc nor given up.
     open: u32,
-    /// In-neighbours that it has not heard from.
+    /// The number of in-neighbours from which no message has arrived yet.
     waiting: u32,
     has_decided: bool,
 }
 
-/// What is new in Inc, in NInc, and among the units given up.
+/// The new members of Inc, NInc and the given-up set.
 type News = [Vec<Word>; 3];
 
 impl Unit {
@@ -68,7 +66,7 @@ impl Unit {
         }
     }
 
-    /// Units that were given up and later found complete are not missing.
+    /// Returns the unit's decision. A unit that was given up on but later found complete does not count as missing.
     fn decision(&self, by: UnitId) -> Decision {
         let lost = self.given_up.iter().filter(|unit| !self.ninc.contains(*unit));
         let missing = lost.map(|unit| Missing { by, unit, reason: MissingReason::Silent }).collect();
@@ -79,7 +77,7 @@ impl Unit {
 /// The units of one core in one wave of Finn's algorithm.
 #[derive(Debug)]
 pub(super) struct Finn {
-    /// None for a unit that the wave has not reached.
+    /// `None` for a unit that the wave has not reached.
     units: Vec<Option<Box<Unit>>>,
 }
 
@@ -94,7 +92,7 @@ fn is_out(cx: &AlgorithmContext<'_>, edge: usize) -> bool {
 }
 
 impl Finn {
-    /// Before the wave has reached any unit.
+    /// Creates the state for a wave that has not reached any unit yet.
     pub(super) fn new(partition: &Partition) -> Self {
         Self { units: partition.units().iter().map(|_| None).collect() }
     }
@@ -111,7 +109,7 @@ impl Finn {
         cx.counts.joined += 1;
     }
 
-    /// A unit has heard from an in-neighbour, or never will.
+    /// Marks an incoming edge as done, because a message has arrived or the unit has given up on it.
     fn finish_edge(&mut self, local: LocalId, edge: usize, news: &mut News, cx: &mut AlgorithmContext<'_>) {
         let Some(unit) = &mut self.units[local.index()] else { return };
         if !is_in(cx, edge) || core::mem::replace(&mut cx.edges[edge].is_done, true) {
@@ -123,7 +121,7 @@ impl Finn {
         }
     }
 
-    /// Sends what is new to all out-neighbours, then decides if the sets are equal.
+    /// Sends the new set members to all out-neighbours, then decides if the sets are equal.
     fn send_news(&mut self, local: LocalId, news: &News, cx: &mut AlgorithmContext<'_>) {
         let [inc, ninc, given_up] = news;
         if !(inc.is_empty() && ninc.is_empty() && given_up.is_empty()) {
@@ -219,8 +217,8 @@ impl WaveAlgorithm for Finn {
         }
     }
 
-    /// Until it decides, a unit waits for every in-neighbour that it has not heard from, and for every one that is
-    /// neither complete nor given up: that one may still send something.
+    /// Until it decides, a unit waits for each in-neighbour that has sent nothing yet. It also waits for each one that
+    /// is neither complete nor given up on, because that neighbour may send more.
     fn awaits(&self, local: LocalId, edge: usize, cx: &AlgorithmContext<'_>) -> bool {
         let neighbour = cx.partition.neighbour(edge);
         is_in(cx, edge)
@@ -256,7 +254,7 @@ impl WaveAlgorithm for Finn {
         self.units[local.index()].as_ref().is_some_and(|unit| !unit.has_decided)
     }
 
-    /// Gives up all units that are not complete.
+    /// Gives up on all units that are not complete.
     fn expire(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         let id = cx.partition.unit(local);
         let mut news = News::default();

@@ -1,4 +1,4 @@
-//! What identifies a wave, and what it is for.
+//! The id, algorithm and purpose of a wave.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -9,7 +9,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Identifies a wave. A process never uses an id twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaveId {
-    /// The unit that started it; of several, the first.
+    /// The unit that started the wave. If there are several initiators, this is the first.
     pub initiator: UnitId,
     /// Distinguishes the waves of that unit, from 1.
     pub number: u32,
@@ -20,13 +20,13 @@ impl WaveId {
         (self.initiator.0 as u64) << 32 | self.number as u64
     }
 
-    /// The id that a text names: `0.1`.
+    /// Parses an id such as `0.1`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (initiator, number) = text.split_once('.')?;
         Some(Self { initiator: UnitId(initiator.parse().ok()?), number: number.parse().ok()? })
     }
 
-    /// The id that [`to_bits`](Self::to_bits) was called on.
+    /// The inverse of [`to_bits`](Self::to_bits).
     pub(crate) const fn from_bits(bits: u64) -> Self {
         Self { initiator: UnitId((bits >> 32) as u32), number: bits as u32 }
     }
@@ -44,12 +44,12 @@ pub enum Algorithm {
     Echo,
     /// Finn 1979; Tel, algorithm 6.9. Over both directions of each link.
     Finn,
-    /// Finn's algorithm from parents to children only. Such a graph is not strongly connected, so units decide too
-    /// early and this is no wave algorithm. It is here because the classic demonstration does the same.
+    /// Finn's algorithm from parents to children only. That graph is not strongly connected, so units decide too early
+    /// and the result is not a true wave. It exists for compatibility with programs that run Finn this way.
     Directed,
 }
 
-/// What the result of a wave is used for.
+/// The purpose of a wave.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// To count units, tasks and processors.
@@ -79,17 +79,17 @@ impl Purpose {
         Self::ALL.into_iter().find(|(_, purpose)| *purpose == self).map_or("", |(name, _)| name)
     }
 
-    /// Whether an echo brings the load of every unit, and not only sums.
+    /// Whether an echo collects the load of each unit in addition to the sums.
     pub(crate) const fn collects_readings(self) -> bool {
         matches!(self, Self::Status | Self::Rebalance)
     }
 }
 
-/// What every message of a wave says about the wave.
+/// The description of a wave that each of its messages carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaveInfo {
     pub algorithm: Algorithm,
     pub purpose: Purpose,
-    /// When it was started. Units that are younger take no part.
+    /// When the wave started. Units that started later take no part.
     pub started_at: Instant,
 }

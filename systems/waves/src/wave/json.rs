@@ -1,12 +1,12 @@
-//! Wave messages as JSON, for units that are processes of their own.
+//! The JSON encoding of wave messages, used when units are separate processes.
 //!
-//! The format is that of the classic demonstration, where a port identifies a unit:
-//! `{"route":"echo","sender","purpose"}`, `{"route":"echo_back","payload","purpose"}` and
-//! `{"route":"finn","inc","ninc","sender"}`. The sender is an address to which the receiver can answer; its port alone
-//! is understood, too. We add the port, the wave's id, counts and numbers. A unit of another
-//! implementation leaves those out, so it can take part in one wave at a time: its answer belongs to the last wave
-//! that it was told of; any other message of it starts a new wave. Its sums are computed from its tree, and its
-//! messages of Finn's algorithm are numbered as they arrive.
+//! The basic messages are `{"route":"echo","sender","purpose"}`, `{"route":"echo_back","payload","purpose"}` and
+//! `{"route":"finn","inc","ninc","sender"}`. Ports identify units. `sender` is the address for replies, and a bare port
+//! is also accepted. Our units add their port, the wave id, sums and sequence numbers.
+//!
+//! Other implementations omit these fields, so their units can take part in only one wave at a time. A reply from such
+//! a unit belongs to the last wave that was sent to it, and any other message starts a new wave. Its sums are computed
+//! from its tree, and its Finn messages are numbered in order of arrival.
 
 use super::info::{Algorithm, Purpose, WaveId, WaveInfo};
 use super::message::{MessageKind, WaveMessage, Word};
@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// The numbers of waves to which their initiator gave no id begin here.
+/// The first number for waves whose initiator supplied no id.
 const UNNAMED_FROM: u32 = 1 << 31;
 
-/// The deepest tree that is read.
+/// The maximum depth of a received tree.
 const DEPTH_MAX: usize = 128;
 
 /// Converts the instants of this process to microseconds since 1970, which all processes of a machine have in common.
@@ -37,18 +37,18 @@ impl SharedClock {
         self.origin_us + at.nanos() / 1000
     }
 
-    /// Microseconds since 1970 as an instant; zero when that was before this process started.
+    /// Converts microseconds since 1970 to an instant. Times before the start of this process become zero.
     pub(crate) const fn instant(self, us: u64) -> Instant {
         Instant::from_nanos(us.saturating_sub(self.origin_us).saturating_mul(1000))
     }
 }
 
-/// The last wave that a neighbour takes part in, for messages that do not name theirs.
+/// A neighbour's latest wave, to which its messages without a wave id are attributed.
 #[derive(Clone, Copy, Debug)]
 struct LastWave {
     wave: WaveId,
     info: WaveInfo,
-    /// We told the neighbour of this wave, and it has not answered.
+    /// We sent the neighbour a message of this wave, and it has not replied.
     is_awaited: bool,
     /// How many messages of Finn's algorithm it has sent.
     messages: u32,
@@ -56,7 +56,7 @@ struct LastWave {
 
 #[derive(Debug, Default)]
 pub(crate) struct JsonCodec {
-    /// By neighbour, and whether the wave is an echo.
+    /// Keyed by the neighbour and by whether the wave is an echo.
     last: BTreeMap<(UnitId, bool), LastWave>,
     unnamed: u32,
 }
@@ -78,7 +78,7 @@ fn sender(value: &Value, network: &Network) -> Option<UnitId> {
     network.by_port(port?)
 }
 
-/// The port in `ws://127.0.0.1:8001/ws`.
+/// Returns the port of an address such as `ws://127.0.0.1:8001/ws`.
 fn port_in(address: &str) -> Option<u16> {
     let (_, rest) = address.split_once("://")?;
     rest.split('/').next()?.rsplit_once(':')?.1.parse().ok()
@@ -144,7 +144,7 @@ impl JsonCodec {
         object.to_string()
     }
 
-    /// The message that a text has, with its words. None when it is no wave message.
+    /// Decodes a wave message and its words. Returns `None` if the value is not a valid wave message.
     pub(crate) fn read(
         &mut self,
         value: &Value,
@@ -198,7 +198,7 @@ impl JsonCodec {
         Some((message, lists.concat()))
     }
 
-    /// The number of a message of Finn's algorithm that has none.
+    /// Assigns the next sequence number to a Finn message that has none.
     fn next_number(&mut self, from: UnitId, wave: WaveId, info: WaveInfo) -> u32 {
         let new = LastWave { wave, info, is_awaited: false, messages: 0 };
         let last = self.last.entry((from, false)).or_insert(new);
@@ -206,7 +206,7 @@ impl JsonCodec {
         last.messages
     }
 
-    /// The wave of a message that does not name it.
+    /// Determines the wave of a message that has no wave id.
     fn unnamed_wave(
         &mut self,
         value: &Value,
@@ -248,7 +248,7 @@ fn named_wave(value: &Value, is_echo: bool, clock: SharedClock) -> Option<(WaveI
     Some((wave, WaveInfo { algorithm, purpose: purpose(value)?, started_at }))
 }
 
-/// The tree below `from`; only its root, with the sums, when the wave collects no readings.
+/// Returns the tree below `from`. If the wave collects no readings, the tree has only a root with the sums.
 fn payload(from: UnitId, sums: [u32; 3], readings: &[Word], network: &Network) -> Value {
     let readings: Vec<Reading> = Reading::from_words(readings).collect();
     let tree = spanning_tree::json(network, from, &readings);
@@ -278,7 +278,7 @@ fn read_tree(
     Some(())
 }
 
-/// Units, tasks and processors: as the message has them, or else of its readings.
+/// Returns the numbers of units, tasks and CPUs from the message, or computes them from its readings.
 fn sums(value: &Value, readings: &[Reading]) -> [u32; 3] {
     let sums: Option<[u32; 3]> = value.get("sums").and_then(|sums| serde_json::from_value(sums.clone()).ok());
     sums.unwrap_or_else(|| {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn other_json_is_no_wave_message() {
+    fn invalid_wave_messages_are_rejected() {
         #[track_caller]
         fn check(text: &str) {
             let value: Value = serde_json::from_str(text).unwrap();

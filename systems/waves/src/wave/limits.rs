@@ -1,17 +1,17 @@
-//! Time-outs and limits of waves.
+//! Timeouts and limits of waves.
 
 use core::time::Duration;
 
-/// Time-outs and limits of waves.
+/// Timeouts and limits of waves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaveLimits {
-    /// A neighbour that is silent for so long is given up; it may take up to a third longer. A larger value tolerates
-    /// slower units, and makes a wave over a dead unit last longer.
+    /// A unit gives up on a neighbour that is silent for this long. Detection may take up to a third longer. A larger
+    /// value tolerates slower units, but prolongs waves that meet a dead unit.
     pub edge_timeout: Duration,
-    /// How long a wave may last. Then every unit decides with what it knows.
+    /// The maximum duration of a wave. After it, every unit finishes with a partial result.
     pub wave_max: Duration,
-    /// How many waves may run on a core before its units can start no more. Four times as many are accepted from
-    /// elsewhere.
+    /// A core's units cannot start a wave while this many are running on the core. Waves from other cores are accepted
+    /// up to four times this number.
     pub waves_max: usize,
 }
 

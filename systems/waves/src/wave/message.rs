@@ -1,8 +1,8 @@
 //! The messages that units send to each other in a wave.
 //!
-//! All messages that one event causes for a core travel in one batch, archived as two flat arrays and read where they
-//! arrive. A message has a fixed size; its lists (readings, missing units, changes of sets) are words behind all
-//! messages of the batch. So a wave over ten thousand units allocates nothing for a single message.
+//! All messages that one event produces for a core are sent in one batch, which is archived as two flat arrays and read
+//! in place. Messages have a fixed size. Their variable-length lists (readings, missing units and set updates) are
+//! stored as words in the second array, so a message needs no allocation of its own.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -17,19 +17,18 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub enum MessageKind {
     /// Echo: the wave spreads.
     Explore,
-    /// Echo: the result of a subtree returns, with units, tasks and processors as sums, its readings, and what is
-    /// missing.
+    /// Echo: the result of a subtree, with its sums of units, tasks and CPUs, its readings, and its missing units.
     Echo,
-    /// The answer of a unit that is younger than the wave and takes no part.
+    /// The reply of a unit that started after the wave and takes no part in it.
     Late,
-    /// Finn: what is new in Inc, in NInc, and among the units that were given up.
+    /// Finn: the new members of Inc, NInc and the given-up set.
     Sets,
-    /// The sender still waits for others. Not a message of the algorithm.
+    /// The sender is still waiting for others. Heartbeats do not count as messages of the algorithm.
     Heartbeat,
 }
 
 impl MessageKind {
-    /// As the page knows it.
+    /// Returns the name that the page uses.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Explore => "out",
@@ -48,12 +47,12 @@ pub struct WaveMessage {
     pub started_at: u64,
     pub from: u32,
     pub to: u32,
-    /// Where its words begin among those of the batch.
+    /// The offset of this message's words in the batch.
     pub words_from: u32,
     /// How many words each of its lists has.
     pub lists: [u32; 3],
-    /// [`Echo`](MessageKind::Echo): units, tasks, processors. [`Sets`](MessageKind::Sets): the number of the message
-    /// on its channel, from 1.
+    /// For [`Echo`](MessageKind::Echo), the numbers of units, tasks and CPUs. For [`Sets`](MessageKind::Sets), the
+    /// first element is the message's sequence number on its channel, from 1.
     pub sums: [u32; 3],
     pub kind: MessageKind,
     pub algorithm: Algorithm,
@@ -94,7 +93,7 @@ impl WaveMessage {
         self.lists.iter().map(|len| *len as usize).sum()
     }
 
-    /// Its words, out of those of its batch.
+    /// Returns this message's slice of the batch's words.
     #[inline]
     #[must_use]
     pub fn words_in<'a>(&self, batch: &'a [Word]) -> &'a [Word] {
@@ -102,7 +101,7 @@ impl WaveMessage {
         batch.get(from..from + self.word_count()).unwrap_or(&[])
     }
 
-    /// Its three lists, out of its words.
+    /// Splits the message's words into its three lists.
     pub(crate) fn split<'a>(&self, words: &'a [Word]) -> [&'a [Word]; 3] {
         let (first, rest) = words.split_at_checked(self.lists[0] as usize).unwrap_or_default();
         let (second, third) = rest.split_at_checked(self.lists[1] as usize).unwrap_or_default();
@@ -156,11 +155,11 @@ pub struct OutgoingMessages {
     batches: Vec<MessageBatch>,
 }
 
-/// A batch that was taken leaves room for so many messages.
+/// The maximum capacity that is preallocated for the next batch after one is taken.
 const CAPACITY_MAX: usize = 256;
 
 impl OutgoingMessages {
-    /// For so many cores.
+    /// Creates an empty batch for each of `cores` cores.
     #[must_use]
     pub fn new(cores: u16) -> Self {
         Self { batches: (0..cores).map(|_| MessageBatch::default()).collect() }

@@ -1,14 +1,14 @@
-//! Which units are missing from the result of a wave.
+//! Determines which units are missing from the result of a wave.
 //!
-//! Units give up neighbours, and that alone does not tell who is missing: one that was given up may have been reached
-//! by another way, and nobody gave up those behind it. So the result is compared with the whole network.
+//! The list of neighbours that units gave up on is not enough. Such a neighbour may have been reached by another path,
+//! and the units behind it are not listed at all. The result is therefore compared with the whole network.
 
 use super::result::{Missing, MissingReason};
 use crate::topology::{Network, UnitId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// All units that are not in `reached`, in order, each with the unit of the result behind which it would have been.
-/// `given_up` is what units of the wave have given up, as far as that is known.
+/// Returns all units that are not in `reached`, in order, each with the reached unit through which it should have been
+/// reached. `given_up` lists the known cases in which a unit gave up on a neighbour.
 pub(super) fn find(
     network: &Network,
     initiator: UnitId,
@@ -21,7 +21,7 @@ pub(super) fn find(
         neighbours[b.index()].push(*a);
     }
     let silent = |by: UnitId, unit: UnitId| Missing { by, unit, reason: MissingReason::Silent };
-    // What was given up comes first, because it has the true reason.
+    // The `given_up` entries go first, because they carry the actual reason.
     let mut queue: VecDeque<Missing> = given_up.iter().copied().collect();
     for by in reached {
         let around = neighbours.get(by.index()).into_iter().flatten();
@@ -61,12 +61,12 @@ mod tests {
     }
 
     #[test]
-    fn exactly_those_are_missing_that_were_not_reached() {
+    fn missing_lists_exactly_the_unreached_units() {
         const LINE: &[(u32, u32)] = &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 5)];
         const RING: &[(u32, u32)] = &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (5, 0)];
-        // Behind a cut link are all others.
+        // All units behind a cut link are missing.
         check(LINE, &[0, 1, 2], &[], &[(2, 3, "silent"), (2, 4, "silent"), (2, 5, "silent")]);
-        // Who was given up may have been reached by another way.
+        // A unit that was given up on may have been reached by another path.
         check(RING, &[0, 1, 2, 3, 4, 5], &[(2, 3), (3, 2)], &[]);
         check(RING, &[0, 1, 2, 4, 5], &[(2, 3)], &[(2, 3, "late")]);
         // No link leads to the other part.

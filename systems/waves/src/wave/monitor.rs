@@ -1,10 +1,12 @@
 //! Monitors check the properties of every wave algorithm: termination, decision, dependence, and the number of
 //! messages.
 //!
-//! Tel, chapter 6, defines the first three: a wave ends, there is at least one decision, and before every decision
-//! each unit has taken part. The fourth is the bound of the algorithm. Each core [counts](WaveCounts) what its units
-//! do; when a wave is over, the sum is checked. That costs a few additions for each message, so monitors are always
-//! on. When something failed during the wave, the properties are not guaranteed, and the result says what is missing.
+//! Tel, chapter 6, defines the first three: a wave ends, there is at least one decision, and every unit takes part
+//! before each decision. The fourth is the algorithm's message bound.
+//!
+//! Each core [counts](WaveCounts) the actions of its units, and the sum is checked when the wave ends. This costs a few
+//! additions per message, so monitors are always on. If something failed during the wave, the properties are not
+//! guaranteed, and the result lists the missing units.
 
 use super::counts::WaveCounts;
 use super::info::Algorithm;
@@ -13,17 +15,17 @@ use crate::topology::partition::ComponentSize;
 /// Whether a wave had a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It had.
+    /// The property held.
     Satisfied,
-    /// It had not, and need not: something failed during the wave, or the algorithm does not guarantee it on this
-    /// graph.
+    /// The property did not hold, but was not guaranteed: something failed during the wave, or the algorithm does not
+    /// promise it on this graph.
     NotGuaranteed,
-    /// It had not: a bug.
+    /// The property was guaranteed but did not hold, which is a bug.
     Violated,
 }
 
 impl Verdict {
-    /// As JSON has it.
+    /// Returns the name used in JSON.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Satisfied => "held",
@@ -40,14 +42,14 @@ pub struct Verdicts {
     pub termination: Verdict,
     /// Every unit that should decide did so, once.
     pub decision: Verdict,
-    /// Every decision rests on all units, which had taken part before it.
+    /// Every unit took part before each decision.
     pub dependence: Verdict,
     /// The number of messages is within the bound of the algorithm.
     pub bound: Verdict,
 }
 
 impl Verdicts {
-    /// All four, with their names.
+    /// Returns the four verdicts with their names.
     #[must_use]
     pub const fn named(self) -> [(&'static str, Verdict); 4] {
         [
@@ -65,8 +67,8 @@ impl Verdicts {
     }
 }
 
-/// The most messages of a wave: exactly 2·|E| for Echo; 2·N on each channel and so 4·N·|E| for Finn, half of that
-/// when links are used in one direction.
+/// Returns the message bound of a wave. Echo sends exactly 2·|E| messages. Finn sends at most 2·N per channel, so
+/// 4·N·|E| in total, or half of that if links are used in one direction.
 #[must_use]
 pub fn messages_max(algorithm: Algorithm, reach: ComponentSize) -> u64 {
     let (units, links) = (u64::from(reach.units), u64::from(reach.links));
@@ -77,8 +79,8 @@ pub fn messages_max(algorithm: Algorithm, reach: ComponentSize) -> u64 {
     }
 }
 
-/// The verdicts on a wave that is over. `reach` is the size of the component in which it ran, `is_intact` whether all
-/// of that worked from its start to its end.
+/// Returns the verdicts on a finished wave. `reach` is the size of the component in which it ran, and `is_intact` is
+/// true if no unit or link failed during the wave.
 #[must_use]
 pub fn evaluate(
     algorithm: Algorithm,

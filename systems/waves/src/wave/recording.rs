@@ -1,7 +1,7 @@
-//! What arrived at which unit, step by step, for people who go through a wave message by message.
+//! Records the steps of a wave, so that the page can replay it message by message.
 //!
-//! Each core keeps the steps of its own units, in their order. That is enough: a message arrives after it was sent, so
-//! who reads the steps of all cores can put them in order without a common clock.
+//! Each core records the steps of its own units in order. A message always arrives after it was sent, so a reader can
+//! merge the steps of all cores without a common clock.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -12,16 +12,17 @@ use machine::Instant;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Waves are always recorded in networks of up to so many units, in larger ones while somebody watches.
+/// Waves are always recorded in networks of up to this many units. In larger ones, they are recorded while a page is
+/// watching.
 pub(super) const ALWAYS_UNITS_MAX: usize = 256;
 
-/// How many steps of a wave a core keeps: those of an echo over thirty thousand links.
+/// The maximum number of steps of one wave per core, enough for an echo over thirty thousand links.
 const STEPS_MAX: usize = 1 << 16;
 
-/// How many steps of all waves that are over a core keeps, the newest: 8 MiB.
+/// The maximum number of steps of all finished waves per core (8 MiB). The oldest waves are evicted first.
 const ALL_STEPS_MAX: usize = 1 << 18;
 
-/// How many waves that are over a core keeps: as many as there are reports.
+/// The maximum number of recorded waves per core. It equals the number of stored reports.
 const WAVES_MAX: usize = 64;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub enum StepKind {
     Start,
     /// A message has arrived.
     Received(MessageKind),
-    /// The unit waits no longer for its neighbour.
+    /// The unit stops waiting for its neighbour.
     GaveUp,
 }
 
@@ -46,17 +47,17 @@ impl StepKind {
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Since the start of the wave.
+    /// Microseconds since the start of the wave.
     pub at_us: u64,
     /// The unit at which it happens.
     pub unit: u32,
-    /// The neighbour that it concerns; at the start the unit itself.
+    /// The neighbour involved in the step. For a start, it is the unit itself.
     pub from: u32,
     pub kind: StepKind,
 }
 
 impl Step {
-    /// As the page reads it.
+    /// Formats the step as JSON for the page.
     pub(crate) fn json(&self) -> String {
         let from = if self.kind == StepKind::Start { "null".to_owned() } else { self.from.to_string() };
         let Self { at_us, unit, kind, .. } = self;
@@ -68,7 +69,7 @@ impl Step {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recording {
     pub(crate) steps: Vec<Step>,
-    /// Steps that were too many to be kept.
+    /// The number of steps that exceeded the limit and were not recorded.
     pub(crate) more: u64,
 }
 
@@ -83,10 +84,10 @@ impl Recording {
     }
 }
 
-/// The steps of waves that are over.
+/// The recordings of finished waves.
 #[derive(Debug, Default)]
 pub(super) struct Recordings {
-    /// The oldest first.
+    /// The recordings, oldest first.
     waves: VecDeque<(WaveId, Recording)>,
     steps: usize,
 }

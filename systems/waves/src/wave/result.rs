@@ -1,4 +1,4 @@
-//! What a unit knows when it decides: which units its decision rests on, and which are missing.
+//! The result of a wave: the units that a decision covers, and those that are missing.
 
 use super::message::Word;
 use crate::topology::UnitId;
@@ -10,25 +10,25 @@ pub struct Reading {
     pub unit: UnitId,
     /// Its parent in the spanning tree; the initiator is its own.
     pub parent: UnitId,
-    /// Its tasks.
+    /// The number of tasks.
     pub load: u32,
-    /// Its processors.
+    /// The number of CPUs.
     pub cpu: u32,
 }
 
 /// Why a part of the network is missing from a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MissingReason {
-    /// It was silent for too long.
+    /// The unit was silent for too long.
     Silent,
-    /// It is younger than the wave.
+    /// The unit started after the wave.
     Late,
-    /// No path of links leads to it.
+    /// No path leads to the unit.
     Apart,
 }
 
 impl MissingReason {
-    /// As JSON has it.
+    /// Returns the name used in JSON.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Silent => "silent",
@@ -43,22 +43,22 @@ impl MissingReason {
 pub struct Missing {
     /// The unit that gave up.
     pub by: UnitId,
-    /// The neighbour that was given up.
+    /// The neighbour that it gave up on.
     pub unit: UnitId,
-    /// Why.
+    /// The reason.
     pub reason: MissingReason,
 }
 
 const LATE_BIT: u32 = 1 << 31;
 
 impl Missing {
-    /// As a message has it.
+    /// Encodes this entry as message words.
     pub(crate) fn to_words(self) -> [Word; 2] {
         let late = if self.reason == MissingReason::Late { LATE_BIT } else { 0 };
         [Word::from_native(self.by.0), Word::from_native(self.unit.0 | late)]
     }
 
-    /// Those in the words of a message.
+    /// Decodes all entries in a message's words.
     pub(crate) fn from_words(words: &[Word]) -> impl Iterator<Item = Self> + '_ {
         words.as_chunks::<2>().0.iter().map(|[by, unit]| {
             let is_late = unit.to_native() & LATE_BIT != 0;
@@ -72,12 +72,12 @@ impl Missing {
 }
 
 impl Reading {
-    /// As a message has it.
+    /// Encodes this reading as message words.
     pub(crate) fn to_words(self) -> [Word; 4] {
         [self.unit.0, self.parent.0, self.load, self.cpu].map(Word::from_native)
     }
 
-    /// Those in the words of a message.
+    /// Decodes all readings in a message's words.
     pub(crate) fn from_words(words: &[Word]) -> impl Iterator<Item = Self> + '_ {
         words.as_chunks::<4>().0.iter().map(|words| {
             let [unit, parent, load, cpu] = words.map(Word::to_native);
@@ -86,17 +86,17 @@ impl Reading {
     }
 }
 
-/// What a unit knew when it decided.
+/// A unit's result at the time of its decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// How many units it rests on.
+    /// The number of units that the decision covers.
     pub units: u32,
-    /// Their tasks; 0 where the algorithm does not add them up.
+    /// Their total number of tasks, or 0 if the algorithm does not compute it.
     pub load: u32,
-    /// Their processors; 0 where the algorithm does not add them up.
+    /// Their total number of CPUs, or 0 if the algorithm does not compute it.
     pub cpu: u32,
-    /// The load of each of them, where the wave's purpose needs it.
+    /// The load of each unit, if the wave's purpose requires it.
     pub readings: Vec<Reading>,
-    /// What it does not rest on.
+    /// The parts of the network that the decision does not cover.
     pub missing: Vec<Missing>,
 }

@@ -1,9 +1,9 @@
-//! The waves that run over the units of one core, each by its id.
+//! The waves that are running on one core's units.
 //!
-//! Any number of waves may run at once; a message names its wave and changes only that one. A late message must not
-//! start its wave again after the end. So a wave stays here until its initiator's core
-//! [finishes](RunningWaves::finish) it on all cores; its id is then remembered for as long as messages of it may
-//! arrive, and older messages are dropped.
+//! Waves can run concurrently, because each message names its wave and affects only that one. A late message must not
+//! restart a finished wave. A wave therefore stays here until its initiator's core [finishes](RunningWaves::finish) it
+//! on all cores. Its id is then remembered for as long as its messages may arrive, and messages older than that are
+//! dropped.
 
 use super::algorithm::{AlgorithmContext, EdgeState, UnitState, WaveAlgorithm, WaveEvent};
 use super::counts::WaveCounts;
@@ -20,29 +20,29 @@ use machine::{CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A neighbour is given up after so many silent heartbeat intervals: the time-out has passed then, since the first
-/// may be short.
+/// A unit gives up on a neighbour after this many silent heartbeat intervals. The timeout is three intervals, and the
+/// first interval may be partial.
 const SILENT_INTERVALS_MAX: u8 = 4;
 
-/// How many finished waves are remembered: those of a minute at a thousand a second.
+/// The maximum number of finished waves that are remembered, enough for a minute at a thousand waves per second.
 const FINISHED_MAX: usize = 1 << 16;
 
-/// What an event finds on its core.
+/// The state of a core, as waves see it while they handle an event.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreState<'a> {
-    /// The time.
+    /// The current time.
     pub now: Instant,
-    /// The units and links of waves that start now; running ones keep theirs.
+    /// The partition for waves that start now. Running waves keep the one that they started with.
     pub partition: &'a Arc<Partition>,
     /// Links that lose every message, the lower unit first.
     pub cut: &'a BTreeSet<(UnitId, UnitId)>,
     /// The units of this core, by local id.
     pub units: &'a [UnitState],
-    /// Whether somebody watches the messages of waves.
+    /// Whether a page is watching the messages of waves.
     pub is_watched: bool,
 }
 
-/// What running waves request.
+/// The messages and events that running waves have produced.
 #[derive(Debug)]
 struct Output {
     messages: OutgoingMessages,
@@ -65,7 +65,7 @@ struct RunningWave {
 pub struct RunningWaves {
     limits: WaveLimits,
     waves: BTreeMap<WaveId, RunningWave>,
-    /// By when each can be forgotten.
+    /// The finished waves, each with the time at which it can be forgotten.
     finished: BTreeMap<WaveId, Instant>,
     recordings: Recordings,
     dropped: u64,
@@ -73,7 +73,7 @@ pub struct RunningWaves {
 }
 
 impl RunningWaves {
-    /// No waves, on a node with so many cores.
+    /// Creates an empty set of waves for a node with `cores` cores.
     #[must_use]
     pub fn new(limits: WaveLimits, cores: u16) -> Self {
         let output = Output { messages: OutgoingMessages::new(cores), events: Vec::new() };
@@ -85,7 +85,7 @@ impl RunningWaves {
         self.waves.len()
     }
 
-    /// Whether no wave is running: then [`tick`](Self::tick) is not needed.
+    /// Whether no wave is running, in which case [`tick`](Self::tick) need not be called.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waves.is_empty()
@@ -101,12 +101,12 @@ impl RunningWaves {
         self.waves.get(&wave).map(|running| running.info)
     }
 
-    /// The steps of a wave that is over, if they were recorded.
+    /// Returns the steps of a finished wave, if they were recorded.
     pub(crate) fn recording(&self, wave: WaveId) -> Option<&Recording> {
         self.recordings.of(wave)
     }
 
-    /// Another network begins: what was recorded concerns the one before.
+    /// Discards all recordings when the network is replaced.
     pub(crate) fn forget_recordings(&mut self) {
         self.recordings = Recordings::default();
         self.waves.values_mut().for_each(|running| running.recording = None);
@@ -117,20 +117,22 @@ impl RunningWaves {
         self.output.messages.take(each);
     }
 
-    /// Takes what has happened since the last call.
+    /// Takes the events since the last call.
     pub fn take_events(&mut self) -> Vec<WaveEvent> {
         core::mem::take(&mut self.output.events)
     }
 
-    /// A unit has died: it finishes no wave.
+    /// Withdraws a dead unit from all running waves.
     pub fn kill(&mut self, local: LocalId) {
         for running in self.waves.values_mut().filter(|running| running.has(local)) {
             running.algorithm.kill(local);
         }
     }
 
-    /// A unit of this core starts a wave, or joins one as another initiator. False, and nothing has changed, when it is
-    /// dead or on another core, or [`WaveLimits::waves_max`] waves are running.
+    /// Starts a wave at a local unit, or adds the unit to a running wave as another initiator.
+    ///
+    /// Returns false, without changes, if the unit is dead or on another core, or if [`WaveLimits::waves_max`] waves
+    /// are running.
     pub fn start(&mut self, wave: WaveId, info: WaveInfo, unit: UnitId, core: CoreState<'_>) -> bool {
         let local = core.partition.local(unit).filter(|local| core.units[local.index()].is_alive);
         let is_full = self.waves.len() >= self.limits.waves_max && !self.waves.contains_key(&wave);
@@ -142,7 +144,7 @@ impl RunningWaves {
         true
     }
 
-    /// A message to a unit of this core has arrived, with its words.
+    /// Handles a message and its words for a local unit.
     pub fn receive(&mut self, message: &WaveMessage, words: &[Word], core: CoreState<'_>) {
         let (from, to) = (UnitId(message.from), UnitId(message.to));
         let Some(local) = core.partition.local(to) else { return self.dropped += 1 };
@@ -157,7 +159,7 @@ impl RunningWaves {
         if !self.waves.contains_key(&wave) && !self.accept(message, core) {
             return self.dropped += 1;
         }
-        let running = self.waves.get_mut(&wave).expect("it was found or has just been accepted");
+        let running = self.waves.get_mut(&wave).expect("the wave is running or has just been accepted");
         let Some(edge) = running.has(local).then(|| running.partition.edge_to(local, from)).flatten() else {
             return self.decline(message, core.partition);
         };
@@ -169,7 +171,7 @@ impl RunningWaves {
         algorithm.receive(local, edge, message, words, &mut cx);
     }
 
-    /// The first message of a wave that is not running here: it starts here, unless it is over.
+    /// Creates the local state of a wave on its first message. Returns false if the message must be dropped.
     fn accept(&mut self, message: &WaveMessage, core: CoreState<'_>) -> bool {
         let is_old = message.info().started_at + self.limits.message_age_max() < core.now;
         let spreads = matches!(message.kind, MessageKind::Explore | MessageKind::Sets);
@@ -181,7 +183,7 @@ impl RunningWaves {
         true
     }
 
-    /// A unit or a link that is younger than the wave takes no part, and tells the sender if that would wait.
+    /// Declines a message for a unit or link that is newer than the wave. A sender that would wait gets a `Late` reply.
     fn decline(&mut self, message: &WaveMessage, partition: &Partition) {
         let waits = matches!(message.kind, MessageKind::Explore | MessageKind::Sets);
         match partition.location(UnitId(message.from)).filter(|_| waits) {
@@ -194,8 +196,8 @@ impl RunningWaves {
         }
     }
 
-    /// To be called every [`WaveLimits::heartbeat_interval`] while a wave is running: sends heartbeats, gives up
-    /// silent neighbours, and ends waves that last too long.
+    /// Sends heartbeats, gives up on silent neighbours, and ends waves that exceed their time limit. It must be called
+    /// every [`WaveLimits::heartbeat_interval`] while a wave is running.
     pub fn tick(&mut self, core: CoreState<'_>) {
         for (wave, running) in &mut self.waves {
             let expires = core.now >= running.info.started_at + self.limits.wave_max;
@@ -204,17 +206,17 @@ impl RunningWaves {
             }
         }
         let age_max = self.limits.message_age_max();
-        // The core that should have finished older ones is gone.
+        // If a wave is older than this, the core that should have finished it is gone.
         self.waves.retain(|_, running| running.info.started_at + age_max > core.now);
         self.finished.retain(|_, until| *until > core.now);
     }
 
-    /// What was counted of a wave so far.
+    /// Returns this core's counts for a wave so far.
     pub(crate) fn counts(&self, wave: WaveId) -> WaveCounts {
         self.waves.get(&wave).map(RunningWave::counts).unwrap_or_default()
     }
 
-    /// Forgets a wave that is over. What was counted of it.
+    /// Removes a finished wave and returns this core's counts for it.
     pub fn finish(&mut self, wave: WaveId, now: Instant) -> WaveCounts {
         if self.finished.len() >= FINISHED_MAX {
             self.finished.pop_first();
@@ -248,14 +250,14 @@ impl RunningWave {
         }
     }
 
-    /// What was counted so far, with the units that are not finished now.
+    /// Returns the counts so far, including the current number of unfinished units.
     fn counts(&self) -> WaveCounts {
         let locals = (0..self.partition.units().len() as u32).map(LocalId);
         let unfinished = locals.filter(|local| self.algorithm.is_running(*local)).count() as u32;
         WaveCounts { unfinished, ..self.counts }
     }
 
-    /// Whether the unit is as old as the wave.
+    /// Whether the unit existed when the wave reached this core.
     fn has(&self, local: LocalId) -> bool {
         local.index() < self.partition.units().len()
     }

@@ -8,7 +8,7 @@ use core::fmt::Write as _;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The tree below `root`; empty when there is no reading of the root.
+/// Formats the tree below `root`. Returns an empty string if there is no reading for the root.
 pub(crate) fn json(network: &Network, root: UnitId, readings: &[Reading]) -> String {
     let by_unit: BTreeMap<UnitId, &Reading> =
         readings.iter().map(|reading| (reading.unit, reading)).collect();
@@ -17,7 +17,7 @@ pub(crate) fn json(network: &Network, root: UnitId, readings: &[Reading]) -> Str
         children.entry(reading.parent).or_default().push(reading.unit);
     }
     let mut text = String::new();
-    // What is still to be written, in reverse order.
+    // A stack of the parts that remain to be written.
     let mut rest = vec![Part::Unit(root, true)];
     while let Some(part) = rest.pop() {
         match part {
@@ -42,8 +42,7 @@ pub(crate) fn json(network: &Network, root: UnitId, readings: &[Reading]) -> Str
     text
 }
 
-/// The same tree; when units are missing its root says how many there are of how many, and the ports of those that are
-/// not in it.
+/// If units are missing, adds `units`, `of` and the `missing` ports to the root of the tree.
 pub(crate) fn with_missing(mut tree: String, missing: &[Missing], network: &Network) -> String {
     if missing.is_empty() || !tree.ends_with('}') {
         return tree;

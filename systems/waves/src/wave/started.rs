@@ -1,12 +1,12 @@
-//! The waves that units of this core have started: who waits for each, its result, and when it is over.
+//! The waves that this core's units have initiated: their requesters, their results and the detection of their end.
 //!
-//! An echo is over when its initiator has decided, a wave of Finn's algorithm when all units have. Then all cores are
-//! asked for their counts, and the monitors check the sum. Messages may still be on their way, so cores are asked
-//! again until two sums are equal and as many messages were received as sent (Mattern 1987, the four-counter method).
+//! An echo ends when its initiator has decided, and a Finn wave when all units have. The counts of all cores are then
+//! collected, and the monitors check the sum. Messages may still be in transit, so the collection is repeated until two
+//! consecutive sums are equal and every sent message was received (Mattern 1987, the four-counter method).
 //!
-//! After a failure neither need happen: some units never hear of the wave, and some messages never arrive. So a wave of
-//! Finn's algorithm that lasts longer than a neighbour may be silent is looked at again and again. It is over when a
-//! neighbour was given up, nobody who takes part waits any more, and nothing has changed since the last time.
+//! After a failure, some units may never be reached and some messages may never arrive. A Finn wave that outlasts the
+//! edge timeout is therefore polled. It ends when a failure has occurred, no participant is still waiting, and the
+//! counts have not changed since the previous poll.
 
 use super::counts::WaveCounts;
 use super::info::{Algorithm, WaveId, WaveInfo};
@@ -22,10 +22,10 @@ use machine::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The report lists at most so many missing units, and tells the number of all.
+/// A report lists at most this many missing units, along with their total number.
 const MISSING_MAX: usize = 64;
 
-/// What is to be done next for a wave.
+/// The next action for a wave.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum NextStep {
     Wait,
@@ -36,7 +36,7 @@ pub(crate) enum NextStep {
     },
     /// Publish the report: the wave is over.
     Report {
-        /// As the page reads it.
+        /// The report as JSON for the page.
         json: String,
         /// Whether a monitor found a violated property.
         is_violated: bool,
@@ -48,15 +48,15 @@ struct StartedWave {
     info: WaveInfo,
     reply_to: ReplyTo,
     reach: ComponentSize,
-    /// All units and links at its start.
+    /// The network at the start of the wave.
     network: Arc<Network>,
     /// [`NetworkState::intact_version`] at its start.
     intact_version: Option<u64>,
-    /// It is over: cores are asked for their counts for the last time.
+    /// The wave has ended, and the final counts are being collected.
     is_finishing: bool,
-    /// In a wave of Finn's algorithm.
+    /// The units that have decided in a Finn wave.
     decided: BTreeSet<UnitId>,
-    /// Every unit that it can reach has decided.
+    /// Every reachable unit has decided.
     has_all: bool,
     decided_at: Option<Instant>,
     units: u32,
@@ -75,12 +75,12 @@ pub(crate) struct StartedWaves {
     cores: u16,
     last_number: u32,
     network_since: Instant,
-    /// Who waits for waves that are over without a decision, or will be.
+    /// Requesters whose waves have ended, or will end, without a decision.
     unanswered: Vec<ReplyTo>,
 }
 
 impl StartedWaves {
-    /// No waves, on a node with so many cores.
+    /// Creates an empty set of waves for a node with `cores` cores.
     pub(crate) fn new(limits: WaveLimits, cores: u16) -> Self {
         let (waves, unanswered, network_since) = (BTreeMap::new(), Vec::new(), Instant::ZERO);
         Self { waves, limits, cores, last_number: 0, network_since, unanswered }
@@ -91,7 +91,7 @@ impl StartedWaves {
         WaveId { initiator, number: self.last_number }
     }
 
-    /// A wave starts.
+    /// Registers a wave that has just started.
     pub(crate) fn add(&mut self, wave: WaveId, info: WaveInfo, reply_to: ReplyTo, network: &NetworkState) {
         let check_at = match info.algorithm {
             Algorithm::Echo => self.expires_at(info),
@@ -121,7 +121,7 @@ impl StartedWaves {
         self.waves.get(&wave).map(|started| started.reply_to)
     }
 
-    /// A unit has died: it decides on none of its waves any more.
+    /// Fails the requests for the undecided waves that a dead unit initiated.
     pub(crate) fn kill(&mut self, unit: UnitId) {
         for (_, started) in self.waves.iter_mut().filter(|(wave, _)| wave.initiator == unit) {
             if started.decided_at.is_none() {
@@ -130,24 +130,24 @@ impl StartedWaves {
         }
     }
 
-    /// Who waits for a result that will not come.
+    /// Takes the requesters whose results will never arrive.
     pub(crate) fn take_unanswered(&mut self) -> Vec<ReplyTo> {
         core::mem::take(&mut self.unanswered)
     }
 
-    /// When [`check`](Self::check) is to be called.
+    /// Returns when [`check`](Self::check) must be called next.
     pub(crate) fn next_check(&self) -> Option<Instant> {
         self.waves.values().filter_map(|started| started.check_at).min()
     }
 
-    /// The network in which an echo began, and the units of it that are missing from the initiator's decision.
+    /// Returns the network in which an echo started, and the units that are missing from the initiator's decision.
     pub(crate) fn missing(&self, wave: WaveId, decision: &Decision) -> Option<(&Network, Vec<Missing>)> {
         let network = &*self.waves.get(&wave)?.network;
         if decision.units as usize == network.units().len() {
             return Some((network, Vec::new()));
         }
         let reached = if decision.readings.is_empty() {
-            // A wave that only counts brings no names. It went over all links that nobody gave up.
+            // A counting wave does not list its units. It traversed every link on which no unit gave up.
             let given_up =
                 decision.missing.iter().flat_map(|each| [(each.by, each.unit), (each.unit, each.by)]);
             let given_up: BTreeSet<(UnitId, UnitId)> = given_up.collect();
@@ -158,17 +158,17 @@ impl StartedWaves {
         Some((network, missing::find(network, wave.initiator, &reached, &decision.missing)))
     }
 
-    /// Another network begins at this time: waves that are older do nothing to it.
+    /// Records when the network was replaced, so that older waves have no effect on the new one.
     pub(crate) fn replace_network(&mut self, at: Instant) {
         self.network_since = at;
     }
 
-    /// Whether a wave began in the network that there is now.
+    /// Whether a wave started in the current network.
     pub(crate) fn is_current(&self, info: WaveInfo) -> bool {
         info.started_at >= self.network_since
     }
 
-    /// The initiator of an echo has decided.
+    /// Records the decision of an echo's initiator.
     pub(crate) fn echo_decided(
         &mut self,
         wave: WaveId,
@@ -180,11 +180,11 @@ impl StartedWaves {
         started.units = units;
         started.missing = missing;
         started.decided_at = Some(now);
-        // The initiator decides after the last message of the wave: no other is on its way.
+        // The initiator decides after the wave's last message, so no messages are in transit.
         started.count(self.cores, true)
     }
 
-    /// These units have decided in a wave of Finn's algorithm.
+    /// Records that these units have decided in a Finn wave.
     pub(crate) fn units_decided(
         &mut self,
         wave: WaveId,
@@ -200,14 +200,14 @@ impl StartedWaves {
             Some(_) => started.decided.len() >= started.reach.units as usize,
             None => network.reachable(wave.initiator).is_subset(&started.decided),
         };
-        // A count that is under way looks at this when it ends.
+        // If a count is in progress, it checks `has_all` when it completes.
         if !started.has_all || started.waiting > 0 {
             return NextStep::Wait;
         }
         started.count(self.cores, false)
     }
 
-    /// The next wave that is to be checked at this time, with what to do for it.
+    /// Returns the next wave whose check is due, and the action for it.
     pub(crate) fn check(&mut self, now: Instant) -> Option<(WaveId, NextStep)> {
         let is_due = |started: &StartedWave| started.check_at.is_some_and(|at| at <= now);
         let wave = *self.waves.iter().find(|(_, started)| is_due(started))?.0;
@@ -216,7 +216,7 @@ impl StartedWaves {
         Some((wave, started.count(self.cores, has_expired)))
     }
 
-    /// A core has sent its counts.
+    /// Adds one core's counts and returns the next action.
     pub(crate) fn add_counts(
         &mut self,
         wave: WaveId,
@@ -232,7 +232,7 @@ impl StartedWaves {
             return NextStep::Wait;
         }
         if started.is_finishing {
-            let started = self.waves.remove(&wave).expect("it has just been found");
+            let started = self.waves.remove(&wave).expect("the wave was found above");
             if started.decided_at.is_none() {
                 self.unanswered.push(started.reply_to);
             }
@@ -253,7 +253,7 @@ impl StartedWaves {
         NextStep::Wait
     }
 
-    /// When all units have ended a wave that lasts too long.
+    /// Returns the time by which all units have ended a wave that exceeds its time limit.
     fn expires_at(&self, info: WaveInfo) -> Instant {
         info.started_at + self.limits.wave_max + self.limits.heartbeat_interval() * 2
     }
@@ -271,7 +271,7 @@ impl StartedWave {
         NextStep::Count { is_over }
     }
 
-    /// Whether nothing has failed since its start.
+    /// Whether nothing has failed since the wave started.
     fn is_intact(&self, intact_version: Option<u64>) -> bool {
         self.intact_version.is_some() && self.intact_version == intact_version
     }

@@ -14,7 +14,7 @@ impl UnitSet {
         Self { words: vec![0; bound.div_ceil(64)], len: 0 }
     }
 
-    /// Adds a unit. Whether it is new.
+    /// Adds a unit and returns whether it is new.
     pub(super) fn insert(&mut self, unit: UnitId) -> bool {
         let (word, bit) = (unit.index() / 64, 1u64 << (unit.index() % 64));
         if word >= self.words.len() {
@@ -34,7 +34,7 @@ impl UnitSet {
         self.len
     }
 
-    /// Its units, in order.
+    /// Iterates over the units in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = UnitId> + '_ {
         self.words.iter().enumerate().flat_map(|(index, word)| {
             let mut left = *word;

@@ -1,8 +1,8 @@
-//! Echo and Finn over random graphs, with messages in random order. Without failures their counts are exact, with
-//! failures results name what is missing, a hundred waves at once do not interfere, and monitors detect wrong
-//! messages.
+//! Runs Echo and Finn over random graphs with random message order. Without failures the counts must be exact, and with
+//! failures the results must list the missing units. Concurrent waves must not interfere, and the monitors must detect
+//! wrong messages.
 //!
-//! `RINGWISE_SEEDS=10000` for the long run.
+//! Set `RINGWISE_SEEDS=10000` for a long run.
 
 use crate::test_network::{ObservedWave, TestNetwork};
 use machine::Seed;
@@ -37,7 +37,7 @@ fn all_units(network: &TestNetwork) -> BTreeSet<UnitId> {
 
 fn is_exact(network: &mut TestNetwork, wave: WaveId) -> Result<(), String> {
     let observed = network.waves[&wave].clone();
-    let verdicts = observed.verdicts.expect("it is over");
+    let verdicts = observed.verdicts.expect("the wave has finished");
     if verdicts.any_violated() {
         return Err(format!("{verdicts:?} {:?}", observed.counts));
     }
@@ -47,7 +47,7 @@ fn is_exact(network: &mut TestNetwork, wave: WaveId) -> Result<(), String> {
     }
 }
 
-/// Whether an echo has read every unit once, over a spanning tree of links, with the right sums.
+/// Checks that an echo has read every unit once, over a spanning tree of links, with the right sums.
 fn echo_is_exact(network: &mut TestNetwork, wave: WaveId, observed: &ObservedWave) -> Result<(), String> {
     let [decision] = &observed.decisions.get(&wave.initiator).map_or(&[][..], Vec::as_slice) else {
         return Err(format!("decided {:?}", observed.decisions.keys()));
@@ -93,7 +93,7 @@ fn is_tree(network: &TestNetwork, root: UnitId, decision: &Decision) -> Result<(
     Ok(())
 }
 
-/// Whether every unit has decided once, on all units, with as many messages as are allowed.
+/// Checks that every unit has decided once, with all units covered and within the message bound.
 fn finn_is_exact(network: &TestNetwork, observed: &ObservedWave) -> Result<(), String> {
     let all = all_units(network);
     let decided: BTreeSet<UnitId> = observed.decisions.keys().copied().collect();
@@ -103,7 +103,7 @@ fn finn_is_exact(network: &TestNetwork, observed: &ObservedWave) -> Result<(), S
     let units = all.len() as u32;
     let is_whole = |decision: &Decision| decision.units == units && decision.missing.is_empty();
     if !observed.decisions.values().flatten().all(is_whole) {
-        return Err("a decision rests on a part".into());
+        return Err("a decision does not cover all units".into());
     }
     if observed.counts.channel_max > 2 * units
         || observed.counts.sent > messages_max(Algorithm::Finn, observed.reach)
@@ -114,7 +114,7 @@ fn finn_is_exact(network: &TestNetwork, observed: &ObservedWave) -> Result<(), S
 }
 
 #[test]
-fn an_echo_takes_two_messages_a_link_and_reads_every_unit() {
+fn echo_sends_two_messages_per_link_and_reads_every_unit() {
     for_seeds(SEEDS, |seed| {
         let mut network = network(seed);
         let initiator = random_unit(&mut network);
@@ -136,7 +136,7 @@ fn with_finn_every_unit_decides_on_all_units_within_the_bound() {
     });
 }
 
-/// What the classic demonstration does: every unit decides, and the root does so before it knows of another one.
+/// In directed mode every unit decides, and the root does so before it knows of any other unit.
 #[test]
 fn finn_from_parents_to_children_decides_too_early_and_violates_nothing() {
     for_seeds(SEEDS, |seed| {
@@ -148,7 +148,7 @@ fn finn_from_parents_to_children_decides_too_early_and_violates_nothing() {
         let wave = network.start(Algorithm::Directed, Purpose::Tasks, &[UnitId(0)]);
         network.finish();
         let observed = &network.waves[&wave];
-        let verdicts = observed.verdicts.expect("it is over");
+        let verdicts = observed.verdicts.expect("the wave has finished");
         assert_eq!(observed.decisions.len(), count as usize, "every unit decides");
         assert_eq!(observed.decisions[&UnitId(0)][0].units, 1, "the root knows only itself");
         assert_eq!(verdicts.dependence, Verdict::NotGuaranteed);
@@ -159,7 +159,7 @@ fn finn_from_parents_to_children_decides_too_early_and_violates_nothing() {
 #[test]
 fn a_hundred_waves_at_once_do_not_interfere() {
     for_seeds(SEEDS, |seed| {
-        // One seed takes as long as a hundred of the other tests.
+        // One seed here takes as long as a hundred seeds of the other tests.
         if !seed.is_multiple_of(100) {
             return;
         }
@@ -213,7 +213,7 @@ fn with_faults_every_wave_ends_and_names_what_is_missing() {
             }
         }
     });
-    // One seed run alone need not exercise everything.
+    // A run with a single seed need not cover both cases.
     assert!(runs == 1 || missed.iter().all(|count| *count > 0), "nothing was ever missing: {missed:?}");
 }
 
@@ -237,14 +237,14 @@ fn cause_fault(network: &mut TestNetwork) {
     }
 }
 
-/// How many results miss something: 0 or 1.
+/// Checks a wave that ran with faults. Returns 1 if its result has missing units, and 0 otherwise.
 fn check_with_faults(network: &TestNetwork, wave: WaveId, algorithm: Algorithm) -> u32 {
     let observed = &network.waves[&wave];
     let decisions = observed.decisions.get(&wave.initiator);
     let [decision] = decisions.map_or(&[][..], Vec::as_slice) else {
         panic!("{algorithm:?} {wave} ended with {decisions:?}, {:?}", observed.counts);
     };
-    let verdicts = observed.verdicts.expect("it is over");
+    let verdicts = observed.verdicts.expect("the wave has finished");
     assert!(!verdicts.any_violated(), "{algorithm:?} {wave}: {verdicts:?} {:?}", observed.counts);
     if algorithm == Algorithm::Echo {
         let counted: BTreeSet<UnitId> = decision.readings.iter().map(|reading| reading.unit).collect();
@@ -257,7 +257,7 @@ fn check_with_faults(network: &TestNetwork, wave: WaveId, algorithm: Algorithm) 
         }
         assert!(
             decision.units == observed.reach.units || !decision.missing.is_empty(),
-            "{wave}: rests on {} of {} and misses nobody",
+            "{wave}: covers {} of {} units but lists none as missing",
             decision.units,
             observed.reach.units
         );
@@ -265,7 +265,7 @@ fn check_with_faults(network: &TestNetwork, wave: WaveId, algorithm: Algorithm) 
     u32::from(!decision.missing.is_empty())
 }
 
-/// Heartbeats keep slow units from being given up.
+/// Heartbeats prevent units from giving up on slow neighbours.
 #[test]
 fn no_unit_is_given_up_because_a_wave_is_slow() {
     for_seeds(SEEDS, |seed| {
@@ -273,7 +273,7 @@ fn no_unit_is_given_up_because_a_wave_is_slow() {
         let initiator = random_unit(&mut network);
         let algorithm = if seed % 2 == 0 { Algorithm::Echo } else { Algorithm::Finn };
         let wave = network.start(algorithm, Purpose::Status, &[initiator]);
-        // A heartbeat interval for every hop: the wave lasts much longer than a neighbour may be silent.
+        // Each hop takes a heartbeat interval, so the wave lasts much longer than the edge timeout.
         for _ in 0..60 {
             network.round();
             network.tick();

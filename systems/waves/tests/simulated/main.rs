@@ -1,4 +1,4 @@
-//! Networks in seeded simulations. One program, because compiling the simulation takes long.
+//! Seeded simulations of networks. They share one binary, because the simulation is slow to compile.
 
 mod algorithms;
 mod requests;

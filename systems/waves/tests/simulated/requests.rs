@@ -1,5 +1,5 @@
-//! What requests bring back: exactly who is missing when a part of the network is not reached, a wave step by step,
-//! another topology, and the tree at the address of a foreign program.
+//! Tests the results of requests: missing units, recorded steps, topology replacement, and delivery to external
+//! programs.
 
 use crate::simulation::{NODE, answered, bodies, request};
 use serde_json::{Value, json};
@@ -33,8 +33,8 @@ fn network_of_seed(seed: u64, links: &[(u32, u32)]) -> (Simulation<Waves>, Clien
     (sim, client)
 }
 
-/// The body of the answer to a request.
-fn ask(sim: &mut Simulation<Waves>, client: Client, method: &str, target: &str) -> String {
+/// Sends a request and returns the response body.
+fn fetch(sim: &mut Simulation<Waves>, client: Client, method: &str, target: &str) -> String {
     let before = bodies(sim, client).len();
     request(sim, client, method, target);
     answer(sim, client, before)
@@ -44,7 +44,7 @@ fn answer(sim: &mut Simulation<Waves>, client: Client, before: usize) -> String 
     assert!(answered(sim, &[(client, before + 1)]), "no answer");
     // A change reaches the other cores a little later.
     sim.run_for(Duration::from_millis(10));
-    bodies(sim, client).pop().expect("it was answered")
+    bodies(sim, client).pop().expect("the request was answered")
 }
 
 /// A request for another topology.
@@ -57,7 +57,7 @@ fn parsed(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// After these changes a wave reports within three seconds that exactly these units are missing.
+/// Checks that after `changes`, each kind of wave reports exactly the `missing` units within three seconds.
 #[track_caller]
 fn check_missing(links: &[(u32, u32)], changes: &[&str], missing: &[u32]) {
     for wave in
@@ -65,11 +65,11 @@ fn check_missing(links: &[(u32, u32)], changes: &[&str], missing: &[u32]) {
     {
         let (mut sim, client) = network(links);
         for change in changes {
-            assert_eq!(parsed(&ask(&mut sim, client, "POST", change))["status"], "ok", "{change}");
+            assert_eq!(parsed(&fetch(&mut sim, client, "POST", change))["status"], "ok", "{change}");
         }
-        ask(&mut sim, client, "POST", &format!("/waves?{wave}"));
+        fetch(&mut sim, client, "POST", &format!("/waves?{wave}"));
         sim.run_for(Duration::from_secs(3));
-        let state = parsed(&ask(&mut sim, client, "GET", "/state"));
+        let state = parsed(&fetch(&mut sim, client, "GET", "/state"));
         let report = &state["reports"][0];
         let found = report["missing"].as_array().unwrap_or_else(|| panic!("{wave}: no report in {state}"));
         let found: Vec<Value> = found.iter().map(|each| each[1].clone()).collect();
@@ -85,87 +85,87 @@ fn check_missing(links: &[(u32, u32)], changes: &[&str], missing: &[u32]) {
 }
 
 #[test]
-fn exactly_those_are_missing_whom_a_wave_does_not_reach() {
+fn report_lists_exactly_the_unreached_units() {
     check_missing(LINE, &[], &[]);
-    // A cut link: all behind it, or nobody where another way leads there.
+    // A cut link loses all units behind it, unless another path reaches them.
     check_missing(LINE, &["/cut?a=8002&b=8003"], &[3, 4, 5]);
     check_missing(RING, &["/cut?a=8002&b=8003"], &[]);
-    // A dead unit: it alone, or with those behind it.
+    // A dead unit is missing, together with any units behind it.
     check_missing(RING, &["/kill?unit=8003"], &[3]);
     check_missing(LINE, &["/kill?unit=8004"], &[4, 5]);
-    // A ring in two parts, and a network that never was in one.
+    // A ring that is cut in two, and a network that was never connected.
     check_missing(RING, &["/cut?a=8000&b=8001", "/cut?a=8003&b=8004"], &[1, 2, 3]);
     check_missing(TWO_PARTS, &[], &[3, 4, 5]);
 }
 
-/// Also when the link works again before the wave is over, and the wave brings no names.
+/// The link is healed before the wave ends, and a counting wave does not list the units that it reached.
 #[test]
-fn who_was_not_reached_stays_missing_when_the_link_is_healed() {
+fn unreached_units_stay_missing_after_the_link_is_healed() {
     let (mut sim, client) = network(LINE);
-    ask(&mut sim, client, "POST", "/cut?a=8002&b=8003");
-    ask(&mut sim, client, "POST", "/waves?algorithm=echo&purpose=count");
-    ask(&mut sim, client, "POST", "/heal?a=8002&b=8003");
+    fetch(&mut sim, client, "POST", "/cut?a=8002&b=8003");
+    fetch(&mut sim, client, "POST", "/waves?algorithm=echo&purpose=count");
+    fetch(&mut sim, client, "POST", "/heal?a=8002&b=8003");
     sim.run_for(Duration::from_secs(3));
-    let state = parsed(&ask(&mut sim, client, "GET", "/state"));
+    let state = parsed(&fetch(&mut sim, client, "GET", "/state"));
     let report = &state["reports"][0];
     assert_eq!(report["units"], 3, "{report}");
     assert_eq!(report["missing"], json!([[2, 3, "silent"], [2, 4, "silent"], [2, 5, "silent"]]));
 }
 
 #[test]
-fn the_tree_of_a_part_says_so() {
+fn partial_tree_lists_the_missing_units() {
     let (mut sim, client) = network(TWO_PARTS);
-    let tree = parsed(&ask(&mut sim, client, "GET", "/echo"));
+    let tree = parsed(&fetch(&mut sim, client, "GET", "/echo"));
     assert_eq!((&tree["units"], &tree["of"]), (&json!(3), &json!(6)));
     assert_eq!(tree["missing"], json!([8003, 8004, 8005]));
     let (mut sim, client) = network(LINE);
-    assert!(parsed(&ask(&mut sim, client, "GET", "/echo")).get("missing").is_none(), "it is whole");
+    assert!(parsed(&fetch(&mut sim, client, "GET", "/echo")).get("missing").is_none(), "no unit is missing");
 }
 
-/// At once: the wave itself is over only when it has expired.
+/// The reply must come immediately, although the wave itself ends only when it expires.
 #[test]
-fn who_waits_for_an_echo_is_answered_when_its_initiator_dies() {
+fn echo_request_fails_when_its_initiator_dies() {
     let (mut sim, client) = network(LINE);
     let (waiting, socket) = (sim.connect(NODE, 0), upgraded(&mut sim));
-    ask(&mut sim, client, "POST", "/kill?unit=8003");
+    fetch(&mut sim, client, "POST", "/kill?unit=8003");
     request(&mut sim, waiting, "GET", "/echo");
-    say(&mut sim, socket, r#"{"route":"echo"}"#);
+    send_text(&mut sim, socket, r#"{"route":"echo"}"#);
     sim.run_for(Duration::from_millis(10));
-    ask(&mut sim, client, "POST", "/kill?unit=8000");
-    for asker in [waiting, socket] {
-        let received = String::from_utf8_lossy(sim.received(asker));
+    fetch(&mut sim, client, "POST", "/kill?unit=8000");
+    for requester in [waiting, socket] {
+        let received = String::from_utf8_lossy(sim.received(requester));
         assert!(received.contains("the unit is dead"), "{received}");
     }
 }
 
 #[test]
-fn a_wrong_port_names_no_unit() {
+fn unknown_unit_port_is_rejected() {
     let (mut sim, client) = network(LINE);
     for target in ["/tasks?unit=9999&count=3", "/waves?unit=9999", "/waves?unit=unit-1"] {
-        assert!(ask(&mut sim, client, "POST", target).contains("there is no such unit"), "{target}");
+        assert!(fetch(&mut sim, client, "POST", target).contains("there is no such unit"), "{target}");
     }
-    let state = parsed(&ask(&mut sim, client, "GET", "/state"));
+    let state = parsed(&fetch(&mut sim, client, "GET", "/state"));
     assert!(state["units"].as_array().is_some_and(|units| units.iter().all(|unit| unit[3] == 0)), "{state}");
 }
 
 #[test]
-fn a_wave_is_given_step_by_step() {
+fn finished_wave_has_recorded_steps() {
     let (mut sim, client) = network(RING);
-    assert!(ask(&mut sim, client, "GET", "/wave/0.1").contains("no record"));
-    let started = parsed(&ask(&mut sim, client, "POST", "/waves?algorithm=echo&purpose=status"));
+    assert!(fetch(&mut sim, client, "GET", "/wave/0.1").contains("no record"));
+    let started = parsed(&fetch(&mut sim, client, "POST", "/waves?algorithm=echo&purpose=status"));
     sim.run_for(Duration::from_millis(100));
-    let id = started["wave"].as_str().expect("it was started");
-    let wave = parsed(&ask(&mut sim, client, "GET", &format!("/wave/{id}")));
+    let id = started["wave"].as_str().expect("the wave was started");
+    let wave = parsed(&fetch(&mut sim, client, "GET", &format!("/wave/{id}")));
     let steps = wave["steps"].as_array().expect("a list");
     assert_eq!((&wave["wave"], &wave["algorithm"]), (&json!(id), &json!("Echo")));
-    assert_eq!(steps.len(), 1 + 2 * RING.len(), "the start, and two messages a link");
+    assert_eq!(steps.len(), 1 + 2 * RING.len(), "the start, and two messages per link");
     assert_eq!(steps.iter().filter(|step| step["kind"] == "start" && step["from"].is_null()).count(), 1);
     assert_eq!((wave["reports"].as_array().map(Vec::len), &wave["steps_more"]), (Some(1), &json!(0)));
     assert_eq!(wave["units"].as_array().map(Vec::len), Some(6));
 }
 
 #[test]
-fn a_network_starts_anew_on_another_topology() {
+fn uploaded_topology_replaces_the_network() {
     let (mut sim, client) = network(RING);
     let send = |sim: &mut Simulation<Waves>, body: &str| {
         let before = bodies(sim, client).len();
@@ -173,24 +173,24 @@ fn a_network_starts_anew_on_another_topology() {
         parsed(&answer(sim, client, before))
     };
     let refused = send(&mut sim, "{\"nodes\":[\"a\",\"b\"],\n\"links\":[[0,7]]}");
-    assert_eq!(refused["message"], "line 2: a link ends at 7, which is no node");
-    ask(&mut sim, client, "POST", "/tasks?unit=8005&count=3");
-    ask(&mut sim, client, "POST", "/kill?unit=8001");
+    assert_eq!(refused["message"], "line 2: a link ends at 7, which matches no node");
+    fetch(&mut sim, client, "POST", "/tasks?unit=8005&count=3");
+    fetch(&mut sim, client, "POST", "/kill?unit=8001");
     assert_eq!(send(&mut sim, THREE)["status"], "ok");
-    let state = parsed(&ask(&mut sim, client, "GET", "/state"));
+    let state = parsed(&fetch(&mut sim, client, "GET", "/state"));
     assert_eq!(
         (&state["label"], &state["links"]),
         (&json!("topology=mynet.json"), &json!([[0, 1, 0], [1, 2, 0]]))
     );
     let units = state["units"].as_array().expect("a list");
     assert!(units.len() == 3 && units.iter().all(|unit| unit[3] == 0 && unit[4] == 1), "{units:?}");
-    let tree = ask(&mut sim, client, "GET", "/echo");
+    let tree = fetch(&mut sim, client, "GET", "/echo");
     assert!(tree.matches("\"name\"").count() == 3 && !tree.contains("missing"), "{tree}");
 }
 
-/// The loads come from all cores, and one of them may be late.
+/// The loads are collected from all cores, so the topology can be replaced before the last core replies.
 #[test]
-fn a_unit_that_is_gone_before_its_load_has_come_is_refused() {
+fn load_query_is_answered_when_its_unit_is_removed() {
     for seed in 0..20 {
         let (mut sim, first) = network_of_seed(seed, LINE);
         // One on each core.
@@ -205,26 +205,26 @@ fn a_unit_that_is_gone_before_its_load_has_come_is_refused() {
 }
 
 #[test]
-fn waves_of_the_network_before_do_nothing_to_the_next() {
+fn old_waves_do_not_affect_a_replaced_network() {
     let (mut sim, client) = network(LINE);
     let waiting = sim.connect(NODE, 0);
-    // Waves take a second to miss it.
-    ask(&mut sim, client, "POST", "/kill?unit=8004");
-    ask(&mut sim, client, "POST", "/waves?algorithm=finn&purpose=tasks");
+    // With a dead unit, waves take a second to time out.
+    fetch(&mut sim, client, "POST", "/kill?unit=8004");
+    fetch(&mut sim, client, "POST", "/waves?algorithm=finn&purpose=tasks");
     request(&mut sim, waiting, "GET", "/units/8005/echo");
     sim.run_for(Duration::from_millis(100));
     sim.send(client, replacement(THREE));
     assert!(answered(&mut sim, &[(client, 3), (waiting, 1)]), "no answer");
     let tree = parsed(&bodies(&sim, waiting)[0]);
-    assert_eq!((&tree["port"], &tree["of"]), (&json!(8005), &json!(6)), "that of its own network");
+    assert_eq!((&tree["port"], &tree["of"]), (&json!(8005), &json!(6)), "the tree describes the old network");
     sim.run_for(Duration::from_secs(4));
-    let state = parsed(&ask(&mut sim, client, "GET", "/state"));
+    let state = parsed(&fetch(&mut sim, client, "GET", "/state"));
     let units = state["units"].as_array().expect("a list");
-    assert!(units.len() == 3 && units.iter().all(|unit| unit[3] == 0), "tasks came: {units:?}");
+    assert!(units.len() == 3 && units.iter().all(|unit| unit[3] == 0), "an old wave added tasks: {units:?}");
     assert_eq!(state["reports"], json!([]));
 }
 
-/// A WebSocket of the balancer.
+/// Opens a WebSocket to the balancer.
 fn upgraded(sim: &mut Simulation<Waves>) -> Client {
     let socket = sim.connect(NODE, 0);
     let upgrade = "GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -234,42 +234,42 @@ fn upgraded(sim: &mut Simulation<Waves>) -> Client {
     socket
 }
 
-fn say(sim: &mut Simulation<Waves>, socket: Client, text: &str) {
+fn send_text(sim: &mut Simulation<Waves>, socket: Client, text: &str) {
     let mut frame = Vec::new();
     wire::websocket::Socket::client(1024).text(text, &mut frame);
     sim.send(socket, frame);
 }
 
-/// Upgrades, and keeps what comes after that.
-fn program(heard: Rc<RefCell<Vec<u8>>>) -> impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static {
+/// A receiver that accepts a WebSocket upgrade and records the bytes that follow.
+fn program(delivered: Rc<RefCell<Vec<u8>>>) -> impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static {
     move |_, input, output| {
         let text = String::from_utf8_lossy(input).into_owned();
         if let Some(key) = text.lines().find_map(|line| line.strip_prefix("Sec-WebSocket-Key: ")) {
-            let accept = wire::websocket::accept(key).expect("it is a key");
+            let accept = wire::websocket::accept(key).expect("the key is valid");
             let head = "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n";
             output.bytes(format!("{head}Sec-WebSocket-Accept: {accept}\r\n\r\n").as_bytes());
         } else {
-            heard.borrow_mut().extend_from_slice(input);
+            delivered.borrow_mut().extend_from_slice(input);
         }
         input.clear();
     }
 }
 
-/// Also at a port that a unit is named by, if nobody listens there.
+/// The receiver may use a port that identifies a unit, if the unit does not listen on it.
 #[test]
-fn who_asks_by_an_address_gets_the_tree_there() {
+fn tree_is_delivered_to_the_receiver_address() {
     let (mut sim, client) = network(LINE);
-    let heard = Rc::new(RefCell::new(Vec::new()));
-    sim.serve_at(SocketAddr::from(([127, 0, 0, 1], 8003)), program(heard.clone()));
-    // Whoever is elsewhere reaches nothing here.
+    let delivered = Rc::new(RefCell::new(Vec::new()));
+    sim.serve_at(SocketAddr::from(([127, 0, 0, 1], 8003)), program(delivered.clone()));
+    // A remote client cannot have results delivered to this machine.
     let remote = sim.connect(NODE, SocketAddr::new(Simulation::<Waves>::ip(NODE), 7999));
-    let refused = ask(&mut sim, remote, "GET", "/echo_ws?receiver=ws://localhost:8003/ws");
+    let refused = fetch(&mut sim, remote, "GET", "/echo_ws?receiver=ws://localhost:8003/ws");
     assert!(refused.contains("not dialled") && sim.served().is_empty(), "{refused}");
-    let started = ask(&mut sim, client, "GET", "/echo_ws?receiver=ws://localhost:8003/ws");
+    let started = fetch(&mut sim, client, "GET", "/echo_ws?receiver=ws://localhost:8003/ws");
     assert_eq!(parsed(&started)["status"], "success");
     sim.run_for(Duration::from_secs(1));
     let mut socket = wire::websocket::Socket::server(1 << 20);
-    let bytes = heard.borrow().clone();
+    let bytes = delivered.borrow().clone();
     let Some(wire::websocket::Incoming::Text(text)) = socket.take(&mut &bytes[..], &mut Vec::new()) else {
         panic!("no text in {} bytes", bytes.len())
     };
@@ -278,27 +278,27 @@ fn who_asks_by_an_address_gets_the_tree_there() {
 }
 
 #[test]
-fn an_address_that_is_not_dialled_hinders_no_wave() {
+fn wave_runs_despite_a_forbidden_receiver() {
     let (mut sim, client) = network(LINE);
-    let started = parsed(&ask(&mut sim, client, "GET", "/echo_ws?receiver=ws://unit-a:9000/ws"));
+    let started = parsed(&fetch(&mut sim, client, "GET", "/echo_ws?receiver=ws://unit-a:9000/ws"));
     assert_eq!(started["status"], "success", "{started}");
     assert!(started["message"].as_str().is_some_and(|text| text.contains("--receiver-hosts")), "{started}");
     let socket = upgraded(&mut sim);
-    say(&mut sim, socket, r#"{"route":"echo","sender":"ws://unit-a:9000/ws"}"#);
+    send_text(&mut sim, socket, r#"{"route":"echo","sender":"ws://unit-a:9000/ws"}"#);
     sim.run_for(Duration::from_millis(100));
     let received = String::from_utf8_lossy(sim.received(socket));
     assert!(received.contains(r#"{"route":"echo_back","payload":{"name":"unit-0""#), "{received}");
 }
 
 #[test]
-fn a_receiver_that_says_nothing_is_given_up() {
+fn silent_receiver_times_out() {
     let (mut sim, client) = network(LINE);
     let silent = |_: Client, input: &mut Vec<u8>, _: &mut Say| input.clear();
     sim.serve_at(SocketAddr::from(([127, 0, 0, 1], 9000)), silent);
-    ask(&mut sim, client, "GET", "/echo_ws?receiver=ws://localhost:9000/ws");
+    fetch(&mut sim, client, "GET", "/echo_ws?receiver=ws://localhost:9000/ws");
     sim.run_for(Duration::from_secs(5));
-    let [receiver] = sim.served()[..] else { panic!("it was not dialled once") };
-    assert!(sim.is_open(receiver), "it has ten seconds");
+    let [receiver] = sim.served()[..] else { panic!("expected exactly one connection") };
+    assert!(sim.is_open(receiver), "the delivery timeout is ten seconds");
     sim.run_for(Duration::from_secs(6));
-    assert!(sim.disconnected(receiver).is_some(), "it is kept for ever");
+    assert!(sim.disconnected(receiver).is_some(), "the delivery never timed out");
 }

@@ -1,5 +1,5 @@
-//! Simulations of several cores, with requests at the same time, units that die, links that are cut and tasks that
-//! move. Every request is answered, no task is lost, and an idle network does nothing.
+//! Multi-core simulations with concurrent requests, dying units, cut links and moving tasks. Every request must be
+//! answered, no task may be lost, and an idle network must do no work.
 
 use machine::{NodeId, Seed};
 use sim::{BrokenGuarantees, Client, Faults, Setup, Simulation, for_seeds};
@@ -120,7 +120,7 @@ fn the_results_of_concurrent_waves_have_every_unit() {
             assert_eq!(
                 many_waves(seed, BrokenGuarantees::none()),
                 Ok(hash),
-                "the same seed took other steps"
+                "the same seed produced a different trace"
             );
         }
     });
@@ -176,7 +176,7 @@ fn no_task_is_lost_or_duplicated_when_units_fail() {
 }
 
 fn check_task_counts(sim: &Simulation<Waves>) {
-    // A moving task is counted by the core that it has left until that learns of its arrival, so both may count it.
+    // The source core counts a task as moving until it receives the reply, so both cores may count the task briefly.
     let metrics = sim.metrics(NODE);
     let of = |name: &str| metrics.number(name);
     let gone = of("waves_tasks_finished_total") + of("waves_tasks_lost_total") + of("waves_tasks");
@@ -210,7 +210,7 @@ fn an_idle_network_uses_no_time() {
     });
 }
 
-/// The tree lacks what is behind the dead unit.
+/// The tree must omit the dead unit.
 #[test]
 fn an_echo_after_a_unit_died_reads_the_others() {
     for_seeds(SEEDS / 10, |seed| {
@@ -225,7 +225,7 @@ fn an_echo_after_a_unit_died_reads_the_others() {
         sim.run_for(Duration::from_millis(10));
         request(&mut sim, client, "GET", "/echo");
         assert!(answered(&mut sim, &[(client, 2)]), "the wave did not end");
-        let tree = bodies(&sim, client).pop().expect("it was answered");
+        let tree = bodies(&sim, client).pop().expect("the request was answered");
         assert!(tree.starts_with("{\"name\"") && !tree.contains(&format!("\"port\":{victim}")), "{tree}");
         assert!(sim.run_within(TIMEOUT, |sim| number(sim, "waves_over_total") == 1));
         assert_eq!(number(&sim, "waves_broken_total"), 0);

@@ -1,7 +1,7 @@
-//! A network of units over several cores, without a runtime: a random message arrives next. Messages can be lost,
-//! duplicated or forged, links cut and units killed.
+//! A multi-core network without a runtime, which delivers messages in random order. Tests can lose, duplicate or forge
+//! messages, cut links and kill units.
 
-#![allow(dead_code, reason = "each test uses its part")]
+#![allow(dead_code, reason = "each test uses only some of the helpers")]
 
 mod in_flight;
 
@@ -105,7 +105,7 @@ impl TestNetwork {
         &mut self.cores[location.core.index()].units[location.local.index()]
     }
 
-    /// An event on a core, and what it causes.
+    /// Runs an event on a core and collects its messages and decisions.
     fn run<T>(&mut self, core: usize, event: impl FnOnce(&mut RunningWaves, CoreState<'_>) -> T) -> T {
         self.now += Duration::from_nanos(100);
         let Core { partition, waves, units } = &mut self.cores[core];
@@ -121,7 +121,7 @@ impl TestNetwork {
         });
         for event in waves.take_events() {
             if let WaveEvent::Decided(wave, unit, decision) = event {
-                let observed = self.waves.get_mut(&wave).expect("it was started");
+                let observed = self.waves.get_mut(&wave).expect("the wave was started");
                 observed.decisions.entry(unit).or_default().push(*decision);
             }
         }
@@ -143,7 +143,7 @@ impl TestNetwork {
         wave
     }
 
-    /// Delivers a random message. Whether there was one.
+    /// Delivers a random message. Returns false if there is none.
     pub(crate) fn step(&mut self) -> bool {
         if self.in_flight.is_empty() {
             return false;
@@ -165,7 +165,7 @@ impl TestNetwork {
         true
     }
 
-    /// Delivers all messages that are on their way now, and none that these cause.
+    /// Delivers the messages that are in flight now, but not those that they trigger.
     pub(crate) fn round(&mut self) {
         let mut later = InFlight::default();
         let mut now = core::mem::take(&mut self.in_flight);
@@ -187,7 +187,7 @@ impl TestNetwork {
         self.deliver(&Sent { number: 0, core, message, words: words.to_vec() });
     }
 
-    /// A heartbeat interval passes.
+    /// Advances time by one heartbeat interval.
     pub(crate) fn tick(&mut self) {
         self.now += self.limits.heartbeat_interval();
         for core in 0..self.cores.len() {
@@ -256,8 +256,8 @@ impl TestNetwork {
         assert!(self.cores.iter().all(|core| core.waves.is_empty()), "a wave is left");
     }
 
-    /// Whether a decision names all that is missing: every unit that it does not rest on is behind a missing one, by
-    /// a path of units that it does not rest on.
+    /// Whether a decision accounts for all missing units. Every uncounted unit must be listed as missing, or be
+    /// connected to a listed unit through other uncounted units.
     pub(crate) fn names_all_missing(
         &self,
         counted: &BTreeSet<UnitId>,
@@ -283,7 +283,7 @@ impl TestNetwork {
             .all(|unit| found.contains(&unit))
     }
 
-    /// The indexes of messages of that kind that are on their way.
+    /// Returns the indices of the in-flight messages of this kind.
     pub(crate) fn messages_of(&self, kind: MessageKind) -> Vec<usize> {
         let all = 0..self.in_flight.len();
         all.filter(|index| self.in_flight.get(*index).message.kind == kind).collect()

@@ -13,7 +13,7 @@ fn balancer() {
 }
 
 #[test]
-fn messages_of_the_classic_exercise() {
+fn websocket_messages() {
     check("classic.txt", include_str!("../../transcripts/classic.txt"));
 }
 

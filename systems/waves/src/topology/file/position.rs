@@ -1,4 +1,4 @@
-//! At which line of a file a value stands: a parsed value does not know that.
+//! Finds the line of a value in JSON text, because parsed values carry no positions.
 
 use serde_json::{Deserializer, Value};
 
@@ -11,7 +11,8 @@ pub(super) enum Part {
     Index(usize),
 }
 
-/// The line, from 1, at which the value begins that a path leads to. Where there is none, the last line on the way.
+/// Returns the line, counted from 1, on which the value at `path` begins. Parts of the path that do not exist are
+/// skipped.
 pub(super) fn line(text: &str, path: &[Part]) -> usize {
     let mut at = after_space(text, 0);
     for part in path {
@@ -20,7 +21,7 @@ pub(super) fn line(text: &str, path: &[Part]) -> usize {
     1 + text[..at].matches('\n').count()
 }
 
-/// Where a part of the object or list begins that begins at `at`.
+/// Returns the offset of `part` within the object or list that begins at `at`.
 fn inside(text: &str, at: usize, part: Part) -> Option<usize> {
     if !matches!(text.as_bytes().get(at), Some(b'[' | b'{')) {
         return None;
@@ -52,10 +53,10 @@ fn end_of_value(text: &str, at: usize) -> Option<usize> {
     Some(at + values.byte_offset())
 }
 
-/// Behind white space, what separates values, and the mark that a file may begin with.
+/// Skips white space, separators and a byte order mark.
 fn after_space(text: &str, at: usize) -> usize {
     let rest = text.get(at..).unwrap_or_default();
-    let separators = |letter: char| letter.is_ascii_whitespace() || ",:\u{feff}".contains(letter);
+    let separators = |character: char| character.is_ascii_whitespace() || ",:\u{feff}".contains(character);
     text.len().min(at + rest.len() - rest.trim_start_matches(separators).len())
 }
 

@@ -1,7 +1,7 @@
-//! Messages that are on their way. A random one arrives next, but those of Finn's algorithm stay in order on their
-//! channel, as between cores.
+//! Messages in flight. They arrive in random order, except that Finn messages keep their order per channel, as they do
+//! between cores.
 //!
-//! A wave of Finn's algorithm has thousands of messages on their way, so the first of each channel is indexed.
+//! A Finn wave has thousands of messages in flight, so they are indexed by channel.
 
 use machine::CoreId;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use waves::wave::message::{MessageKind, WaveMessage, Word};
 /// A message on its way to a core.
 #[derive(Clone)]
 pub(crate) struct Sent {
-    /// Its number among all that were sent.
+    /// The message's position in the order of sending.
     pub(crate) number: u64,
     pub(crate) core: CoreId,
     pub(crate) message: WaveMessage,
