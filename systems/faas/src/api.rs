@@ -1,7 +1,7 @@
-//! The REST interface: requests of clients, and the responses to them.
+//! The REST API: handles client requests and sends the responses.
 //!
-//! A request comes to any core. One about a task is passed on to the core that owns the task; one about everything, such as a
-//! list of workers, is a query to all cores.
+//! A request can arrive on any core. A request about a task is forwarded to the core that owns the task. A request
+//! about the whole service, such as the list of workers, is broadcast to all cores.
 
 mod broadcast_query;
 mod data;
@@ -31,10 +31,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use web::{HttpEvent, HttpServer, Request, RequestId, ResponseBody};
 
-/// Responses that one event sends to other cores at most: any number of clients may wait for the same thing.
+/// The maximum number of responses that one event sends to other cores. Any number of clients may wait for the same
+/// task.
 const REPLIES_MAX: usize = 1000;
 
-/// A request that needs the bytes of data.
+/// A request that is waiting for data to be loaded.
 #[derive(Debug)]
 enum Reader {
     Data(RequestId),
@@ -45,10 +46,10 @@ enum Reader {
 #[derive(Debug)]
 pub(crate) struct Api {
     config: Arc<Config>,
-    /// Its connections, whose events the service passes on.
+    /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
     waiters: Waiters,
-    /// Functions of this core that are being registered: who waits for that, and how many cores do not have the function yet.
+    /// Registrations in progress on this core: the waiting requests, and the number of cores that lack the function.
     registrations: BTreeMap<Uuid, (Vec<Requester>, u16)>,
     queries: BTreeMap<u64, BroadcastQuery>,
     last_query: u64,
@@ -56,9 +57,9 @@ pub(crate) struct Api {
     /// Responses to requests that came to other cores.
     replies: VecDeque<(Requester, Response)>,
     uploads: data::Uploads,
-    /// Who waits for data that is read from its file.
+    /// Requests that are waiting for data to be read from its file.
     readers: BTreeMap<DataId, Vec<Reader>>,
-    /// Set while the service shuts down: how long clients may still wait for results.
+    /// During shutdown, the deadline for clients that are waiting for results.
     answer_by: Option<Instant>,
 }
 
@@ -84,7 +85,7 @@ impl Api {
         self.config = config;
     }
 
-    /// Answers what has been requested, and takes nothing new. Clients may wait for results until then.
+    /// Stops accepting requests and finishes those in progress. Clients may wait for results until `answer_by`.
     pub(crate) fn on_shutdown(&mut self, answer_by: Instant, cx: &mut impl Context) {
         self.answer_by = Some(answer_by);
         self.end_questions(cx.now());
@@ -95,7 +96,7 @@ impl Api {
         self.waiters.len() + self.questions.waiting()
     }
 
-    /// Whether every request has its response, as far as this core can tell.
+    /// Whether this core has no unanswered requests and no responses left to forward.
     pub(crate) fn is_empty(&self) -> bool {
         self.http.is_empty() && self.replies.is_empty()
     }
@@ -155,7 +156,8 @@ impl Api {
         Ok(())
     }
 
-    /// Sends what waited until changes were durable. Where the disk is full, clients hear that instead.
+    /// Runs the actions that were waiting for changes to become durable. If the disk is full, their clients get an
+    /// error.
     pub(crate) fn follow_up(&mut self, store: &mut Store, cx: &mut impl Cx) {
         while let Some(next) = store.next_committed(cx.clocks()) {
             match next {
@@ -182,7 +184,7 @@ impl Api {
         self.forget_uploads();
     }
 
-    /// Answers those who waited until data was read from its file.
+    /// Answers the requests that were waiting for this data to be read from its file.
     pub(crate) fn on_data_loaded(&mut self, id: DataId, store: &mut Store, cx: &mut impl Cx) {
         for reader in self.readers.remove(&id).unwrap_or_default() {
             match reader {
@@ -193,14 +195,14 @@ impl Api {
         }
     }
 
-    /// The disk is full: who waits for it hears that at once.
+    /// Fails the requests that are waiting for `stalled` with 503, because the disk is full.
     fn on_stalled(&mut self, stalled: AfterCommit, store: &mut Store, cx: &mut impl Cx) {
         match stalled {
             AfterCommit::Respond(requester, _) | AfterCommit::Wait(requester, ..) => {
                 self.respond(requester, refusal(503, DISK_FULL), cx);
             }
             AfterCommit::FunctionStored(id) => {
-                // It is stored when there is room again.
+                // The function will still be stored once the disk has space.
                 let waiting = self.registrations.get_mut(&id).map(|(waiting, _)| core::mem::take(waiting));
                 for requester in waiting.into_iter().flatten() {
                     self.respond(requester, refusal(503, DISK_FULL), cx);
@@ -220,10 +222,9 @@ impl Api {
         }
     }
 
-    /// Responds to clients that have waited long enough for a result. While the service shuts down they only wait for tasks
-    /// that run.
+    /// Responds to clients whose wait for a result has timed out. During shutdown, clients only wait for running tasks.
     pub(crate) fn end_waits(&mut self, store: &mut Store, cx: &mut impl Cx) {
-        self.settle_questions(store, cx);
+        self.poll_questions(store, cx);
         if let Some(latest) = self.answer_by {
             let runs = |id| matches!(store.tasks.find(id), Some((_, TaskState::Running)));
             self.waiters.wait_at_most(cx.now(), latest, runs);
@@ -234,7 +235,7 @@ impl Api {
         self.send_replies(cx);
     }
 
-    /// When to call that again.
+    /// Returns when `end_waits` must be called next.
     pub(crate) fn next_due(&mut self, now: Instant) -> Option<Instant> {
         if !self.replies.is_empty() {
             return Some(now);
@@ -242,7 +243,7 @@ impl Api {
         [self.waiters.next_due(), self.questions_due(now)].into_iter().flatten().min()
     }
 
-    /// Responds to a request, or has the core respond to which it came, at the end of this event.
+    /// Responds to a request. If it arrived on another core, the response is forwarded at the end of this event.
     fn respond(&mut self, to: Requester, response: Response, cx: &mut impl Cx) {
         if to.core == cx.core().0 {
             self.respond_here(to.id(), response.status, response.body, cx);

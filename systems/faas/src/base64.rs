@@ -1,7 +1,7 @@
-//! Base64 as clients have it: one long line, or lines of 76 columns; with padding or without; the plain alphabet or
-//! the one for addresses. White space is passed over. Everything else is no base64.
+//! A lenient base64 codec. The decoder accepts the standard and URL-safe alphabets, with or without padding. It skips
+//! whitespace, so the input may be wrapped into lines. Any other character is an error.
 
-/// What a letter stands for; `SPACE` and `NONE` are no digits.
+/// Maps each byte to its digit value, or to `SPACE` (whitespace) or `NONE` (invalid).
 const VALUES: [u8; 256] = values();
 const SPACE: u8 = 254;
 const NONE: u8 = 255;
@@ -25,14 +25,15 @@ const fn values() -> [u8; 256] {
     table
 }
 
-/// The bytes that a text stands for.
+/// Decodes base64 text.
 ///
 /// # Errors
-/// A sentence: a letter that is none of base64's, something behind the padding, or a text cut within a byte.
+/// Returns a message if the text has an invalid character, has data after the padding or too much padding, or ends in
+/// the middle of a byte.
 pub fn decode(text: &[u8]) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3 + 3);
     let mut rest = text;
-    // Whole groups of four digits, as long as nothing else stands between them.
+    // Fast path: decode groups of four digits until another character appears.
     while let [a, b, c, d, after @ ..] = rest {
         let (a, b, c, d) =
             (VALUES[*a as usize], VALUES[*b as usize], VALUES[*c as usize], VALUES[*d as usize]);
@@ -49,9 +50,9 @@ pub fn decode(text: &[u8]) -> Result<Vec<u8>, String> {
             NONE if *letter == b'=' => padding += 1,
             NONE => {
                 let at = text.len() - rest.len() + at;
-                return Err(format!("byte {at} ({:?}) is no base64", char::from(*letter)));
+                return Err(format!("byte {at} ({:?}) is not valid base64", char::from(*letter)));
             }
-            _ if padding > 0 => return Err("something stands behind the padding".to_owned()),
+            _ if padding > 0 => return Err("there is data after the padding".to_owned()),
             digit => {
                 held = held << 6 | u32::from(digit);
                 bits += 6;
@@ -64,7 +65,7 @@ pub fn decode(text: &[u8]) -> Result<Vec<u8>, String> {
         }
     }
     match (bits, padding) {
-        (6, _) => Err("it is cut within a byte".to_owned()),
+        (6, _) => Err("it ends in the middle of a byte".to_owned()),
         (_, 3..) => Err("it has too much padding".to_owned()),
         _ => Ok(bytes),
     }
@@ -98,7 +99,7 @@ mod tests {
     use machine::Seed;
 
     #[test]
-    fn what_is_written_is_read_whole_in_lines_and_without_padding() {
+    fn round_trips_with_line_breaks_and_without_padding() {
         let mut stream = Seed::new(1).stream("bytes");
         for length in 0..200 {
             let mut bytes = vec![0; length];
@@ -123,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn what_others_write_is_read_as_they_mean_it() {
+    fn decodes_output_of_other_encoders() {
         assert_eq!(decode(b"gASVCQAAAAAAAABLAoWUfZSGlC4=").map(|bytes| bytes.len()), Ok(20));
         assert_eq!(decode(b""), Ok(Vec::new()));
         assert_eq!(decode(b" Z m 9 v\r\n"), Ok(b"foo".to_vec()));
     }
 
     #[test]
-    fn what_is_no_base64_is_refused() {
+    fn rejects_invalid_base64() {
         for text in [&b"Zm9v!"[..], b"Zm9vZ", b"Zg==Zg==", b"Zg===", b"\xff\xfe", b"Zm9v\0"] {
             assert!(decode(text).is_err(), "{text:?}");
         }

@@ -12,26 +12,26 @@ pub struct Config {
     pub http: Address,
     /// Where workers connect, and who starts them.
     pub workers: Workers,
-    /// Who asks for a task to be sent.
+    /// How tasks are dispatched to workers.
     pub mode: Mode,
-    /// What responses look like.
+    /// The status codes and formats of responses.
     pub compatibility: ApiCompatibility,
-    /// Clients and workers must show one of these; without any, none is asked for.
+    /// Clients and workers must present one of these tokens. If there are none, no token is required.
     pub tokens: Tokens,
-    /// Where there are no tokens, other users of this machine are served, too.
+    /// Whether other users of this machine are served when there are no tokens.
     pub allows_other_users: bool,
-    /// Names of this host besides its addresses: requests for another host are refused.
+    /// Additional host names of this machine. Requests for any other host are rejected.
     pub host_names: Vec<Box<str>>,
     /// Limits.
     pub limits: Limits,
-    /// Functions, tasks and results are logged, and outlive the process.
+    /// Whether functions, tasks and results are written to a log, so that they survive a restart.
     pub is_durable: bool,
-    /// Writes a line for the operator.
+    /// Writes a line to the operator's log.
     pub log_line: fn(&str),
 }
 
 impl Config {
-    /// This configuration with those parts of a new one that take effect without a restart.
+    /// Returns this configuration with the reloadable settings taken from `new`.
     pub(crate) fn reloaded(&self, new: &Self) -> Self {
         let tokens = new.tokens.clone();
         Self { limits: new.limits, compatibility: new.compatibility, tokens, ..self.clone() }
@@ -41,40 +41,40 @@ impl Config {
 /// Where workers connect, and who starts them.
 #[derive(Clone, Debug)]
 pub enum Workers {
-    /// Others start them. All cores listen at this address.
+    /// Workers are started separately. All cores listen for them at this address.
     External(Address),
-    /// The service starts one for each core, which listens at a socket of its own.
+    /// The service starts one worker per core. Each core listens on its own socket.
     Local(LocalWorkers),
 }
 
 /// Workers that the service starts.
 #[derive(Clone, Debug)]
 pub struct LocalWorkers {
-    /// The path of a core's socket is this, a hyphen and the core's number.
+    /// The prefix of the socket paths. Each core appends a hyphen and its number.
     pub socket_path: Box<str>,
-    /// The program.
+    /// The worker executable.
     pub program: Box<str>,
-    /// Its first arguments; the number of slots and the address follow.
+    /// The leading arguments. The service appends the number of slots and the address.
     pub args: Vec<Box<str>>,
-    /// Slots of all workers together.
+    /// The total number of slots across all workers.
     pub slots: u16,
-    /// Its whole environment.
+    /// The complete environment of a worker.
     pub env: Vec<(Box<str>, Box<str>)>,
 }
 
-/// Who asks for a task to be sent. Clients see no difference.
+/// How tasks are dispatched to workers. Clients see no difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Nobody: the service sends tasks to the workers that it started.
+    /// The service sends tasks to the workers that it started.
     Local,
-    /// Workers, when they have room.
+    /// Workers request tasks when they have capacity.
     Pull,
-    /// Nobody: the service sends tasks to the worker with the least load.
+    /// The service sends each task to the least loaded worker.
     Push,
 }
 
 impl Mode {
-    /// Its name in options and responses.
+    /// Returns the mode's name in options and responses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -85,7 +85,7 @@ impl Mode {
     }
 }
 
-/// What clients of other services of this kind expect of responses.
+/// Response details that can be adjusted for clients written for similar services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiCompatibility {
     /// The status when a function or a task was created: 201, or 200.
@@ -94,25 +94,25 @@ pub struct ApiCompatibility {
     pub unknown_status: u16,
     /// The status for a result that is not there yet: 200.
     pub pending_status: u16,
-    /// Only a pickle that can be a function is registered.
+    /// Whether registration rejects a payload that cannot be a pickled function.
     pub checks_functions: bool,
-    /// The state of a task that succeeded.
+    /// The status name of a task that succeeded.
     pub completed_word: &'static str,
-    /// What the result of a failed task is.
+    /// The format of a failed task's result.
     pub failure_format: FailureFormat,
 }
 
-/// What the result of a failed task is.
+/// The format of a failed task's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureFormat {
     /// The exception, pickled.
     Exception,
-    /// Its message, as a pickled string.
+    /// The exception's message, as a pickled string.
     Text,
 }
 
 impl ApiCompatibility {
-    /// As documented.
+    /// The documented behaviour.
     pub const STRICT: Self = Self {
         created_status: 201,
         unknown_status: 404,
@@ -122,37 +122,40 @@ impl ApiCompatibility {
         failure_format: FailureFormat::Exception,
     };
 
-    /// 200 for what was created, and any payload is registered.
+    /// Like `STRICT`, but creation returns 200 and any payload can be registered.
     pub const LAX: Self = Self { created_status: 200, checks_functions: false, ..Self::STRICT };
 }
 
-/// Limits, each with what happens beyond it.
+/// The limits of the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a request's body; beyond it 413.
+    /// The maximum size of a request body, in bytes. A larger request gets 413.
     pub body_max: usize,
-    /// Tasks of a core that have not ended; beyond it 429.
+    /// The maximum number of unfinished tasks per core. Further calls get 429.
     pub tasks_max: usize,
-    /// Bytes of tasks that wait or run on a core; beyond it 429. Results may take as many: beyond that the oldest are
-    /// removed, first of those that a client has fetched.
+    /// The maximum bytes of queued and running tasks per core. Further calls get 429.
+    ///
+    /// Results have a separate budget of the same size. When it is exceeded, the oldest results are evicted, starting
+    /// with those that a client has fetched.
     pub bytes_max: usize,
-    /// Bytes of one large argument or result, at most half of `data_bytes_max`; beyond it 413.
+    /// The maximum size of one large argument or result, in bytes, capped at half of `data_bytes_max`. A larger upload
+    /// gets 413.
     pub data_max: usize,
-    /// Bytes of all of those, on all cores together; beyond it those go first that nobody needs.
+    /// The maximum bytes of large arguments and results across all cores. Unreferenced data is evicted first.
     pub data_bytes_max: usize,
-    /// Those of them that stay in memory where there is a disk; beyond it they go to files.
+    /// The maximum bytes of large data kept in memory by a durable service. The excess is moved to files.
     pub data_memory_max: usize,
-    /// Functions; beyond it those go that were not used for longest, and where all are in use 429.
+    /// The maximum number of functions. The least recently used are evicted. If all are in use, registration gets 429.
     pub functions_max: usize,
-    /// Tasks in one batch; beyond it 422.
+    /// The maximum number of tasks in a batch. A larger batch gets 422.
     pub batch_max: usize,
     /// How long a result is kept.
     pub result_ttl: Duration,
-    /// Results that a core keeps; beyond it the oldest are removed, first of those that a client has fetched.
+    /// The maximum number of results per core. The oldest are evicted, starting with those that a client has fetched.
     pub results_max: usize,
-    /// How long a task may run whose request does not say.
+    /// The timeout of a task whose request does not set one.
     pub task_timeout: Duration,
-    /// How often a task is tried whose worker or process is lost, and the pauses between attempts.
+    /// The number of attempts, and the backoff between them, when a task's worker or process is lost.
     pub retries: RetryPolicy,
     /// How long a worker that has tasks may be silent before it counts as lost.
     pub heartbeat_timeout: Duration,
@@ -161,16 +164,28 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The longest argument or result beside its task, in bytes. There is always room for one more, so two fit.
+    /// Returns the effective size limit of one large argument or result. Space for one more is always kept free, so two
+    /// must fit.
     pub(crate) fn data_length_max(&self) -> usize {
         self.data_max.min(self.data_bytes_max / 2)
     }
 }
 
 impl Default for Limits {
-    /// 64 MiB a request, a million tasks and 2 GiB a core, large data up to 256 MiB and 4 GiB in all, 10,000 functions,
-    /// 10,000 tasks a batch, results for a day and at most a million, 60 s a task, 3 attempts with 50 ms to 5 s between
-    /// them, 30 s of silence, an hour's wait.
+    /// Returns these limits:
+    ///
+    /// | Limit | Default |
+    /// |---|---|
+    /// | request body | 64 MiB |
+    /// | tasks per core | one million, and 2 GiB |
+    /// | large data | 256 MiB each, 4 GiB in total |
+    /// | functions | 10,000 |
+    /// | tasks per batch | 10,000 |
+    /// | results per core | one million, kept for a day |
+    /// | task timeout | 60 s |
+    /// | attempts | 3, with a backoff of 50 ms to 5 s |
+    /// | heartbeat timeout | 30 s |
+    /// | wait per request | one hour |
     fn default() -> Self {
         Self {
             body_max: 64 * 1024 * 1024,

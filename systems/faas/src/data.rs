@@ -1,8 +1,9 @@
-//! Large arguments and results: bytes that stand beside a task and are named by their hash.
+//! Large arguments and results (*data*), which are stored separately from their tasks and identified by their hash.
 //!
-//! Cores share the bytes without a copy, so every core has every entry. Core 0 keeps the books: it logs entries, knows which
-//! cores have tasks or results that name one, and has all cores remove those that are not needed. Where there is too much,
-//! results go. Where there is too much in memory, bytes go to files, and entries stay.
+//! Every core has every entry, and the cores share the bytes without copying them. Core 0 coordinates: it logs entries,
+//! tracks which cores have tasks or results that refer to each, and instructs all cores to remove unreferenced ones. If
+//! the total size is still over the limit, results are evicted. If too much is in memory, the bytes move to files and
+//! the entries remain.
 
 mod incoming;
 mod uses;
@@ -20,31 +21,31 @@ use std::sync::Arc;
 /// SHA-256 of the bytes.
 pub(crate) use machine::BlobKey as DataId;
 
-/// Hashes as they travel between cores and stand in the log.
+/// Converts IDs to the raw hashes used in messages and log records.
 pub(crate) fn hashes(ids: &[DataId]) -> Vec<[u8; 32]> {
     ids.iter().map(|id| id.0).collect()
 }
 
-/// The same on arrival.
+/// Converts raw hashes back to IDs.
 pub(crate) fn ids(hashes: &[[u8; 32]]) -> Arc<[DataId]> {
-    // Most tasks have none, and need no allocation for that.
+    // Most tasks have no data, so avoid the allocation.
     if hashes.is_empty() { Arc::default() } else { hashes.iter().copied().map(DataId).collect() }
 }
 
-/// How long data is spared, where there is too much, that has just come or whose result was just fetched: whoever sent it is
-/// about to name it, and whoever has the result to ask for it.
-const SPARED: Duration = Duration::from_secs(30);
+/// How long data is protected from eviction after it was uploaded or its result was fetched. The uploader is about to
+/// submit a task that refers to it, and the client that fetched the result is about to download it.
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// What a core needs data for; the greatest need counts.
+/// Why a core needs a piece of data. The highest value takes precedence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DataNeed {
     #[default]
     None = 0,
-    /// Results that clients have.
+    /// Only results that clients have already fetched refer to it.
     Fetched = 1,
-    /// Results.
+    /// A result that has not been fetched refers to it.
     Result = 2,
-    /// Tasks that have not ended.
+    /// An unfinished task refers to it.
     Task = 3,
 }
 
@@ -54,39 +55,40 @@ impl DataNeed {
     }
 }
 
-/// The data that this core knows. Cores other than core 0 only know what is durable.
+/// The data that this core knows about. Cores other than core 0 hold only durable data.
 #[derive(Debug, Default)]
 pub(crate) struct DataStore {
     entries: BTreeMap<DataId, Entry>,
     bytes: usize,
-    /// Those of them that are in memory.
+    /// The bytes of the entries that are in memory.
     memory_bytes: usize,
-    /// When to look for entries that are not needed; none before something changes.
+    /// When to look for unneeded entries next. `None` means that no check is due until something changes.
     check_at: Option<Instant>,
-    /// What has come to this core and is not known to be durable, and whether that is for want of room on the disk.
+    /// Data that arrived on this core and is not yet known to be durable. The value is true if a full disk is the
+    /// cause.
     pub awaited: BTreeMap<DataId, bool>,
-    /// Messages about data in their order, each for one core or for all others. An event sends a limited number.
+    /// Queued messages about data, each for one core or (`None`) all other cores. Each event sends a limited number.
     pub outbox: VecDeque<(Option<CoreId>, Message, Option<Blob>)>,
-    /// What the log has told so far of the entry that it tells of.
+    /// The entry that is being reassembled from log records during recovery.
     pub recovering: Option<IncomingData>,
-    /// What is still to be written into the snapshot: entries, and how much of the last one was written.
+    /// The entries that the snapshot still has to write, and how many bytes of the last one are already written.
     pub unsaved: (Vec<DataId>, usize),
 }
 
-/// Only core 0 has more than the bytes, and whether they are stored.
+/// One piece of data. Only core 0 uses the fields that track references and age.
 #[derive(Debug)]
 struct Entry {
     length: usize,
-    /// None where they are in a file.
+    /// `None` if the bytes are in a file.
     bytes: Option<Blob>,
     is_stored: bool,
-    /// When it last came, or the need for it changed.
+    /// When the data was last uploaded, or the need for it last changed.
     used: Instant,
-    /// Nobody has named it since it came.
+    /// No task or result has referred to the data since it was uploaded.
     is_new: bool,
-    /// Cores that need it.
+    /// The cores that need the data, and why.
     needs: BTreeMap<CoreId, DataNeed>,
-    /// When those were last told to do without.
+    /// When those cores were last asked to evict the results that refer to it.
     expired: Option<Instant>,
 }
 
@@ -114,7 +116,7 @@ impl DataStore {
         self.entries.get(id)?.bytes.clone()
     }
 
-    /// How many bytes there are, if they are in a file.
+    /// Returns the length of the data if it is in a file.
     pub(crate) fn file_length(&self, id: &DataId) -> Option<usize> {
         self.entries.get(id).filter(|entry| entry.bytes.is_none()).map(|entry| entry.length)
     }
@@ -123,17 +125,17 @@ impl DataStore {
         self.entries.contains_key(id)
     }
 
-    /// Whether it is there and durable, so that tasks may name it.
+    /// Whether the data is present and durable, so that tasks may refer to it.
     pub(crate) fn has(&self, id: &DataId) -> bool {
         self.entries.get(id).is_some_and(|entry| entry.is_stored)
     }
 
-    /// Whether some of it has come to this core and is not known to be durable.
+    /// Whether any of `ids` arrived on this core and is not yet known to be durable.
     pub(crate) fn awaits_any(&self, ids: &[DataId]) -> bool {
         ids.iter().any(|id| self.awaited.contains_key(id))
     }
 
-    /// Data that came to this core waits for room on the disk.
+    /// Marks data that arrived on this core as blocked by a full disk.
     pub(crate) fn set_stalled(&mut self, id: DataId) {
         self.awaited.entry(id).and_modify(|is_stalled| *is_stalled = true);
     }
@@ -142,7 +144,7 @@ impl DataStore {
         ids.iter().any(|id| self.awaited.get(id) == Some(&true))
     }
 
-    /// Adds data that is not durable yet. False when it was there: then it counts as new again.
+    /// Adds data that is not durable yet. If it already exists, renews it and returns `false`.
     pub(crate) fn add(&mut self, id: DataId, bytes: Blob, now: Instant) -> bool {
         if self.renew(&id, now) {
             return false;
@@ -153,13 +155,13 @@ impl DataStore {
         true
     }
 
-    /// Has data count as new. False when it is not there.
+    /// Treats the data as newly uploaded. Returns `false` if it does not exist.
     pub(crate) fn renew(&mut self, id: &DataId, now: Instant) -> bool {
         self.check_at = Some(now);
         self.entries.get_mut(id).map(|entry| (entry.used, entry.is_new) = (now, true)).is_some()
     }
 
-    /// Data is in a file from now on, whether it was there before or not.
+    /// Records that the data is in a file, and frees its memory. Creates the entry if necessary.
     pub(crate) fn set_in_file(&mut self, id: DataId, length: usize, now: Instant) {
         let entry = self.entries.entry(id).or_insert_with(|| {
             self.bytes += length;
@@ -169,8 +171,8 @@ impl DataStore {
         self.memory_bytes -= entry.bytes.take().map_or(0, |bytes| bytes.len());
     }
 
-    /// Where more than `memory_max` bytes are in memory: what is to go to a file next. The longest makes most room for one
-    /// write; what tasks are about to be sent with comes last.
+    /// If more than `memory_max` bytes are in memory, picks the next entry to move to a file. The largest goes first,
+    /// because it frees the most memory per write. Data that unfinished tasks need goes last.
     pub(crate) fn next_for_file(&self, memory_max: usize) -> Option<(DataId, Blob)> {
         if self.memory_bytes <= memory_max {
             return None;
@@ -181,9 +183,9 @@ impl DataStore {
         Some((*id, entry.bytes.clone()?))
     }
 
-    /// Data is durable. False when it was before, or is gone.
+    /// Marks the data as durable. Returns `false` if it already was, or has been removed.
     pub(crate) fn set_stored(&mut self, id: &DataId) -> bool {
-        // Only now it can be removed, also if nobody ever names it.
+        // The entry has just become removable, so schedule a check even if no task ever refers to it.
         self.check_at = Some(Instant::ZERO);
         self.entries.get_mut(id).is_some_and(|entry| !core::mem::replace(&mut entry.is_stored, true))
     }
@@ -207,7 +209,7 @@ impl DataStore {
         self.entries.keys().copied()
     }
 
-    /// What a core needs an entry for has changed.
+    /// Updates a core's need for an entry.
     pub(crate) fn set_need(&mut self, id: &DataId, core: CoreId, need: DataNeed, now: Instant) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         (entry.used, entry.is_new, entry.expired) = (now, false, None);
@@ -219,13 +221,14 @@ impl DataStore {
         }
     }
 
-    /// The entry that is to go next of those that nobody needs: after `ttl`, or where there are more than `bytes_max` as soon
-    /// as it is not spared. [`check_at`](Self::check_at) tells when there may be another.
+    /// Returns the next unreferenced entry to remove. An entry is removed after `ttl`. If the store exceeds
+    /// `bytes_max`, it is removed as soon as its grace period is over. [`check_at`](Self::check_at) returns when to
+    /// call this again.
     pub(crate) fn next_removal(&mut self, now: Instant, ttl: Duration, bytes_max: usize) -> Option<DataId> {
         let is_full = self.bytes > bytes_max;
         let until = |entry: &Entry| match (is_full, entry.is_new) {
             (false, _) => entry.used + ttl,
-            (true, true) => entry.used + ttl.min(SPARED),
+            (true, true) => entry.used + ttl.min(GRACE_PERIOD),
             (true, false) => entry.used,
         };
         let unneeded = self.entries.iter().filter(|(_, entry)| entry.is_stored && entry.needs.is_empty());
@@ -234,30 +237,30 @@ impl DataStore {
         first.filter(|(until, _)| *until <= now).map(|(_, id)| id)
     }
 
-    /// Where there are still more than `bytes_max`: the entry whose results are to go next, and the cores that have them.
-    /// Those come first that were fetched, then the oldest.
+    /// If the store still exceeds `bytes_max`, returns the next entry whose results must be evicted, and the cores that
+    /// hold those results. Fetched results go first, then the oldest.
     pub(crate) fn next_expiry(&mut self, now: Instant, bytes_max: usize) -> Option<(DataId, Vec<CoreId>)> {
         if self.bytes <= bytes_max {
             return None;
         }
-        let is_going = |entry: &Entry| entry.expired.is_some_and(|at| at + SPARED > now);
+        let is_going = |entry: &Entry| entry.expired.is_some_and(|at| at + GRACE_PERIOD > now);
         let going: usize =
             self.entries.values().filter(|entry| is_going(entry)).map(|entry| entry.length).sum();
         let of_results = self.entries.iter().filter(|(_, entry)| {
             matches!(entry.need(), DataNeed::Fetched | DataNeed::Result) && !is_going(entry)
         });
-        let is_wanted = |entry: &Entry| entry.need() != DataNeed::Fetched || entry.used + SPARED > now;
+        let is_wanted = |entry: &Entry| entry.need() != DataNeed::Fetched || entry.used + GRACE_PERIOD > now;
         let count = of_results.clone().count();
         let first = of_results.map(|(id, entry)| (is_wanted(entry), entry.used, *id)).min();
-        // However large the last one is, its client may be about to ask for it.
+        // Keep the last result however large it is, because its client may be about to fetch it.
         let next =
             first.filter(|(is_wanted, ..)| self.bytes - going > bytes_max && (count > 1 || !is_wanted));
         let Some((_, _, id)) = next else {
-            let later = now + SPARED;
+            let later = now + GRACE_PERIOD;
             self.check_at = Some(self.check_at.map_or(later, |at| at.min(later)));
             return None;
         };
-        // There may be others.
+        // More entries may have to be evicted, so check again immediately.
         self.check_at = Some(now);
         let entry = self.entries.get_mut(&id)?;
         entry.expired = Some(now);
@@ -283,7 +286,7 @@ mod tests {
 
     const TTL: Duration = Duration::from_secs(100);
 
-    /// Entries of ten bytes, numbered from 1, which came a second apart.
+    /// Returns a store with 10-byte entries, numbered from 1 and added one second apart.
     fn store(count: u8) -> DataStore {
         let mut store = DataStore::default();
         for number in 1..=count {
@@ -294,14 +297,14 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_needs_goes_after_a_while_or_when_there_is_too_much() {
+    fn unreferenced_data_is_removed_after_ttl_or_when_over_limit() {
         let mut store = store(3);
         assert!(!store.add(id(2), Blob::from(vec![0; 10]), at(2)), "it is there");
         store.set_need(&id(1), CoreId(1), DataNeed::Task, at(1));
         assert_eq!(
             (store.next_removal(at(5), TTL, 29), store.check_at()),
             (None, Some(at(32))),
-            "new ones are spared"
+            "new entries are in their grace period"
         );
         assert_eq!(store.next_removal(at(32), TTL, 29), Some(id(2)));
         assert_eq!((store.next_removal(at(5), TTL, 30), store.check_at()), (None, Some(at(102))));
@@ -315,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_too_much_fetched_results_go_and_then_the_oldest() {
+    fn evicts_fetched_results_first_and_then_the_oldest() {
         let mut store = store(4);
         let needs = [DataNeed::Task, DataNeed::Result, DataNeed::Fetched, DataNeed::Result];
         for (number, need) in (1..).zip(needs) {
@@ -323,8 +326,8 @@ mod tests {
         }
         assert_eq!(store.next_expiry(at(50), 40), None);
         assert_eq!(store.next_expiry(at(50), 30), Some((id(3), vec![CoreId(3)])));
-        assert_eq!(store.next_expiry(at(50), 30), None, "that is enough");
+        assert_eq!(store.next_expiry(at(50), 30), None, "one eviction frees enough space");
         assert_eq!(store.next_expiry(at(50), 0), Some((id(2), vec![CoreId(2)])));
-        assert_eq!(store.next_expiry(at(50), 0), None, "the last one stays, and what a task needs");
+        assert_eq!(store.next_expiry(at(50), 0), None, "the last result and the task's data are kept");
     }
 }

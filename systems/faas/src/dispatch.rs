@@ -1,8 +1,8 @@
 //! Dispatch: gives tasks to the workers that are connected to this core, and takes their results.
 //!
-//! In every mode a worker has room for tasks or has not. In pull mode it requests tasks; in push mode, and for workers
-//! that the service starts, the core counts. A core whose workers have room tells the others, and they lend it tasks for which
-//! they have none.
+//! Each worker has *room* for some number of tasks. In pull mode the worker requests tasks. In push and local mode the
+//! core tracks the worker's room itself. A core whose workers have room announces this to the other cores, which then
+//! lend it the tasks that their own workers cannot take.
 
 mod assignment;
 mod leases;
@@ -34,17 +34,17 @@ pub(crate) struct Dispatcher {
     lending: Lending,
     local_worker: LocalWorker,
     sessions: Rng,
-    /// How long the function runs whose result came last.
+    /// The mean run time of the function that most recently returned a result.
     last_run_us: Option<u64>,
-    /// Workers have registered or are lost, since the service last looked.
+    /// A worker has registered or been lost since the service last cleared this flag.
     pub workers_changed: bool,
     /// Workers that requested tasks in this event.
     requests: Vec<ConnId>,
     /// When to look for silent workers.
     check_at: Option<Instant>,
-    /// Results that name data which is not durable yet.
+    /// Results that refer to data that is not durable yet.
     held_results: Vec<HeldResult>,
-    draft: Vec<u8>,
+    scratch: Vec<u8>,
     is_shutting_down: bool,
 }
 
@@ -62,7 +62,7 @@ impl Dispatcher {
             requests: Vec::new(),
             check_at: None,
             held_results: Vec::new(),
-            draft: Vec::new(),
+            scratch: Vec::new(),
             is_shutting_down: false,
         }
     }
@@ -72,7 +72,7 @@ impl Dispatcher {
         self.config = config;
     }
 
-    /// From now on no task is given to a worker.
+    /// Stops assigning tasks to workers.
     pub(crate) fn on_shutdown(&mut self) {
         self.is_shutting_down = true;
     }

@@ -1,8 +1,8 @@
-//! How numbers, ids, bytes and text are read: little-endian, and bounded by the bytes that are there.
+//! A bounds-checked reader of little-endian numbers, IDs, bytes and text.
 
 use crate::uuid::Uuid;
 
-/// What is wrong with the body of a frame or record.
+/// The reason why the body of a frame or record is invalid.
 pub(crate) type InvalidBody = &'static str;
 
 const SHORT: InvalidBody = "it ends too early";
@@ -57,7 +57,7 @@ impl<'a> BodyReader<'a> {
         self.take(length as usize)
     }
 
-    /// SHA-256 hashes, behind their number (2).
+    /// Reads a 2-byte count followed by that many SHA-256 hashes.
     pub(crate) fn hashes(&mut self) -> Result<&'a [[u8; 32]], InvalidBody> {
         let count = self.u16()?;
         self.take(usize::from(count) * 32).map(|bytes| bytes.as_chunks().0)
@@ -70,6 +70,6 @@ impl<'a> BodyReader<'a> {
     }
 
     pub(crate) fn end(self) -> Result<(), InvalidBody> {
-        if self.0.is_empty() { Ok(()) } else { Err("it goes on after its end") }
+        if self.0.is_empty() { Ok(()) } else { Err("it has trailing bytes") }
     }
 }

@@ -11,15 +11,16 @@ pub(crate) struct Function {
     pub name: Box<str>,
     /// The pickled callable.
     pub code: Blob,
-    /// The Python that pickled it by value, as in `3.11`; none where any can load it, or nobody said.
+    /// The Python version that pickled it by value, such as `3.11`. `None` if any version can load it, or none was
+    /// given.
     pub python: Option<Box<str>>,
     /// The protocol of the pickle, if it is one.
     pub protocol: Option<u8>,
-    /// How long it runs on workers of this core, in microseconds: a mean of the last runs.
+    /// A moving average of its run time on this core's workers, in microseconds.
     pub run_us: Option<u64>,
     /// When it was registered, or last called on this core.
     pub used: Instant,
-    /// That core is about to remove it: no call of it is accepted.
+    /// The core that is about to remove the function. While this is set, calls are rejected.
     pub retired_by: Option<CoreId>,
 }
 
@@ -38,22 +39,22 @@ impl Functions {
         self.0.remove(&id);
     }
 
-    /// Recovers which Python pickled a function.
+    /// Restores a function's Python version during recovery.
     pub(crate) fn set_python(&mut self, id: Uuid, python: &str) {
         if let Some(function) = self.0.get_mut(&id) {
             function.python = version(python);
         }
     }
 
-    /// The function that is registered with all of this.
+    /// Finds a registered function with the same name, Python version and code.
     pub(crate) fn find(&self, name: &str, python: &str, code: &[u8]) -> Option<Uuid> {
-        let is_it = |function: &Function| {
+        let is_match = |function: &Function| {
             function.retired_by.is_none()
                 && *function.code == *code
                 && *function.name == *name
                 && function.python == version(python)
         };
-        self.iter().find(|(_, function)| is_it(function)).map(|(id, _)| id)
+        self.iter().find(|(_, function)| is_match(function)).map(|(id, _)| id)
     }
 
     pub(crate) fn get(&self, id: Uuid) -> Option<&Function> {
@@ -64,28 +65,28 @@ impl Functions {
         self.0.get_mut(&id)
     }
 
-    /// Whether calls of it are accepted.
+    /// Whether the function exists and is not being evicted.
     pub(crate) fn can_be_called(&self, id: Uuid) -> bool {
         self.get(id).is_some_and(|function| function.retired_by.is_none())
     }
 
-    /// It is called.
-    pub(crate) fn use_now(&mut self, id: Uuid, now: Instant) {
+    /// Records that the function was called at `now`.
+    pub(crate) fn mark_used(&mut self, id: Uuid, now: Instant) {
         if let Some(function) = self.get_mut(id) {
             function.used = now;
         }
     }
 
-    /// How long that function runs, in microseconds; none before its first run.
+    /// Returns the function's mean run time in microseconds, or `None` before its first run.
     pub(crate) fn run_us(&self, id: Uuid) -> Option<u64> {
         self.get(id).and_then(|function| function.run_us)
     }
 
-    /// Counts a run in the function's mean.
+    /// Adds a run to the function's moving average.
     pub(crate) fn record_run(&mut self, id: Uuid, micros: u64) {
         if let Some(function) = self.0.get_mut(&id) {
             let mean = function.run_us.map_or(micros, |mean| mean - mean / 8 + micros / 8);
-            // One long run after many short ones counts in full: other tasks must not wait behind the next.
+            // An outlier replaces the mean, so that other tasks are not queued behind the next slow run.
             function.run_us = Some(if micros > mean * 16 { micros } else { mean });
         }
     }

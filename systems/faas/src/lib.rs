@@ -1,18 +1,18 @@
 //! Functions as a service: clients register functions, workers run them, and clients fetch the results.
 //!
-//! A function is a Python callable, pickled; the service never unpickles it. A task is one call of it. Every core knows
-//! all functions. A task is owned by the core that the consistent-hash ring gives to its id, and waits in that core's
-//! queue. Any core takes any request and asks the owner. A worker connects to one core, which gives it tasks under leases
-//! and takes its results; a core whose workers have room is lent tasks by the others.
+//! A function is a pickled Python callable, which the service never unpickles. A task is one call of a function. Every
+//! core knows all functions. A consistent-hash ring maps each task's ID to the core that owns and queues it. Any core
+//! accepts any request and forwards it to the owner. A worker connects to one core, which leases tasks to it and
+//! receives its results. A core whose workers have room borrows tasks from the other cores.
 //!
-//! What always holds:
-//! - a task that was accepted ends exactly once, whatever process is killed;
-//! - the result of an attempt whose lease has ended changes nothing. A lease ends with the session of its worker, results
-//!   name their session, and no two sessions have the same number, not even after a restart;
-//! - where there is a log, no response and no result is sent that a power cut could take back;
-//! - an idle service uses no processor: nothing polls, and a timer is set only when something is due.
+//! Invariants:
+//! - An accepted task ends exactly once, whichever process is killed.
+//! - The result of an attempt whose lease has ended is ignored. A lease ends with its worker's session, results carry
+//!   their session, and session numbers are unique even across restarts.
+//! - A durable service sends no response or result that a power failure could undo.
+//! - An idle service uses no CPU: nothing polls, and a timer is set only when something is due.
 //!
-//! | what | where |
+//! | topic | module |
 //! |---|---|
 //! | events of the runtime, passed on to the parts below | `service` |
 //! | REST interface: routes, validation, responses | [`api`] |

@@ -1,7 +1,7 @@
-//! What cores of the service send each other.
+//! Messages between the cores of the service.
 //!
-//! A request carries who waits for its response, so the core that answers keeps nothing of it. Code, arguments and results
-//! travel within the message while they are small, and as its blob when they are large.
+//! A request carries its [`Requester`], so the core that answers it keeps no state for it. Small code, arguments and
+//! results are sent inline, and large ones as the message's blob.
 
 use machine::blob::BLOB_MIN;
 use machine::{Blob, Context};
@@ -9,39 +9,40 @@ use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Serialize};
 use web::RequestId;
 
-/// The runtime's context, by which cores of this service send messages.
+/// The runtime's context, specialized to this service's messages.
 pub trait Cx: Context<Message = Message> {}
 
 impl<C: Context<Message = Message>> Cx for C {}
 
-/// One message.
+/// A message from one core to another.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// A client's request about a task that the receiver owns.
     TaskRequest { requester: Requester, request: TaskRequest, task: u128 },
-    /// A call with an idempotency key that the receiver owns. The client waits so many milliseconds for the result.
+    /// A call with an idempotency key that the receiver owns. The client waits up to `wait_ms` for the result.
     Execute { requester: Requester, call: PackedCall, wait_ms: u64, key: Vec<u8> },
     /// The body of a request for a batch with an idempotency key that the receiver owns.
     ExecuteBatch { requester: Requester, key: Vec<u8>, body: Vec<u8> },
     /// The response to a request that came to the receiver.
     Response { requester: Requester, status: u16, body: Vec<u8> },
-    /// A function was registered. The receiver confirms that it knows it.
+    /// Announces a newly registered function. The receiver replies with `FunctionAdded`.
     AddFunction { id: u128, name: String, python: String, code: Vec<u8> },
-    /// The sender knows that function.
+    /// Confirms an `AddFunction`.
     FunctionAdded { id: u128 },
-    /// The sender has little room for functions, and has not used these since that time: see `persistence/functions.rs`.
+    /// The sender proposes to evict these functions, which it has not used since `used`. See
+    /// `persistence/functions.rs`.
     RetireFunctions { functions: Vec<u128>, used: u64 },
-    /// Of those, the sender needs these.
+    /// The reply to `RetireFunctions`: the proposed functions that the sender still needs.
     FunctionsNeeded { functions: Vec<u128> },
-    /// Functions that are removed, and others that are not.
+    /// The outcome of `RetireFunctions`.
     RemoveFunctions { removed: Vec<u128>, kept: Vec<u128> },
-    /// A client registers a function again that the receiver owns.
+    /// A client has repeated the registration of a function that the receiver owns.
     RegisterAgain { requester: Requester, id: u128 },
-    /// The workers of the sender have room for so many tasks. Those that have it are of these kinds.
+    /// The sender's workers have room for `tasks` tasks. `kinds` describes the workers that have room.
     Room { tasks: u32, kinds: Vec<WorkerKind> },
-    /// A task that the sender owns, for a worker of the receiver.
+    /// Lends one of the sender's tasks to the receiver's workers.
     LendTask { task: u128, attempt: u32, call: PackedCall },
-    /// A task that the receiver lent was not started: there is no room for it.
+    /// Returns a borrowed task that was not started, because there is no room for it.
     ReturnTask { task: u128, attempt: u32 },
     /// The result of a task that the receiver lent.
     AttemptResult {
@@ -60,52 +61,54 @@ pub enum Message {
     AttemptLost { task: u128, attempt: u32, reason: String },
     /// A task that the sender lent was cancelled.
     CancelAttempt { task: u128, attempt: u32 },
-    /// A client or a worker has sent data to the sender, or core 0 has stored it; its bytes are the blob, if it has any.
+    /// Sends new data to core 0, or durable data from core 0 to another core. The blob holds the bytes, unless there
+    /// are none.
     AddData { id: [u8; 32] },
-    /// Data that came to the receiver is stored.
+    /// Data that arrived on the receiver is now durable.
     DataAdded { id: [u8; 32] },
-    /// The disk is full: data that came to the receiver is stored when there is room again.
+    /// The disk is full. Data that arrived on the receiver will be stored once there is space.
     DataStalled { id: [u8; 32] },
-    /// What the sender needs data for has changed: see `DataNeed`.
+    /// The sender's `DataNeed` for this data has changed.
     UseData { id: [u8; 32], need: u8 },
-    /// There is too much data: results that refer to this are to go.
+    /// The data limit is exceeded, so the receiver must evict the results that refer to this data.
     ExpireData { id: [u8; 32] },
-    /// Nobody refers to data: it is removed.
+    /// The data is unreferenced and has been removed.
     RemoveData { id: [u8; 32], has_file: bool },
-    /// The answer to that, where there is a file.
+    /// The reply to a `RemoveData` with `has_file` set.
     FileReleased { id: [u8; 32] },
-    /// Data of that length is in a file, and not in memory.
+    /// The data has moved from memory to a file.
     DataInFile { id: [u8; 32], length: u64 },
-    /// The file of data is missing or damaged.
+    /// The data's file is missing or corrupt.
     DataLost { id: [u8; 32] },
-    /// The sender needs the bytes of data.
+    /// Asks core 0 for the bytes of the data.
     LoadData { id: [u8; 32] },
-    /// They are the blob, if there are any; or they cannot be read.
+    /// The reply to `LoadData`: either an error, or the bytes as the blob. Empty data has no blob.
     DataLoaded { id: [u8; 32], error: Option<String> },
-    /// A task of the receiver has a result, for whose data the disk has no room.
+    /// One of the receiver's tasks has a result whose data cannot be stored, because the disk is full.
     ResultStalled { task: u128 },
     /// The workers of the sender are of these kinds.
     Workers { kinds: Vec<WorkerKind> },
-    /// Which of these tasks, which the receiver owns, have ended, and with what result: see `api/many_results.rs`.
+    /// Asks for the results of these tasks, which the receiver owns. See `api/many_results.rs`.
     Results { number: u64, bytes_max: u64, tasks: Vec<u128> },
-    /// The sender's part of the answer: JSON without brackets. Stalled: something has ended that the disk does not take.
+    /// The reply to `Results`, as comma-separated JSON. `is_stalled` means that a result cannot be stored on the full
+    /// disk.
     ResultsPart { number: u64, is_stalled: bool, results: Vec<u8> },
-    /// That question is over; the client has the receiver's part, or has not.
+    /// Ends a `Results` question. `is_used` is true if the client's response included the receiver's part.
     ResultsEnd { number: u64, is_used: bool },
-    /// Cancels these tasks, which the receiver owns, or only those that are queued. It answers with a `QueryPart`.
+    /// Cancels these tasks, which the receiver owns, or only the queued ones among them. The reply is a `QueryPart`.
     CancelTasks { number: u64, only_queued: bool, tasks: Vec<u128> },
-    /// A question to all cores: see `api/broadcast_query.rs`.
+    /// A query to all cores. See `api/broadcast_query.rs`.
     Query { number: u64, topic: u8, limit: u32 },
-    /// The sender's part of the answer: JSON without brackets, and how many items there are.
+    /// The sender's part of the reply to a query: the formatted items and their number.
     QueryPart { number: u64, count: u64, text: String },
 }
 
-/// What decides which tasks a worker can run.
+/// The properties that determine which tasks a worker can run.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkerKind {
     /// The minor version of its Python, as in `3.11`.
     pub python: String,
-    /// Its program takes large data.
+    /// Whether the worker's version supports large data.
     pub takes_data: bool,
 }
 
@@ -115,7 +118,7 @@ impl From<&ArchivedWorkerKind> for WorkerKind {
     }
 }
 
-/// A call without its payload, if that travels as the message's blob: see `Call::pack`.
+/// A call in a message. `payload` is empty if it is sent as the message's blob. See `Call::pack`.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct PackedCall {
     pub function: u128,
@@ -125,18 +128,18 @@ pub struct PackedCall {
     pub payload: Vec<u8>,
 }
 
-/// When a call is run, and how often where it raises.
+/// The scheduling and retry options of a call.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallOptions {
-    /// How often it is run again after an exception.
+    /// The maximum number of retries after an exception.
     pub retries: u16,
-    /// The pause before the first of those runs; it doubles with each.
+    /// The delay before the first retry. It doubles with each retry.
     pub retry_delay_ms: u32,
-    /// How long it waits before its first run.
+    /// The delay before the first attempt.
     pub delay_ms: u32,
-    /// From -10 to 10: calls with a higher one go first.
+    /// The priority, from -10 to 10. Higher priorities run first.
     pub priority: i8,
-    /// Who called fetches large parts of the result by their hashes.
+    /// Whether the client can fetch large parts of the result by hash.
     pub reads_data: bool,
 }
 
@@ -152,7 +155,7 @@ impl From<&ArchivedCallOptions> for CallOptions {
     }
 }
 
-/// A request that waits for its response: the core that has it, and the two words of its [`RequestId`].
+/// Identifies a pending request by the core that received it and the two halves of its [`RequestId`].
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requester {
     pub core: u16,
@@ -167,7 +170,7 @@ impl Requester {
         Self { core: cx.core().0, conn, ticket }
     }
 
-    /// The request, for the core that has it.
+    /// Returns the request's ID, which is valid only on the core that received it.
     pub(crate) fn id(self) -> RequestId {
         RequestId::from_bits((self.conn, self.ticket))
     }
@@ -179,16 +182,16 @@ impl From<&ArchivedRequester> for Requester {
     }
 }
 
-/// What a client wants of a task.
+/// An operation that a client requests on a task.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskRequest {
-    /// Its status.
+    /// Returns the status.
     Status,
-    /// Its result, for which the client waits so many milliseconds.
+    /// Returns the result, after waiting up to this many milliseconds.
     Result(u64),
-    /// To end it.
+    /// Cancels the task.
     Cancel,
-    /// To try it again, after its attempts were used up.
+    /// Retries a task that has used up its attempts.
     Retry,
 }
 
@@ -211,12 +214,12 @@ pub(crate) struct Response {
     pub body: Vec<u8>,
 }
 
-/// Bytes as they travel: within the message, or as its blob.
+/// Prepares bytes for a message: inline if they are small, and otherwise as its blob.
 pub(crate) fn pack(bytes: &Blob) -> (Vec<u8>, Option<Blob>) {
     if bytes.len() < BLOB_MIN { (bytes.to_vec(), None) } else { (Vec::new(), Some(bytes.clone())) }
 }
 
-/// The same bytes on arrival.
+/// Reverses `pack`.
 pub(crate) fn unpack(within: &ArchivedVec<u8>, blob: Option<Blob>) -> Blob {
     blob.unwrap_or_else(|| Blob::from(within.to_vec()))
 }

@@ -12,9 +12,9 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
-    /// The ring of a node with so many cores.
+    /// Builds the ring over all cores of this node.
     pub(crate) fn new(shard: ShardInfo) -> Self {
-        // Always the number of the first node: a node that is restarted under another number finds its data again.
+        // Always use node 0, so that a node that restarts under another number still finds its data.
         let ring = Ring::new(&shard.all_cores().map(|core| (NodeId(0), core)).collect::<Vec<_>>());
         Self { ring, cores: shard.cores }
     }
@@ -36,7 +36,7 @@ impl Ownership {
         }
     }
 
-    /// A new id for the first task of a batch. Its last two bytes say how many cores there are.
+    /// Returns a new ID for the first task of a batch. Its last two bytes hold the number of cores.
     pub(crate) fn first_of_batch(&self, core: CoreId, rng: &mut Rng) -> Uuid {
         loop {
             let id = Uuid(Uuid::random(rng).0 & !0xffff | u128::from(self.cores));
@@ -46,8 +46,8 @@ impl Ownership {
         }
     }
 
-    /// The ids of a batch, which follow from the first: one core owns them. They stay the same where there are more or fewer
-    /// cores later.
+    /// Derives the IDs of a batch from the first, such that one core owns them all. The IDs stay the same even if the
+    /// number of cores changes later.
     pub(crate) fn batch(&self, first: Uuid, count: usize) -> Vec<Uuid> {
         let cores = first.0 as u16;
         if cores != self.cores {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_has_the_same_ids_whatever_cores_there_are_later() {
+    fn batch_ids_survive_a_change_of_core_count() {
         let ownership = |cores| Ownership::new(ShardInfo { node: NodeId(0), core: CoreId(0), cores });
         let (four, core) = (ownership(4), CoreId(2));
         let ids = four.batch(four.first_of_batch(core, &mut Seed::new(3).stream("ids")), 20);

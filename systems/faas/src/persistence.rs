@@ -1,8 +1,8 @@
 //! Persistence: the functions and tasks that one core stores, with a log of every change and snapshots.
 //!
-//! No response is sent that a power cut could take back: a function is registered, a task accepted, a task ended. So every
-//! change is made through [`Store`], which appends a record to the log. What is to follow a change comes from
-//! [`Store::next_committed`] when the record is durable; without a log, at once.
+//! The service never sends a response that a power failure could undo, such as a registration, an accepted task or a
+//! result. Every change goes through [`Store`], which appends a record to the log. [`Store::next_committed`] returns
+//! the action that follows a change once its record is durable, or immediately if there is no log.
 
 mod data;
 mod data_files;
@@ -37,9 +37,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The core that logs data and decides what is removed.
-const KEEPER: CoreId = CoreId(0);
+const DATA_CORE: CoreId = CoreId(0);
 
-/// Tasks that one event ends at most because no worker can run them.
+/// The maximum number of tasks that one event fails because no worker can run them.
 const REFUSED_MAX: usize = 1000;
 
 /// How long an idempotency key is remembered, and how many a core remembers at most.
@@ -55,22 +55,22 @@ pub(crate) struct Store {
     /// The functions of all cores.
     pub functions: Functions,
     removal: Option<Removal>,
-    /// Large arguments and results, those of all cores.
+    /// The large arguments and results of all cores.
     pub data: DataStore,
     files: DataFiles,
     loads: Loads,
-    /// Tasks whose result names data for which the disk has no room.
+    /// Tasks whose result refers to data that cannot be stored, because the disk is full.
     stalled: BTreeSet<Uuid>,
-    /// The tasks that this core owns. What the log has of them is changed by methods of the store alone.
+    /// The tasks that this core owns. Only the store's methods may change their logged state.
     pub tasks: Tasks,
     pub worker_kinds: WorkerKinds,
     /// How many tasks were ended in this event because no worker can run them, and when to look for more.
     refused: (usize, Option<Instant>),
-    /// The task that each idempotency key stands for.
+    /// Maps each idempotency key to its task.
     idempotency_keys: Keys<Uuid>,
     pub log: Log,
     snapshot: Snapshot,
-    /// While it recovers: what the log has told of tasks and of ends that follow.
+    /// During recovery: `Options` and `Output` records, held until the `Task` or `Ended` record that they belong to.
     options: UuidMap<(CallOptions, Arc<[DataId]>)>,
     outputs: UuidMap<(TaskOutput, Arc<[DataId]>)>,
 }
@@ -103,8 +103,8 @@ impl Store {
         self.config = config;
     }
 
-    /// Applies a record of this core or of another: where there are more or fewer cores now, tasks have other owners.
-    /// Functions are for every core. A record that was applied before changes nothing.
+    /// Applies a record from any core's log, because tasks change owner if the number of cores has changed. Every core
+    /// recovers all functions. Applying a record twice has no further effect.
     pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
         let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = stored;
         let Ok(record) = record::read(bytes) else { return };
@@ -156,28 +156,28 @@ impl Store {
             Record::Python { id, python } => self.functions.set_python(id, python),
             Record::Data { id, length, offset, bytes } => self.recover_data(id, length, offset, bytes),
             Record::DataRemoved { id } => self.data.remove(&id),
-            Record::DataInFile { id, length } if self.core == KEEPER => {
+            Record::DataInFile { id, length } if self.core == DATA_CORE => {
                 self.data.set_in_file(id, length as usize, Instant::ZERO)
             }
             Record::DataInFile { .. } => {}
         }
     }
 
-    /// All is recovered, and the service starts.
+    /// Finishes recovery and starts the service.
     pub(crate) fn on_ready(&mut self, cx: &mut impl Cx) {
         (self.options, self.outputs) = (UuidMap::default(), UuidMap::default());
         self.tasks.start(cx.clocks());
         if self.functions.len() > 0 {
             self.worker_kinds.on_restart(cx.now());
         }
-        self.spread_data(cx);
+        self.distribute_data(cx);
     }
 
     pub(crate) fn new_id(&mut self) -> Uuid {
         self.ownership.new_id(self.core, &mut self.ids)
     }
 
-    /// Accepts a call as a task of that id, which this core owns; `key` is empty or stands for the task from now on.
+    /// Accepts a call as the task `id`, which this core owns. A non-empty `key` is recorded as its idempotency key.
     pub(crate) fn accept(
         &mut self,
         id: Uuid,
@@ -195,20 +195,20 @@ impl Store {
         if !key.is_empty() {
             self.idempotency_keys.put(key, id, cx.wall_time());
         }
-        self.functions.use_now(function, cx.now());
+        self.functions.mark_used(function, cx.now());
         self.tasks.accept(id, call, accepted);
         if options.delay_ms > 0 {
             self.tasks.pause(id, cx.clocks());
         }
     }
 
-    /// The task that an idempotency key stands for.
+    /// Looks up the task of an idempotency key.
     pub(crate) fn task_of_key(&mut self, key: &[u8], now: WallTime) -> Option<Uuid> {
         self.idempotency_keys.forget(now, KEY_TTL, KEYS_MAX);
         self.idempotency_keys.get(key)
     }
 
-    /// Accepts the calls of a batch as tasks of this core; `key` is empty or stands for them from now on.
+    /// Accepts a batch of calls as tasks of this core. A non-empty `key` is recorded as the batch's idempotency key.
     pub(crate) fn accept_batch(&mut self, calls: Vec<Call>, key: &[u8], cx: &mut impl Context) -> Vec<Uuid> {
         let (first, at) = (self.ownership.first_of_batch(self.core, &mut self.ids), cx.wall_time());
         let ids = self.ownership.batch(first, calls.len());
@@ -216,23 +216,24 @@ impl Store {
             self.accept(*id, call, b"", None, cx);
         }
         if !key.is_empty() {
-            // Behind the tasks: what takes one of them from the log takes the key, too, and the batch can be accepted again.
+            // Log the key after the tasks. A crash that loses a task then loses the key too, so the client can resubmit
+            // the batch.
             self.log.append(&Record::Key { id: first, at: at.micros(), key }, None, cx);
             self.idempotency_keys.put(key, first, at);
         }
         ids
     }
 
-    /// Why no worker of any core can run a task now, though there are some.
+    /// If workers are connected but none of them can run the task, returns the reason.
     pub(crate) fn missing_kind(&self, task: &Task) -> Option<String> {
         let function = self.functions.get(task.call.function);
         let needs = Needs::new(function, !task.call.data.is_empty());
         self.worker_kinds.mismatch(needs).map(|(sentence, _)| sentence)
     }
 
-    /// The next task can be given to no worker of this core now. Ends it if no worker of any core could ever run it; passes
-    /// over its function until the next event if workers here have room for others (`has_room`). Returns whether to go on with
-    /// the next task.
+    /// Handles a next task that no worker of this core can take now. Fails the task if no worker on any core could ever
+    /// run it. Otherwise, if local workers have room for other tasks (`has_room`), skips its function until the next
+    /// event. Returns whether to continue with the next task.
     pub(crate) fn pass_next(&mut self, has_room: bool, cx: &mut impl Context) -> bool {
         let Some(id) = self.tasks.next_task() else { return false };
         let Some((function, has_data)) = self.tasks.next_function() else { return false };
@@ -255,7 +256,7 @@ impl Store {
         has_room
     }
 
-    /// Before tasks are given to workers: every function has its turn again.
+    /// Makes skipped functions eligible again. Call this before assigning tasks.
     pub(crate) fn end_passes(&mut self) {
         self.refused = (0, None);
         self.tasks.end_passes();
@@ -266,7 +267,7 @@ impl Store {
         self.refused.1
     }
 
-    /// The next task for a worker, or for the workers of another core: of those that they can run.
+    /// Leases the next task to `holder`. Another core only gets a task that its free workers can run.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
             self.tasks.end_passes();
@@ -288,8 +289,8 @@ impl Store {
         }
     }
 
-    /// Ends a task with the result of an attempt, or has it run again where it raised and its client wants that. A result that
-    /// is late changes nothing.
+    /// Ends a task with an attempt's result, or schedules a retry if it raised and has retries left. A late result is
+    /// ignored.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, cx: &mut impl Context) {
         self.stalled.remove(&result.attempt.task);
         if result.outcome == Outcome::Failed
@@ -303,7 +304,8 @@ impl Store {
         }
     }
 
-    /// Ends the lease of an attempt whose worker or process is lost: the task is tried again, or was the last time.
+    /// Ends the lease of an attempt whose worker or process was lost. The task is retried unless this was its last
+    /// attempt.
     pub(crate) fn lose_attempt(
         &mut self,
         attempt: Attempt,
@@ -325,7 +327,7 @@ impl Store {
         }
     }
 
-    /// Ends a task because a client wants it; returns where it was. None when it had ended before.
+    /// Cancels a task and returns its previous state, or `None` if it had already ended.
     pub(crate) fn cancel(&mut self, id: Uuid, cx: &mut impl Context) -> Option<State<LeaseHolder>> {
         self.end(id, Outcome::Cancelled, "concurrent.futures.CancelledError", "the task was cancelled", cx)
     }
@@ -355,18 +357,19 @@ impl Store {
         }
     }
 
-    /// Whether a task has ended and the disk keeps that from being told.
+    /// Whether the task has ended but its result cannot be published, because the disk is full.
     pub(crate) fn is_stalled(&self, id: Uuid) -> bool {
         (!self.log.takes_records() && self.tasks.ending(id).is_some()) || self.stalled.contains(&id)
     }
 
-    /// The result of a task names data for which the disk has no room: who waits for it hears that.
+    /// Records that the data of a task's result cannot be stored, so that its waiting clients get an error.
     pub(crate) fn stall_result(&mut self, id: Uuid) {
         self.stalled.insert(id);
         self.log.stalled.push_back(AfterCommit::TaskEnded(id));
     }
 
-    /// What a task returned or raised, and no bytes where it has not ended. The error names data that has to be read first.
+    /// Returns the task's pickled value or exception, which is empty if the task has not ended. `Err` holds the ID of
+    /// data that must be loaded first.
     pub(crate) fn result_value(&mut self, id: Uuid) -> Result<Loaded, DataId> {
         let Some((_, TaskState::Ended(result))) = self.tasks.find(id) else {
             return Ok(Ok(Blob::from(Vec::new())));
@@ -377,7 +380,7 @@ impl Store {
         }
     }
 
-    /// Has a dead task tried again. False when it is not dead, or the disk takes no records.
+    /// Retries a dead task. Returns `false` if the task is not dead or the log cannot be written.
     pub(crate) fn retry(&mut self, id: Uuid, then: AfterCommit, cx: &mut impl Context) -> bool {
         let is_retried = self.log.takes_records() && self.tasks.retry(id);
         if is_retried {
@@ -401,7 +404,7 @@ impl Store {
         self.log.on_storage(event, cx);
     }
 
-    /// The next thing that follows now. The end of a task is known to everybody from here on.
+    /// Returns the next action whose change is durable. An ended task becomes visible to clients at this point.
     pub(crate) fn next_committed(&mut self, now: Now) -> Option<AfterCommit> {
         loop {
             let next = self.log.next_ready()?;

@@ -1,31 +1,31 @@
-//! Pickles: whether bytes can be one, without unpickling them, and the few that the service writes itself.
+//! Validates pickles without unpickling them, and builds the few pickles that the service itself sends.
 //!
-//! A pickle is a program. To inspect one is to read each opcode and to skip its operand; nothing is executed. The opcodes are
-//! those of Python's `Lib/pickletools.py`, protocols 2 to 5, which begin with PROTO.
+//! A pickle is a program. Inspection reads each opcode and skips its operand, without executing anything. The opcodes
+//! are those of protocols 2 to 5, which begin with PROTO, as listed in Python's `Lib/pickletools.py`.
 
-/// What is known of a pickle that was not unpickled.
+/// The result of inspecting a pickle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PickleInfo {
-    /// Its protocol.
+    /// The pickle protocol version.
     pub protocol: u8,
-    /// It refers to something in a module: only then can it be a function.
+    /// Whether the pickle refers to a name in a module, which every pickled function does.
     pub has_global: bool,
 }
 
-/// Why bytes cannot be a pickle, or not that of a function.
+/// Why bytes are not a valid pickle, or not a pickled function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PickleError {
-    /// There are none.
+    /// The input is empty.
     Empty,
-    /// They do not begin with PROTO.
+    /// The input does not begin with PROTO.
     NoProtocol,
-    /// No Python writes this protocol.
+    /// The protocol is not between 2 and 5.
     UnknownProtocol(u8),
-    /// This opcode, at this position, does not exist.
+    /// An unknown opcode, and its position.
     UnknownOpcode(u8, usize),
-    /// They end before STOP.
+    /// The input ends before STOP.
     Truncated,
-    /// Something follows STOP, from this position on.
+    /// There is data after STOP, starting at this position.
     TrailingBytes(usize),
     /// It is a pickle of something that cannot be called.
     NotCallable,
@@ -35,26 +35,26 @@ impl core::fmt::Display for PickleError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self::Empty => f.write_str("it is empty"),
-            Self::NoProtocol => f.write_str("it is no pickle: it does not begin with a protocol"),
+            Self::NoProtocol => f.write_str("it is not a pickle: it does not begin with a protocol"),
             Self::UnknownProtocol(number) => {
                 write!(f, "it is a pickle of protocol {number}; 2 to 5 are known")
             }
             Self::UnknownOpcode(code, at) => {
-                write!(f, "it is no pickle: byte {at} ({code:#04x}) is no opcode")
+                write!(f, "it is not a pickle: byte {at} ({code:#04x}) is not an opcode")
             }
-            Self::Truncated => f.write_str("it is a pickle that is cut: it ends before STOP"),
+            Self::Truncated => f.write_str("it is a truncated pickle: it ends before STOP"),
             Self::TrailingBytes(at) => {
-                write!(f, "it is a pickle with something behind its end, at byte {at}")
+                write!(f, "it is a pickle with trailing data, at byte {at}")
             }
             Self::NotCallable => f.write_str("it is a pickle of something that cannot be called"),
         }
     }
 }
 
-/// What follows an opcode.
+/// The shape of an opcode's operand.
 enum Operand {
     Bytes(usize),
-    /// A length of so many bytes, and that many bytes.
+    /// A length field of this many bytes, followed by that length of data.
     Counted(usize),
     Lines(u8),
 }
@@ -115,7 +115,7 @@ pub fn inspect(bytes: &[u8]) -> Result<PickleInfo, PickleError> {
     }
 }
 
-/// Reads the opcodes of a pickle that must be a function.
+/// Like [`inspect`], but also rejects a pickle that cannot be a function.
 pub fn inspect_function(bytes: &[u8]) -> Result<PickleInfo, PickleError> {
     let pickle = inspect(bytes)?;
     if pickle.has_global { Ok(pickle) } else { Err(PickleError::NotCallable) }
@@ -137,7 +137,7 @@ fn counted(rest: &[u8], width: usize) -> Option<usize> {
     (used <= rest.len()).then_some(used)
 }
 
-/// An exception with a message, as a pickle of protocol 4. A class without a module is one of `builtins`.
+/// Pickles an exception with protocol 4. A class name without a module refers to `builtins`.
 #[must_use]
 pub fn exception(class: &str, message: &str) -> Vec<u8> {
     let (module, class) = class.rsplit_once('.').unwrap_or(("builtins", class));
@@ -152,7 +152,7 @@ pub fn exception(class: &str, message: &str) -> Vec<u8> {
     bytes
 }
 
-/// A string, as a pickle of protocol 3.
+/// Pickles a string with protocol 3.
 #[must_use]
 pub fn text(text: &str) -> Vec<u8> {
     let mut bytes = vec![PROTO, 3];
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_pickle_are_refused_with_a_reason() {
+    fn invalid_pickles_are_rejected_with_a_reason() {
         #[track_caller]
         fn check(bytes: &[u8], expected: PickleError) {
             assert_eq!(inspect(bytes), Err(expected));

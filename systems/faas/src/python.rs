@@ -1,13 +1,13 @@
-//! The Python that runs functions, as the worker starts it.
+//! The embedded Python source of the zygote and its slots.
 
-/// One module of the package: a form feed, its name, its text.
+/// Embeds one module of the package as a form feed, its name, a newline and its source.
 macro_rules! module {
     ($name:literal) => {
         concat!("\x0c", $name, "\n", include_str!(concat!("python/", $name, ".py")))
     };
 }
 
-/// The source of the zygote and its slots: what makes the package, and its modules, each behind those that it needs.
+/// The source of the zygote and its slots: the package loader, followed by the modules in dependency order.
 pub const SOURCE: &str = concat!(
     include_str!("python/__init__.py"),
     module!("restrictions"),
@@ -25,9 +25,9 @@ pub const SOURCE: &str = concat!(
     module!("zygote"),
 );
 
-/// The environment variable that carries the source: as an argument it would fill the process list.
+/// The environment variable that carries the source. As an argument, the source would clutter the process list.
 pub const SOURCE_VARIABLE: &str = "RINGWISE_SLOT";
 
-/// What `python -c` is given to run the source.
+/// The argument of `python -c` that runs the source.
 pub const BOOTSTRAP: &str =
     r#"s=__import__("os").environ.pop("RINGWISE_SLOT");exec(s.partition("\f")[0]);start(s)"#;

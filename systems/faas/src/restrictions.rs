@@ -1,7 +1,7 @@
-//! The sandbox of functions: what each process that runs them is restricted in. `python/restrictions.py` and
-//! `python/slot.py` apply it; a worker reports which restrictions hold on its machine.
+//! The sandbox restrictions on processes that run functions. `python/restrictions.py` and `python/slot.py` apply them,
+//! and each worker reports which are active on its machine.
 
-/// Every restriction by its name in Python and in responses. The first has the lowest bit in a worker's registration.
+/// The name of each restriction, as used in Python and in responses. Its index is its bit in a worker's registration.
 pub const RESTRICTIONS: [&str; 10] = [
     // No program that a function starts has more rights than the function.
     "no-new-privileges",
@@ -16,7 +16,7 @@ pub const RESTRICTIONS: [&str; 10] = [
     "own-processes",
     // A function starts in an empty directory of its own.
     "empty-directory",
-    // A function cannot read what the worker hides: tokens, the service's data and sockets.
+    // A function cannot read the paths that the worker hides: tokens, and the service's data and sockets.
     "no-secrets",
 ];
 

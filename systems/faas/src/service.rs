@@ -1,7 +1,7 @@
-//! The service: passes each event of the runtime on to the part that it concerns.
+//! The service, which routes each runtime event to the component that handles it.
 //!
-//! A client is connected to one core, the task that it asks about is perhaps another's, and the worker that runs the task is
-//! connected to a third. `api` answers clients, `persistence` stores tasks and functions, `dispatch` serves workers.
+//! A client, its task and the worker that runs the task may all be on different cores. `api` answers clients,
+//! `persistence` stores tasks and functions, and `dispatch` serves workers.
 
 use crate::api::Api;
 use crate::config::{Config, Workers};
@@ -22,10 +22,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use web::ResponseBody;
 
-/// The earliest time at which anything is due.
+/// The timer for the earliest deadline.
 const TIMER: TimerId = TimerId(1);
 
-/// How long before the end of a shutdown clients that still wait for a result get the response that there is none yet.
+/// Clients that are still waiting for a result get a "pending" response this long before the shutdown deadline.
 const ANSWER_BEFORE_END: Duration = Duration::from_millis(200);
 
 /// One core of the service.
@@ -69,7 +69,7 @@ impl Service for Faas {
             Workers::Local(local) => Address::Unix(format!("{}-{}", local.socket_path, self.core.0).into()),
         };
         self.worker_listener = Some(cx.listen(at));
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_listen(&mut self, listener: ListenerId, event: Listening, cx: &mut impl Cx) {
@@ -95,13 +95,13 @@ impl Service for Faas {
         } else if !self.dispatcher.on_output(conn, input) {
             self.dispatcher.on_bytes(conn, input, cx);
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Cx) {
         if !self.api.http.on_writable(conn, cx) {
             self.dispatcher.on_writable(conn, cx);
-            self.settle(cx);
+            self.after_event(cx);
         }
     }
 
@@ -112,7 +112,7 @@ impl Service for Faas {
             cx.close(conn);
             self.dispatcher.on_close(conn, cx);
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Cx) {
@@ -121,7 +121,7 @@ impl Service for Faas {
         } else {
             self.dispatcher.on_close(conn, cx);
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_message(&mut self, from: Peer, message: &ArchivedMessage, cx: &mut impl Cx) {
@@ -136,22 +136,22 @@ impl Service for Faas {
         if !self.api.http.on_timer(timer, cx) {
             self.timer_at = None;
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Cx) {
         self.dispatcher.store.on_storage(event, cx);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_blob_store(&mut self, event: BlobEvent, cx: &mut impl Cx) {
         self.dispatcher.store.on_blob_store(event, cx);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_child(&mut self, child: ChildId, event: ChildEvent, cx: &mut impl Cx) {
         self.dispatcher.on_child(child, event, cx);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Cx) {
@@ -162,7 +162,7 @@ impl Service for Faas {
         self.config = Arc::new(self.config.reloaded(config));
         self.dispatcher.reload(self.config.clone());
         self.api.reload(self.config.clone());
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Cx) {
@@ -170,7 +170,7 @@ impl Service for Faas {
         self.dispatcher.on_shutdown();
         let before_end = machine::time::nanos(ANSWER_BEFORE_END);
         self.api.on_shutdown(Instant::from_nanos(by.nanos().saturating_sub(before_end)), cx);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn metrics(&self, into: &mut Metrics) {
@@ -193,11 +193,11 @@ impl Service for Faas {
         into.gauge("faas_tasks_ready", "tasks that wait for a slot", queued.ready as i64);
         into.gauge(
             "faas_tasks_delayed",
-            "tasks that wait for their time or pause after an attempt",
+            "tasks that wait for their start time or a retry",
             queued.delayed as i64,
         );
         into.gauge("faas_tasks_running", "tasks that a worker has", queued.leased as i64);
-        into.gauge("faas_tasks", "tasks, the ended too", tasks.len() as i64);
+        into.gauge("faas_tasks", "tasks, including ended ones", tasks.len() as i64);
         let bytes = tasks.bytes();
         into.gauge("faas_bytes", "bytes of payloads and results", (bytes.open + bytes.ended) as i64);
         into.gauge("faas_task_bytes", "bytes of tasks that wait or run", bytes.open as i64);
@@ -341,11 +341,12 @@ impl Faas {
                 api.on_query_part(number.to_native(), count.to_native(), text, &dispatcher.store, cx);
             }
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
-    /// After each event: what follows from it, what is due, and a timer for what is due next.
-    fn settle(&mut self, cx: &mut impl Cx) {
+    /// Runs after each event. Performs follow-up work and anything that is due, then sets the timer for the next
+    /// deadline.
+    fn after_event(&mut self, cx: &mut impl Cx) {
         let Self { dispatcher, api, .. } = self;
         if core::mem::take(&mut dispatcher.workers_changed) {
             let kinds: BTreeSet<WorkerKind> = dispatcher.workers().map(|(worker, _)| worker.kind()).collect();
@@ -360,9 +361,9 @@ impl Faas {
         let heartbeats = dispatcher.check_heartbeats(cx);
         api.follow_up(&mut dispatcher.store, cx);
         api.end_waits(&mut dispatcher.store, cx);
-        // After all that can lose attempts: each begins a pause.
+        // This must follow every step that can lose an attempt, because each loss starts a backoff.
         let pause = dispatcher.store.tasks.next_pause_end();
-        let data = dispatcher.store.settle_data(cx);
+        let data = dispatcher.store.poll_data(cx);
         let expiry = dispatcher.store.expire_results(cx);
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
@@ -380,7 +381,7 @@ impl Faas {
         }
     }
 
-    /// Shuts down when nothing is under way: first the worker that this core has started, then the core.
+    /// Once no work is in progress, stops this core's local worker and then completes the shutdown.
     fn finish(&mut self, cx: &mut impl Cx) {
         let is_busy = self.dispatcher.store.tasks.queued().leased > 0 || self.dispatcher.is_busy();
         if is_busy || self.dispatcher.store.log.waiting() > 0 || !self.api.is_empty() {

@@ -24,7 +24,7 @@ use machine::Slab;
 use machine::id::Key;
 use state::queue::{Counts as QueueCounts, Queue, State};
 
-/// Counts of events in the lives of tasks.
+/// Counters of task events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub accepted: u64,
@@ -43,12 +43,12 @@ pub(crate) struct Counts {
     pub expired: u64,
 }
 
-/// Bytes of tasks. Those that have ended have a limit of their own, so that they never keep new ones out.
+/// The memory used by tasks, in bytes. Ended tasks have their own limit, so that they never block new tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bytes {
-    /// Of tasks that wait or run.
+    /// Bytes of queued and running tasks.
     pub open: usize,
-    /// Of tasks that have ended.
+    /// Bytes of ended tasks.
     pub ended: usize,
 }
 
@@ -69,7 +69,7 @@ impl Bytes {
     }
 }
 
-/// Which limit keeps new tasks out.
+/// The limit that prevents new tasks from being accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Full {
     Tasks,
@@ -81,7 +81,7 @@ pub(crate) struct Tasks {
     by_id: UuidMap<Key>,
     tasks: Slab<Task>,
     queue: Queue<LeaseHolder>,
-    /// The queue's number for each function: functions take turns.
+    /// The queue's group number for each function. The groups are served round-robin.
     groups: UuidMap<u32>,
     ended: EndedTasks,
     bytes: Bytes,
@@ -94,7 +94,7 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Why there is no room for so many more tasks with so many bytes; none when there is.
+    /// Returns the limit that `count` more tasks with `bytes` bytes would exceed, if any.
     pub(crate) fn is_full(&self, count: usize, bytes: usize, limits: &Limits) -> Option<Full> {
         let queued = self.queue.counts();
         let open = queued.ready + queued.delayed + queued.leased;
@@ -104,7 +104,7 @@ impl Tasks {
         (self.bytes.open + bytes > limits.bytes_max).then_some(Full::Bytes)
     }
 
-    /// Bytes of payloads and results, and what each task costs beside.
+    /// Returns the bytes of payloads and results, including the overhead per task.
     pub(crate) fn bytes(&self) -> Bytes {
         self.bytes
     }
@@ -123,7 +123,7 @@ impl Tasks {
         self.recovered
     }
 
-    /// How many tasks there are, with those that have ended.
+    /// Returns the number of tasks, including ended ones.
     pub(crate) fn len(&self) -> usize {
         self.tasks.len()
     }
@@ -157,7 +157,7 @@ impl Tasks {
         self.tasks.get_mut(*self.by_id.get(&id)?)
     }
 
-    /// Changes a task in what counts for limits.
+    /// Modifies a task and updates the byte counts.
     fn change(&mut self, id: Uuid, change: impl FnOnce(&mut Task)) {
         let Self { by_id, tasks, bytes, .. } = self;
         let Some(task) = by_id.get(&id).and_then(|key| tasks.get_mut(*key)) else { return };

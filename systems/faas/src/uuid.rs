@@ -5,7 +5,7 @@ use core::hash::{BuildHasherDefault, Hasher};
 use machine::Rng;
 use std::collections::HashMap;
 
-/// An id.
+/// The ID of a function, task or worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub u128);
 
@@ -17,7 +17,7 @@ impl Uuid {
         Self(version & !(0x3 << 62) | 0x2 << 62)
     }
 
-    /// Reads an id. Hyphens, braces and the prefix of a URN may be there or not.
+    /// Parses an ID. Hyphens, braces and a URN prefix are optional.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.strip_prefix("urn:").unwrap_or(text);
@@ -33,7 +33,7 @@ impl Uuid {
         (digits == 32).then_some(Self(value))
     }
 
-    /// 8-4-4-4-12 digits, in lower case.
+    /// Formats the ID as 8-4-4-4-12 lowercase hexadecimal digits.
     pub(crate) fn text(self) -> [u8; 36] {
         let mut text = [b'-'; 36];
         let mut digit = 0;
@@ -54,11 +54,11 @@ impl fmt::Display for Uuid {
     }
 }
 
-/// A map from ids that this service has drawn.
+/// A map keyed by IDs that this service generated.
 pub(crate) type UuidMap<V> = HashMap<Uuid, V, BuildHasherDefault<UuidHasher>>;
 
-/// Ids are random already, so that looking one up needs no further hashing. Clients choose which ids are looked up, never
-/// which are put in.
+/// A trivial hasher. IDs are already random, and clients cannot cause collisions because they never choose the IDs that
+/// are inserted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UuidHasher(u64);
 

@@ -1,14 +1,14 @@
 //! The worker program: runs the tasks that the service gives it.
 //!
-//! It has one core, one connection to the service, one Python process that forks others (the *zygote*), and a pool of *slots*:
-//! processes that run one task after the other and connect to a socket of the worker.
+//! A worker runs on one core and has one connection to the service. A Python process (the *zygote*) forks a pool of
+//! *slots*. Each slot is a process that connects to the worker's socket and runs one task at a time.
 //!
-//! What always holds:
-//! - a task that was received is reported exactly once, unless the session ends in which it was received: then the service
-//!   has it again, and nothing that is left of it here counts;
-//! - a function that ends, blocks or damages its process costs its own task and no other;
-//! - when the worker is killed, no process of its slots is left. The runtime's supervisor ends them, the kernel's
-//!   parent-death signal, and where root runs the worker a process namespace for each slot.
+//! Invariants:
+//! - Every received task is reported exactly once, unless its session ends first. In that case the service takes the
+//!   task back and ignores anything that remains of it here.
+//! - A function that exits, hangs or corrupts its process affects only its own task.
+//! - No slot process survives when the worker is killed. The runtime's supervisor and the kernel's parent-death signal
+//!   ensure this, as does a PID namespace per slot if the worker runs as root.
 
 mod config;
 mod data_files;

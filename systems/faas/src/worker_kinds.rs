@@ -1,6 +1,6 @@
-//! Which kinds of workers there are on all cores, and which of them a task needs. A function that was pickled by value runs
-//! only on the Python that pickled it: its code is bytecode, which means something else to another. And workers of an earlier
-//! version take no large data.
+//! Tracks the kinds of workers on all cores, and matches them with the needs of tasks. A function that was pickled by
+//! value contains bytecode, so it runs only on the Python version that pickled it. Workers of an earlier version do not
+//! support large data.
 
 use crate::functions::Function;
 pub(crate) use crate::message::WorkerKind;
@@ -8,18 +8,18 @@ use core::time::Duration;
 use machine::{CoreId, Instant};
 use std::collections::BTreeSet;
 
-/// How long to wait for more workers when some have come or gone, before a task is taken for one that none can run.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How long to wait after the set of workers changes before concluding that no worker can run a task.
+const WORKER_WAIT: Duration = Duration::from_secs(3);
 
-/// The same after a restart: workers of other machines may take long to come back.
-const PATIENCE_AFTER_RESTART: Duration = Duration::from_secs(300);
+/// The corresponding wait after a restart, when workers on other machines may take a long time to reconnect.
+const WORKER_WAIT_AFTER_RESTART: Duration = Duration::from_secs(300);
 
-/// What a task needs of a worker.
+/// A task's requirements for a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs<'a> {
-    /// This Python, as in `3.11`.
+    /// The required Python version, such as `3.11`.
     pub python: Option<&'a str>,
-    /// That it takes large data.
+    /// Whether the worker must support large data.
     pub data: bool,
 }
 
@@ -41,39 +41,39 @@ impl<'a> Needs<'a> {
 #[derive(Debug)]
 pub(crate) struct WorkerKinds {
     by_core: Vec<BTreeSet<WorkerKind>>,
-    /// Those that have room, as each core has announced it last.
+    /// The kinds that have room, according to each core's last announcement.
     with_room: Vec<BTreeSet<WorkerKind>>,
-    /// All that there have been since the start. One that is gone may come back.
+    /// Every kind seen since startup. A worker that has left may come back.
     seen: BTreeSet<WorkerKind>,
-    /// When they count as complete.
+    /// When the set of workers is considered complete.
     complete_at: Instant,
-    patience: Duration,
+    worker_wait: Duration,
 }
 
 impl WorkerKinds {
-    /// Where all workers are of the same kind, the first tells of all.
+    /// If all workers are known to be of one kind (`are_the_same`), there is no need to wait for more after the first.
     pub(crate) fn new(cores: u16, are_the_same: bool) -> Self {
         let none = vec![BTreeSet::new(); cores.into()];
-        let patience = if are_the_same { Duration::ZERO } else { PATIENCE };
+        let worker_wait = if are_the_same { Duration::ZERO } else { WORKER_WAIT };
         let (with_room, seen) = (none.clone(), BTreeSet::new());
-        Self { by_core: none, with_room, seen, complete_at: Instant::ZERO, patience }
+        Self { by_core: none, with_room, seen, complete_at: Instant::ZERO, worker_wait }
     }
 
-    /// The service was restarted.
+    /// Extends the wait for workers after a restart of the service.
     pub(crate) fn on_restart(&mut self, now: Instant) {
-        if !self.patience.is_zero() {
-            self.complete_at = now + PATIENCE_AFTER_RESTART;
+        if !self.worker_wait.is_zero() {
+            self.complete_at = now + WORKER_WAIT_AFTER_RESTART;
         }
     }
 
-    /// A core has told which its workers are.
+    /// Records the kinds of a core's workers.
     pub(crate) fn set(&mut self, core: CoreId, kinds: BTreeSet<WorkerKind>, now: Instant) {
         self.seen.extend(kinds.iter().cloned());
         self.by_core[core.index()] = kinds;
-        self.complete_at = self.complete_at.max(now + self.patience);
+        self.complete_at = self.complete_at.max(now + self.worker_wait);
     }
 
-    /// A core has told which of its workers have room.
+    /// Records which kinds of a core's workers have room.
     pub(crate) fn set_room(&mut self, core: CoreId, kinds: BTreeSet<WorkerKind>) {
         self.with_room[core.index()] = kinds;
     }
@@ -83,8 +83,9 @@ impl WorkerKinds {
         needs == Needs::default() || needs.are_met_by(&self.with_room[core.index()])
     }
 
-    /// Why no worker can run a task, and from when on that is final: never where there was one that could. None where one can,
-    /// or there is no worker.
+    /// Returns why no worker can run a task, and the time after which the task should fail. The time is `None` if a
+    /// suitable worker has been seen before. Returns `None` if a worker can run the task, or if there are no workers at
+    /// all.
     pub(crate) fn mismatch(&self, needs: Needs<'_>) -> Option<(String, Option<Instant>)> {
         if self.by_core.iter().all(BTreeSet::is_empty)
             || self.by_core.iter().any(|kinds| needs.are_met_by(kinds))
@@ -109,7 +110,7 @@ impl WorkerKinds {
     }
 }
 
-/// `3.11` of `3.11.7`.
+/// Truncates a version such as `3.11.7` to `3.11`.
 pub(crate) fn minor_version(version: &str) -> &str {
     let end = version.match_indices('.').nth(1).map_or(version.len(), |(at, _)| at);
     &version[..end]
@@ -135,7 +136,7 @@ mod tests {
         assert_eq!((known.mismatch(needs("3.11")), known.mismatch(Needs::default())), (None, None));
         let (sentence, from) = known.mismatch(needs("3.13")).expect("no worker has it");
         assert!(sentence.contains("by 3.13, and workers have 3.11;"), "{sentence}");
-        assert_eq!(from, Some(Instant::ZERO + PATIENCE));
+        assert_eq!(from, Some(Instant::ZERO + WORKER_WAIT));
     }
 
     #[test]

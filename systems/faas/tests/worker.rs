@@ -1,4 +1,4 @@
-//! The worker in a simulation, between a service, a zygote and slots that the test plays.
+//! Simulation tests of the worker, with a scripted service, zygote and slots.
 
 use faas::Uuid;
 use faas::dispatch::WorkerMode;
@@ -20,18 +20,18 @@ const NODE: NodeId = NodeId(0);
 const TIMEOUT: Duration = Duration::from_secs(20);
 const TASK: Uuid = Uuid(7);
 
-/// The name of data: nobody here looks whether it is its hash.
+/// A data ID. These tests never check it against the hash of the data.
 const DATA: [u8; 32] = [0xab; 32];
 
-/// What others than slots have received from the worker.
+/// The messages that the scripted service and zygote have received from the worker.
 #[derive(Default)]
 struct Received {
-    /// The number and secret of each slot that the zygote was to start.
+    /// The launch number and secret of each slot that the zygote was asked to start.
     starts: Vec<(u64, [u8; 16])>,
     kills: usize,
     /// How each reported attempt ended.
     reports: Vec<String>,
-    /// The data that reports name.
+    /// The data that the reports refer to.
     data: Vec<u8>,
     /// Heartbeats that came between two parts of a frame.
     heartbeats_between: usize,
@@ -98,16 +98,16 @@ impl Process for Zygote {
     }
 }
 
-/// A service that welcomes the worker with these frames.
-struct PlayedService {
+/// A scripted service that sends the frames in `first` after its welcome.
+struct ScriptedService {
     has_opened: bool,
     first: Vec<u8>,
-    /// What has arrived of a long frame.
+    /// The parts of a long frame that have arrived so far.
     parts: Vec<u8>,
     log: Rc<RefCell<Received>>,
 }
 
-impl PlayedService {
+impl ScriptedService {
     fn on_bytes(&mut self, received: &mut Vec<u8>, say: &mut Say) {
         if !self.has_opened && received.len() >= protocol::OPENING {
             received.drain(..protocol::OPENING);
@@ -159,7 +159,9 @@ impl PlayedService {
                 assert_eq!((piece.id, piece.offset), (DATA, log.data.len() as u64));
                 log.data.extend_from_slice(piece.bytes);
             }
-            Frame::Ack(Ack::Refused(_)) | Frame::Cancel(..) => panic!("that is for the service to send"),
+            Frame::Ack(Ack::Refused(_)) | Frame::Cancel(..) => {
+                panic!("only the service may send this kind of frame")
+            }
             _ => {}
         }
         say.bytes(&bytes);
@@ -171,7 +173,7 @@ fn task(payload: &[u8], data: &[[u8; 32]]) -> Vec<u8> {
     attempts(1..=1, payload, data)
 }
 
-/// The frame of several attempts: to the worker each is a task of its own.
+/// Returns a frame with several attempts, which the worker treats as separate tasks.
 fn attempts(numbers: RangeInclusive<u32>, payload: &[u8], data: &[[u8; 32]]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut frame = TaskFrame::begin(&mut bytes);
@@ -197,7 +199,7 @@ fn start(seed: u64) -> (Simulation<Worker>, Rc<RefCell<Received>>, Client) {
     start_with(seed, task(b"arguments", &[]), b"functionarguments", &Arc::default())
 }
 
-/// The same with frames that the service sends first, and the end of what the slot gets.
+/// Like `start`, but the service sends the frames in `first`, and the slot's input must end with `end`.
 fn start_with(
     seed: u64,
     first: Vec<u8>,
@@ -229,7 +231,7 @@ fn start_with(
     let mut simulation = Simulation::new(seed, Setup::new(config));
     let zygote = log.clone();
     simulation.children(move |_, _| ChildScript::Acts(Box::new(Zygote(zygote.clone()))));
-    let mut played = PlayedService { has_opened: false, first, parts: Vec::new(), log: log.clone() };
+    let mut played = ScriptedService { has_opened: false, first, parts: Vec::new(), log: log.clone() };
     let server = move |_: Client, received: &mut Vec<u8>, say: &mut Say| played.on_bytes(received, say);
     simulation.serve_at(service, server);
     assert!(simulation.run_within(TIMEOUT, |_| !log.borrow().starts.is_empty()), "no slot is started");
@@ -241,7 +243,7 @@ fn start_with(
     (simulation, log, slot)
 }
 
-/// What a slot says of the task when it succeeds.
+/// Returns a slot's report of a successful task.
 fn report(data: &[[u8; 32]], value: &[u8]) -> Vec<u8> {
     report_on(1, data, value)
 }

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Pickles one function by value with several Pythons: make.sh PYTHON... (each needs dill). What they write is kept here,
-# so that a worker's answer to another Python's bytes can be tested where there is one Python.
+# Pickles one function by value with several Pythons: make.sh PYTHON... (each needs dill). The output is checked in, so
+# that a worker's handling of another Python's pickles can be tested on a machine with only one Python.
 here=$(dirname "$0")
 for python in "$@"; do
     version=$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')

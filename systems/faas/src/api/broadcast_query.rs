@@ -1,5 +1,5 @@
-//! Queries to all cores, for lists of tasks and workers and for the summary. Each core writes its part, and the core that
-//! has the request puts the parts together.
+//! Queries to all cores: the task list, the worker list and the summary. Each core formats its own part, and the core
+//! that received the request joins the parts.
 
 use super::routes::Endpoint;
 use super::{Api, responses, validation};
@@ -12,11 +12,11 @@ use core::fmt::Write as _;
 use machine::{Context, CoreId};
 use web::{Request, RequestId};
 
-/// Tasks in one list, where the client does not say how many, and at most.
+/// The default and maximum number of tasks in a listing.
 const LIST_DEFAULT: u32 = 100;
 const LIST_MAX: u32 = 10_000;
 
-/// Queries for tasks in some state: the topic is the index, the name what a client asks for.
+/// The task filters, each with its name in the `state` parameter. A filter's index is the topic of its query.
 const TASKS: [(&str, fn(TaskState<'_>) -> bool); 10] = [
     ("", |_| true),
     ("QUEUED", |state| matches!(state, TaskState::Queued | TaskState::Delayed)),
@@ -37,15 +37,15 @@ fn ended(state: TaskState<'_>, is_wanted: fn(Outcome) -> bool) -> bool {
 /// Topics of other queries.
 pub(super) const SUMMARY: u8 = 100;
 pub(super) const WORKERS: u8 = 101;
-/// No query, but counted like one: how many of a list of tasks each core has cancelled.
+/// A bulk cancellation, which is collected like a query. Each part is the number of tasks that a core cancelled.
 pub(super) const CANCELLED: u8 = 102;
 /// Like `CANCELLED`, for queued tasks only. Each part lists the IDs of the cancelled tasks.
 pub(super) const CANCELLED_QUEUED: u8 = 103;
 
-/// Stands between a core's workers and why one is missing there; JSON has none within a line.
+/// Separates a core's workers from the reason why a worker is missing. Compact JSON never contains a newline.
 const SEPARATOR: char = '\n';
 
-/// In a core's part when it was accepted stands before each task, in microseconds since 1970 with so many digits.
+/// In a core's part, each task is prefixed with its acceptance time (Unix microseconds), padded to this many digits.
 const TIME_DIGITS: usize = 20;
 
 /// A query that some cores have not answered yet.
@@ -84,7 +84,7 @@ impl Api {
         cx.send_to_all_cores(Message::Query { number, topic, limit });
     }
 
-    /// A query whose answer has so many parts; returns its number.
+    /// Registers a query that expects `missing_parts` answers, and returns its number.
     pub(super) fn begin_query(
         &mut self,
         request: RequestId,
@@ -123,7 +123,7 @@ impl Api {
         }
         let mut text = String::new();
         for (task, state) in found {
-            // The core that joins the parts sorts by it.
+            // The core that joins the parts sorts by this prefix.
             let _ = write!(text, "{:0TIME_DIGITS$}", task.times.accepted);
             responses::write_task(&self.config.compatibility, task, state, &mut text);
         }
@@ -142,7 +142,7 @@ impl Api {
         text
     }
 
-    /// A core has answered; when all have, the client gets its response.
+    /// Records one core's answer, and responds to the client once all answers have arrived.
     pub(crate) fn on_query_part(
         &mut self,
         number: u64,
@@ -199,7 +199,7 @@ impl Api {
     }
 }
 
-/// The numbers of one core that the summary adds up.
+/// Formats this core's counts for the summary.
 fn summary(dispatcher: &Dispatcher) -> String {
     let store = &dispatcher.store;
     let queued = store.tasks.queued();
@@ -219,7 +219,7 @@ fn summary(dispatcher: &Dispatcher) -> String {
     )
 }
 
-/// All workers, and why some are missing.
+/// Joins the workers of all cores, and the reasons why any are missing.
 fn joined_workers(parts: &[String]) -> String {
     let (mut workers, mut missing) = (Vec::new(), Vec::new());
     for part in parts {
@@ -235,9 +235,9 @@ fn joined_workers(parts: &[String]) -> String {
     }
 }
 
-/// As many tasks as the client wants, the newest first: each core has written up to that many.
+/// Returns the newest `query.limit` tasks, newest first. Each core has sent up to that many.
 fn joined_tasks(query: &BroadcastQuery) -> String {
-    // Ids and words hold no brace, so a brace ends a task.
+    // IDs and status names contain no braces, so a closing brace always ends a task.
     let mut tasks: Vec<&str> = query.parts.iter().flat_map(|part| part.split_inclusive('}')).collect();
     tasks.sort_unstable_by(|one, other| other.cmp(one));
     let tasks: Vec<&str> = tasks.iter().take(query.limit as usize).map(|task| &task[TIME_DIGITS..]).collect();

@@ -1,6 +1,6 @@
 //! `PUT`, `HEAD` and `GET /data/{sha256}`: large arguments and results, as raw bytes.
 //!
-//! Bytes are hashed as they arrive. One that is sent again, or by several clients at once, is stored once.
+//! The body is hashed as it arrives. Data that is uploaded again, or by several clients at once, is stored only once.
 
 use super::responses::{DISK_FULL, refusal};
 use super::routes::Endpoint;
@@ -13,17 +13,17 @@ use std::collections::BTreeMap;
 use web::{Ended, Request, RequestId};
 use wire::http::Framing;
 
-/// Requests that bring data.
+/// Uploads in progress.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
-    /// Those whose body is not whole yet, and how many bytes were announced.
+    /// Uploads whose body is still arriving, each with its announced length.
     incoming: BTreeMap<RequestId, (IncomingData, usize)>,
-    /// Those that wait until their data is stored, and the status that follows.
+    /// Uploads that are waiting for their data to become durable, each with the status to respond with.
     stored: BTreeMap<DataId, Vec<(RequestId, u16)>>,
 }
 
 impl Uploads {
-    /// Bytes of data that is not whole.
+    /// Returns the bytes reserved for incomplete uploads.
     fn bytes(&self) -> usize {
         self.incoming.values().map(|(data, announced)| data.length().max(*announced)).sum()
     }
@@ -41,7 +41,8 @@ impl Api {
         if store.data.has(&id)
             && let Some(bytes) = store.data.get(&id)
         {
-            // Its body is dropped as it comes. Core 0 hears that it is about to be named, and keeps it.
+            // The body is discarded as it arrives. Adding the data again keeps core 0 from evicting it before a task
+            // uses it.
             self.uploads.stored.entry(id).or_default().push((request.id, 200));
             store.add_data(id, bytes, cx);
             return Ok(());
@@ -50,7 +51,8 @@ impl Api {
             Framing::Length(length) => length as usize,
             _ => 0,
         };
-        // Core 0 makes room as soon as there is little: what is over the limit now is needed by tasks, or has just come.
+        // Core 0 evicts data as soon as space runs low, so the remaining data is either needed by tasks or newly
+        // uploaded.
         let others = store.data.bytes() - store.data.file_length(&id).unwrap_or(0);
         if others + self.uploads.bytes() + announced > self.config.limits.data_bytes_max {
             let limit = self.config.limits.data_bytes_max;
@@ -97,14 +99,14 @@ impl Api {
         }
     }
 
-    /// A part of a body has arrived.
+    /// Appends a chunk of the body to an upload.
     pub(super) fn on_data_part(&mut self, request: RequestId, bytes: &[u8]) {
         if let Some((data, _)) = self.uploads.incoming.get_mut(&request) {
             data.add(bytes);
         }
     }
 
-    /// A body is whole.
+    /// Verifies the hash of a complete upload and stores the data.
     pub(super) fn on_data_end(&mut self, request: RequestId, store: &mut Store, cx: &mut impl Cx) {
         let Some((data, _)) = self.uploads.incoming.remove(&request) else { return };
         let id = data.id();
@@ -118,7 +120,7 @@ impl Api {
         }
     }
 
-    /// Forgets bodies that will never be whole.
+    /// Discards uploads whose request ended before the body was complete.
     pub(super) fn forget_uploads(&mut self) {
         while let Some(ended) = self.http.ended() {
             if let Ended::Parts(request) = ended {
@@ -127,21 +129,21 @@ impl Api {
         }
     }
 
-    /// Data that came to a core is durable. Others hear that from the store.
+    /// Completes the uploads of durable data if they arrived on this core. The store notifies other cores itself.
     pub(super) fn on_data_stored(&mut self, id: DataId, core: CoreId, cx: &mut impl Context) {
         if core == cx.core() {
             self.on_data_added(id, cx);
         }
     }
 
-    /// Data that came to this core is durable.
+    /// Responds to this core's uploads of data that is now durable.
     pub(crate) fn on_data_added(&mut self, id: DataId, cx: &mut impl Context) {
         for (request, status) in self.uploads.stored.remove(&id).unwrap_or_default() {
             self.respond_here(request, status, stored(id), cx);
         }
     }
 
-    /// The disk is full: who waits for data to be stored hears that. Whoever sends it again finds it when there is room.
+    /// Fails the uploads of this data because the disk is full. A retry succeeds once the disk has space.
     pub(crate) fn on_data_stalled(&mut self, id: DataId, store: &mut Store, cx: &mut impl Context) {
         store.data.set_stalled(id);
         for (request, _) in self.uploads.stored.remove(&id).unwrap_or_default() {

@@ -1,4 +1,4 @@
-//! `POST /execute_function`: a call is accepted as a task, which this core owns.
+//! `POST /execute_function`: accepts a call as a task that this core owns.
 
 use super::Api;
 use super::responses::{DISK_FULL, created, missing_data, refusal};
@@ -38,10 +38,10 @@ impl Api {
         Ok(())
     }
 
-    /// The call that a request describes.
+    /// Builds the call that a request describes.
     pub(super) fn call(&self, form: &Execute<'_>, store: &Store) -> Result<Call, Response> {
         self.check_function(form.function, store)?;
-        // A payload that is no base64 fails on the worker.
+        // A payload that is not valid base64 is passed on unchanged, and fails on the worker.
         let payload = base64::decode(form.payload.as_bytes());
         let payload = payload.unwrap_or_else(|_| form.payload.as_bytes().to_vec());
         check_length(&payload)?;
@@ -67,7 +67,7 @@ impl Api {
         Ok((seconds.min(self.config.limits.wait_max.as_secs_f64()) * 1000.0) as u64)
     }
 
-    /// Whether so many calls with so many bytes can be accepted here now.
+    /// Checks that this core can accept `count` more calls with a total of `bytes` bytes.
     pub(super) fn check_room(&self, count: usize, bytes: usize, store: &Store) -> Result<(), Response> {
         if self.answer_by.is_some() {
             return Err(refusal(503, "the service is shutting down"));
@@ -95,7 +95,7 @@ impl Api {
         Err(refusal(429, &sentence))
     }
 
-    /// Accepts a call. As soon as the task is durable a client gets the id, or begins to wait for the result.
+    /// Accepts a call. Once the task is durable, the client gets its ID or starts to wait for the result.
     fn accept(
         &mut self,
         requester: Requester,
@@ -114,8 +114,8 @@ impl Api {
         store.accept(id, call, key, Some(then), cx);
     }
 
-    /// Accepts a call with an idempotency key on the core that owns the key: the same key with the same function is always
-    /// the same task.
+    /// Routes a call with an idempotency key to the core that owns the key. The same key and function always map to the
+    /// same task.
     fn execute_once(
         &mut self,
         requester: Requester,
@@ -137,7 +137,7 @@ impl Api {
         Ok(())
     }
 
-    /// Accepts a call with an idempotency key that this core owns, unless the key stands for a task already.
+    /// Accepts a call with an idempotency key that this core owns, unless the key already maps to a task.
     pub(crate) fn on_execute(
         &mut self,
         requester: Requester,
@@ -148,7 +148,7 @@ impl Api {
         cx: &mut impl Cx,
     ) {
         let Some(id) = store.task_of_key(key, cx.wall_time()) else {
-            // Where another core took the request, that one may have had what is removed here.
+            // If another core validated the request, the function or data may have been removed here since.
             let checked = self
                 .check_function(call.function, store)
                 .and_then(|()| check_data(call.data.iter().copied(), store))
@@ -162,7 +162,7 @@ impl Api {
             let response = created(&self.config.compatibility, "task_id", id);
             return store.log.after_all(AfterCommit::Respond(requester, response));
         }
-        // The task may be another core's, if there were more or fewer cores when it was accepted.
+        // Another core may own the task if the number of cores has changed since it was accepted.
         let owner = store.ownership.owner(id);
         if owner == cx.core() {
             store.log.after_all(AfterCommit::Wait(requester, id, wait_ms));
@@ -173,19 +173,19 @@ impl Api {
     }
 }
 
-/// Whether an idempotency key can be remembered.
+/// Checks the length of an idempotency key.
 pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
     let is_valid = (1..=KEY_MAX).contains(&key.len());
     if is_valid { Ok(()) } else { Err(refusal(400, "an Idempotency-Key has 1 to 255 bytes")) }
 }
 
-/// Whether all data is there to which calls refer.
+/// Checks that all data that the calls refer to is stored.
 pub(super) fn check_data(named: impl Iterator<Item = DataId>, store: &Store) -> Result<(), Response> {
     let missing: BTreeSet<DataId> = named.filter(|id| !store.data.has(id)).collect();
     if missing.is_empty() { Ok(()) } else { Err(missing_data(&missing)) }
 }
 
-/// Whether a worker can be sent these bytes.
+/// Checks that the payload is small enough to send to a worker.
 pub(super) fn check_length(payload: &[u8]) -> Result<(), Response> {
     if payload.len() <= PAYLOAD_MAX {
         return Ok(());

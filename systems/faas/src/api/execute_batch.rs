@@ -1,7 +1,7 @@
-//! `POST /execute_functions`: calls that are accepted together or not at all.
+//! `POST /execute_functions`: accepts a batch of calls, either all or none.
 //!
-//! A batch with an `Idempotency-Key` is accepted by the core that owns the key, like a single call: so the key is in the log
-//! of its tasks, and there is none without them.
+//! Like a single call, a batch with an `Idempotency-Key` is accepted by the core that owns the key. The key is
+//! therefore in the same log as its tasks, and is never recovered without them.
 
 use super::Api;
 use super::execute::{check_data, check_key};
@@ -14,7 +14,7 @@ use crate::tasks::Call;
 use machine::{Blob, Peer};
 use web::Request;
 
-/// Stands before the keys of batches, so that none is that of a single call.
+/// Prefixes the keys of batches, so that they cannot collide with the keys of single calls.
 const KEY_PREFIX: &[u8] = b"batch ";
 
 impl Api {
@@ -39,7 +39,7 @@ impl Api {
         Ok(())
     }
 
-    /// Accepts the batch of a request with a key that this core owns.
+    /// Accepts a batch whose idempotency key this core owns.
     pub(crate) fn on_execute_batch(
         &mut self,
         requester: Requester,
@@ -53,7 +53,7 @@ impl Api {
         }
     }
 
-    /// Accepts the calls of a request, unless its key, if it has one, stands for them already.
+    /// Accepts the calls of a request, unless `key` already maps to a batch. An empty `key` means that there is none.
     fn accept_batch(
         &self,
         requester: Requester,

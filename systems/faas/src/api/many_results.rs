@@ -1,8 +1,9 @@
-//! `POST /results`: the results of many tasks, which several cores own.
+//! `POST /results`: fetches the results of many tasks, which may belong to different cores.
 //!
-//! The core that has the request asks every owner. Each answers at once with what has ended of its tasks. Where that is
-//! nothing it keeps the question, and answers when the first of them ends. As soon as the client has its response, all owners
-//! hear that the question is over: so none is left behind, and results count as fetched only if the client was sent them.
+//! The core that received the request sends a *question* to every core that owns one of the tasks. Each owner replies
+//! immediately with the results that it has. If it has none, it keeps the question and replies again when the first
+//! task ends. Once the client has its response, all owners are notified. They then drop the question, and mark results
+//! as fetched only if the response included them.
 
 use super::responses::{self, DISK_FULL, refusal};
 use super::routes::Endpoint;
@@ -16,33 +17,33 @@ use machine::{Blob, CoreId, Instant, Peer, TimerId, Timers};
 use std::collections::{BTreeMap, BTreeSet};
 use web::{Request, RequestId};
 
-/// Tasks in one request.
+/// The maximum number of tasks in one request.
 const TASKS_MAX: usize = 1000;
 
-/// How long a client may wait in one request, in seconds. Who waits longer asks again.
+/// The longest wait in one request, in seconds. To wait longer, a client repeats the request.
 const WAIT_MAX_S: f64 = 60.0;
 
-/// A response gets no more results from this length on, in bytes; the rest comes with the next.
+/// No more results are added once a response reaches this many bytes. The next request gets the rest.
 const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Questions that one event answers at most: each is a message to another core, or one to every core.
+/// Limits on the questions and clients answered per event. An answer sends one message, and a response one per owner.
 const ANSWERS_MAX: usize = 1000;
 const RESPONSES_MAX: usize = 16;
 
-/// A question about results: the core that has the client's request, and that core's number for it.
+/// Identifies a question by the core that received the request and a number that this core assigned.
 pub(super) type QuestionId = (CoreId, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Questions {
-    /// Those of clients of this core, by number.
+    /// Questions from this core's clients, by number.
     asked: BTreeMap<u64, Asked>,
     deadlines: Timers,
     last_number: u64,
-    /// Those about tasks of this core.
+    /// Questions about this core's tasks.
     received: BTreeMap<QuestionId, Received>,
     /// Questions that wait for the end of a task.
     by_task: BTreeMap<Uuid, Vec<QuestionId>>,
-    /// Questions about a task that has ended since.
+    /// Waiting questions that can now be answered.
     answerable: BTreeSet<QuestionId>,
 }
 
@@ -59,13 +60,13 @@ struct Asked {
     request: RequestId,
     /// The owners of the tasks.
     owners: Vec<CoreId>,
-    /// How many of them have not answered yet.
+    /// The number of owners that have not answered yet.
     missing: usize,
-    /// The client waits no longer than for their first answers.
+    /// The deadline has passed, so the response is sent as soon as every owner has answered once.
     is_over: bool,
-    /// Something has ended that the disk does not take.
+    /// A task has ended, but its result cannot be stored because the disk is full.
     is_stalled: bool,
-    /// JSON without brackets, each with the core that sent it.
+    /// Comma-separated JSON results, each part with the core that sent it.
     parts: Vec<(CoreId, Blob)>,
 }
 
@@ -112,7 +113,7 @@ impl Api {
         Ok(())
     }
 
-    /// A core asks for results of tasks that this one owns.
+    /// Handles a question about tasks that this core owns.
     pub(crate) fn on_results(
         &mut self,
         from: CoreId,
@@ -133,8 +134,10 @@ impl Api {
         }
     }
 
-    /// Sends what has ended of the tasks of a question. False when that is nothing.
-    /// A result that has to be read from its file is waited for if it is the first, and else left to the next question.
+    /// Sends the available results for a question. Returns `false` if there is nothing to send.
+    ///
+    /// If the first result must be read from a file, the answer waits for it. If a later one must, it is left for the
+    /// client's next request.
     fn answer(&mut self, id: QuestionId, store: &mut Store, cx: &mut impl Cx) -> bool {
         let Some(question) = self.questions.received.get_mut(&id) else { return false };
         let (mut results, mut is_stalled) = (Vec::new(), false);
@@ -175,18 +178,18 @@ impl Api {
         true
     }
 
-    /// A task has ended, durably or not: who asks for its result is answered at the end of this event.
+    /// Schedules the questions about an ended task, durable or not, to be answered at the end of this event.
     pub(super) fn answer_questions_about(&mut self, task: Uuid) {
         let Questions { by_task, answerable, .. } = &mut self.questions;
         answerable.extend(by_task.get(&task).into_iter().flatten());
     }
 
-    /// What a question waited for was read from its file.
+    /// Schedules a question to be answered again, now that its data has been read from the file.
     pub(super) fn answer_again(&mut self, id: QuestionId) {
         self.questions.answerable.insert(id);
     }
 
-    /// An owner has answered a question of this core.
+    /// Records an owner's answer to a question from this core.
     pub(crate) fn on_results_part(
         &mut self,
         from: CoreId,
@@ -221,7 +224,7 @@ impl Api {
         self.respond_here(asked.request, 200, body, cx);
     }
 
-    /// A question about tasks of this core is over.
+    /// Drops a finished question. If the response included this core's part, marks those results as fetched.
     pub(crate) fn on_results_end(&mut self, from: CoreId, number: u64, is_used: bool, store: &mut Store) {
         let id = (from, number);
         let Questions { received, by_task, answerable, .. } = &mut self.questions;
@@ -240,11 +243,12 @@ impl Api {
         }
     }
 
-    /// After each event: answers questions about tasks that have ended, and clients that have waited long enough.
-    pub(super) fn settle_questions(&mut self, store: &mut Store, cx: &mut impl Cx) {
+    /// Runs after each event. Answers questions about tasks that have ended, and responds to clients that have timed
+    /// out.
+    pub(super) fn poll_questions(&mut self, store: &mut Store, cx: &mut impl Cx) {
         for _ in 0..ANSWERS_MAX {
             let Some(id) = self.questions.answerable.pop_first() else { break };
-            // One that was answered is over soon.
+            // Skip a question that was already answered: its `ResultsEnd` is on the way.
             if self.questions.received.get(&id).is_some_and(|question| question.sent.is_empty()) {
                 self.answer(id, store, cx);
             }
@@ -259,20 +263,20 @@ impl Api {
         }
     }
 
-    /// When to call that again.
+    /// Returns when `poll_questions` must be called next.
     pub(super) fn questions_due(&mut self, now: Instant) -> Option<Instant> {
         let is_behind = !self.questions.answerable.is_empty();
         if is_behind { Some(now) } else { self.questions.deadlines.earliest() }
     }
 
-    /// The service shuts down: clients get what there is.
+    /// Expires all questions at shutdown, so that clients get the results that are available.
     pub(super) fn end_questions(&mut self, now: Instant) {
         let Questions { asked, deadlines, .. } = &mut self.questions;
         asked.keys().for_each(|number| deadlines.set(TimerId(*number), Some(now)));
     }
 }
 
-/// Tasks by the cores that own them.
+/// Groups tasks by the core that owns them.
 pub(super) fn by_owner(tasks: &[Uuid], store: &Store) -> BTreeMap<CoreId, Vec<u128>> {
     let mut found: BTreeMap<CoreId, Vec<u128>> = BTreeMap::new();
     for task in tasks {

@@ -1,4 +1,4 @@
-//! `POST /register_function`: a function is registered when it is stored here and known to every core.
+//! `POST /register_function`. Registration completes once the function is durable on this core and known to all others.
 
 use super::execute::check_length;
 use super::responses::{created, refusal};
@@ -31,7 +31,7 @@ impl Api {
         };
         check_length(&code)?;
         let (name, python) = (form.name.clone().into_owned(), form.python.clone().unwrap_or_default());
-        // Programs that run each day bring the same functions each day.
+        // A program that runs regularly registers the same functions each time, so reuse an identical one.
         if request.head.fields.get("idempotency-key").is_some()
             && let Some(id) = store.functions.find(&name, &python, &code)
         {
@@ -62,7 +62,7 @@ impl Api {
         Ok(())
     }
 
-    /// One more core has a function that is being registered here; for this core that is when it is durable.
+    /// Counts one more core that has the function. This core counts once the function is durable.
     pub(crate) fn on_function_added(&mut self, id: Uuid, cx: &mut impl Cx) {
         let Some((_, missing)) = self.registrations.get_mut(&id) else { return };
         *missing -= 1;
@@ -74,7 +74,7 @@ impl Api {
         }
     }
 
-    /// Answers who registers a function again that this core owns, but not before the first registration is complete.
+    /// Responds to a repeated registration of a function that this core owns, once the first registration is complete.
     pub(crate) fn on_register_again(&mut self, requester: Requester, id: Uuid, store: &mut Store) {
         match self.registrations.get_mut(&id) {
             Some((waiting, _)) if store.log.takes_records() => waiting.push(requester),
@@ -86,11 +86,11 @@ impl Api {
     }
 }
 
-/// Whether there is something that runs the function. Without a name it is Python.
+/// Checks that the runtime is supported. The default is Python.
 fn check_runtime(runtime: Option<&str>) -> Result<(), Response> {
     match runtime {
         None | Some("python") => Ok(()),
-        Some("wasm") => Err(refusal(400, "WebAssembly functions are not there yet")),
-        Some(_) => Err(refusal(400, "the runtime is unknown: there is \"python\"")),
+        Some("wasm") => Err(refusal(400, "WebAssembly functions are not supported yet")),
+        Some(_) => Err(refusal(400, "the runtime is unknown: only \"python\" is supported")),
     }
 }

@@ -1,4 +1,4 @@
-//! Responses, as JSON. It is written by hand, for it consists of ids, words and base64.
+//! JSON responses. They consist mostly of IDs, fixed names and base64, so they are formatted without a serializer.
 
 use super::validation::ValidationError;
 use crate::base64;
@@ -20,20 +20,21 @@ impl From<ValidationError> for Response {
     }
 }
 
-/// What clients hear while nothing can be stored.
-pub(super) const DISK_FULL: &str = "the disk is full or has failed, so nothing can be promised: make room in the folder of --data, then ask again";
+/// The error message for clients while nothing can be stored.
+pub(super) const DISK_FULL: &str = "the disk is full or has failed, so nothing can be stored: make room in the \
+    --data directory, then try again";
 
 pub(super) fn refusal(status: u16, sentence: &str) -> Response {
     let detail = serde_json::Value::from(sentence);
     Response { status, body: format!("{{\"detail\":{detail}}}").into_bytes() }
 }
 
-/// There is no such task.
+/// The response for a task that does not exist.
 pub(super) fn unknown_task(compatibility: &ApiCompatibility, id: Uuid) -> Response {
     refusal(compatibility.unknown_status, &format!("there is no task {id}"))
 }
 
-/// `{"NAME":"ID"}` for what was created.
+/// The response `{"NAME":"ID"}` for a new function or task.
 pub(super) fn created(compatibility: &ApiCompatibility, name: &str, id: Uuid) -> Response {
     let body = format!("{{\"{name}\":\"{id}\"}}").into_bytes();
     Response { status: compatibility.created_status, body }
@@ -51,7 +52,7 @@ pub(super) fn created_batch(compatibility: &ApiCompatibility, ids: &[Uuid]) -> R
     Response { status: compatibility.created_status, body }
 }
 
-/// The word for a task's state.
+/// Returns the status name that clients see for a task's state.
 fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>) -> &'static str {
     match state {
         TaskState::Queued | TaskState::Delayed => "QUEUED",
@@ -63,7 +64,7 @@ fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>) -> &'stat
     }
 }
 
-/// `GET /status/{id}`; `missing`: why there is no worker for the task.
+/// `GET /status/{id}`. `missing` is the reason why no worker can run the task, if there is one.
 pub(super) fn status(
     compatibility: &ApiCompatibility,
     task: &Task,
@@ -111,7 +112,7 @@ pub(super) fn result(
     Response { status, body }
 }
 
-/// The result of a task, if it has one. What there is for people is there only where there is any.
+/// Writes a task's status and result. The `output`, `traceback` and `error` fields are omitted when they are empty.
 pub(super) fn write_result(
     compatibility: &ApiCompatibility,
     task: &Task,
@@ -143,12 +144,12 @@ pub(super) fn write_result(
     into.push(b'}');
 }
 
-/// The same for a task that does not exist, where others do.
+/// Writes the entry in a list of results for a task that does not exist.
 pub(super) fn write_unknown(id: Uuid, into: &mut Vec<u8>) {
     let _ = write!(into, "{{\"task_id\":\"{id}\",\"status\":\"UNKNOWN\"}}");
 }
 
-/// The same for a result whose file cannot be read.
+/// Writes the entry in a list of results for a result whose file cannot be read.
 pub(super) fn write_unreadable(id: Uuid, why: &str, into: &mut Vec<u8>) {
     let _ = write!(
         into,
@@ -157,7 +158,7 @@ pub(super) fn write_unreadable(id: Uuid, why: &str, into: &mut Vec<u8>) {
     );
 }
 
-/// Calls refer to data that is not there: the client sends it and calls again.
+/// The response to calls that refer to missing data. The client uploads the data and retries.
 pub(super) fn missing_data(missing: &BTreeSet<DataId>) -> Response {
     let ids: Vec<String> = missing.iter().map(|id| format!("\"{id}\"")).collect();
     let detail = "send this data first: PUT /data/SHA256";
@@ -203,7 +204,7 @@ pub(super) fn write_task(
     );
 }
 
-/// One worker of `GET /workers`, which is connected to that core.
+/// Writes one entry of `GET /workers`, for a worker that is connected to `core`.
 pub(super) fn write_worker(mode: Mode, core: CoreId, worker: &Worker, info: &WorkerInfo, into: &mut String) {
     let texts = serde_json::json!({
         "python": &*info.python,

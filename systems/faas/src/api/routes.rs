@@ -24,7 +24,7 @@ pub(crate) enum Endpoint {
     Functions,
 }
 
-/// The longest body of a request with nothing but ids of tasks, in bytes.
+/// The maximum size of a request body that contains only task IDs, in bytes.
 const TASK_IDS_BODY: usize = 1024 * 1024;
 
 const PAGES: &[Asset] = &[
@@ -67,7 +67,7 @@ pub(super) fn http_server(config: &Config) -> HttpServer<Endpoint> {
     server
 }
 
-/// The body of what the HTTP server itself refuses, as FastAPI writes it.
+/// Formats the HTTP server's own error responses in the same way as FastAPI.
 fn refusal(status: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str {
     let detail = match status {
         404 => "Not Found",

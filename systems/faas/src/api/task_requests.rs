@@ -1,5 +1,4 @@
-//! Requests about tasks: the status and result of one, to cancel one or many, to try one again. The core that owns a task
-//! answers.
+//! Requests about existing tasks: status, result, cancellation and retry. The core that owns the task answers.
 
 use super::many_results::by_owner;
 use super::responses::{self, DISK_FULL, refusal};
@@ -14,7 +13,7 @@ use core::time::Duration;
 use machine::CoreId;
 use web::Request;
 
-/// Tasks that one request cancels, and one message to their owner: another message may follow from each of them.
+/// The maximum number of tasks cancelled per request, and per message to an owner. Each may cause another message.
 const CANCEL_MAX: usize = 10_000;
 const CANCEL_STEP: usize = 1000;
 
@@ -96,7 +95,7 @@ impl Api {
         Ok(())
     }
 
-    /// Cancels tasks that this core owns. Reports the outcome to the core that has the request.
+    /// Cancels tasks that this core owns, and reports the outcome to the core that received the request.
     pub(crate) fn on_cancel_tasks(
         &self,
         (core, query): (CoreId, u64),
@@ -118,7 +117,7 @@ impl Api {
         dispatcher.store.log.after_all(AfterCommit::Cancelled { core, query, count, ids });
     }
 
-    /// Responds with the result of a task, or has the client wait for it.
+    /// Responds with a task's result, or lets the client wait up to `wait_ms` for it.
     pub(super) fn respond_or_wait(
         &mut self,
         id: Uuid,

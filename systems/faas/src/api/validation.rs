@@ -1,7 +1,7 @@
 //! Validation of requests.
 //!
-//! A valid body is read once, and its texts are not copied. Only an invalid one is read again, as any JSON, to list all its
-//! errors.
+//! A valid body is parsed once, without copying its strings. An invalid body is parsed again as generic JSON, so that
+//! all of its errors can be listed.
 
 mod calls;
 mod field_errors;
@@ -27,15 +27,15 @@ pub struct Register<'b> {
     /// The pickled callable, as base64.
     #[serde(borrow)]
     pub payload: Cow<'b, str>,
-    /// What runs it; Python by default.
+    /// The runtime that executes the function. The default is Python.
     #[serde(default)]
     pub runtime: Option<String>,
-    /// The Python that pickled the callable by value, as in `3.11`.
+    /// The version of the Python that pickled the callable by value, such as `3.11`.
     #[serde(default)]
     pub python: Option<String>,
 }
 
-/// Reads the registration of a function.
+/// Parses the body of `POST /register_function`.
 pub fn register(body: &[u8]) -> Result<Register<'_>, ValidationError> {
     if let Ok(register) = serde_json::from_slice::<Register<'_>>(body)
         && register.python.as_deref().is_none_or(is_minor_version)
@@ -50,7 +50,7 @@ pub fn register(body: &[u8]) -> Result<Register<'_>, ValidationError> {
         let runtime = errors.optional_text(fields, &["body", "runtime"]).map(str::to_owned);
         let python = errors.optional_text(fields, &["body", "python"]).map(str::to_owned);
         if !python.as_deref().is_none_or(is_minor_version) {
-            errors.add(&["body", "python"], "value is no version such as 3.11", "value_error.version");
+            errors.add(&["body", "python"], "value is not a version such as 3.11", "value_error.version");
         }
         if let (Some(name), Some(payload), true) = (name, payload, errors.is_empty()) {
             let (name, payload) = (name.to_owned().into(), payload.to_owned().into());
@@ -60,7 +60,7 @@ pub fn register(body: &[u8]) -> Result<Register<'_>, ValidationError> {
     Err(errors.finish())
 }
 
-/// Whether that is a Python version without its third number.
+/// Whether `text` has the form `MAJOR.MINOR`.
 fn is_minor_version(text: &str) -> bool {
     let is_number = |part: &str| (1..=3).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_digit());
     text.split_once('.').is_some_and(|(major, minor)| is_number(major) && is_number(minor))
@@ -75,7 +75,7 @@ struct TaskIds<'b> {
     wait_s: Option<f64>,
 }
 
-/// Reads a list of tasks, at most so many, and how many seconds to wait for them.
+/// Parses a list of at most `ids_max` task IDs, and the number of seconds to wait for the tasks.
 pub fn task_ids(body: &[u8], ids_max: usize) -> Result<(Vec<Uuid>, f64), ValidationError> {
     if let Ok(TaskIds { task_ids, wait_s }) = serde_json::from_slice(body)
         && task_ids.len() <= ids_max
@@ -103,27 +103,27 @@ pub fn task_ids(body: &[u8], ids_max: usize) -> Result<(Vec<Uuid>, f64), Validat
     if errors.is_empty() { Ok((ids, wait_s)) } else { Err(errors.finish()) }
 }
 
-/// An id from a path.
+/// Parses the ID in the path parameter `name`.
 pub fn path_id(text: &str, name: &str) -> Result<Uuid, ValidationError> {
     Uuid::parse(text)
         .ok_or_else(|| FieldErrors::one(&["path", name], "value is not a valid uuid", "type_error.uuid"))
 }
 
-/// A number of seconds from a query.
+/// Parses the query parameter `name` as a non-negative number of seconds.
 pub fn query_seconds(text: &str, name: &str) -> Result<f64, ValidationError> {
     let seconds = text.trim().parse::<f64>().ok().filter(|seconds| seconds.is_finite() && *seconds >= 0.0);
     seconds
         .ok_or_else(|| FieldErrors::one(&["query", name], "value is not a valid float", "type_error.float"))
 }
 
-/// A whole number from a query.
+/// Parses the query parameter `name` as a non-negative integer.
 pub fn query_integer(text: &str, name: &str) -> Result<u64, ValidationError> {
     text.trim()
         .parse::<u64>()
         .map_err(|_| FieldErrors::one(&["query", name], "value is not a valid integer", "type_error.integer"))
 }
 
-/// The error that a word in a query is none of those known.
+/// Returns the error for a query parameter whose value is not one of `known`.
 #[must_use]
 pub fn query_word(name: &str, known: &str) -> ValidationError {
     FieldErrors::one(&["query", name], &format!("value is none of {known}"), "type_error.enum")

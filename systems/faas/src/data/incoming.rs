@@ -1,10 +1,10 @@
-//! Data on its way in, hashed as it comes: from a client, from a worker, or out of the log.
+//! Reassembles and hashes data as it arrives from a client, a worker or the log.
 
 use super::DataId;
 use machine::Blob;
 use sha2::{Digest as _, Sha256};
 
-/// Data that is not whole yet.
+/// Partially received data.
 #[derive(Debug)]
 pub(crate) struct IncomingData {
     id: DataId,
@@ -14,7 +14,7 @@ pub(crate) struct IncomingData {
 
 impl IncomingData {
     pub(crate) fn new(id: DataId) -> Self {
-        // Memory is taken as bytes arrive, not because a length was announced.
+        // Allocate as bytes arrive, rather than trusting the announced length.
         Self { id, bytes: Vec::new(), hash: Sha256::new() }
     }
 
@@ -32,15 +32,15 @@ impl IncomingData {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The data, if it has the hash by which it was announced.
+    /// Returns the data if its hash matches the announced ID.
     pub(crate) fn finish(self) -> Option<Blob> {
-        let is_it = self.hash.finalize()[..] == self.id.0;
-        is_it.then(|| Blob::from(self.bytes))
+        let is_match = self.hash.finalize()[..] == self.id.0;
+        is_match.then(|| Blob::from(self.bytes))
     }
 }
 
-/// Takes the next piece of data that comes in order, so many bytes behind its beginning. Returns it when it is whole; a piece
-/// that continues nothing is dropped, and so is data with another hash.
+/// Adds the piece at `offset`, and returns the data once all `length` bytes have arrived. Pieces must arrive in order.
+/// An out-of-order piece is dropped, and so is data whose hash does not match.
 pub(crate) fn add_piece(
     incoming: &mut Option<IncomingData>,
     id: DataId,
@@ -66,7 +66,7 @@ mod tests {
     const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
     #[test]
-    fn pieces_make_data_when_they_come_in_order_and_have_the_hash() {
+    fn reassembles_only_ordered_pieces_with_the_right_hash() {
         let id = DataId::parse(ABC).expect("a hash");
         let check = |pieces: &[(u64, &str)], is_whole: bool| {
             let mut incoming = None;

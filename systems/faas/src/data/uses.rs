@@ -1,10 +1,10 @@
-//! What one core needs data for.
+//! Tracks which data one core's tasks and results refer to.
 
 use super::{DataId, DataNeed};
 use crate::uuid::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Which tasks and results of this core name each piece of data.
+/// The references from this core's tasks and results to each piece of data.
 #[derive(Debug, Default)]
 pub(crate) struct DataUses {
     uses: BTreeMap<DataId, Uses>,
@@ -13,12 +13,12 @@ pub(crate) struct DataUses {
 
 #[derive(Debug, Default)]
 struct Uses {
-    /// How often tasks name it that have not ended.
+    /// The number of references from unfinished tasks.
     tasks: usize,
     /// Tasks that have ended, and whether a client has the result.
     results: BTreeMap<Uuid, bool>,
-    /// The need that core 0 knows of.
-    told: DataNeed,
+    /// The need that was last reported to core 0.
+    reported: DataNeed,
 }
 
 impl Uses {
@@ -43,17 +43,17 @@ impl DataUses {
         }
     }
 
-    /// A task that has not ended names data.
+    /// Adds the references of an unfinished task.
     pub(crate) fn add(&mut self, ids: &[DataId]) {
         self.change(ids, |uses| uses.tasks += 1);
     }
 
-    /// It no longer does.
+    /// Removes the references of an unfinished task.
     pub(crate) fn remove(&mut self, ids: &[DataId]) {
         self.change(ids, |uses| uses.tasks = uses.tasks.saturating_sub(1));
     }
 
-    /// A task that has ended names data; or a client has its result now.
+    /// Adds the references of an ended task, or updates whether its result has been fetched.
     pub(crate) fn add_result(&mut self, task: Uuid, ids: &[DataId], is_fetched: bool) {
         self.change(ids, |uses| {
             uses.results.insert(task, is_fetched);
@@ -70,19 +70,19 @@ impl DataUses {
         self.uses.get(id).map_or(DataNeed::None, Uses::need)
     }
 
-    /// The ended tasks that name data, where no other does.
+    /// Returns the ended tasks that refer to the data, or nothing if an unfinished task also does.
     pub(crate) fn only_results(&self, id: &DataId) -> Vec<Uuid> {
         let uses = self.uses.get(id).filter(|uses| uses.tasks == 0);
         uses.map_or_else(Vec::new, |uses| uses.results.keys().copied().collect())
     }
 
-    /// What is needed for something else than at the last call.
+    /// Returns the data whose need has changed since the last call.
     pub(crate) fn take_changes(&mut self) -> Vec<(DataId, DataNeed)> {
         let mut changes = Vec::new();
         for id in core::mem::take(&mut self.changed) {
             let Some(uses) = self.uses.get_mut(&id) else { continue };
             let need = uses.need();
-            if core::mem::replace(&mut uses.told, need) != need {
+            if core::mem::replace(&mut uses.reported, need) != need {
                 changes.push((id, need));
             }
             if need == DataNeed::None {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_of_the_need_are_told() {
+    fn reports_only_changed_needs() {
         let (mut uses, task) = (DataUses::default(), Uuid(7));
         uses.add(&[id(1), id(2)]);
         uses.add(&[id(1)]);

@@ -1,4 +1,4 @@
-//! Which worker gets a task: the one with the least load that has room for it. Tasks of other cores come first.
+//! Assigns each task to the least loaded worker that has room for it. Tasks borrowed from other cores go first.
 
 use super::Dispatcher;
 use super::protocol::{ITEMS_MAX, Task, TaskFrame, write_no_task};
@@ -11,11 +11,11 @@ use crate::worker_kinds::Needs;
 use core::time::Duration;
 use machine::{ConnId, Context};
 
-/// A frame of tasks gets no more of them from this length on, in bytes.
+/// No more tasks are added once a frame reaches this many bytes.
 const FRAME_BYTES: usize = 1024 * 1024;
 
 impl Dispatcher {
-    /// After each event: gives tasks to workers, and to cores whose workers have room.
+    /// Runs after each event. Assigns tasks to this core's workers, and lends tasks to cores whose workers have room.
     pub(crate) fn assign_tasks(&mut self, cx: &mut impl Cx) {
         if !self.is_shutting_down {
             self.assign(cx);
@@ -50,7 +50,8 @@ impl Dispatcher {
                     workers.values().any(|worker| worker.room(None) > 0),
                     workers.values().any(|worker| worker.can_run(needs)),
                 );
-                // Its workers are busy; or it needs another kind, and must not keep other functions waiting.
+                // Stop if the workers are merely busy. A task that needs another kind of worker must not block other
+                // functions.
                 if (can_wait && !has_room) || !store.pass_next(has_room, cx) {
                     return;
                 }
@@ -58,7 +59,7 @@ impl Dispatcher {
             };
             let lease = || store.lease_next(LeaseHolder::Worker(worker.conn), cx);
             let Some(task) = lending.next().or_else(lease) else { return };
-            // What is large may take the connection for long: nothing follows it before it is sent.
+            // A large payload may occupy the connection for a long time, so assign nothing more until it is sent.
             worker.is_congested |= task.call.payload.len() > FRAME_BYTES;
             worker.assign(task, run_us, cx.now());
         }
@@ -71,12 +72,12 @@ impl Dispatcher {
             let mut batch = core::mem::take(&mut worker.batch);
             let with_data: Vec<LeasedTask> =
                 batch.extract_if(.., |task| !task.call.data.is_empty()).collect();
-            send_tasks(batch, worker, &self.store, &mut self.draft, cx);
+            send_tasks(batch, worker, &self.store, &mut self.scratch, cx);
             for task in with_data {
                 match send_data(&task, worker, &mut self.store, cx) {
-                    Ok(true) => send_tasks(vec![task], worker, &self.store, &mut self.draft, cx),
+                    Ok(true) => send_tasks(vec![task], worker, &self.store, &mut self.scratch, cx),
                     Ok(false) => {
-                        // It need not give signs of life for a task that it has not heard of.
+                        // The worker has not received the task yet, so do not expect frequent heartbeats from it.
                         worker.last_seen = cx.now();
                         worker.batch.push(task);
                     }
@@ -93,7 +94,7 @@ impl Dispatcher {
         }
     }
 
-    /// The connection of a worker takes output again.
+    /// Resumes sending to a worker whose connection is writable again.
     pub(crate) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         if let Some(worker) = self.workers.get_mut(&conn) {
             worker.is_congested = false;
@@ -102,7 +103,7 @@ impl Dispatcher {
     }
 }
 
-/// Sends the data of a task, as far as the worker does not have it. False where some has to be read from its file first.
+/// Sends the task's data that the worker lacks. Returns `false` if some of it must first be read from a file.
 fn send_data(
     task: &LeasedTask,
     worker: &mut Worker,

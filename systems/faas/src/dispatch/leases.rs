@@ -1,5 +1,5 @@
-//! Leases: a worker has a task until it reports on it, or until the worker is lost. The core that owns the task, this one or
-//! another, learns how each lease ended.
+//! Leases. A worker holds a task until it reports on it or is lost. The end of each lease is reported to the core that
+//! owns the task, which may be another core.
 
 use super::Dispatcher;
 use super::protocol;
@@ -10,18 +10,19 @@ use core::time::Duration;
 use machine::{ConnId, Context, CoreId, Instant, Peer};
 use state::queue::State;
 
-/// The result of an attempt whose lease the worker no longer has, while the owner of the task still waits for it.
+/// A result that is held back until its data is durable. The worker's lease has ended, but the owner is still waiting.
 #[derive(Debug)]
 pub(super) struct HeldResult {
     result: AttemptResult,
     owner: CoreId,
     conn: ConnId,
-    /// The owner knows that the disk has no room for it.
+    /// The owner has been notified that the disk is full.
     is_stalled: bool,
 }
 
 impl Dispatcher {
-    /// Completes an attempt as soon as the data is durable that its result names: so no result is without its data.
+    /// Completes an attempt once the data that its result refers to is durable, so that no result exists without its
+    /// data.
     pub(super) fn complete_with_data(
         &mut self,
         result: AttemptResult,
@@ -68,7 +69,7 @@ impl Dispatcher {
         cx.send_with_blob(Peer::Core(owner), message, blob);
     }
 
-    /// A worker was lost, or its process, with a task that may have begun.
+    /// Reports the loss of an attempt that may have started, because its worker or process was lost.
     pub(super) fn lose_attempt(
         &mut self,
         attempt: Attempt,
@@ -86,7 +87,7 @@ impl Dispatcher {
         }
     }
 
-    /// A worker has not started a task, and will not.
+    /// Requeues a task that the worker has not started and will not start.
     pub(super) fn return_attempt(&mut self, attempt: Attempt, owner: CoreId, conn: ConnId, cx: &mut impl Cx) {
         if owner == cx.core() {
             self.store.give_back(attempt, LeaseHolder::Worker(conn), cx);
@@ -95,14 +96,14 @@ impl Dispatcher {
         }
     }
 
-    /// A connection has ended; it may be a worker's.
+    /// Handles a closed connection, which is either a worker's connection or a local worker's pipe.
     pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl Cx) {
         if !self.local_worker.on_pipe_closed(conn) {
             self.lose_worker(conn, "the worker is gone", cx);
         }
     }
 
-    /// Ends all leases of a worker. Attempts that it cannot have begun do not count.
+    /// Ends all leases of a worker. Attempts that cannot have started do not count against their tasks.
     pub(super) fn lose_worker(&mut self, conn: ConnId, reason: &str, cx: &mut impl Cx) {
         let Some(worker) = self.workers.remove(&conn) else { return };
         self.workers_changed |= worker.info.is_some();
@@ -116,10 +117,10 @@ impl Dispatcher {
         }
     }
 
-    /// Looks for workers that have tasks and send nothing; returns when to call this again.
+    /// Disconnects workers that hold tasks but have gone silent. Returns when to call this again.
     ///
-    /// The end of a process is known by its connection, at once. Only for a machine that vanished is this needed, so the
-    /// timeout can be long enough for a machine that is merely busy.
+    /// When a process exits, its connection closes immediately. This check is only needed for a machine that
+    /// disappears, so the timeout can be long enough to tolerate a machine that is merely busy.
     pub(crate) fn check_heartbeats(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         if !self.is_busy() {
             self.check_at = None;
@@ -130,7 +131,7 @@ impl Dispatcher {
         if at > cx.now() {
             return Some(at);
         }
-        // This core was itself held up: what workers have sent meanwhile may not be read yet.
+        // If this core was itself stalled, it may not have read the workers' heartbeats yet.
         let is_late = at + timeout / 4 <= cx.now();
         let mut silent = Vec::new();
         for worker in self.workers.values_mut().filter(|worker| worker.tasks() > 0) {
@@ -157,7 +158,7 @@ impl Dispatcher {
         self.check_at
     }
 
-    /// Cancels a task that this core owns, wherever it is. False when it has ended.
+    /// Cancels a task that this core owns, wherever it runs. Returns `false` if it has already ended.
     pub(crate) fn cancel_task(&mut self, id: Uuid, cx: &mut impl Cx) -> bool {
         let number = self.store.tasks.find(id).map_or(0, |(task, _)| task.attempts);
         match self.store.cancel(id, cx) {
@@ -173,7 +174,7 @@ impl Dispatcher {
         true
     }
 
-    /// Has the worker of this core that has an attempt end it.
+    /// Cancels an attempt on whichever worker of this core holds it.
     pub(crate) fn cancel_attempt(&mut self, attempt: Attempt, cx: &mut impl Context) {
         self.lending.forget(attempt);
         let Some(worker) = self.workers.values_mut().find(|worker| worker.has(attempt)) else { return };
@@ -182,7 +183,8 @@ impl Dispatcher {
         }
         let mut frame = Vec::new();
         protocol::write_cancel(&mut frame, attempt.task, attempt.number);
-        // At once for a task that runs, and once more behind one that still waits to be sent: the worker ignores what it has not.
+        // Send the cancellation immediately, in case the task is running. Queue it again behind any pending frames, in
+        // case the task has not been sent yet. The worker ignores cancellations of unknown tasks.
         cx.write(worker.conn, &frame);
         if worker.sender.is_waiting() {
             worker.sender.send(worker.conn, &mut frame, cx);

@@ -1,5 +1,5 @@
-//! Tasks that cores lend each other. A core whose workers have room tells the others; those that have more tasks than room
-//! send it some. Nothing is sent while all workers are busy.
+//! Lending of tasks between cores. A core whose workers have room announces this to the other cores, and those with
+//! excess tasks send it some. No messages are sent while all workers are busy.
 
 use super::Dispatcher;
 use super::worker_registry::Worker;
@@ -10,32 +10,32 @@ use crate::worker_kinds::WorkerKind;
 use machine::{Blob, CoreId, Peer};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Tasks that one event lends at most; the next one continues.
+/// The maximum number of tasks lent per event. The next event continues.
 const LEND_MAX: usize = 1024;
 
-/// While all slots have tasks, room for less than this part of them is not announced: a message for each task would wake two
-/// cores, and workers have enough to do in the meantime.
+/// While all slots are busy, room is not announced if it is less than the number of held tasks divided by this. A
+/// message per task would wake two cores, and the workers have enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Lending {
-    /// Tasks of other cores for workers of this one.
+    /// Tasks borrowed from other cores for this core's workers.
     borrowed: VecDeque<LeasedTask>,
     /// How many tasks each core has room for, by its last message.
     room: Vec<u32>,
-    /// What was announced to each core of the room here.
+    /// The room that this core last announced to each other core.
     announced: Vec<Announced>,
 }
 
 /// Room that was announced to one core.
 #[derive(Clone, Debug, Default)]
 struct Announced {
-    /// How much of it is not used yet.
+    /// The announced room that has not been used yet.
     left: u32,
-    /// Of which kinds the workers are that had it.
+    /// The kinds of the workers that had room.
     kinds: BTreeSet<WorkerKind>,
-    /// A task was returned to that core since. Next only free slots are announced: not all tasks may be held in reserve, and
-    /// the same ones would come and go for ever.
+    /// A task has been returned to that core since the announcement. The next announcement counts only free slots,
+    /// because some tasks cannot be held in reserve and would otherwise bounce between the cores forever.
     is_refused: bool,
 }
 
@@ -58,14 +58,14 @@ impl Lending {
         self.borrowed.retain(|task| task.attempt != attempt);
     }
 
-    /// Returns a borrowed task that was not started: another core may have room for it.
+    /// Returns an unstarted borrowed task to its owner, because another core may have room for it.
     pub(super) fn return_task(&mut self, attempt: Attempt, owner: CoreId, cx: &mut impl Cx) {
         let announced = &mut self.announced[owner.index()];
         (announced.left, announced.is_refused) = (0, true);
         cx.send_to_core(owner, Message::ReturnTask { task: attempt.task.0, attempt: attempt.number });
     }
 
-    /// Returns the next borrowed task: there is no room for it. False when there is none.
+    /// Returns the next borrowed task to its owner for lack of room. The result is `false` if no task is borrowed.
     pub(super) fn return_next(&mut self, cx: &mut impl Cx) -> bool {
         let Some(task) = self.borrowed.pop_front() else { return false };
         self.return_task(task.attempt, task.owner, cx);
@@ -74,13 +74,13 @@ impl Lending {
 }
 
 impl Dispatcher {
-    /// A core has room for so many tasks, on workers of these kinds.
+    /// Records that `core` has room for `tasks` tasks on workers of these kinds.
     pub(crate) fn on_room(&mut self, core: CoreId, tasks: u32, kinds: BTreeSet<WorkerKind>) {
         self.lending.room[core.index()] = tasks;
         self.store.worker_kinds.set_room(core, kinds);
     }
 
-    /// A core lends a task.
+    /// Queues a task that another core has lent to this one.
     pub(crate) fn on_lent_task(&mut self, owner: CoreId, message: &ArchivedMessage, blob: Option<Blob>) {
         let ArchivedMessage::LendTask { task, attempt, call } = message else { return };
         let announced = &mut self.lending.announced[owner.index()];
@@ -89,13 +89,13 @@ impl Dispatcher {
         self.lending.borrowed.push_back(LeasedTask { attempt, owner, call: Call::unpack(call, blob) });
     }
 
-    /// A core returns a task of this one.
+    /// Requeues a lent task that `core` has returned.
     pub(crate) fn on_returned_task(&mut self, core: CoreId, attempt: Attempt, cx: &mut impl Cx) {
         self.lending.room[core.index()] = 0;
         self.store.give_back(attempt, LeaseHolder::Core(core), cx);
     }
 
-    /// Lends tasks for which there is no room here, and where none wait, tells the other cores how much room there is.
+    /// Lends the tasks that this core has no room for. If no task is waiting, announces this core's room instead.
     pub(super) fn share(&mut self, cx: &mut impl Cx) {
         if cx.shard().cores == 1 {
             return;
@@ -108,7 +108,7 @@ impl Dispatcher {
     }
 
     fn lend(&mut self, cx: &mut impl Cx) {
-        // Cores whose free workers can run nothing that waits.
+        // Cores whose free workers cannot run any waiting task.
         let mut passed = Vec::new();
         for _ in 0..LEND_MAX {
             let room = &mut self.lending.room;
@@ -145,11 +145,11 @@ impl Dispatcher {
             let (tasks, run_us) =
                 if announced.is_refused { (free, None) } else { (with_reserve, *last_run_us) };
             let with_room = workers.values().filter(|worker| worker.room(run_us) > 0);
-            // Tasks may wait there for a kind that had no room before.
-            let is_news = announced.left == 0
+            // Also announce a kind of worker that had no room before, because tasks on that core may be waiting for it.
+            let is_worth_announcing = announced.left == 0
                 || tasks >= 2 * announced.left
                 || with_room.clone().any(|worker| !announced.kinds.iter().any(|kind| worker.is_of(kind)));
-            if tasks > 0 && is_news {
+            if tasks > 0 && is_worth_announcing {
                 let kinds: BTreeSet<WorkerKind> = with_room.map(Worker::kind).collect();
                 cx.send_to_core(core, Message::Room { tasks, kinds: kinds.iter().cloned().collect() });
                 *announced = Announced { left: tasks, kinds, is_refused: false };

@@ -1,5 +1,5 @@
-//! The worker that the service starts for a core, with the core's share of the slots. One that ends is started again,
-//! after a pause that grows as long as none registers.
+//! The local worker, which the service starts for each core with that core's share of the slots. If it exits, it is
+//! restarted with a backoff that grows until a worker registers.
 
 use super::Dispatcher;
 use crate::config::Workers;
@@ -7,26 +7,26 @@ use core::time::Duration;
 use machine::{ChildEvent, ChildId, Command, ConnId, Context, Input, Instant, PipeKind, Signal};
 use std::collections::BTreeMap;
 
-/// The pause before a worker is started again, and the longest.
+/// The initial and maximum backoff before a restart.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The longest line of a worker's output that is logged in one piece, in bytes.
 const LINE_MAX: usize = 4096;
 
-/// How much of its last line is shown as the reason why it ended, in characters.
+/// The maximum number of characters of the worker's last output line that are shown as the reason for its exit.
 const REASON_CHARS: usize = 500;
 
 #[derive(Debug, Default)]
 pub(super) struct LocalWorker {
     child: Option<ChildId>,
     start_at: Option<Instant>,
-    /// How many have ended since one registered.
+    /// The number of exits since a worker last registered.
     failures: u32,
-    /// Its error output: of each pipe the line that is not whole yet.
+    /// The incomplete last line of each stderr pipe.
     pipes: BTreeMap<ConnId, Vec<u8>>,
     last_line: String,
-    /// How the last one ended, until another has registered.
+    /// How the previous worker exited. It is cleared when a worker registers.
     ended: Option<String>,
 }
 
@@ -36,14 +36,14 @@ impl LocalWorker {
         self.ended = None;
     }
 
-    /// Forgets a pipe that has ended. False when it is not the worker's.
+    /// Removes a closed pipe. Returns `false` if `conn` is not one of the worker's pipes.
     pub(super) fn on_pipe_closed(&mut self, conn: ConnId) -> bool {
         self.pipes.remove(&conn).is_some()
     }
 }
 
 impl Dispatcher {
-    /// Starts the worker of this core, whose socket is there now.
+    /// Starts this core's worker, now that its socket is listening.
     pub(crate) fn on_listening(&mut self, cx: &mut impl Context) {
         self.local_worker.start_at = Some(cx.now());
         self.start_local_worker(cx);
@@ -72,7 +72,7 @@ impl Dispatcher {
         None
     }
 
-    /// Ends the worker of this core. False when the service has started none.
+    /// Terminates this core's local worker. Returns `false` if none is running.
     pub(crate) fn stop_local_worker(&self, cx: &mut impl Context) -> bool {
         if let Some(child) = self.local_worker.child {
             cx.signal(child, Signal::Terminate);
@@ -103,20 +103,20 @@ impl Dispatcher {
         worker.ended = Some(ended);
     }
 
-    /// Why there is no worker that the service should have started: how it ended, and its last line.
+    /// If the local worker is missing, returns how it exited and its last line of output.
     pub(crate) fn missing_worker(&self) -> Option<String> {
         let LocalWorker { ended, last_line, .. } = &self.local_worker;
         ended.as_ref().map(|ended| format!("{ended}: {last_line}"))
     }
 
-    /// The error output of a child is there.
+    /// Registers the local worker's stderr pipe.
     pub(crate) fn on_pipe(&mut self, child: ChildId, conn: ConnId) {
         if self.local_worker.child == Some(child) {
             self.local_worker.pipes.insert(conn, Vec::new());
         }
     }
 
-    /// Logs the output of a local worker, line by line. False when that connection is none of its pipes.
+    /// Logs a local worker's output line by line. Returns `false` if `conn` is not one of its pipes.
     pub(crate) fn on_output(&mut self, conn: ConnId, input: &mut Input<'_>) -> bool {
         let (worker, log_line) = (&mut self.local_worker, self.config.log_line);
         let Some(held) = worker.pipes.get_mut(&conn) else { return false };

@@ -1,15 +1,16 @@
-//! The protocol between service and workers: frames over a connection. It is not ZeroMQ's.
+//! The framed protocol between the service and its workers. It is not compatible with ZeroMQ.
 //!
-//! Each side first sends an opening of eight bytes: `RWFW`, the version (2, little-endian), two zero bytes. Then frames
-//! follow: the body's length (4, little-endian), the kind (1), three zero bytes, the body. Numbers in bodies are
-//! little-endian; text is its length (2) and then UTF-8; bytes are their length (4) and then themselves.
+//! Each side first sends an 8-byte opening: `RWFW`, the version (2 bytes, little-endian) and two zero bytes. Frames
+//! follow. A frame consists of the body's length (4 bytes, little-endian), the kind (1 byte), three zero bytes and the
+//! body. Numbers in a body are little-endian. Text is UTF-8 with a 2-byte length prefix, and byte strings have a 4-byte
+//! length prefix. In the table, numbers in parentheses are sizes in bytes.
 //!
 //! | kind | from | body |
 //! |---|---|---|
-//! | 1 REGISTRATION | worker | [`Registration`]: who it is and what it offers. Its first frame |
+//! | 1 REGISTRATION | worker | [`Registration`]: the worker's identity and capacity. Always its first frame |
 //! | 2 REQUEST_TASK | worker | how many more tasks it requests (4), besides those it requested before |
 //! | 3 NEW_TASK | service | [`Task`]s, up to the body's end |
-//! | 4 NO_TASK | service | nothing: there is no task now, and the requests stand |
+//! | 4 NO_TASK | service | empty: no task is available, and earlier requests remain open |
 //! | 5 RESULT_READY | worker | the session in which the tasks were received (8), then [`Report`]s, up to the body's end |
 //! | 6 ACK | service | [`Ack`]: a registration is accepted or refused, or reports have arrived |
 //! | 7 HEARTBEAT | both | [`Heartbeat`]; the service sends it back |
@@ -17,20 +18,22 @@
 //! | 9 PART | both | the next bytes of a frame that is longer than [`PART_MAX`] |
 //! | 10 DATA | both | [`DataPiece`]: the next bytes of a large argument or result |
 //!
-//! Long frames and data are sent while the connection has room, and other frames pass between their parts. So heartbeats
-//! are not held up, and the other side sees progress. Only a worker of *version 2* is sent kinds 9 and 10, and sends them:
-//! it says so in its registration, and the service in its welcome. The openings of both are those of version 1.
+//! Long frames and data are sent in parts as the connection becomes writable, and other frames are interleaved with the
+//! parts. This keeps heartbeats flowing and lets the peer see progress. Kinds 9 and 10 are used only with *version 2*,
+//! which the worker offers in its registration and the service confirms in its welcome. The opening always carries
+//! version 1.
 //!
-//! A worker in pull mode gets at most as many tasks as it has requested on this connection. One in push mode gets as many
-//! as it has free slots, and up to its window more of functions that run for less than a millisecond, so that a slot need
-//! not wait for its next task. A worker returns tasks for which it has no room after all: [`AttemptEnd::Returned`].
+//! A worker in pull mode gets at most as many tasks as it has requested on this connection. A worker in push mode gets
+//! one task per free slot. For functions that run for less than a millisecond it gets extra tasks, up to its window, so
+//! that a slot need not wait for its next task. A worker returns tasks that it turns out to have no room for: see
+//! [`AttemptEnd::Returned`].
 //!
-//! A connection is a *session*, whose number the service draws and sends with its welcome. A lease ends with its session: a
-//! worker that loses its connection ends what it runs and forgets its reports. Reports name the session in which their
-//! tasks were received, and count in no other, so none passes for the result of a later attempt, even if the service
-//! was restarted in between.
+//! Each connection is a *session*, identified by a random number that the service sends in its welcome. Leases end with
+//! their session: a worker that loses its connection kills its running tasks and discards its reports. A report carries
+//! the session in which its task was received and is ignored in any other. It therefore cannot be mistaken for the
+//! result of a later attempt, even across a restart of the service.
 //!
-//! A frame is checked whole when it is read: iterating over its tasks or reports cannot fail.
+//! A frame is fully validated when it is read, so iterating over its tasks or reports cannot fail.
 
 mod data_piece;
 mod frame_writer;
@@ -65,32 +68,33 @@ pub const MAGIC: [u8; 4] = *b"RWFW";
 /// The version in an opening.
 pub const VERSION: u16 = 1;
 
-/// The version in a registration and a welcome from which on frames come in parts, and data beside tasks.
+/// The first version, in a registration or welcome, that supports PART and DATA frames.
 pub const VERSION_WITH_PARTS: u16 = 2;
 
-/// Bytes of the opening.
+/// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
 
-/// Bytes before a frame's body.
+/// The size of a frame header, in bytes.
 pub const HEADER: usize = 8;
 
-/// The longest function, payload or result, in bytes. A frame that carries one must fit into what a connection may
-/// have waiting (64 MiB); a function and a payload travel together.
+/// The maximum size of a function, payload or result, in bytes. A function and a payload can share a frame, which must
+/// fit into a connection's output buffer (64 MiB).
 pub const PAYLOAD_MAX: usize = 30 * 1024 * 1024;
 
-/// The longest body, in bytes: a function, a payload, and what surrounds them.
+/// The maximum size of a body, in bytes: a function, a payload and their metadata.
 pub const BODY_MAX: usize = 2 * PAYLOAD_MAX + 1024 * 1024;
 
-/// Bytes of a part: on a link of 5 MB/s another frame waits for 50 ms, and one byte in 30,000 is a header's.
+/// The maximum size of a part, in bytes. On a 5 MB/s link a part delays other frames by 50 ms, and headers add one byte
+/// in 30,000.
 pub const PART_MAX: usize = 256 * 1024;
 
-/// Tasks, reports or acknowledgements in one frame. More are an error, so that one frame cannot occupy a core for long.
+/// The maximum number of tasks, reports or acknowledgements per frame, so that one frame cannot occupy a core for long.
 pub const ITEMS_MAX: usize = 1024;
 
-/// The longest text, in bytes. Longer ones are cut when they are written.
+/// The maximum length of a text field, in bytes. Longer text is truncated when it is written.
 pub const TEXT_MAX: usize = 4096;
 
-/// How much of a function's output its report carries, in bytes, and how much of a traceback.
+/// The maximum bytes of a function's output in a report. The same limit applies to the traceback.
 pub const PRINTED_MAX: usize = 16 * 1024;
 
 /// The kind of a frame, as in its header.
@@ -108,32 +112,32 @@ enum FrameKind {
     Data = 10,
 }
 
-/// One frame, read in the bytes that carried it.
+/// A parsed frame that borrows from the input buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
     /// The worker registers.
     Registration(Registration<'a>),
     /// The worker requests tasks.
     RequestTask {
-        /// How many, besides those it requested before.
+        /// The number of tasks, in addition to those requested before.
         more: u32,
     },
     /// Tasks to run.
     NewTask(Items<'a, Task<'a>>),
     /// There is nothing to do for now.
     NoTask,
-    /// What became of tasks.
+    /// The worker reports the outcomes of tasks.
     ResultReady {
-        /// The session in which they were received.
+        /// The session in which the tasks were received.
         session: Session,
-        /// What became of each.
+        /// One report per task.
         reports: Items<'a, Report<'a>>,
     },
     /// The service answers a registration or reports.
     Ack(Ack<'a>),
     /// The sender is alive.
     Heartbeat(Heartbeat),
-    /// The attempt of that number at a task is no longer wanted.
+    /// Cancels the given attempt of a task.
     Cancel(Uuid, u32),
     /// The next bytes of a long frame.
     Part(&'a [u8]),
@@ -141,30 +145,30 @@ pub enum Frame<'a> {
     Data(DataPiece<'a>),
 }
 
-/// One connection of a worker, from its welcome to its end. The service draws the number at random, so that no two sessions
-/// have the same, not even after a restart.
+/// Identifies one connection of a worker, from its welcome until it closes. The number is random, so that it is unique
+/// even across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Session(pub u64);
 
-/// An answer of the service.
+/// The service's acknowledgement of a registration or of reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ack<'a> {
     /// The registration is accepted.
     Welcome {
-        /// A heartbeat is expected this often. After three that are missing the worker counts as lost.
+        /// The heartbeat interval. The worker is considered lost after three missed heartbeats.
         heartbeat: Duration,
-        /// The session that begins.
+        /// The new session.
         session: Session,
-        /// What both sides speak: [`VERSION`] or [`VERSION_WITH_PARTS`].
+        /// The negotiated version: [`VERSION`] or [`VERSION_WITH_PARTS`].
         version: u16,
     },
     /// The registration is refused for this reason. The service closes the connection.
     Refused(&'a str),
-    /// The reports of these tasks and attempts have arrived, even if too late to count: the worker forgets them.
+    /// The reports for these tasks and attempts have arrived, even if too late to count. The worker can forget them.
     Reports(Items<'a, (Uuid, u32)>),
 }
 
-/// What follows one another up to the end of a body, which was checked when it was read.
+/// An iterator over the items that fill the rest of a validated body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Items<'a, T>(BodyReader<'a>, PhantomData<T>);
 
@@ -197,20 +201,20 @@ fn items<'a, T: Item<'a>>(body: BodyReader<'a>) -> Result<Items<'a, T>, InvalidB
     Ok(Items(body, PhantomData))
 }
 
-/// A sign of life.
+/// The body of a HEARTBEAT frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Heartbeat {
     /// Tasks that run on the worker.
     pub running: u32,
     /// Tasks that wait there for a slot.
     pub waiting: u32,
-    /// The worker shuts down and takes no more tasks.
+    /// Whether the worker is shutting down and accepts no more tasks.
     pub is_leaving: bool,
 }
 
-/// Reads an opening: the version of the other side, which is not newer than this one.
+/// Reads an opening and returns the peer's version. A version newer than [`VERSION`] is an error.
 pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
-    let no_opening = || Outcome::Fault("what is at the other end is not faas: check the address".to_owned());
+    let no_opening = || Outcome::Fault("the other end is not faas: check the address".to_owned());
     let seen = bytes.len().min(MAGIC.len());
     if bytes[..seen] != MAGIC[..seen] {
         return no_opening();
@@ -227,7 +231,7 @@ pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
     }
 }
 
-/// Takes the next frame from what has arrived, and before the first one the opening. The caller passes `need` on to
+/// Consumes the next frame from `input`, after first consuming the opening if necessary. The caller passes `need` on to
 /// [`Input::require`].
 pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Outcome<Frame<'a>, String> {
     if !*has_opened {
@@ -248,7 +252,7 @@ pub(crate) fn next_frame<'a>(input: &mut Input<'a>, has_opened: &mut bool) -> Ou
     outcome
 }
 
-/// Reads the first frame of `bytes`. `need` is the whole frame as soon as its header is there.
+/// Reads the first frame of `bytes`. Once the header has arrived, `need` is the length of the whole frame.
 pub fn read_frame(bytes: &[u8]) -> Outcome<Frame<'_>, String> {
     let Some((&[l0, l1, l2, l3, kind, zeros @ ..], rest)) = bytes.split_first_chunk::<HEADER>() else {
         return Outcome::Partial { need: HEADER };
@@ -292,7 +296,7 @@ fn read_body(kind: u8, mut body: BodyReader<'_>) -> Result<Frame<'_>, InvalidBod
                 session: Session(body.u64()?),
                 version: body.u16()?,
             }),
-            _ => return Err("an acknowledgement of nothing known"),
+            _ => return Err("unknown acknowledgement kind"),
         },
         7 => Frame::Heartbeat(Heartbeat {
             running: body.u32()?,

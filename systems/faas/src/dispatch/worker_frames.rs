@@ -14,7 +14,7 @@ use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput};
 use machine::{Blob, ConnId, Context, Input, User};
 use wire::Outcome as Read;
 
-/// The longest first frame of a worker, in bytes: it comes before anybody knows whether the worker may register.
+/// The maximum size of a worker's first frame, in bytes. It arrives before the worker is authenticated.
 const REGISTRATION_MAX: usize = 64 * 1024;
 
 impl Dispatcher {
@@ -80,24 +80,24 @@ impl Dispatcher {
                         self.store.tasks.count_late_result();
                     }
                 }
-                self.draft.clear();
-                protocol::write_reports_ack(&mut self.draft, &received);
+                self.scratch.clear();
+                protocol::write_reports_ack(&mut self.scratch, &received);
                 if !received.is_empty() {
-                    cx.write(conn, &self.draft);
+                    cx.write(conn, &self.scratch);
                 }
             }
             Frame::Heartbeat(heartbeat) => {
                 worker.is_unavailable = heartbeat.is_leaving || (worker.is_unavailable && worker.tasks() > 0);
-                self.draft.clear();
-                protocol::write_heartbeat(&mut self.draft, heartbeat);
-                cx.write(conn, &self.draft);
+                self.scratch.clear();
+                protocol::write_heartbeat(&mut self.scratch, heartbeat);
+                cx.write(conn, &self.scratch);
             }
             Frame::Part(part) => {
                 if let Some(whole) = worker.parts.add(part)? {
                     return self.on_frame(conn, read_whole(&whole)?, cx);
                 }
             }
-            // Longer data is dropped; the report that names it tells the client.
+            // Oversized data is dropped. The report that refers to it then fails the task with an explanation.
             Frame::Data(piece) if piece.length > self.config.limits.data_length_max() as u64 => {}
             Frame::Data(piece) => {
                 let (id, place) = (DataId(piece.id), (piece.length, piece.offset));
@@ -106,7 +106,7 @@ impl Dispatcher {
                 }
             }
             Frame::NewTask(_) | Frame::NoTask | Frame::Ack(_) | Frame::Cancel(..) => {
-                return Err("that is for the service to say".to_owned());
+                return Err("only the service may send this kind of frame".to_owned());
             }
         }
         Ok(())
@@ -120,11 +120,11 @@ impl Dispatcher {
     ) -> Result<(), String> {
         let config = &self.config;
         if !config.tokens.know(registration.token.as_bytes()) {
-            return Err("its token is not in the service's --auth-file; give it one by its own".to_owned());
+            return Err("its token is not in the service's --auth-file; give the worker a valid one in its own --auth-file".to_owned());
         }
         let is_open = config.allows_other_users || !config.tokens.is_empty();
         if !is_open && cx.user(conn) == User::Other {
-            return Err("it is another user's: the service asks for no token, see --auth-file".to_owned());
+            return Err("it belongs to another user, which requires a token: see --auth-file".to_owned());
         }
         let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
         worker.info = Some(WorkerInfo::from(registration));
@@ -163,7 +163,7 @@ impl Dispatcher {
                 (Outcome::Failed, value, message)
             }
             AttemptEnd::Returned { reason, message } => {
-                // What it lacks, be it that its disk was full, it is sent again.
+                // Resend the data that the worker lacks, even if the cause was a full disk.
                 for id in &*data {
                     worker.known_data.remove(id);
                 }
@@ -192,7 +192,7 @@ impl Dispatcher {
         self.complete_with_data(result, lease.owner, conn, cx);
     }
 
-    /// A result names data that was not taken.
+    /// Fails a task whose result refers to data that was dropped or lost.
     fn fail_incomplete(&mut self, conn: ConnId, report: &Report<'_>, cx: &mut impl Cx) {
         let limits = &self.config.limits;
         let length_max = limits.data_length_max();

@@ -1,8 +1,8 @@
-//! The workers that are connected to one core: what each offers, which tasks it has, and which one gets the next.
+//! The workers that are connected to one core: their capacity, their leases, and which of them gets the next task.
 //!
-//! The hard thing is how many tasks a worker gets beyond those that it runs. With a reserve it never waits for the next
-//! one, but a task in reserve waits for the one before it while another worker may be free. So only tasks of functions that
-//! run briefly are given in reserve, and only as many as take a few milliseconds.
+//! A worker may hold tasks in *reserve*, beyond those that it is running. A reserve keeps it from waiting for its next
+//! task, but a reserved task is stuck behind the running one even if another worker is free. So only tasks of short
+//! functions are held in reserve, and only a few milliseconds' worth.
 
 use super::protocol::{FrameParts, FrameSender, Registration, Session, WorkerMode};
 use crate::data::{DataId, IncomingData};
@@ -12,31 +12,31 @@ use crate::worker_kinds::{Needs, WorkerKind, minor_version};
 use machine::{ConnId, CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How much work a slot has in reserve at most, in microseconds.
+/// The maximum work in reserve per slot, in microseconds.
 const RESERVE_US: u64 = 4000;
 
-/// Only functions that run no longer than this are given in reserve, in microseconds.
+/// The maximum run time of a function whose tasks may be held in reserve, in microseconds.
 const SHORT_US: u64 = 1000;
 
-/// What a task costs a slot beside its run, in microseconds: without it, any number of short ones would be free.
+/// A slot's overhead per task, in microseconds. Without it, very short tasks would appear to cost nothing.
 const OVERHEAD_US: u64 = 20;
 
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(super) conn: ConnId,
-    /// Reports must name it: what is left of an earlier connection does not count on this one.
+    /// Reports must carry this session, so that leftovers from an earlier connection are ignored.
     pub(super) session: Session,
-    /// Who it is, once it has registered.
+    /// Set once the worker has registered.
     pub info: Option<WorkerInfo>,
-    /// The first bytes of the protocol were read.
+    /// Whether the protocol's opening has been read.
     pub(super) has_opened: bool,
     /// How many tasks it has requested and not received, in pull mode.
     pub(super) requested: u32,
-    /// It has no room, or is about to leave: it gets nothing until it requests tasks or has finished all.
+    /// The worker has no room or is shutting down. It gets no tasks until it requests some or has finished all.
     pub(super) is_unavailable: bool,
-    /// Its connection takes no more output for now.
+    /// The connection's output buffer is full.
     pub(super) is_congested: bool,
-    /// What is sent to it in parts, and what comes from it so.
+    /// The state of multi-part transfers to and from the worker.
     pub(super) sender: FrameSender,
     pub(super) parts: FrameParts,
     pub(super) incoming_data: Option<IncomingData>,
@@ -47,33 +47,33 @@ pub(crate) struct Worker {
     leases: BTreeMap<Attempt, Lease>,
     load_us: u64,
     assigned: u64,
-    /// When it last sent something, or got the first of its tasks.
+    /// When the worker last sent something, or last went from idle to busy.
     pub(super) last_seen: Instant,
-    /// Bytes of a frame that was not whole when it was last looked at.
+    /// The buffered bytes of an incomplete frame at the last heartbeat check.
     pub(super) unread_bytes: usize,
     /// Tasks that it has finished.
     pub done: u64,
     /// How many of them failed.
     pub failed: u64,
-    /// Tasks that are sent to it at the end of this event, or when their data has been read from its files.
+    /// Tasks to send at the end of this event, or once their data has been read from files.
     pub(super) batch: Vec<LeasedTask>,
 }
 
-/// Who a worker is, from its registration.
+/// The details from a worker's registration.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkerInfo {
     pub id: Uuid,
     pub mode: WorkerMode,
     /// How many tasks run at once.
     pub slots: u32,
-    /// How many more it holds.
+    /// How many extra tasks the worker queues.
     pub window: u32,
     pub pid: u32,
     pub python: Box<str>,
     pub dill: Box<str>,
-    /// Bits of the restrictions of functions that hold there.
+    /// A bit set of the worker's active sandbox restrictions.
     pub restrictions: u16,
-    /// Why others do not.
+    /// Why the other restrictions are unavailable.
     pub remarks: Box<str>,
 }
 
@@ -150,7 +150,8 @@ impl Worker {
         needs.are_met(self.python(), self.sender.takes_data())
     }
 
-    /// How many more tasks it may get of a function that runs so long; none when that is not known.
+    /// Returns how many more tasks the worker can take of a function that runs for `run_us`. If the run time is
+    /// unknown, only free slots count.
     pub(super) fn room(&self, run_us: Option<u64>) -> u32 {
         let is_ready = !self.is_unavailable && !self.is_congested && !self.sender.is_waiting();
         let Some(info) = self.info.as_ref().filter(|_| is_ready) else { return 0 };
@@ -169,14 +170,14 @@ impl Worker {
         }
     }
 
-    /// Gives it a task of a function that runs so long.
+    /// Leases a task to the worker. `run_us` is the function's mean run time, if it is known.
     pub(super) fn assign(&mut self, task: LeasedTask, run_us: Option<u64>, now: Instant) {
         if self.leases.is_empty() {
             self.last_seen = now;
         }
         self.assigned += 1;
         self.requested = self.requested.saturating_sub(1);
-        // A function that has never run may run long: nothing is put in reserve behind it.
+        // A function that has never run may be slow, so it is charged a slot's whole reserve.
         let cost_us = run_us.map_or(RESERVE_US, |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;
         let lease = Lease { owner: task.owner, function: task.call.function, cost_us, order: self.assigned };
@@ -184,7 +185,7 @@ impl Worker {
         self.batch.push(task);
     }
 
-    /// Takes back a task that was not sent: the worker still waits for what it has requested.
+    /// Takes back a task that has not been sent. In pull mode, the worker's request is restored.
     pub(super) fn withdraw(&mut self, attempt: Attempt) {
         self.batch.retain(|task| task.attempt != attempt);
         self.end_lease(attempt);
@@ -194,7 +195,7 @@ impl Worker {
     pub(super) fn end_lease(&mut self, attempt: Attempt) -> Option<Lease> {
         let lease = self.leases.remove(&attempt)?;
         self.load_us -= lease.cost_us;
-        // A worker that had no room has some when all its tasks have ended, however they did.
+        // A worker that had no room is available again once all of its tasks have ended, whatever their outcome.
         self.is_unavailable &= !self.leases.is_empty();
         Some(lease)
     }
@@ -203,7 +204,7 @@ impl Worker {
         self.leases.contains_key(&attempt)
     }
 
-    /// All leases of a lost worker, in the order in which it got them, and how many of the first may have begun.
+    /// Returns a lost worker's leases in assignment order, and how many of the first ones may have started.
     pub(super) fn into_leases(self) -> (Vec<(Attempt, Lease)>, usize) {
         let mut leases: Vec<_> = self.leases.into_iter().collect();
         leases.sort_unstable_by_key(|(_, lease)| lease.order);
@@ -211,7 +212,7 @@ impl Worker {
     }
 }
 
-/// Of the workers that can run a task and have room for one that runs so long, the one with the least load for each slot.
+/// Returns the worker with the lowest load per slot, among those that meet `needs` and have room for the task.
 pub(super) fn least_loaded<'w>(
     workers: &'w mut BTreeMap<ConnId, Worker>,
     needs: Needs<'_>,

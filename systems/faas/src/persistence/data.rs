@@ -1,38 +1,40 @@
-//! Data in the log, in snapshots and on all cores.
+//! Logging, snapshots and replication of large data across cores.
 //!
-//! The core to which data comes sends it to core 0, which logs it. When it is durable core 0 sends it to all cores, also to
-//! one that may just have removed it: so what a core has is durable, and every core has it in the end. Only then clients hear
-//! that it is stored, and results count that name it. A core that has begun to name what is removed gives it back.
+//! The core that receives data sends it to core 0, which logs it. Once the data is durable, core 0 sends it to all
+//! cores, including any that may have just removed it. So a core only holds durable data, and every core eventually has
+//! it. Only then is the upload acknowledged, or a result that refers to the data completed. If core 0 removes data that
+//! another core has just started to use, that core sends it back.
 
 use super::record::Record;
-use super::{AfterCommit, KEEPER, Store};
+use super::{AfterCommit, DATA_CORE, Store};
 use crate::data::{DataId, DataNeed, add_piece};
 use crate::message::{Cx, Message};
 use crate::tasks::AttemptResult;
 use machine::{Blob, BlobRequest, Context, CoreId, Instant, Peer};
 use sha2::{Digest as _, Sha256};
 
-/// A result of so many bytes is stored as data, which can go to a file.
+/// A result of at least this many bytes is stored as data, so that it can be moved to a file.
 const LARGE_RESULT_BYTES: usize = 1024 * 1024;
 
-/// Bytes of data in one record: the log takes records whole, and writes others between these.
+/// The maximum bytes of data per record. The log writes records whole, so splitting lets it interleave other records.
 const RECORD_BYTES: usize = 1024 * 1024;
 
-/// Messages about data that one event sends: a quarter of what it may send at all.
+/// The number of data messages sent per event: a quarter of the runtime's limit.
 const SENT_MAX: usize = machine::FANOUT_MAX / 4;
 
 impl Store {
-    /// Adds data that a client or a worker has sent to this core. It is awaited until it is durable.
+    /// Adds data that a client or worker has sent to this core, and tracks it in `awaited` until it is durable.
     pub(crate) fn add_data(&mut self, id: DataId, bytes: Blob, cx: &mut impl Context) {
         self.data.awaited.entry(id).or_default();
-        if self.core == KEEPER {
-            self.keep_data(KEEPER, id, bytes, cx);
+        if self.core == DATA_CORE {
+            self.log_data(DATA_CORE, id, bytes, cx);
         } else {
-            self.data.outbox.push_back((Some(KEEPER), Message::AddData { id: id.0 }, Some(bytes)));
+            self.data.outbox.push_back((Some(DATA_CORE), Message::AddData { id: id.0 }, Some(bytes)));
         }
     }
 
-    /// Makes data of the value of a result, if that is large: see [`TaskResult::value_data`](crate::tasks::TaskResult::value_data).
+    /// Moves a large result value into the data store. See
+    /// [`TaskResult::value_data`](crate::tasks::TaskResult::value_data).
     pub(crate) fn detach_value(&mut self, result: &mut AttemptResult, cx: &mut impl Context) {
         let lengths = LARGE_RESULT_BYTES..=self.config.limits.data_length_max();
         if self.config.is_durable && lengths.contains(&result.value.len()) {
@@ -43,19 +45,19 @@ impl Store {
         }
     }
 
-    /// Another core has sent data: to core 0 for the log, or from there because it is durable.
+    /// Handles data from another core. Core 0 receives data to log, and the other cores receive data that is durable.
     pub(crate) fn on_data(&mut self, from: CoreId, id: DataId, bytes: Option<Blob>, cx: &mut impl Context) {
-        // A message without a blob: the data has no bytes.
+        // Empty data has no blob.
         let bytes = bytes.unwrap_or_else(|| Blob::from(Vec::new()));
-        if self.core == KEEPER {
-            self.keep_data(from, id, bytes, cx);
+        if self.core == DATA_CORE {
+            self.log_data(from, id, bytes, cx);
         } else {
             self.data.add(id, bytes, cx.now());
             self.data.set_stored(&id);
         }
     }
 
-    fn keep_data(&mut self, from: CoreId, id: DataId, bytes: Blob, cx: &mut impl Context) {
+    fn log_data(&mut self, from: CoreId, id: DataId, bytes: Blob, cx: &mut impl Context) {
         if self.data.add(id, bytes.clone(), cx.now()) {
             for piece in pieces(id, &bytes, 0) {
                 self.log.append(&piece, None, cx);
@@ -64,13 +66,13 @@ impl Store {
         self.log.after_all(AfterCommit::DataStored(id, from));
     }
 
-    /// Data is durable: all cores get it, and the one to which it came hears that.
+    /// Distributes newly durable data to all cores, and notifies the core that received it.
     pub(super) fn on_data_stored(&mut self, id: DataId, from: CoreId) {
         let to = if self.data.set_stored(&id) { None } else { Some(from) };
-        if to != Some(KEEPER) {
+        if to != Some(DATA_CORE) {
             self.send_data(to, id);
         }
-        if from == KEEPER {
+        if from == DATA_CORE {
             self.data.awaited.remove(&id);
         } else {
             self.data.outbox.push_back((Some(from), Message::DataAdded { id: id.0 }, None));
@@ -86,7 +88,7 @@ impl Store {
         }
     }
 
-    /// Core 0 has removed data. If a task names it by now, it is given back.
+    /// Handles core 0's removal of data. If this core has started to use the data in the meantime, sends it back.
     pub(crate) fn on_data_removed(&mut self, id: DataId, has_file: bool, cx: &mut impl Context) {
         let need = self.tasks.data_uses.need(&id);
         if need == DataNeed::None {
@@ -95,14 +97,14 @@ impl Store {
             if let Some(bytes) = self.data.get(&id) {
                 self.add_data(id, bytes, cx);
             }
-            self.tell_need(id, need, cx);
+            self.report_need(id, need, cx);
         }
         if has_file {
-            self.data.outbox.push_back((Some(KEEPER), Message::FileReleased { id: id.0 }, None));
+            self.data.outbox.push_back((Some(DATA_CORE), Message::FileReleased { id: id.0 }, None));
         }
     }
 
-    /// There is too much data: results that name this go, unless a task needs it.
+    /// Evicts the results that refer to this data, unless an unfinished task also needs it.
     pub(crate) fn expire_data(&mut self, id: DataId, cx: &mut impl Context) {
         for id in self.tasks.data_uses.only_results(&id) {
             self.tasks.remove(id);
@@ -110,7 +112,7 @@ impl Store {
         }
     }
 
-    /// A core needs data for something else than before.
+    /// Records a change in a core's need for data.
     pub(crate) fn on_data_use(&mut self, core: CoreId, id: DataId, need: u8, cx: &mut impl Context) {
         let need = DataNeed::from_byte(need);
         if need != DataNeed::None {
@@ -119,26 +121,26 @@ impl Store {
         self.data.set_need(&id, core, need, cx.now());
     }
 
-    fn tell_need(&mut self, id: DataId, need: DataNeed, cx: &impl Context) {
-        if self.core == KEEPER {
-            self.data.set_need(&id, KEEPER, need, cx.now());
+    fn report_need(&mut self, id: DataId, need: DataNeed, cx: &impl Context) {
+        if self.core == DATA_CORE {
+            self.data.set_need(&id, DATA_CORE, need, cx.now());
         } else {
             let message = Message::UseData { id: id.0, need: need as u8 };
-            self.data.outbox.push_back((Some(KEEPER), message, None));
+            self.data.outbox.push_back((Some(DATA_CORE), message, None));
         }
     }
 
-    fn tell_needs(&mut self, cx: &impl Context) {
+    fn report_needs(&mut self, cx: &impl Context) {
         for (id, need) in self.tasks.data_uses.take_changes() {
-            self.tell_need(id, need, cx);
+            self.report_need(id, need, cx);
         }
     }
 
-    /// After each event: tells what data tasks name, and removes what is not needed; returns when to call this again.
-    pub(crate) fn settle_data(&mut self, cx: &mut impl Cx) -> Option<Instant> {
-        self.tell_needs(cx);
+    /// Runs after each event. Reports changed needs and removes unneeded data. Returns when to call this again.
+    pub(crate) fn poll_data(&mut self, cx: &mut impl Cx) -> Option<Instant> {
+        self.report_needs(cx);
         self.loads.answer = None;
-        let due = if self.core == KEEPER { [self.trim_data(cx), self.settle_files(cx)] } else { [None; 2] };
+        let due = if self.core == DATA_CORE { [self.trim_data(cx), self.poll_files(cx)] } else { [None; 2] };
         let mut sent = 0;
         while sent < SENT_MAX
             && let Some((to, message, blob)) = self.data.outbox.pop_front()
@@ -152,8 +154,8 @@ impl Store {
         if self.data.outbox.is_empty() { due.into_iter().flatten().min() } else { Some(cx.now()) }
     }
 
-    /// Removes data that is not needed. Where there is too much, results go, so that there is always room for one more
-    /// argument of any length.
+    /// Removes unneeded data, and evicts results if necessary, so that there is always space for one more argument of
+    /// the maximum size.
     fn trim_data(&mut self, cx: &mut impl Context) -> Option<Instant> {
         let limits = self.config.limits;
         let bytes_max = limits.data_bytes_max - limits.data_length_max();
@@ -162,9 +164,9 @@ impl Store {
                 self.remove_data(id, cx);
             } else if let Some((id, cores)) = self.data.next_expiry(cx.now(), bytes_max) {
                 for core in cores {
-                    if core == KEEPER {
+                    if core == DATA_CORE {
                         self.expire_data(id, cx);
-                        self.tell_needs(cx);
+                        self.report_needs(cx);
                     } else {
                         self.data.outbox.push_back((Some(core), Message::ExpireData { id: id.0 }, None));
                     }
@@ -188,9 +190,10 @@ impl Store {
         }
     }
 
-    /// Recovers a piece of data. Only core 0 does: others get it from there, so that there is one copy.
+    /// Recovers a piece of data on core 0. The other cores get it from core 0, so that there is only one copy in
+    /// memory.
     pub(super) fn recover_data(&mut self, id: DataId, length: u64, offset: u64, bytes: &[u8]) {
-        if self.core == KEEPER
+        if self.core == DATA_CORE
             && let Some(bytes) = add_piece(&mut self.data.recovering, id, (length, offset), bytes)
         {
             self.data.add(id, bytes, Instant::ZERO);
@@ -198,35 +201,37 @@ impl Store {
         }
     }
 
-    /// The service starts: sends what core 0 has recovered to all cores. It counts as new, for nobody has named it yet.
-    pub(crate) fn spread_data(&mut self, cx: &mut impl Cx) {
+    /// At startup, sends the data that core 0 has recovered to all cores. It is treated as new, because no core has
+    /// reported a need for it yet.
+    pub(crate) fn distribute_data(&mut self, cx: &mut impl Cx) {
         self.data.recovering = None;
         for id in self.data.ids().collect::<Vec<_>>() {
             self.data.renew(&id, cx.now());
             self.send_data(None, id);
         }
-        if self.core == KEEPER && self.config.is_durable {
+        if self.core == DATA_CORE && self.config.is_durable {
             cx.blob_store(BlobRequest::List);
         }
     }
 
     /// Bytes of data in this core's log.
     pub(super) fn logged_data_bytes(&self) -> usize {
-        if self.core == KEEPER { self.data.memory_bytes() } else { 0 }
+        if self.core == DATA_CORE { self.data.memory_bytes() } else { 0 }
     }
 
-    /// A snapshot begins.
+    /// Lists the data that a new snapshot must contain.
     pub(super) fn begin_data_snapshot(&mut self) {
-        let all = if self.core == KEEPER { self.data.ids().collect() } else { Vec::new() };
+        let all = if self.core == DATA_CORE { self.data.ids().collect() } else { Vec::new() };
         self.data.unsaved = (all, 0);
     }
 
-    /// Writes data into the snapshot while there is room. Whether all is written.
+    /// Writes data to the snapshot while its buffer has space. Returns whether all data has been written.
     pub(super) fn continue_data_snapshot(&mut self, cx: &mut impl Context) -> bool {
         let Self { data, snapshot, .. } = self;
         let (mut left, mut written) = core::mem::take(&mut data.unsaved);
         while let Some(id) = left.last().copied() {
-            // Pieces that were written before it was removed, or went to a file, make nothing at a start.
+            // If the entry was removed or moved to a file midway, recovery discards the pieces that were already
+            // written.
             let bytes = data.get(&id);
             let file = data.file_length(&id).map(|length| Record::DataInFile { id, length: length as u64 });
             for piece in bytes.iter().flat_map(move |bytes| pieces(id, bytes, written)).chain(file) {
@@ -244,10 +249,10 @@ impl Store {
     }
 }
 
-/// The records of data from that byte on.
+/// Returns the log records for the data, starting at offset `from`.
 fn pieces(id: DataId, bytes: &[u8], from: usize) -> impl Iterator<Item = Record<'_>> {
     let length = bytes.len() as u64;
-    // Data without bytes has a record, too.
+    // Empty data still needs one record.
     let ends = (from..bytes.len().max(1)).step_by(RECORD_BYTES);
     ends.map(move |offset| {
         let piece = &bytes[offset..bytes.len().min(offset + RECORD_BYTES)];

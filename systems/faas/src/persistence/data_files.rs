@@ -1,51 +1,53 @@
-//! Data in files: beyond `data_memory_max` core 0 moves bytes to the blob store, and reads them for whoever needs them.
+//! Spills data to files. Above `data_memory_max`, core 0 moves bytes to the blob store and reads them back on demand.
 //!
-//! Data is in the log first, so a file that cannot be written loses nothing. The log names a file only when that is durable, and from
-//! then on snapshots have the name alone. A core may name data while core 0 removes it, and has no bytes to give back: so the file stays
-//! until every core has answered.
+//! Data is logged first, so nothing is lost if a file cannot be written. The log refers to a file only once the file is
+//! durable, and from then on snapshots contain only the reference. A core may start to use data while core 0 is
+//! removing it, and would have no bytes to send back. The file is therefore kept until every core has confirmed the
+//! removal.
 
 use super::record::Record;
-use super::{KEEPER, Store};
+use super::{DATA_CORE, Store};
 use crate::data::DataId;
 use crate::message::Message;
 use core::time::Duration;
 use machine::{Blob, BlobError, BlobEvent, BlobRequest, Context, CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long after a file could not be written the next is tried.
+/// The delay before the next write after a file could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// How often core 0 looks whether what it has read is still being sent.
+/// How often core 0 checks whether the data that it has read is still in use.
 const RELEASE_EVERY: Duration = Duration::from_secs(1);
 
-/// The bytes of data, or a sentence why there are none.
+/// The bytes of a piece of data, or an error message.
 pub(crate) type Loaded = Result<Blob, Box<str>>;
 
-/// What a core has asked core 0 for.
+/// This core's pending requests to core 0 for data.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
     asked: BTreeSet<DataId>,
-    /// The answer that the event at hand has brought. Who waits for it takes it before the event ends.
+    /// The reply that the current event delivered. Waiting requests must use it before the event ends.
     pub(super) answer: Option<(DataId, Loaded)>,
 }
 
-/// What core 0 does with files.
+/// Core 0's state for data files.
 #[derive(Debug, Default)]
 pub(super) struct DataFiles {
     writer: Writer,
     /// Files that are being read, and for which cores.
     reading: BTreeMap<DataId, Vec<CoreId>>,
-    /// What was read, while somebody holds it: a hundred slow clients cost one copy.
+    /// Data read from files, cached while it is referenced, so that many slow clients share one copy.
     read: BTreeMap<DataId, Blob>,
     removed: BTreeMap<DataId, RemovedFile>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Writer {
-    /// Until the files are listed, for a new one would be taken for one left over. Without a disk, for ever.
+    /// Writing is disabled until the files have been listed, or a new file would be mistaken for a leftover. Without a
+    /// disk it stays disabled.
     #[default]
     Off,
-    /// The next file may be written from then on.
+    /// The next file may be written at or after this time.
     Idle(Instant),
     Writing(DataId),
 }
@@ -58,23 +60,23 @@ struct RemovedFile {
 }
 
 impl Store {
-    /// The bytes of data. None where they have to be read first: an event follows in which they are there.
+    /// Returns the bytes of the data. If they must be read first, returns `None`, and a later event delivers them.
     pub(crate) fn load_data(&mut self, id: DataId) -> Option<Loaded> {
         let answer = || self.loads.answer.clone().filter(|(of, _)| *of == id).map(|(_, loaded)| loaded);
         let loaded = self.data.get(&id).map(Ok).or_else(answer);
         if loaded.is_none() && self.loads.asked.insert(id) {
-            self.data.outbox.push_back((Some(KEEPER), Message::LoadData { id: id.0 }, None));
+            self.data.outbox.push_back((Some(DATA_CORE), Message::LoadData { id: id.0 }, None));
         }
         loaded
     }
 
-    /// Core 0 has answered.
+    /// Records core 0's reply to a load request.
     pub(crate) fn on_data_loaded(&mut self, id: DataId, loaded: Loaded) {
         self.loads.asked.remove(&id);
         self.loads.answer = Some((id, loaded));
     }
 
-    /// A core asks for bytes.
+    /// Handles a load request on core 0.
     pub(crate) fn on_load_data(&mut self, from: CoreId, id: DataId, cx: &mut impl Context) {
         if let Some(bytes) = self.data.get(&id).or_else(|| self.files.read.get(&id).cloned()) {
             return self.send_loaded(from, id, &Ok(bytes));
@@ -97,7 +99,7 @@ impl Store {
             BlobEvent::Stored(id, Ok(())) => self.on_file_written(id, cx),
             BlobEvent::Stored(_, Err(error)) => {
                 (self.config.log_line)(&format!(
-                    "large data stays in memory, for no file can be written: {error}"
+                    "large data stays in memory, because no file can be written: {error}"
                 ));
                 self.files.writer = Writer::Idle(cx.now() + RETRY_AFTER);
             }
@@ -105,7 +107,7 @@ impl Store {
         }
     }
 
-    /// The last process may have ended between a file and its record.
+    /// Reconciles the files with the log. The previous process may have stopped between changing a file and logging it.
     fn on_files_listed(&mut self, listed: Result<Vec<DataId>, BlobError>, cx: &mut impl Context) {
         self.files.writer = Writer::Idle(cx.now());
         let files = match listed {
@@ -145,7 +147,7 @@ impl Store {
         }
     }
 
-    /// All cores forget data whose file is lost, so that a client who names it is asked to send it again.
+    /// Removes data with a lost file from all cores, so that a client that refers to it is asked to upload it again.
     fn lose_file(&mut self, id: DataId, error: &BlobError, cx: &mut impl Context) {
         if self.data.file_length(&id).is_some() {
             (self.config.log_line)(&unreadable(id, error));
@@ -156,21 +158,21 @@ impl Store {
         }
     }
 
-    /// Data was removed that is in a file, and all other cores are told.
+    /// Keeps the file of removed data until every core has confirmed the removal.
     pub(super) fn retire_file(&mut self, id: DataId, length: usize, cx: &mut impl Context) {
         let file = self.files.removed.entry(id).or_insert(RemovedFile { length, answers_missing: 0 });
         file.answers_missing += cx.shard().cores;
         self.on_file_released(id, cx);
     }
 
-    /// A core names data: if that was just removed, it is there again.
+    /// Restores data that was just removed, because a core has started to use it.
     pub(super) fn restore_file(&mut self, id: DataId, cx: &mut impl Context) {
         if let Some(file) = self.files.removed.get(&id).filter(|_| !self.data.contains(&id)) {
             self.set_in_file(id, file.length, cx);
         }
     }
 
-    /// A core knows that data was removed. If it needs it, it has said so before.
+    /// Counts a core's confirmation of a removal. A core that needs the data reports that before it confirms.
     pub(crate) fn on_file_released(&mut self, id: DataId, cx: &mut impl Context) {
         let Some(file) = self.files.removed.get_mut(&id) else { return };
         file.answers_missing -= 1;
@@ -190,8 +192,8 @@ impl Store {
         }
     }
 
-    /// After each event: frees memory; returns when to call this again.
-    pub(super) fn settle_files(&mut self, cx: &mut impl Context) -> Option<Instant> {
+    /// Runs after each event. Frees memory by moving data to files. Returns when to call this again.
+    pub(super) fn poll_files(&mut self, cx: &mut impl Context) -> Option<Instant> {
         self.files.read.retain(|_, bytes| bytes.is_shared());
         let release_at = (!self.files.read.is_empty()).then(|| cx.now() + RELEASE_EVERY);
         match self.files.writer {

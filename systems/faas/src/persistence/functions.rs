@@ -1,8 +1,8 @@
-//! Functions: registered by one core, and removed where there are too many.
+//! Registration of functions, and their eviction when there are too many.
 //!
-//! Every core knows all functions, and any may have tasks that need one. So a core that is short of room asks all of them, itself
-//! too, about those that it has not used for longest. Each answers which it needs, and accepts no calls of the others until it
-//! hears what becomes of them: so no task is ever without its function.
+//! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore
+//! proposes its least recently used functions to all cores, including itself. Each core replies with those that it
+//! needs, and rejects calls to the rest until it receives the outcome. No task is ever left without its function.
 
 use super::record::Record;
 use super::{AfterCommit, Store};
@@ -13,10 +13,10 @@ use core::time::Duration;
 use machine::{Blob, Context, CoreId, Instant};
 use std::collections::BTreeSet;
 
-/// This part of all functions goes at a time, and begins to before there is no room: clients seldom wait for that.
+/// One round evicts `1 / STEP_PART` of the limit. It starts before the limit is reached, so that clients rarely wait.
 const STEP_PART: usize = 64;
 
-/// A function that is registered on one core reaches the others later, but not by so much.
+/// An upper bound on the time that a newly registered function takes to reach the other cores.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Functions that this core wants to remove, and the answers of all cores so far.
@@ -44,7 +44,7 @@ impl Store {
         self.functions.add(id, name, python, code, cx.now());
     }
 
-    /// Whether one more function can be registered now. Where few can, it begins to remove some.
+    /// Whether another function can be registered now. Starts an eviction round when the limit is near.
     pub(crate) fn has_room_for_function(&mut self, cx: &mut impl Cx) -> bool {
         let (count, functions_max) = (self.functions.len(), self.config.limits.functions_max);
         let step = 1 + functions_max / STEP_PART;
@@ -64,7 +64,7 @@ impl Store {
         count < functions_max
     }
 
-    /// A core wants to remove functions, none of which it has used since that time. Answers which are needed.
+    /// Replies to a proposal from core `by` to evict functions that it has not used since `used`.
     pub(crate) fn retire_functions(
         &mut self,
         by: CoreId,
@@ -72,7 +72,7 @@ impl Store {
         used: Instant,
         cx: &mut impl Cx,
     ) {
-        // An end that is not durable can be taken back, and a dead task be tried again.
+        // A task still needs its function if its end is not durable yet, or if it is dead and may be retried.
         let is_over = |state| matches!(state, TaskState::Ended(result) if result.outcome != Outcome::Dead);
         let open = self.tasks.iter().filter(|(_, state)| !is_over(*state));
         let open = open.map(|(task, _)| task.call.function).filter(|id| functions.contains(id));
@@ -93,7 +93,7 @@ impl Store {
         cx.send_to_core(by, Message::FunctionsNeeded { functions: needed });
     }
 
-    /// A core has answered. When all have, those functions go that none needs.
+    /// Records one core's reply. Once all have replied, evicts the functions that no core needs.
     pub(crate) fn on_functions_needed(&mut self, needed: impl Iterator<Item = u128>, cx: &mut impl Cx) {
         let Some(removal) = &mut self.removal else { return };
         removal.needed.extend(needed);
@@ -106,7 +106,7 @@ impl Store {
         }
     }
 
-    /// No core needs these functions.
+    /// Removes functions that no core needs.
     pub(crate) fn remove_functions(&mut self, removed: impl Iterator<Item = Uuid>, cx: &mut impl Context) {
         for id in removed {
             self.functions.remove(id);
@@ -116,7 +116,7 @@ impl Store {
         }
     }
 
-    /// Some core needs these functions: the one that wanted to remove them does not.
+    /// Cancels the eviction that core `by` proposed for functions that some core still needs.
     pub(crate) fn keep_functions(&mut self, by: CoreId, kept: impl Iterator<Item = Uuid>, now: Instant) {
         for id in kept {
             if let Some(function) = self.functions.get_mut(id) {

@@ -1,7 +1,7 @@
-//! The log of one core, and what waits until records of it are durable.
+//! One core's write-ahead log, and the actions that wait for its records to become durable.
 //!
-//! When the disk is full, clients are refused, those too that wait for their response by then. What workers report cannot be
-//! refused: its records wait in memory, and are appended when there is room again.
+//! When the disk is full, client requests fail, including those that are already waiting. Reports from workers cannot
+//! be rejected, so their records wait in memory and are appended once there is space.
 
 use super::record::Record;
 use crate::data::DataId;
@@ -10,25 +10,26 @@ use crate::uuid::Uuid;
 use machine::{Context, CoreId, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
-/// What follows when everything appended before it is durable.
+/// An action that runs once all records appended before it are durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AfterCommit {
     /// A client gets its response.
     Respond(Requester, Response),
-    /// A client waits so many milliseconds for the result of a task.
+    /// A client starts to wait up to this many milliseconds for a task's result.
     Wait(Requester, Uuid, u64),
     /// A task has ended.
     TaskEnded(Uuid),
     /// This core has stored a function.
     FunctionStored(Uuid),
-    /// Data is stored that came to that core.
+    /// Data that arrived on the given core has been stored.
     DataStored(DataId, CoreId),
     /// `count` tasks were cancelled for a query of `core`. `ids` lists them as JSON strings if the response needs them.
     Cancelled { core: CoreId, query: u64, count: u64, ids: String },
 }
 
 impl AfterCommit {
-    /// A client's response. It is given once: who hears that the disk is full asks again.
+    /// Whether this action responds to a client. If it stalls, the client gets an error instead and the action is
+    /// dropped.
     fn is_response(&self) -> bool {
         match self {
             Self::Respond(..) | Self::Wait(..) | Self::Cancelled { .. } => true,
@@ -42,28 +43,28 @@ enum Disk {
     #[default]
     Good,
     Full,
-    /// It takes nothing until a restart.
+    /// The disk accepts no writes until a restart.
     Failed,
 }
 
-/// The log. One that is not durable appends nothing, and everything follows at once.
+/// The log. If the service is not durable, nothing is appended and every action is ready immediately.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     is_durable: bool,
     disk: Disk,
-    /// The position behind the last record.
+    /// The position after the last record.
     pub(super) end: LogPosition,
     /// Everything before this position is durable.
     durable_end: LogPosition,
     waiting: VecDeque<(LogPosition, AfterCommit)>,
     /// Records for which there was no room.
     unwritten: VecDeque<(Vec<u8>, Option<AfterCommit>)>,
-    /// What follows when all of those are durable.
+    /// Actions that wait for all `unwritten` records to become durable.
     after_unwritten: VecDeque<AfterCommit>,
     ready: VecDeque<AfterCommit>,
-    /// What clients wait for and does not follow, because the disk is full.
+    /// Actions that the full disk has blocked, and whose clients must get an error.
     pub(super) stalled: VecDeque<AfterCommit>,
-    draft: Vec<u8>,
+    scratch: Vec<u8>,
     pub(crate) appended_bytes: u64,
 }
 
@@ -72,7 +73,7 @@ impl Log {
         Self { is_durable, ..Self::default() }
     }
 
-    /// Whether clients can be promised anything now.
+    /// Whether changes can currently be committed.
     pub(crate) fn takes_records(&self) -> bool {
         !self.is_durable || self.disk == Disk::Good
     }
@@ -82,17 +83,17 @@ impl Log {
         if !self.is_durable {
             return self.ready.extend(then);
         }
-        self.draft.clear();
-        record.write(&mut self.draft);
+        self.scratch.clear();
+        record.write(&mut self.scratch);
         if self.disk == Disk::Good {
-            self.append_draft(then, cx);
+            self.append_scratch(then, cx);
         } else {
             let then = then.filter(|then| stall(then, &mut self.stalled));
-            self.unwritten.push_back((self.draft.clone(), then));
+            self.unwritten.push_back((self.scratch.clone(), then));
         }
     }
 
-    /// The disk takes nothing: who waits for it hears that now.
+    /// Handles a full or failed disk by stalling all waiting actions.
     fn on_full(&mut self, disk: Disk) {
         self.disk = disk;
         let stalled = &mut self.stalled;
@@ -100,18 +101,18 @@ impl Log {
         self.after_unwritten.retain(|then| stall(then, stalled));
     }
 
-    /// The next client's wait that the full disk keeps from ending.
+    /// Returns the next action that the full disk has blocked.
     pub(crate) fn next_stalled(&mut self) -> Option<AfterCommit> {
         self.stalled.pop_front()
     }
 
-    fn append_draft(&mut self, then: Option<AfterCommit>, cx: &mut impl Context) {
-        self.end = cx.append_record(&self.draft);
-        self.appended_bytes += self.draft.len() as u64;
+    fn append_scratch(&mut self, then: Option<AfterCommit>, cx: &mut impl Context) {
+        self.end = cx.append_record(&self.scratch);
+        self.appended_bytes += self.scratch.len() as u64;
         self.waiting.extend(then.map(|then| (self.end, then)));
     }
 
-    /// Has something follow when all records so far are durable.
+    /// Schedules an action to run once all records appended so far are durable.
     pub(crate) fn after_all(&mut self, then: AfterCommit) {
         if !self.takes_records() && !stall(&then, &mut self.stalled) {
             return;
@@ -145,8 +146,8 @@ impl Log {
 
     fn append_unwritten(&mut self, cx: &mut impl Context) {
         while let Some((record, then)) = self.unwritten.pop_front() {
-            self.draft = record;
-            self.append_draft(then, cx);
+            self.scratch = record;
+            self.append_scratch(then, cx);
         }
         let end = self.end;
         self.waiting.extend(self.after_unwritten.drain(..).map(|then| (end, then)));
@@ -161,7 +162,7 @@ impl Log {
     }
 }
 
-/// Has a client hear that something cannot follow now. Whether it still does when there is room.
+/// Queues an action as stalled. Returns whether it must still run once the disk has space.
 fn stall(then: &AfterCommit, stalled: &mut VecDeque<AfterCommit>) -> bool {
     stalled.push_back(then.clone());
     !then.is_response()

@@ -1,5 +1,6 @@
-//! Records of the log: one for each change. They are read by later versions, so their bytes stay as they are. What a task or
-//! an end has besides is in a record of its own, which comes first: earlier versions pass over kinds that they do not know.
+//! The log records, one for each change. Later versions must be able to read them, so their encoding must not change.
+//! Optional details of a task or its result go in a separate record that precedes the main one, because earlier
+//! versions skip kinds that they do not know.
 
 use crate::data::DataId;
 use crate::encoding::{BodyReader, InvalidBody};
@@ -14,32 +15,32 @@ pub(crate) enum Record<'a> {
     Task { id: Uuid, function: Uuid, timeout_ms: u32, accepted: u64, key: &'a [u8], payload: &'a [u8] },
     /// A task ended.
     Ended { id: Uuid, outcome: Outcome, at: u64, times: Times, attempts: u32, value: &'a [u8] },
-    /// An attempt at a task was sent to a worker, so that the next has another number. Nobody waits until this is durable:
-    /// where a power cut takes it back, only the sessions of workers tell two attempts apart.
+    /// An attempt was sent to a worker, so the next attempt gets a new number. Nothing waits for this record to become
+    /// durable. If a power failure loses it, the two attempts are still distinguished by their workers' sessions.
     Sent { id: Uuid, attempt: u32 },
     /// An attempt was returned before it started, so the next attempt has the same number.
     Returned { id: Uuid, attempt: u32 },
-    /// An attempt at a task was lost: so many count against it now.
+    /// An attempt was lost. `attempts` is the number that now count against the task.
     Lost { id: Uuid, attempts: u32 },
     /// A dead task is tried again.
     Retried { id: Uuid },
     /// A task or a function was removed.
     Removed { id: Uuid },
-    /// An idempotency key stands for a task since then.
+    /// An idempotency key has mapped to the task since time `at`.
     Key { id: Uuid, at: u64, key: &'a [u8] },
-    /// What a task leaves for people and the large parts of its result. Its end follows.
+    /// A task's output, traceback and error, and the large data of its result. It precedes the `Ended` record.
     Output { id: Uuid, output: &'a str, traceback: &'a str, error: &'a str, data: &'a [[u8; 32]] },
-    /// The options of a task and the large parts of its arguments. The task follows.
+    /// A task's options and the large data of its arguments. It precedes the `Task` record.
     Options { id: Uuid, options: CallOptions, data: &'a [[u8; 32]] },
-    /// A task raised for that many times, and is run again from then on.
+    /// A task has raised `retried` times, and runs again at or after `not_before`.
     RetryLater { id: Uuid, retried: u16, not_before: u64 },
-    /// The Python that pickled a function. It follows the function.
+    /// The Python version that pickled a function. It follows the `Function` record.
     Python { id: Uuid, python: &'a str },
-    /// A piece of data of that length, from that offset on.
+    /// The piece at `offset` of data that is `length` bytes long.
     Data { id: DataId, length: u64, offset: u64, bytes: &'a [u8] },
     /// Data was removed.
     DataRemoved { id: DataId },
-    /// Data of that length is in the blob store.
+    /// The data has moved to the blob store.
     DataInFile { id: DataId, length: u64 },
 }
 
@@ -50,14 +51,14 @@ impl<'a> Record<'a> {
         Self::Ended { id: task.id, outcome, at, times: task.times, attempts: task.attempts, value }
     }
 
-    /// What goes before the end of a task; none where there is nothing to tell.
+    /// Returns the `Output` record of a task, or `None` if it would be empty.
     pub(super) fn output(task: &Task, result: &'a TaskResult, data: &'a [[u8; 32]]) -> Option<Self> {
         let TaskOutput { output, traceback, error } = &result.output;
         let is_empty = output.is_empty() && traceback.is_empty() && error.is_empty() && data.is_empty();
         (!is_empty).then_some(Self::Output { id: task.id, output, traceback, error, data })
     }
 
-    /// What goes before a task; none where there is nothing to tell.
+    /// Returns the `Options` record of a task, or `None` if the task has default options and no data.
     pub(super) fn options(id: Uuid, options: CallOptions, data: &'a [[u8; 32]]) -> Option<Self> {
         let is_empty = options == CallOptions::default() && data.is_empty();
         (!is_empty).then_some(Self::Options { id, options, data })
@@ -131,7 +132,7 @@ fn text(bytes: &[u8]) -> Result<&str, InvalidBody> {
 
 fn read_hashes(rest: BodyReader<'_>) -> Result<&[[u8; 32]], InvalidBody> {
     let (hashes, rest) = rest.0.as_chunks();
-    if rest.is_empty() { Ok(hashes) } else { Err("half a hash") }
+    if rest.is_empty() { Ok(hashes) } else { Err("a hash is truncated") }
 }
 
 /// Reads a record.
@@ -186,7 +187,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
         11 => Record::RetryLater { id, retried: rest.u16()?, not_before: rest.u64()? },
         12 => Record::Python { id, python: text(rest.0)? },
         16 => Record::Returned { id, attempt: rest.u32()? },
-        _ => return Err("a record of no known kind"),
+        _ => return Err("unknown record kind"),
     })
 }
 
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_record_never_panics() {
+    fn truncated_record_never_panics() {
         for bytes in records() {
             for end in 0..bytes.len() {
                 let _ = read(&bytes[..end]);

@@ -1,8 +1,8 @@
-//! Snapshots: all that this core stores, written beside the log so that the old part of the log can be removed.
+//! Snapshots of everything that this core stores, which allow the older part of the log to be deleted.
 //!
-//! A snapshot is written in steps, between other events, while things change. That is sound because those changes are in the
-//! log behind the position at which the snapshot began, and a record that is applied twice has the effect of one: a task
-//! that is there is not accepted again, one that has ended does not end again, one that was removed stays removed.
+//! A snapshot is written incrementally, between other events, while the state keeps changing. This is safe because
+//! those changes are logged after the position at which the snapshot began, and records are idempotent. An existing
+//! task is not accepted again, an ended task does not end again, and a removed task stays removed.
 
 use super::Store;
 use super::record::Record;
@@ -13,31 +13,31 @@ use core::time::Duration;
 use machine::{Context, Instant, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
-/// A snapshot is written after so many bytes of log, or after twice what it would hold if that is more.
+/// A snapshot starts once the log has grown by this many bytes, or by twice the snapshot's size if that is more.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
-/// Tasks that one step writes at most.
+/// The maximum number of tasks written per step.
 const STEP_MAX: usize = 1000;
 
-/// How long to wait for a disk that is behind.
+/// How long to wait when the snapshot's write buffer is full.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The snapshot that is being written.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     stage: SnapshotStage,
-    /// Bytes of log when the last one began.
+    /// The value of `Log::appended_bytes` when the last snapshot began.
     began_at_bytes: u64,
-    draft: Vec<u8>,
+    scratch: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
 enum SnapshotStage {
     #[default]
     None,
-    /// These tasks are still to be written. It began at this position of the log.
+    /// The log position at which the snapshot began, and the tasks that remain to be written.
     Writing(LogPosition, VecDeque<Uuid>),
-    /// All is written, and not durable yet.
+    /// The snapshot is complete but not durable yet.
     Written,
 }
 
@@ -98,7 +98,7 @@ impl Store {
         snapshot.stage = SnapshotStage::Writing(self.log.end, all);
     }
 
-    /// Writes the records that lead to a task as it is. One that is ending is written as ended.
+    /// Writes the records that reproduce a task's current state. An ending task is written as ended.
     fn write_task(&mut self, id: Uuid, cx: &mut impl Context) {
         let Self { tasks, snapshot, .. } = self;
         let Some((task, _)) = tasks.find(id) else { return };
@@ -134,9 +134,9 @@ impl Store {
 
 impl Snapshot {
     pub(super) fn write(&mut self, record: &Record<'_>, cx: &mut impl Context) {
-        self.draft.clear();
-        record.write(&mut self.draft);
-        cx.write_snapshot(&self.draft);
+        self.scratch.clear();
+        record.write(&mut self.scratch);
+        cx.write_snapshot(&self.scratch);
     }
 
     pub(super) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context) {

@@ -1,4 +1,4 @@
-"""Makes this package from its texts. README.md says what is where, and why."""
+"""Builds this package from its embedded source. See README.md for the layout and the design."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ PACKAGE = "ringwise_slot"
 
 
 def start(source: str) -> None:
-    """Makes the modules in their order, each with those before it, and begins as the zygote."""
+    """Executes the modules in dependency order, and then runs the zygote."""
     package = types.ModuleType(PACKAGE)
     package.__path__ = []
     sys.modules[PACKAGE] = package

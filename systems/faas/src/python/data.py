@@ -1,8 +1,8 @@
-"""Large pieces of arguments and results: they stand in files beside the pickle, named by their SHA-256.
+"""Large parts of arguments and results, which are stored in files named by their SHA-256.
 
-Buffers (arrays) are out of band as pickle's protocol 5 has it, large `bytes` objects are persistent ids
-("ringwise.data", n). Of the hashes, buffers come first in their order; n counts from the end. A pickle that is too long
-without those is a buffer itself, of one that loads it.
+Buffers (arrays) use the out-of-band mechanism of pickle protocol 5. Large `bytes` objects become persistent IDs
+("ringwise.data", n). The list of hashes starts with the buffers, in order, and n counts from its end. A pickle that is
+still too large becomes a buffer itself, inside a small pickle that loads it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Any
 PIECE_MIN = 1024 * 1024
 KIND = "ringwise.data"
 OUT = "data-out"
-TAKEN_SECONDS_MAX = 10.0  # A worker that does not want them ends the slot.
+TAKEN_SECONDS_MAX = 10.0  # The wait for the worker to take files. If it does not, it kills the slot.
 
 
 def loads(payload: Any, folder: str, hashes: Sequence[str]) -> Any:
@@ -48,7 +48,7 @@ def mapped(paths: list[str]) -> Iterator[mmap.mmap]:
 
 
 class Pickled:
-    """A value whose pickle is too long, and so is a buffer of the pickle of this."""
+    """Wraps a value whose pickle is too large, so that this pickle becomes an out-of-band buffer."""
 
     def __init__(self, value: Any, base: Any) -> None:
         self.buffers: list[pickle.PickleBuffer] = []
@@ -67,14 +67,14 @@ class Pickled:
 
 
 class Writer:
-    """What a slot leaves for the worker, which takes the files when it has the report."""
+    """Writes the large parts of results to files. The worker takes them when it receives the report."""
 
     def __init__(self, place: str, payload_max: int) -> None:
         self.place, self.payload_max = os.path.join(place, OUT), payload_max
         self.untaken: set[str] = set()
 
     def dumps(self, value: Any, pickler: Any) -> tuple[bytes, tuple[str, ...]]:
-        """`pickler` writes by value what cannot be written by name, and is slow."""
+        """Tries the standard pickler first, and falls back to `pickler`, which can pickle by value but is slow."""
         try:
             return self.dumps_by(value, pickle.Pickler)
         except Exception:
@@ -91,7 +91,7 @@ class Writer:
         return self.divide(Pickled(value, base), pickle.Pickler)
 
     def divide(self, value: Any, base: Any) -> tuple[bytes, tuple[str, ...]]:
-        """A pickle, and its large pieces in files."""
+        """Pickles a value and writes its large parts to files. Returns the pickle and their hashes."""
         written: set[str] = set()
         buffers: list[str] = []
         pieces: list[str] = []
@@ -119,12 +119,12 @@ class Writer:
         return file.getvalue(), tuple(buffers + pieces[::-1])
 
     def write(self, piece: Any, written: set[str]) -> str:
-        """`written`: for this result."""
+        """Writes one part and returns its hash. `written` holds the hashes already written for this result."""
         name = hashlib.sha256(piece).hexdigest()
         if name in written:
             return name
         while name in self.untaken:
-            self.wait()  # The worker removes what it has read: it would be this one.
+            self.wait()  # Otherwise the worker would delete the new file along with the old one.
         os.makedirs(self.place, mode=0o700, exist_ok=True)
         with open(os.path.join(self.place, name), "wb") as file:
             written.add(name)
@@ -140,13 +140,13 @@ class Writer:
             except OSError:
                 pass
 
-    def look(self) -> None:
+    def forget_taken(self) -> None:
         if self.untaken:
             self.untaken = {name for name in self.untaken if os.path.exists(os.path.join(self.place, name))}
 
     def wait(self) -> None:
-        """The slot's folder goes with the slot."""
+        """Waits for the worker to take the files, which are deleted when the slot exits."""
         until = time.monotonic() + TAKEN_SECONDS_MAX
         while self.untaken and time.monotonic() < until:
             time.sleep(0.005)
-            self.look()
+            self.forget_taken()

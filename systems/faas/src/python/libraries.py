@@ -1,4 +1,4 @@
-"""What modules of the standard library keep from one task to the next: loops, ways to start processes, log handlers."""
+"""Restores standard library state between tasks: event loops, process start methods and log handlers."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ logs: Any = logging
 
 
 class Main(types.ModuleType):
-    """`__main__` during a call. A pool of processes finds there, by name, what the function's program defines."""
+    """The `__main__` module during a call. It lets a process pool find the program's definitions by name."""
 
     def __init__(self, function: Any) -> None:
         super().__init__("__main__")
-        plain = getattr(function, "func", function)  # That of a `partial`.
+        plain = getattr(function, "func", function)  # Unwrap a `partial`.
         self._names = getattr(plain, "__globals__", {})
 
     def __getattr__(self, name: str) -> Any:
@@ -35,13 +35,13 @@ class Libraries:
         self.start_method = getattr(start_methods(), "_actual_context", None)
         tracker = resource_tracker()
         if tracker is not None:
-            tracker._fd = tracker._pid = None  # That of the zygote.
+            tracker._fd = tracker._pid = None  # Do not share the zygote's tracker.
         self.root_handlers = logging.root.handlers[:]
         self.references = logs._handlerList[:]
         self.handlers = [reference() for reference in self.references]
 
     def restore(self) -> None:
-        """Before the task's output is taken: what is closed here may still print."""
+        """Must run before the task's output is collected, because closing things here may print."""
         if getattr(events, "_event_loop_policy", None) is not None:
             self.forget_loop()
         if "multiprocessing" in sys.modules:
@@ -62,14 +62,14 @@ class Libraries:
             self.remove_handlers()
 
     def forget_loop(self) -> None:
-        """After `asyncio.run` there is none for `get_event_loop`, and one that was left open holds files."""
+        """Resets the event loop. `get_event_loop` fails after `asyncio.run`, and a loop left open holds files."""
         events._event_loop_policy = self.policy
         local = getattr(self.policy, "_local", None)
         if local is not None:
             self.policy._local = type(local)()
 
     def remove_handlers(self) -> None:
-        """But for those by which libraries say that they have none."""
+        """Removes the log handlers that a task added, except for the `NullHandler`s that libraries install."""
         root = logging.root
         for logger in [root, *root.manager.loggerDict.values()]:
             for handler in getattr(logger, "handlers", [])[:]:

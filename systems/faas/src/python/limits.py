@@ -10,7 +10,7 @@ from typing import Any
 CAUSES_MAX = 10  # How far the chain of causes is followed.
 
 
-def exceeded(error: BaseException | None, config: dict[str, Any], jails: set[str], has_forked: bool) -> str:
+def exceeded(error: BaseException | None, config: dict[str, Any], restrictions: set[str], has_forked: bool) -> str:
     """Describes the limits that can have caused the error or one of its causes; empty if there are none."""
     options = {
         "memory": f"--slot-memory-mib {config['memory'] >> 20}",
@@ -21,7 +21,7 @@ def exceeded(error: BaseException | None, config: dict[str, Any], jails: set[str
     for _ in range(CAUSES_MAX):
         if error is None:
             break
-        names = [options[jail] for jail in suspects(error, has_forked) if jail in jails]
+        names = [options[name] for name in suspects(error, has_forked) if name in restrictions]
         if names:
             return "the worker limits tasks with " + " and ".join(names)
         error = error.__cause__ or error.__context__
@@ -29,7 +29,7 @@ def exceeded(error: BaseException | None, config: dict[str, Any], jails: set[str
 
 
 def suspects(error: BaseException, has_forked: bool) -> list[str]:
-    """The limits that raise such an exception."""
+    """Returns the limits that can cause such an exception."""
     if isinstance(error, MemoryError):
         return ["memory"]
     if isinstance(error, OSError):

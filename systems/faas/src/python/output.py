@@ -1,4 +1,4 @@
-"""What a task prints, and how an exception came about: bounded, and without what is ours."""
+"""Captures a task's output and traceback. Both are bounded, and tracebacks omit this package's frames."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import sys
 import traceback
 import types
 
-from .pickling import missing_words
+from .pickling import install_hint
 from .restrictions import call
 
-PRINTED = 501  # Out of the way of descriptors that user code counts on.
+PRINTED = 501  # High enough to avoid the descriptors that user code expects.
 NOTHING = 499
 MFD_CLOEXEC = 1
 HEAD = TAIL = 8 * 1024
@@ -23,7 +23,7 @@ LOOP = os.path.dirname(os.__file__) + "/asyncio/"
 
 
 class Print(io.FileIO):
-    """Standard output, up to a bound."""
+    """A standard stream that raises once its output limit is exceeded."""
 
     left = 0
 
@@ -38,7 +38,7 @@ class Print(io.FileIO):
 
 
 class Output:
-    """What is written to a slot's standard output and standard error, also by programs that it starts."""
+    """Captures a slot's standard output and standard error, including those of its subprocesses."""
 
     def __init__(self, most: int) -> None:
         self.most = most or sys.maxsize  # 0 means no limit.
@@ -52,7 +52,7 @@ class Output:
         self.open()
 
     def connect(self) -> None:
-        """User code may have closed the standard descriptors, or led them elsewhere."""
+        """Reconnects the standard descriptors, which user code may have closed or redirected."""
         os.dup2(NOTHING, 0)
         os.dup2(PRINTED, 1)
         os.dup2(PRINTED, 2)
@@ -61,14 +61,14 @@ class Output:
         self.raw = Print(1, "wb", closefd=False), Print(2, "wb", closefd=False)
         self.raw[0].left = self.raw[1].left = self.most
         out, error = io.BufferedWriter(self.raw[0]), io.BufferedWriter(self.raw[1])
-        # Line by line, so that both streams, and what other programs write, stand in their order.
+        # Line buffering keeps both streams, and the output of subprocesses, in order.
         self.out = io.TextIOWrapper(out, "utf-8", "backslashreplace", line_buffering=True)
         self.error = io.TextIOWrapper(error, "utf-8", "backslashreplace", line_buffering=True)
         sys.stdout = sys.__stdout__ = self.out  # type: ignore[misc]
         sys.stderr = sys.__stderr__ = self.error  # type: ignore[misc]
 
     def flush(self) -> int:
-        """How much was printed since the last task."""
+        """Flushes the streams, and returns the number of bytes printed since the last task."""
         is_whole, raws = sys.stdout is self.out and sys.stderr is self.error, self.raw
         if not is_whole:
             for theirs in (sys.stdout, sys.stderr):
@@ -80,13 +80,13 @@ class Output:
             try:
                 file.flush()
             except OSError:
-                raw.left = -1  # What is left is swallowed.
+                raw.left = -1  # Discard the rest.
                 file.flush()
-            except ValueError:  # It was closed or taken apart.
+            except ValueError:  # The stream was closed or detached.
                 is_whole = False
         if not is_whole:
-            self.open()  # Theirs may have ours within, and close it when they go.
-        size = os.lseek(PRINTED, 0, os.SEEK_END)  # Whoever opened /dev/stderr has a place of its own in it.
+            self.open()  # The task's streams may wrap ours and close them when they are collected.
+        size = os.lseek(PRINTED, 0, os.SEEK_END)  # Code that reopened /dev/stderr has its own file offset.
         is_over = raws[0].left < 0 or raws[1].left < 0
         return max(size, self.most + 1) if is_over else size
 
@@ -112,10 +112,10 @@ def whole(text: bytes) -> bytes:
 
 
 def traceback_of(error: BaseException) -> bytes:
-    """As Python prints it, from the first line of user code on."""
+    """Formats a traceback as Python does, starting at the first frame of user code."""
     try:
         lines = traceback.format_exception(type(error), error, without_ours(error.__traceback__))
-        missing = missing_words(error)
+        missing = install_hint(error)
         text = "".join(lines + ([missing[2:] + "\n"] if missing else [])).encode("utf-8", "replace")
     except BaseException:
         return b""

@@ -1,4 +1,4 @@
-"""Functions and arguments are read whoever pickled them; results are written so that the client reads them."""
+"""Loads functions and arguments from pickle, dill or cloudpickle, and pickles results in a form the client can load."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from typing import Any, Callable
 
 from .versions import OURS, other_maker
 
-PROTOCOL = 4  # The newest that every Python 3 in use reads: clients may be older than we are.
-WORDS_MAX = 4096
+PROTOCOL = 4  # The newest protocol that every supported Python 3 reads. Clients may be older than the worker.
+MESSAGE_MAX = 4096
 MEMBER = types.MemberDescriptorType
 GLOBAL_GENERATORS = ("random", "_inst"), ("numpy.random.mtrand", "_rand")
 
@@ -22,7 +22,7 @@ cloudpickle: Any = None
 
 
 class Unloadable(Exception):
-    """Bytes that cannot be loaded here, with a sentence that says why."""
+    """A pickle cannot be loaded. The message explains why."""
 
 
 def prepare() -> None:
@@ -48,7 +48,7 @@ def prepare() -> None:
 
 
 def share_by_value() -> None:
-    """Processes that a task starts get by value what its program defines: they may not have its names."""
+    """Makes `multiprocessing` pickle the program's definitions by value, because child processes may lack them."""
     import multiprocessing.context
     import multiprocessing.reduction
 
@@ -63,20 +63,20 @@ def share_by_value() -> None:
         return cloudpickle.Pickler.reducer_override(pickler, value)
 
     def dumps(value: Any, protocol: int | None = None) -> Any:
-        # What a process that is being started inherits. It must be there once, also when all is pickled twice.
+        # The descriptors that a spawning process inherits. Pickling twice must not add them twice.
         inherited = getattr(multiprocessing.context.get_spawning_popen(), "_fds", [])
         count = len(inherited)
         file = io.BytesIO()
         try:
             forking(file, protocol).dump(value)
-            data = file.getvalue()  # No copy, as `bytes` of a view would be.
+            data = file.getvalue()  # This avoids the copy that `bytes` of a view would make.
             if b"__main__" not in data:
                 return memoryview(data)
         except Exception:
             pass
         del inherited[count:]
 
-        # A table of the class, for that of an object is not looked at.
+        # The dispatch table must be a class attribute, because one on the instance is ignored.
         table = ChainMap(forking._extra_reducers, cloudpickle.Pickler.dispatch_table)
         members = {"dispatch_table": table, "reducer_override": reducer_override}
         file = io.BytesIO()
@@ -104,7 +104,7 @@ def guarded(plain: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def guard_types(inner: types.ModuleType, plain: Callable[[str], Any]) -> None:
-    """cloudpickle asks for the type of code by its name, and calls that."""
+    """Guards cloudpickle, which looks up the code type by name and calls it to build code objects."""
 
     class Code(type):
         __call__ = staticmethod(guarded(types.CodeType))
@@ -114,7 +114,7 @@ def guard_types(inner: types.ModuleType, plain: Callable[[str], Any]) -> None:
 
     stand_in = Code("code", (), {})
 
-    @wraps(plain)  # By its name cloudpickle writes it into results.
+    @wraps(plain)  # cloudpickle refers to this function by name in results.
     def _builtin_type(name: str) -> Any:
         return stand_in if name == "CodeType" else plain(name)
 
@@ -122,20 +122,20 @@ def guard_types(inner: types.ModuleType, plain: Callable[[str], Any]) -> None:
 
 
 def loads(data: Any) -> Any:
-    """The C pickle reads all of cloudpickle's and nearly all that dill writes, twice as fast; dill reads the rest."""
+    """Tries the C unpickler, which is twice as fast and loads nearly everything, and falls back to dill."""
     try:
         return pickle.loads(data)
     except Unloadable:
         raise
     except Exception as error:
-        # dill has a name of its own for the module of builtins.
+        # dill uses its own name for the builtins module.
         if dill is None or (isinstance(error, ModuleNotFoundError) and error.name != "__builtin__"):
             raise
         return dill.loads(data)
 
 
 def dumps(value: Any, by: Any = None) -> bytes:
-    """By name where that is possible, else by value: `by` is the pickler that the client has."""
+    """Pickles by name if possible, and otherwise by value. `by` is the pickler that the client uses."""
     try:
         return pickle.dumps(value, PROTOCOL)
     except Exception:
@@ -164,29 +164,29 @@ def load_arguments(payload: Any, load: Callable[[Any], Any] = loads) -> tuple[An
     except BaseException as error:
         raise Unloadable(why_unloadable(error)) from None
     if not isinstance(pair, (tuple, list)) or len(pair) != 2:
-        raise Unloadable(f"they are no pair of a tuple and a dict but {type(pair).__name__}")
+        raise Unloadable(f"they are not a pair of a tuple and a dict but {type(pair).__name__}")
     args, kwargs = pair
     if not isinstance(args, (tuple, list)) or not isinstance(kwargs, dict):
         names = type(args).__name__, type(kwargs).__name__
-        raise Unloadable("they are no tuple and dict but {} and {}".format(*names))
+        raise Unloadable("they are not a tuple and dict but {} and {}".format(*names))
     return args, kwargs
 
 
 def why_unloadable(error: BaseException) -> str:
-    return str(error) if isinstance(error, Unloadable) else words_of(error)
+    return str(error) if isinstance(error, Unloadable) else message_of(error)
 
 
-def words_of(error: BaseException) -> str:
-    """An exception as one sentence, whatever its own methods do."""
+def message_of(error: BaseException) -> str:
+    """Formats an exception as a message, even if its own methods raise."""
     try:
         text = str(error)
     except BaseException:
-        text = "(its text cannot be had)"
+        text = "(str() failed on this exception)"
     name = type(error).__name__
-    return (f"{name}: {text}" if text else name)[:WORDS_MAX] + missing_words(error)
+    return (f"{name}: {text}" if text else name)[:MESSAGE_MAX] + install_hint(error)
 
 
-def missing_words(error: BaseException) -> str:
+def install_hint(error: BaseException) -> str:
     name = error.name if type(error) is ModuleNotFoundError else None
     if not name:
         return ""
@@ -199,7 +199,7 @@ def missing_words(error: BaseException) -> str:
 
 
 class Remade:
-    """Pickled, it is the exception, made without `__init__`, which may want others than `args`."""
+    """Unpickles as the exception without calling `__init__`, whose parameters may differ from `args`."""
 
     def __init__(self, error: BaseException) -> None:
         self.error = error
@@ -213,7 +213,7 @@ class Remade:
 
 
 def pickled_error(error: BaseException, by: Any = None) -> bytes:
-    """The exception itself where it can be pickled and loaded again, else one that says its type and text."""
+    """Pickles the exception if it survives a round trip, and otherwise a RuntimeError with its type and message."""
     has_init = isinstance(type(error).__init__, types.FunctionType)
     has_reduce = isinstance(type(error).__reduce__, types.FunctionType)
     for value in (Remade(error), error) if has_init and not has_reduce else (error,):
@@ -223,4 +223,4 @@ def pickled_error(error: BaseException, by: Any = None) -> bytes:
                 return data
         except BaseException:
             pass
-    return pickle.dumps(RuntimeError(words_of(error)), PROTOCOL)
+    return pickle.dumps(RuntimeError(message_of(error)), PROTOCOL)

@@ -1,4 +1,4 @@
-"""Processes: whose rights they have, what they are called, and how they and all that they started end."""
+"""Process helpers: dropping privileges, setting process names, and killing a process with its descendants."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CAPABILITIES_VERSION = 0x20080522
 
 
 def show_name(name: str) -> None:
-    """What `ps` shows as the process's name and, longer, in the place of its arguments."""
+    """Sets the process name, and the longer title that `ps` shows in place of the arguments."""
     call("prctl", PR_SET_NAME, ctypes.c_char_p(f"faas-{name}".replace(" ", "-").encode()[:15]), 0, 0, 0)
     with open("/proc/self/stat") as file:
         begin, end = file.read().rsplit(")", 1)[1].split()[45:47]
@@ -29,7 +29,7 @@ def show_name(name: str) -> None:
 
 
 def become(user: int, keeps_search: bool) -> None:
-    """Gives up root. `keeps_search`: may still read where others may not (this Python may lie there)."""
+    """Drops root. `keeps_search` retains the capability to read any file, in case this Python is not public."""
     if keeps_search:
         call("prctl", PR_SET_KEEPCAPS, 1, 0, 0, 0)
     os.setgroups([])
@@ -67,8 +67,8 @@ def back_to_own_pids() -> None:
         os.close(own)
 
 
-def tried(work: Callable[[], Any]) -> Any:
-    """What `work` finds in a process of its own: no trace of it stays here."""
+def run_in_child(work: Callable[[], Any]) -> Any:
+    """Runs `work` in a child process, so that it has no side effects here, and returns its result."""
     ours, theirs = os.pipe()
     pid = os.fork()
     if pid == 0:
@@ -83,8 +83,8 @@ def tried(work: Callable[[], Any]) -> Any:
     return json.loads(text) if text else {"own-user": "it could not be tried"}
 
 
-def be_first(on_end: Callable[[int], None]) -> None:
-    """The first process of a slot's own process ids: when it ends, the kernel ends all others. Returns in the slot."""
+def run_as_init(on_end: Callable[[int], None]) -> None:
+    """Acts as init of a slot's PID namespace, whose exit kills all its processes. Returns only in the slot."""
     slot = os.fork()
     if slot == 0:
         call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
@@ -111,7 +111,7 @@ def end_group(pid: int) -> None:
 
 
 def end_strays(known: dict[int, int]) -> None:
-    """Whoever left the group of its slot has become our child when the slot ended."""
+    """Kills processes that left their slot's process group. They became our children when the slot exited."""
     try:
         with open(f"/proc/self/task/{os.getpid()}/children") as file:
             pids = [int(pid) for pid in file.read().split()]
@@ -122,5 +122,5 @@ def end_strays(known: dict[int, int]) -> None:
             end_group(pid)
 
 
-def status_words(status: int) -> str:
+def describe_status(status: int) -> str:
     return f"signal {os.WTERMSIG(status)}" if os.WIFSIGNALED(status) else f"exit {os.WEXITSTATUS(status)}"

@@ -1,12 +1,15 @@
-"""The records between the worker and a slot, over a unix socket, little-endian, each behind its length (4).
+"""The records between the worker and a slot, sent over a Unix socket.
 
-> LAUNCH (8) SECRET (16)
-< task (16) attempt (4) function (16) flags (1) code's length (4) | code | with flag 4: count (2), hashes (32 each) |
-  arguments
-> task (16) attempt (4) outcome (1) kind (1) retires (1) ran, in us (8) lengths of words (2), of the output (4) and of
-  the traceback (4), count of hashes (2) | hashes (32 each) | words, output, traceback | the pickled value or exception
+Numbers are little-endian, sizes in parentheses are in bytes, and each record has a 4-byte length prefix.
 
-The hashes name data that lie in files beside the record: data.py.
+Hello, from the slot: launch number (8), secret (16).
+Task, from the worker: task (16), attempt (4), function (16), flags (1), code length (4), code, then with flag 4 a
+    count (2) and hashes (32 each), and finally the arguments.
+Report, from the slot: task (16), attempt (4), outcome (1), kind (1), retires (1), run time in us (8), the lengths of
+    message (2), output (4) and traceback (4), count of hashes (2), hashes (32 each), message, output, traceback, and
+    finally the pickled value or exception.
+
+The hashes identify data that is stored in files. See data.py.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ COMPLETED, FAILED = 0, 1
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
 HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA = 1, 2, 4, 8
 
-WORDS_MAX = 4096
+MESSAGE_MAX = 4096
 HASH = 32
 READ = 64 * 1024
 
@@ -42,11 +45,11 @@ class Task(NamedTuple):
 
 
 class Ended(NamedTuple):
-    """What became of a task."""
+    """The outcome of a task."""
 
     outcome: int
     kind: int
-    words: str
+    message: str
     value: bytes
     ran_ns: int = 0
     traceback: bytes = b""
@@ -70,12 +73,12 @@ def task_of(record: memoryview) -> Task:
 
 def send_report(conn: socket.socket, task: Task, ended: Ended, retires: bool, output: bytes) -> None:
     outcome, kind, text, value, ran_ns, traceback, data = ended
-    words = text.encode("utf-8", "replace")[:WORDS_MAX] if text else b""
-    lengths = len(words), len(output), len(traceback), len(data)
+    message = text.encode("utf-8", "replace")[:MESSAGE_MAX] if text else b""
+    lengths = len(message), len(output), len(traceback), len(data)
     head = REPORT.pack(task.id, task.attempt, outcome, kind, retires, ran_ns // 1000, *lengths)
     if data:
         head += bytes.fromhex("".join(data))
-    parts = head + words + output + traceback
+    parts = head + message + output + traceback
     length = LENGTH.pack(len(parts) + len(value))
     if len(value) < READ:
         conn.sendall(length + parts + value)
@@ -85,7 +88,7 @@ def send_report(conn: socket.socket, task: Task, ended: Ended, retires: bool, ou
 
 
 def received(conn: socket.socket) -> Iterator[memoryview]:
-    """What the worker sends, record by record. A long one is received into a buffer of its own."""
+    """Yields the records from the worker. A large record is received into its own buffer."""
     held, at = b"", 0
     while True:
         left = len(held) - at

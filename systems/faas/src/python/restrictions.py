@@ -1,4 +1,4 @@
-"""What keeps functions from files that are not for them, beyond a user of their own."""
+"""File system restrictions on functions, in addition to running them as a separate user."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from typing import Any
 CLONE_NEWNS = 0x20000
 MS_RDONLY, MS_BIND, MS_REC, MS_PRIVATE = 1, 0x1000, 0x4000, 0x40000
 
-# Landlock's calls have these numbers on every processor.
+# Landlock's system calls have these numbers on every architecture.
 LANDLOCK_CREATE_RULESET, LANDLOCK_ADD_RULE, LANDLOCK_RESTRICT_SELF = 444, 445, 446
 LANDLOCK_VERSION, LANDLOCK_PATH_BENEATH = 1, 1
 EXECUTE, READ_FILE, READ_DIR, MAKE_BLOCK, MOVE = 1 << 0, 1 << 2, 1 << 3, 1 << 11, 1 << 13
 
-# The first version that can let files be moved and linked between folders; those before it never do.
+# The first Landlock version that can allow moving and linking files between directories. Earlier ones forbid it.
 CAN_MOVE = 2
 
 SYSTEM = "/bin /lib /lib32 /lib64 /libx32 /nix/store /opt /proc /run/systemd/resolve /sbin /usr"
-SYSTEM += " /sys/devices/system /sys/fs/cgroup"  # Where libraries read how many processors there are.
+SYSTEM += " /sys/devices/system /sys/fs/cgroup"  # Where libraries read the number of CPUs.
 DEVICES = "/dev/full /dev/null /dev/random /dev/shm /dev/urandom /dev/zero"
 
 libc = ctypes.CDLL(None, use_errno=True)
@@ -47,7 +47,7 @@ def hide(places: Iterable[str]) -> None:
 
 
 def isolate(is_needed: bool) -> None:
-    """Keeps this process from looking into others, as every set of rules does; left out where it would forbid more."""
+    """Blocks inspection of other processes, as any ruleset does. Unless needed, skipped if that would forbid moves."""
     if is_needed or landlock_version() >= CAN_MOVE:
         restrict(MAKE_BLOCK, [])
 
@@ -57,7 +57,7 @@ def confine(places: Iterable[str]) -> None:
 
 
 def restrict(rights: int, places: Iterable[str]) -> None:
-    """Takes away rights to files everywhere but in these places."""
+    """Revokes these file access rights everywhere except under `places`."""
     moving = MOVE if landlock_version() >= CAN_MOVE else 0
     rules = call("syscall", LANDLOCK_CREATE_RULESET, ctypes.byref(ctypes.c_uint64(rights | moving)), 8, 0)
     try:
@@ -74,7 +74,7 @@ def add_rule(rules: int, rights: int, place: str) -> None:
     try:
         end = os.open(place, os.O_PATH | os.O_CLOEXEC)
     except OSError:
-        return  # What is not there needs no right.
+        return  # A missing path needs no rule.
     try:
         if not stat.S_ISDIR(os.fstat(end).st_mode):
             rights &= ~READ_DIR
@@ -113,10 +113,10 @@ def common_places() -> list[str]:
 
 
 def open_parts(place: str) -> list[str]:
-    """The largest parts of a tree that everybody may read whole."""
+    """Returns the largest subtrees of `place` that are entirely world-readable."""
     mode = os.lstat(place).st_mode
     if stat.S_ISLNK(mode):
-        return []  # Where it leads is what counts.
+        return []  # Access is determined by the link's target.
     if not stat.S_ISDIR(mode):
         return [place] if mode & stat.S_IROTH else []
     if mode & 0o005 != 0o005:

@@ -1,4 +1,4 @@
-"""Which restrictions hold on this machine, found out by a process that tries them and ends."""
+"""Detects the restrictions that are available on this machine, by trying them in a temporary process."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 from . import processes
-from .processes import CLONE_NEWNET, CLONE_NEWPID, PR_SET_NO_NEW_PRIVS, become, tried
+from .processes import CLONE_NEWNET, CLONE_NEWPID, PR_SET_NO_NEW_PRIVS, become, run_in_child
 from .restrictions import call, common_places, hide, isolate, landlock_version, readable
 
 
@@ -15,40 +15,42 @@ class Sandbox:
     def __init__(self, config: dict[str, Any]) -> None:
         self.config = config
         self.mounts: list[str] = config.get("mounts") or config.get("mount") or []
-        self.jails: set[str] = set()
+        self.restrictions: set[str] = set()
         self.remarks: list[str] = []
-        self.open_places: list[str] = []  # Where a slot may read that may read every file.
+        self.open_places: list[str] = []  # The paths to which a slot with the read-any-file capability is confined.
 
     def set_up(self) -> str | None:
-        """Returns why functions may not run here."""
+        """Sets up the sandbox. Returns the reason if functions must not run on this machine."""
         missing = [place for place in self.mounts if not os.path.exists(place)]
         if missing:
             return f"--mount {missing[0]}: there is no such folder"
-        self.jails = {"no-new-privileges", "memory", "file-size", "cpu", "empty-directory"}
-        self.jails -= {name for name in ("memory", "file-size", "cpu") if not self.config[name.replace("-", "_")]}
-        found = tried(self.try_jails)
+        self.restrictions = {"no-new-privileges", "memory", "file-size", "cpu", "empty-directory"}
+        self.restrictions -= {
+            name for name in ("memory", "file-size", "cpu") if not self.config[name.replace("-", "_")]
+        }
+        found = run_in_child(self.try_restrictions)
         closed, can_hide = found.pop("closed", None), found.pop("can_hide", False)
-        for name, words in found.items():
-            if words is True:
-                self.jails.add(name)
-            elif isinstance(words, str):
-                self.remarks.append(f"{name}: {words}")
+        for name, message in found.items():
+            if message is True:
+                self.restrictions.add(name)
+            elif isinstance(message, str):
+                self.remarks.append(f"{name}: {message}")
         why = self.open_closed(closed, can_hide) if closed else None
         if why:
             return why
-        if "own-user" in self.jails and self.config["processes"]:
-            self.jails.add("processes")
+        if "own-user" in self.restrictions and self.config["processes"]:
+            self.restrictions.add("processes")
         elif self.config["processes"]:
             self.remarks.append("processes: needs own-user")
-        if "user-namespace" in self.jails:
-            self.jails.discard("user-namespace")
+        if "user-namespace" in self.restrictions:
+            self.restrictions.discard("user-namespace")
             processes.own_user_namespace()
         if can_hide:
             hide(self.config["hidden"])
         if self.config["network"]:
-            self.jails.discard("no-network")
+            self.restrictions.discard("no-network")
             self.remarks.append("no-network: granted")
-        elif "no-network" in self.jails:
+        elif "no-network" in self.restrictions:
             call("unshare", CLONE_NEWNET)
         if self.config["unrestricted"]:
             return None
@@ -56,24 +58,24 @@ class Sandbox:
             return (
                 f"others may not read {closed}, and this kernel has no Landlock: open it, or add --allow-unrestricted"
             )
-        if self.config["token"] and "no-secrets" not in self.jails:
+        if self.config["token"] and "no-secrets" not in self.restrictions:
             why = f"functions could read the tokens ({found['no-secrets']}): close their file to others (chmod 600)"
             return why + " and start it as root, or add --allow-unrestricted"
         return None
 
     def open_closed(self, closed: str, can_hide: bool) -> str | None:
-        words = f"own-user: it reads only Python, the system and --mount, because others may not read {closed}"
-        self.remarks.append(words)
+        message = f"own-user: it reads only Python, the system and --mount, because others may not read {closed}"
+        self.remarks.append(message)
         self.open_places = ["/"] if self.config["unrestricted"] else common_places() + self.mounts
         for place in self.config["hidden"]:
             for mount in self.mounts:
                 if not can_hide and os.path.commonpath((mount, place)) == mount:
                     return f"--mount {mount}: functions could read {place}, which cannot be hidden here"
-        why = tried(self.try_closed)
+        why = run_in_child(self.try_closed)
         cannot = f"others may not read {closed}, and functions cannot be let ({why}): open it"
         return cannot if why else None
 
-    def try_jails(self) -> dict[str, Any]:
+    def try_restrictions(self) -> dict[str, Any]:
         found: dict[str, Any] = {}
         if os.geteuid() != 0:
             found["own-user"] = "not started as root"
@@ -87,7 +89,7 @@ class Sandbox:
             hide(self.config["hidden"])
             found["can_hide"] = True
         except OSError:
-            pass  # Where slots have users of their own, files that are closed to others do.
+            pass  # If slots run as separate users, file permissions are enough.
         for name, flag in (("own-processes", CLONE_NEWPID), ("no-network", CLONE_NEWNET)):
             try:
                 call("unshare", flag)
@@ -117,7 +119,7 @@ class Sandbox:
         return None
 
     def try_secrets(self) -> bool | str:
-        """Whether a process in this jail can read what is hidden, or look into one outside of it."""
+        """Returns True if a sandboxed process can read neither hidden paths nor other processes, else the reason."""
         processes.drop_capabilities()
         call("prctl", PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
         if landlock_version():

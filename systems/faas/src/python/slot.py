@@ -1,4 +1,4 @@
-"""A slot: a process that runs one task after the other. User code can do anything to it."""
+"""A slot: a process that runs one task at a time. User code can change anything in it."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ from typing import Any, Callable
 from . import data, limits, records
 from .libraries import Main
 from .output import Output, traceback_of
-from .pickling import PROTOCOL, Unloadable, dumps, load_arguments, load_function, loads, pickled_error, words_of
+from .pickling import PROTOCOL, Unloadable, dumps, load_arguments, load_function, loads, message_of, pickled_error
 from .processes import PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, become, drop_capabilities, show_name
 from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, OUTPUT, RAISED, RESULT, Ended, Task
 from .restrictions import call, confine, isolate, landlock_version
 from .state import FORKS, UMASK, State
 
-CONN = 500  # The way to the worker, beside those in output.py.
+CONN = 500  # The connection to the worker. output.py reserves the neighbouring descriptors.
 LOG = 504  # The worker's log, for errors until the slot is ready. Standard error belongs to tasks.
-LOST = 113  # The exit status of a slot whose way to the worker was closed by user code.
-MAPPED_TIMES = 8  # Address space for each byte of memory: numpy and its threads map far more than they use.
+LOST = 113  # The exit status of a slot whose connection to the worker was closed by user code.
+MAPPED_TIMES = 8  # The ratio of address space to memory. numpy and its threads map far more than they use.
 CPU_SLACK_SECONDS = 0.25  # The CPU limit is renewed only when tasks have used this much.
 LATER = types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType
 
 
 def called(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
-    """Its frame, with names of its own, is what `exec` and `eval` see when they are the function."""
+    """Provides a frame with separate globals, which `exec` and `eval` see if they are the function."""
     return function(*args, **kwargs)
 
 
 def interrupt(*_: Any) -> None:
-    """Python's own is replaced, and named in full, by each `asyncio.run`: a third of its time."""
+    """Replaces the default SIGINT handler, which each `asyncio.run` would spend a third of its time swapping."""
     raise KeyboardInterrupt
 
 
@@ -55,26 +55,29 @@ def awaited(value: Any) -> Any:
     return list(value) if isinstance(value, types.GeneratorType) else asyncio.run(items_of(value))
 
 
-def failure(kind: int, words: str, ran_ns: int = 0, error: type[Exception] = RuntimeError) -> Ended:
-    return Ended(FAILED, kind, words, pickle.dumps(error(words), PROTOCOL), ran_ns)
+def failure(kind: int, message: str, ran_ns: int = 0, error: type[Exception] = RuntimeError) -> Ended:
+    return Ended(FAILED, kind, message, pickle.dumps(error(message), PROTOCOL), ran_ns)
 
 
 class Slot:
-    def __init__(self, config: dict[str, Any], jails: set[str], open_places: list[str], place: str, user: int) -> None:
-        self.config, self.jails, self.open_places, self.place, self.user = config, jails, open_places, place, user
+    def __init__(
+        self, config: dict[str, Any], restrictions: set[str], open_places: list[str], place: str, user: int
+    ) -> None:
+        self.config, self.restrictions, self.open_places = config, restrictions, open_places
+        self.place, self.user = place, user
         self.functions: dict[bytes, tuple[Callable[..., Any], Any, Main]] = {}
         self.is_child = self.retires = False
         self.main = sys.modules["__main__"]
         self.data = os.path.join(config["directory"], "data")
 
-    def live(self, launch: int, secret: bytes) -> None:
+    def serve(self, launch: int, secret: bytes) -> None:
         show_name(f"slot {launch}")
         self.open()
-        self.go_to_jail()
+        self.enter_sandbox()
         os.register_at_fork(after_in_child=self.after_fork)
         signal.signal(signal.SIGINT, interrupt)
         self.state, self.writer = State(self.place, self.output), data.Writer(self.place, self.config["result"])
-        # Only where a preloaded module has set it: else each task makes its own.
+        # Keep the decimal context only if a preloaded module has set one. Otherwise each task creates its own.
         is_set = any(each.name == "decimal_context" for each in copy_context())
         self.decimal = decimal.getcontext().copy() if is_set else None
         os.close(LOG)
@@ -100,7 +103,7 @@ class Slot:
         os.closerange(LOG + 1, 1024)
         self.conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, fileno=CONN)
 
-    def go_to_jail(self) -> None:
+    def enter_sandbox(self) -> None:
         os.chdir(self.place)
         os.umask(UMASK)
         for name, which, times in (
@@ -111,13 +114,13 @@ class Slot:
             ("processes", resource.RLIMIT_NPROC, 1),
         ):
             bound = math.ceil(self.config[name] * times)
-            if bound and name.replace("_", "-") in self.jails:
+            if bound and name.replace("_", "-") in self.restrictions:
                 most = resource.getrlimit(which)[1]
                 bound = bound if most == resource.RLIM_INFINITY else min(bound, most)
-                # Processor time is given anew to each task, by the soft limit.
+                # Keep the hard CPU limit, so that the soft limit can be renewed for each task.
                 resource.setrlimit(which, (bound, most if name == "cpu" else bound))
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        if "own-user" in self.jails:
+        if "own-user" in self.restrictions:
             become(self.user, bool(self.open_places))
         else:
             drop_capabilities()
@@ -126,11 +129,11 @@ class Slot:
             confine([*self.open_places, self.place, self.data])
         elif landlock_version():
             isolate(self.config["token"])
-        # Forgotten by the kernel when the user changes.
+        # The kernel clears the parent-death signal when the user changes, so set it again.
         call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
         os.environ["HOME"] = os.environ["TMPDIR"] = self.place
-        self.cpu = self.config["cpu"] if "cpu" in self.jails else 0
-        self.cpu_until = self.cpu_looks_at = 0.0
+        self.cpu = self.config["cpu"] if "cpu" in self.restrictions else 0
+        self.cpu_until = self.cpu_check_at = 0.0
         self.cores = os.cpu_count() or 1
 
     def after_fork(self) -> None:
@@ -144,7 +147,7 @@ class Slot:
         if task.flags & records.FORGET_OTHERS:
             self.functions.clear()
         if self.cpu:
-            self.give_cpu()
+            self.renew_cpu_limit()
         try:
             ended = copy_context().run(self.call, task)
         except MemoryError as error:
@@ -160,19 +163,19 @@ class Slot:
                 option = f"--slot-output-kib {self.output.most >> 10}"
                 ended = failure(OUTPUT, f"the function printed more than {self.output.most} bytes ({option})")
         if len(ended.value) > self.config["result"]:
-            words = f"the result has {len(ended.value)} bytes; {self.config['result']} are allowed, which is fixed"
-            ended = failure(RESULT, words, error=ValueError)
+            message = f"the result has {len(ended.value)} bytes; {self.config['result']} are allowed, which is fixed"
+            ended = failure(RESULT, message, error=ValueError)
         if written and not ended.data:
             self.writer.remove(written)
         self.retires |= not self.state.is_alone()
         records.send_report(self.conn, task, ended, self.retires, printed)
         if not self.retires:
-            # While the worker reads the report.
+            # Clean up while the worker reads the report.
             try:
-                self.writer.look()
+                self.writer.forget_taken()
                 self.state.restore(self.writer.untaken)
             except BaseException:
-                os.kill(os.getpid(), signal.SIGKILL)  # The worker does not charge that to the tasks that wait here.
+                os.kill(os.getpid(), signal.SIGKILL)  # The worker does not count this against the queued tasks.
 
     def call(self, task: Task) -> Ended:
         if self.decimal is not None:
@@ -183,8 +186,8 @@ class Slot:
                 function, pickler = load_function(task.code)
                 known = self.functions[task.function] = function, pickler, Main(function)
         except Unloadable as error:
-            words = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
-            return failure(FUNCTION, self.with_limit(words, error))
+            message = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
+            return failure(FUNCTION, self.with_limit(message, error))
         function, pickler, main = known
         try:
             if task.flags & records.HAS_DATA:
@@ -194,7 +197,8 @@ class Slot:
         except Unloadable as error:
             return failure(ARGUMENTS, self.with_limit(f"the arguments cannot be loaded: {error}", error))
         name = task.id.hex()
-        self.state.environment.tell(f"{name[:8]}-{name[8:12]}-{name[12:16]}-{name[16:20]}-{name[20:]}", task.attempt)
+        task_id = f"{name[:8]}-{name[8:12]}-{name[12:16]}-{name[16:20]}-{name[20:]}"
+        self.state.environment.set_task(task_id, task.attempt)
         names = {"__name__": "__main__", "__builtins__": builtins}
         sys.modules["__main__"] = main
         begun = time.perf_counter_ns()
@@ -222,36 +226,36 @@ class Slot:
             return Ended(COMPLETED, 0, "", result, ran, b"", hashes)
         except BaseException as error:
             self.retires = isinstance(error, MemoryError)
-            words = f"the result, of type {type(value).__name__}, cannot be pickled: {words_of(error)}"
-            return failure(RESULT, self.with_limit(words, error), ran)
+            message = f"the result, of type {type(value).__name__}, cannot be pickled: {message_of(error)}"
+            return failure(RESULT, self.with_limit(message, error), ran)
 
     def raised(self, error: BaseException, pickler: Any, ran: int) -> Ended:
         self.retires |= isinstance(error, MemoryError)
-        words, traceback = words_of(error), traceback_of(error)
+        message, traceback = message_of(error), traceback_of(error)
         limit = self.exceeded_limit(error)
         if limit:
-            words, traceback = f"{words} ({limit})", traceback + f"({limit})\n".encode()
+            message, traceback = f"{message} ({limit})", traceback + f"({limit})\n".encode()
             with contextlib.suppress(Exception):  # The class may be user code.
                 error = limits.annotated(error, limit)
-        return Ended(FAILED, RAISED, words, pickled_error(error, pickler), ran, traceback)
+        return Ended(FAILED, RAISED, message, pickled_error(error, pickler), ran, traceback)
 
     def exceeded_limit(self, error: BaseException) -> str:
         try:
-            return limits.exceeded(error, self.config, self.jails, not self.state.noted.isdisjoint(FORKS))
+            return limits.exceeded(error, self.config, self.restrictions, not self.state.noted.isdisjoint(FORKS))
         except Exception:  # The attributes of the error may be user code.
             return ""
 
-    def with_limit(self, words: str, error: BaseException) -> str:
+    def with_limit(self, message: str, error: BaseException) -> str:
         limit = self.exceeded_limit(error)
-        return f"{words} ({limit})" if limit else words
+        return f"{message} ({limit})" if limit else message
 
-    def give_cpu(self) -> None:
+    def renew_cpu_limit(self) -> None:
         now = time.monotonic()
-        if now < self.cpu_looks_at:
-            return  # It cannot have used up so much yet, on all cores together.
+        if now < self.cpu_check_at:
+            return  # Even on all cores, the slack cannot have been used up yet.
         used = time.process_time()
         if used + self.cpu > self.cpu_until:
             self.cpu_until = used + self.cpu + CPU_SLACK_SECONDS
             most = resource.getrlimit(resource.RLIMIT_CPU)[1]
             resource.setrlimit(resource.RLIMIT_CPU, (int(self.cpu_until) + 1, most))
-        self.cpu_looks_at = now + (self.cpu_until - used - self.cpu) / self.cores
+        self.cpu_check_at = now + (self.cpu_until - used - self.cpu) / self.cores

@@ -1,4 +1,4 @@
-"""What a task changes in its process is put back before the next task, which may be another person's."""
+"""Restores the process state that a task changed, because the next task may belong to another user."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from .libraries import Libraries
 from .output import Output
 from .restrictions import libc
 
-CLOSED = 16  # Of the descriptors after the standard ones: the lowest free one is taken first.
+CLOSED = 16  # How many descriptors above stderr must be closed. A leak shows there, as the lowest is used first.
 SIGNALS = range(1, 65)
 TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
 LIMITS = resource.RLIMIT_AS, resource.RLIMIT_DATA, resource.RLIMIT_NOFILE
 UMASK = 0o077
-get_handler = signal._signal.getsignal  # type: ignore[attr-defined]  # The other makes names of numbers, slowly.
+get_handler = signal._signal.getsignal  # type: ignore[attr-defined]  # The public one converts to enums, slowly.
 DECIMAL = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp", "traps")
 
 
@@ -43,7 +43,7 @@ class Descriptor(ctypes.Structure):
 
 
 class Environment:
-    """The variables as Python and C code see them, in memory of ours; each task's own are written in place."""
+    """The environment as both Python and C code see it. It is in our memory, so task variables are set in place."""
 
     def __init__(self) -> None:
         self.python, self.pointer = os.environ, ctypes.c_void_p.in_dll(libc, "environ")
@@ -58,7 +58,7 @@ class Environment:
         self.addresses = self.raw.raw
         self.address = self.pointer.value = ctypes.addressof(self.array)
 
-    def tell(self, task: str, attempt: int) -> None:
+    def set_task(self, task: str, attempt: int) -> None:
         name, count = task.encode(), b"%d" % attempt
         self.task.value, self.attempt.value = b"FAAS_TASK_ID=" + name, b"FAAS_ATTEMPT=" + count
         self.values[b"FAAS_TASK_ID"], self.values[b"FAAS_ATTEMPT"] = name, count
@@ -91,7 +91,7 @@ def set_handlers(wanted: list[Any]) -> None:
 
 
 def set_filters(filters: list[Any]) -> None:
-    warnings.resetwarnings()  # Makes Python forget what it has shown, too.
+    warnings.resetwarnings()  # This also resets the record of warnings already shown.
     warnings.filters[:] = filters  # type: ignore[index]
 
 
@@ -100,7 +100,7 @@ def set_lists(both: tuple[list[str], list[str]]) -> None:
 
 
 def set_finders(finders: list[Any]) -> None:
-    """Modules that came with a function are another's in the next one. A finder of a module that stays, as six has one, stays."""
+    """Removes the finders and modules that came with a function. Finders of imported modules, such as six's, stay."""
     added = [finder for finder in sys.meta_path if finder not in finders]
     for finder in added:
         for name in getattr(finder, "modules", ()):
@@ -120,7 +120,7 @@ def set_levels(both: tuple[int, int]) -> None:
     logging.disable(both[1])
 
 
-def put_back(settings: list[Setting], values: list[Any]) -> None:
+def restore_settings(settings: list[Setting], values: list[Any]) -> None:
     for (get, put), value in zip(settings, values):
         if get() != value:
             put(value)
@@ -130,7 +130,7 @@ Setting = Tuple[Callable[[], Any], Callable[[Any], Any]]
 
 
 def settings() -> Iterator[Setting]:
-    """How each value is had, and put back."""
+    """Yields the getter and setter of each setting that is cheap to read."""
     yield sys.getrecursionlimit, sys.setrecursionlimit
     yield sys.gettrace, sys.settrace
     yield sys.getprofile, sys.setprofile
@@ -147,7 +147,7 @@ def settings() -> Iterator[Setting]:
 
 
 def noted_settings() -> Iterator[tuple[str, Setting]]:
-    """Those for which the kernel or the C library is asked, by the function that changes them."""
+    """Yields the settings that need the kernel or libc to read, each with the function that changes it."""
     place = partial(locale._setlocale, locale.LC_ALL)  # type: ignore[attr-defined]
     yield "_setlocale", (place, place)
     yield "signal", (handlers, set_handlers)
@@ -169,7 +169,7 @@ RIGID = {"nice", "setpriority", "sched_setaffinity", "setrlimit", "prlimit"}
 
 
 class State:
-    """A slot as its first task found it."""
+    """The initial state of a slot, which is restored after each task."""
 
     def __init__(self, place: str, output: Output) -> None:
         self.place, self.output = place, output
@@ -177,7 +177,7 @@ class State:
         self.environment = Environment()
         self.settings, self.noted_settings = list(settings()), list(noted_settings())
         self.getters = [get for get, _ in self.settings]
-        # Copies: what the getters give may be the very object that a task changes.
+        # Copy the values, because a getter may return the very object that a task mutates.
         self.values = [copied(get()) for get in self.getters]
         self.noted_values = [get() for _, (get, _) in self.noted_settings]
         self.noted: set[str] = set()  # The functions that were called.
@@ -186,7 +186,7 @@ class State:
         self.seeded = self.random.raw
         self.numpy: Any = None
         self.numpy_seeded = b""
-        self.look_at_numpy()
+        self.reseed_numpy()
         self.rigid = rigid()
         for module, names in CHANGERS.items():
             for name in names.split():
@@ -199,13 +199,13 @@ class State:
         self.closed = partial(libc.poll, ends, len(ends), 0)
         self.children = partial(libc.waitid, os.P_ALL, 0, None, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         os.utime(place, (0, 0))
-        self.stat = look_at_folder()
+        self.stat = directory_stat()
 
     def restore(self, kept: set[str]) -> None:
-        """`kept`: files that the worker has yet to take."""
+        """Restores the initial state. `kept` names the files that the worker has not taken yet."""
         self.environment.restore()
         if [get() for get in self.getters] != self.values:
-            put_back(self.settings, self.values)
+            restore_settings(self.settings, self.values)
         if self.noted:
             for (name, (get, put)), value in zip(self.noted_settings, self.noted_values):
                 if name in self.noted and get() != value:
@@ -214,21 +214,21 @@ class State:
                 os.umask(UMASK)
             if "dup2" in self.noted:
                 self.output.connect()
-            self.noted.clear()  # Only now: what puts things back is noted, too.
+            self.noted.clear()  # Clear last, because the calls that restore state are recorded too.
         if self.random.raw != self.seeded:
             random.seed()
             self.seeded = self.random.raw
-        self.look_at_numpy()
+        self.reseed_numpy()
         tempfile.tempdir = None
-        if look_at_folder() != self.stat:
+        if directory_stat() != self.stat:
             os.chmod(self.place, 0o700)
             os.chdir(self.place)
             empty(self.place, kept=kept)
             os.utime(self.place, (0, 0))
-            self.stat = (0, 0, 0) if kept else look_at_folder()
+            self.stat = (0, 0, 0) if kept else directory_stat()
 
     def is_alone(self) -> bool:
-        """Threads, processes and open files that user code left would trouble the next task."""
+        """Whether the task left no threads, processes, open files or changed limits that would affect the next."""
         if _thread._count() > 0:
             return False
         if self.noted:
@@ -239,7 +239,7 @@ class State:
                 return False
         if self.closed() != CLOSED:
             self.output.connect()
-            gc.collect()  # Files that nobody can reach any more are closed now.
+            gc.collect()  # This closes unreachable file objects.
             if self.closed() != CLOSED:
                 return False
         return self.noted.isdisjoint(FORKS) or bool(self.children() < 0)
@@ -254,8 +254,8 @@ class State:
 
         setattr(module, name, noting)
 
-    def look_at_numpy(self) -> None:
-        """Its global generator, as soon as it is there."""
+    def reseed_numpy(self) -> None:
+        """Reseeds numpy's global generator when it is first imported, and whenever a task has seeded it."""
         if self.numpy is None:
             module = sys.modules.get("numpy.random.mtrand")
             if module is None or not hasattr(module, "_rand"):
@@ -267,7 +267,7 @@ class State:
 
 
 def peek(address: int) -> Any:
-    """The first words of a generator's state: seeding changes them, drawing some hundred numbers does not."""
+    """Returns a view of the start of a generator's state, which changes on seeding but not for hundreds of draws."""
     return (ctypes.c_char * 16).from_address(address)
 
 
@@ -281,13 +281,13 @@ def rigid() -> tuple[Any, ...]:
     return os.nice(0), os.sched_getaffinity(0), *map(resource.getrlimit, LIMITS)
 
 
-def look_at_folder() -> tuple[int, int, int]:
+def directory_stat() -> tuple[int, int, int]:
     found = os.stat(".")
     return found.st_ino, found.st_dev, found.st_mtime_ns
 
 
 def empty(place: str, is_whole: bool = False, kept: Collection[str] = ()) -> None:
-    """Removes all that lies in a directory, without following links, but `kept`; then, if asked, the directory."""
+    """Empties a directory except for `kept`, without following links. With `is_whole`, removes the directory too."""
     try:
         entries = list(os.scandir(place))
     except OSError:

@@ -1,4 +1,4 @@
-"""Whether code was made by this minor version of Python: that of another crashes it, or computes something else."""
+"""Checks that bytecode comes from this minor version of Python. Foreign bytecode can crash or compute wrong results."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from typing import Any, NamedTuple
 
 OURS = f"{sys.version_info[0]}.{sys.version_info[1]}"
 LAYOUTS = {15: "3.7 or older", 16: "3.8 or 3.9"}
-RESUMES = {(151, 0): "3.11 or 3.12", (149, 0): "3.13", (128, 0): "3.14"}  # What every function has near its begin.
+RESUMES = {(151, 0): "3.11 or 3.12", (149, 0): "3.13", (128, 0): "3.14"}  # RESUME opcode and argument.
 CODE, FLAGS = 6, 5
 GENERATORS = 0x20 | 0x80 | 0x200
 LEAVES = {"RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE", "INTERPRETER_EXIT"}
-HAS_DEPTHS = sys.version_info >= (3, 9)  # 3.8 runs `finally` as a subroutine, whose operands are not known so simply.
+HAS_DEPTHS = sys.version_info >= (3, 9)  # 3.8 runs `finally` as a subroutine, whose stack depth is hard to track.
 GOES = {"JUMP_ABSOLUTE", "JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT"}
 # The optimizer turns other instructions into these, which take no argument, and leaves the old argument in place.
 REWRITTEN = {"NOP", "ROT_TWO", "ROT_THREE", "ROT_FOUR"}
 
 KNOWN_MAX = 1000
-known: set[tuple[Any, ...]] = set()  # Code of ours: a function that is sent with each of many tasks is looked at once.
+known: set[tuple[Any, ...]] = set()  # Code that passed, so that a function sent with every call is checked once.
 
 
 class Numbers(NamedTuple):
-    """Instructions from 3.11 on: those that a function begins with, and units of scratch space after others."""
+    """The opcodes that start a function from Python 3.11 on, and the inline cache size of each opcode."""
 
     resume: int
     free_vars: int
@@ -47,11 +47,11 @@ def numbers_of_ours() -> Numbers:
 
 
 def other_maker(fields: Sequence[Any]) -> str | None:
-    """The version that made the code with these fields; None where it is this one."""
+    """Returns the Python version that created the code with these fields, or None if it is this version."""
     looked_at = tuple(fields[: CODE + 1]) + tuple(map(len, fields[CODE + 1 :][-2:]))
     if looked_at in known:
         return None
-    found = looked_for_maker(fields)
+    found = find_maker(fields)
     if found is None:
         if len(known) >= KNOWN_MAX:
             known.clear()
@@ -59,7 +59,7 @@ def other_maker(fields: Sequence[Any]) -> str | None:
     return found
 
 
-def looked_for_maker(fields: Sequence[Any]) -> str | None:
+def find_maker(fields: Sequence[Any]) -> str | None:
     layout = 18 if sys.version_info >= (3, 11) else 16
     code = fields[CODE] if len(fields) > CODE else b""
     if len(fields) != layout or not isinstance(code, bytes):
@@ -70,14 +70,14 @@ def looked_for_maker(fields: Sequence[Any]) -> str | None:
         is_ours = all(opcode.opname[number][0] != "<" for number in code[::2])
     else:
         is_ours = fits(fields, numbers_of_ours())
-    # Only now: other numbers than those of this version write beyond the end of what they become.
+    # Build the code object only after that check, because unknown opcodes make Python write past its end.
     if is_ours and can_run(CodeType(*fields)):
         return None
     return maker(fields)
 
 
 def maker(fields: Sequence[Any]) -> str:
-    """Never this one, although the code may be damaged."""
+    """Guesses the version that created the code. Never returns this version, although the code may just be corrupt."""
     found = LAYOUTS.get(len(fields), "")
     if len(fields) == 16 and is_of_310(fields):
         found = "3.10"
@@ -101,7 +101,7 @@ def is_of_310(fields: Sequence[Any]) -> bool:
 
 
 def fits(fields: Sequence[Any], numbers: Numbers) -> bool:
-    """Whether code begins as it must, and has scratch space, which is zero, just where it must."""
+    """Whether the code has the expected prologue, and zeroed inline caches exactly where this version has them."""
     code, free, cells = fields[CODE], len(fields[16]), len(fields[17])
     found: dict[int, int] = {}
     at = 0
@@ -127,7 +127,7 @@ def fits(fields: Sequence[Any], numbers: Numbers) -> bool:
 
 
 def can_run(code: CodeType) -> bool:
-    """Whether every way through it, but for exceptions, finds instructions and operands."""
+    """Whether every path through the code, ignoring exceptions, reaches valid instructions with enough operands."""
     try:
         steps = list(dis.get_instructions(code))
         following = {step.offset: after.offset for step, after in zip(steps, steps[1:])}

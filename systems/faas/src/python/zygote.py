@@ -1,6 +1,6 @@
-"""The zygote: it imports what the operator named and then forks a process for each slot, so that a slot begins warm.
+"""The zygote: it imports the preloaded modules and then forks a process for each slot, so that slots start warm.
 
-It reads a line of JSON, then others:
+It reads one line of JSON settings, and then commands (<). It writes events (>):
 < start LAUNCH SECRET   < kill LAUNCH
 > ready {json}   > ended LAUNCH exit|signal N   > gone LAUNCH   > unstarted LAUNCH WORDS
 """
@@ -18,21 +18,21 @@ import types
 from typing import Any
 
 from . import pickling, processes
-from .pickling import words_of
-from .processes import CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_PDEATHSIG, end_group, status_words
+from .pickling import message_of
+from .processes import CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_PDEATHSIG, describe_status, end_group
 from .restrictions import call
 from .sandbox import Sandbox
 from .slot import LOG, Slot
 from .state import empty
 
-LINE_MAX = 4000  # One whole write to a pipe.
-HEARD, SAID = 502, 503  # Our standard input and output; preloaded modules get others.
+LINE_MAX = 4000  # Short enough that a write to a pipe is atomic.
+COMMANDS, EVENTS = 502, 503  # The original stdin and stdout, out of reach of preloaded modules.
 READ = 64 * 1024
 
 
 class Zygote:
     def __init__(self, config: dict[str, Any], sandbox: Sandbox) -> None:
-        self.config, self.sandbox, self.jails = config, sandbox, sandbox.jails
+        self.config, self.sandbox, self.restrictions = config, sandbox, sandbox.restrictions
         self.launches: dict[int, int] = {}  # process -> launch
         self.pids: dict[int, int] = {}  # launch -> process
 
@@ -43,7 +43,7 @@ class Zygote:
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         poll = select.poll()
-        poll.register(HEARD, select.POLLIN)
+        poll.register(COMMANDS, select.POLLIN)
         poll.register(wake, select.POLLIN)
         held = b""
         while True:
@@ -52,15 +52,15 @@ class Zygote:
                     while read_some(wake):
                         pass
                     continue
-                more = os.read(HEARD, READ)
+                more = os.read(COMMANDS, READ)
                 if not more:
                     self.end()
                 *lines, held = (held + more).split(b"\n")
                 for line in lines:
-                    self.obey(line.split())
+                    self.run_command(line.split())
             self.reap()
 
-    def obey(self, line: list[bytes]) -> None:
+    def run_command(self, line: list[bytes]) -> None:
         launch = int(line[1])
         if line[0] == b"kill":
             if launch in self.pids:
@@ -69,16 +69,16 @@ class Zygote:
         try:
             pid = self.fork(launch, bytes.fromhex(line[2].decode()))
         except (OSError, MemoryError) as error:
-            return say(f"unstarted {launch} {words_of(error)}")
+            return send_event(f"unstarted {launch} {message_of(error)}")
         self.pids[launch], self.launches[pid] = pid, launch
 
     def fork(self, launch: int, secret: bytes) -> int:
         place = os.path.join(self.config["directory"], str(launch))
         os.mkdir(place, 0o700)
         user = self.config["user_base"] + launch % 65536
-        if "own-user" in self.jails:
+        if "own-user" in self.restrictions:
             os.chown(place, user, user)
-        is_alone = "own-processes" in self.jails
+        is_alone = "own-processes" in self.restrictions
         if is_alone:
             call("unshare", CLONE_NEWPID)
         try:
@@ -95,10 +95,10 @@ class Zygote:
             call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
             if is_alone:
                 processes.show_name(f"first of slot {launch}")
-                processes.be_first(lambda status: say(f"ended {launch} {status_words(status)}"))
-            Slot(self.config, self.jails, self.sandbox.open_places, place, user).live(launch, secret)
+                processes.run_as_init(lambda status: send_event(f"ended {launch} {describe_status(status)}"))
+            Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret)
         except BaseException as error:
-            os.write(LOG, f"slot {launch}: {words_of(error)}\n".encode(errors="replace"))
+            os.write(LOG, f"slot {launch}: {message_of(error)}\n".encode(errors="replace"))
         finally:
             os._exit(1)
 
@@ -114,12 +114,12 @@ class Zygote:
             if launch is None:
                 continue
             del self.pids[launch]
-            if "own-processes" not in self.jails:
+            if "own-processes" not in self.restrictions:
                 end_group(pid)
                 processes.end_strays(self.launches)
-                say(f"ended {launch} {status_words(status)}")
+                send_event(f"ended {launch} {describe_status(status)}")
             empty(os.path.join(self.config["directory"], str(launch)), is_whole=True)
-            say(f"gone {launch}")
+            send_event(f"gone {launch}")
 
     def end(self) -> None:
         for pid in self.launches:
@@ -134,21 +134,21 @@ def read_some(end: int) -> bytes:
         return b""
 
 
-def say(line: str) -> None:
-    os.write(SAID, line.replace("\n", " ").encode(errors="replace")[:LINE_MAX] + b"\n")
+def send_event(line: str) -> None:
+    os.write(EVENTS, line.replace("\n", " ").encode(errors="replace")[:LINE_MAX] + b"\n")
 
 
 def first_line() -> dict[str, Any]:
     line = b""
     while not line.endswith(b"\n"):
-        byte = os.read(HEARD, 1)
+        byte = os.read(COMMANDS, 1)
         if not byte:
             os._exit(0)
         line += byte
     config: dict[str, Any] = json.loads(line)
     config["pid"] = os.getpid()
     if not config["user_base"]:
-        # Of this worker alone, so that no two slots of a machine share a user.
+        # Derive the range from the PID, so that no two slots on a machine share a user.
         config["user_base"] = 1000000000 + os.getpid() % 16384 * 65536
     return config
 
@@ -163,13 +163,13 @@ def prepare(config: dict[str, Any]) -> str | None:
         try:
             __import__(name)
         except BaseException as error:
-            return f"--preload {name}: {words_of(error)}"
+            return f"--preload {name}: {message_of(error)}"
     return None
 
 
 def main() -> None:
     nothing = os.open("/dev/null", os.O_RDWR)
-    for std, ours, instead in ((0, HEARD, nothing), (1, SAID, 2)):
+    for std, ours, instead in ((0, COMMANDS, nothing), (1, EVENTS, 2)):
         os.dup2(std, ours, inheritable=False)
         os.dup2(instead, std)
     os.dup2(2, LOG, inheritable=False)
@@ -181,7 +181,7 @@ def main() -> None:
         call("prctl", PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
         why = sandbox.set_up()
     if why:
-        say("failed " + why)
+        send_event("failed " + why)
         os._exit(3)
     gc.collect()
     gc.freeze()
@@ -189,8 +189,8 @@ def main() -> None:
         "python": sys.version.split()[0],
         "dill": getattr(pickling.dill, "__version__", ""),
         "cloudpickle": getattr(pickling.cloudpickle, "__version__", ""),
-        "jails": sorted(sandbox.jails),
+        "jails": sorted(sandbox.restrictions),
         "remarks": "; ".join(sandbox.remarks),
     }
-    say("ready " + json.dumps(facts))
+    send_event("ready " + json.dumps(facts))
     Zygote(config, sandbox).serve()

@@ -1,5 +1,5 @@
-//! The task queue: tasks are accepted into it, and leave it under leases. Functions take turns, so that a client with many
-//! calls of one does not keep others waiting.
+//! The task queue. Accepted tasks enter it, and are leased from it to workers. Functions are served round-robin, so
+//! that many calls of one function do not starve the others.
 
 use super::Tasks;
 use super::task::{Attempt, AttemptResult, Call, LeaseHolder, LeasedTask, Stage, Task, TaskResult, Times};
@@ -8,8 +8,8 @@ use machine::id::Key;
 use machine::{CoreId, WallTime};
 
 impl Tasks {
-    /// Adds a task that was accepted at that time, in microseconds since 1970. One that is there already stays as it is.
-    /// Whether it waits for its time is for [`pause`](Self::pause) to see.
+    /// Adds a task that was accepted at `accepted` (Unix microseconds). An existing task is left unchanged. To apply
+    /// the task's delay, call [`pause`](Self::pause) afterwards.
     pub(crate) fn accept(&mut self, id: Uuid, call: Call, accepted: u64) {
         if self.by_id.contains_key(&id) {
             return;
@@ -42,7 +42,7 @@ impl Tasks {
         self.tasks.get(Key::from_bits(self.queue.peek()?))
     }
 
-    /// The next task that is not passed over.
+    /// Returns the next task that is not being skipped.
     pub(crate) fn next_task(&mut self) -> Option<Uuid> {
         self.front().map(|task| task.id)
     }
@@ -57,7 +57,7 @@ impl Tasks {
         self.queue.peek().is_some()
     }
 
-    /// Passes over the next task, and others of its function, until [`end_passes`](Self::end_passes).
+    /// Skips the next task, and all others of its function, until [`end_passes`](Self::end_passes) is called.
     pub(crate) fn pass_next(&mut self) {
         self.queue.pass();
     }
@@ -80,7 +80,8 @@ impl Tasks {
         Some(LeasedTask { attempt, owner, call: task.call.clone() })
     }
 
-    /// Takes a result from the holder of the lease: the task is ending. Any other result is late, and changes nothing.
+    /// Accepts a result from the lease holder and marks the task as ending. Any other result is counted as late and
+    /// ignored.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, wall: WallTime) -> bool {
         let Attempt { task: id, number } = result.attempt;
         let is_held = self.queue_key(id).is_some_and(|item| self.queue.done(item, number, holder));

@@ -1,9 +1,10 @@
 //! Results: how tasks end, and how long their results are kept.
 //!
-//! A task that has ended is *ending* until that is durable, and only then *ended* for everybody: so a result
-//! that a client has seen is never taken back.
+//! A finished task is *ending* until its result is durable, and only then *ended* and visible to clients. A result that
+//! a client has seen is therefore never undone.
 //!
-//! Results that are too old are removed. Where they are too many or too large, those go first that a client has fetched.
+//! Results expire after a TTL. If they exceed the count or size limit, those that a client has fetched are evicted
+//! first.
 
 use super::Tasks;
 use super::task::{LeaseHolder, Outcome, Stage, Task, TaskResult, Times};
@@ -17,15 +18,15 @@ use state::queue::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Results that one call removes at most.
+/// The maximum number of results removed per call.
 const EXPIRE_MAX: usize = 1000;
 
-/// Tasks that have ended, by the number of their end.
+/// Ended tasks, keyed by a sequence number in the order in which they ended.
 #[derive(Debug, Default)]
 pub(super) struct EndedTasks {
-    /// Each with the time since which its result is kept.
+    /// Each task, with the time at which its TTL started.
     tasks: BTreeMap<u64, (Uuid, Instant)>,
-    /// Those whose result a client has.
+    /// The tasks whose result a client has fetched.
     fetched: BTreeSet<u64>,
     last_number: u64,
 }
@@ -42,14 +43,14 @@ impl EndedTasks {
         self.fetched.remove(&number);
     }
 
-    /// The first that ended of those that were fetched.
+    /// Returns the oldest task whose result has been fetched.
     fn first_fetched(&self) -> Option<Uuid> {
         self.fetched.first().and_then(|number| self.tasks.get(number)).map(|(id, _)| *id)
     }
 }
 
 impl Tasks {
-    /// Ends a task by something else than a result; returns where it was. None when it had ended before.
+    /// Ends a task without a report from a worker. Returns its previous state, or `None` if it had already ended.
     pub(crate) fn end(&mut self, id: Uuid, result: TaskResult) -> Option<State<LeaseHolder>> {
         let state = self.queue.remove(self.queue_key(id)?)?;
         self.set_ending(id, result);
@@ -79,7 +80,7 @@ impl Tasks {
         }
     }
 
-    /// The end of a task is durable: now everybody may know. False when it was not ending.
+    /// Publishes a task's result once it is durable. Returns `false` if the task was not ending.
     pub(crate) fn set_ended(&mut self, id: Uuid, now: Now) -> bool {
         let Self { by_id, tasks, ended, counts, data_uses, .. } = self;
         let Some(task) = by_id.get(&id).and_then(|key| tasks.get_mut(*key)) else { return false };
@@ -100,7 +101,7 @@ impl Tasks {
         true
     }
 
-    /// Recovers that a task had ended.
+    /// Restores an ended task during recovery.
     pub(crate) fn recover_end(&mut self, id: Uuid, result: TaskResult, times: Times, attempts: u32) {
         let stored = WallTime::from_micros(result.at + times.stored_us);
         if self.end(id, result).is_some() {
@@ -111,8 +112,8 @@ impl Tasks {
         }
     }
 
-    /// The service starts: nobody could ask for results while it did not run, so each is kept as if it were new. Tasks wait
-    /// for their time.
+    /// Finishes recovery. Restarts every result's TTL, because clients could not fetch it while the service was down,
+    /// and reapplies the delays of tasks.
     pub(crate) fn start(&mut self, now: Now) {
         self.recovered = core::mem::take(&mut self.counts);
         self.ended.tasks.values_mut().for_each(|(_, since)| *since = now.at);
@@ -122,7 +123,7 @@ impl Tasks {
         }
     }
 
-    /// A client has the result of a task that has ended.
+    /// Records that a client has fetched the task's result.
     pub(crate) fn set_fetched(&mut self, id: Uuid) {
         let Self { by_id, tasks, ended, data_uses, .. } = self;
         let Some(task) = by_id.get(&id).and_then(|key| tasks.get(*key)) else { return };
@@ -134,7 +135,8 @@ impl Tasks {
         }
     }
 
-    /// Removes tasks whose results are too old or too many, up to a number; returns when the next is too old.
+    /// Removes up to `EXPIRE_MAX` tasks whose results have expired or exceed the limits. Returns when to call this
+    /// again.
     pub(crate) fn expire(
         &mut self,
         now: Instant,
@@ -144,7 +146,7 @@ impl Tasks {
         for _ in 0..EXPIRE_MAX {
             let (oldest, since) = *self.ended.tasks.first_key_value()?.1;
             let (until, count) = (since + limits.result_ttl, self.ended.tasks.len());
-            // However large the last one is, its client may be about to ask for it.
+            // Keep the last result however large it is, because its client may be about to fetch it.
             let is_full = count > limits.results_max || (self.bytes.ended > limits.bytes_max && count > 1);
             let id = if until <= now {
                 oldest
@@ -182,7 +184,7 @@ impl Tasks {
     }
 }
 
-/// The result of a task that something else than its function ended, as an exception of this class.
+/// Builds the result value of a task that the service itself failed, as an exception of `class` or as text.
 pub(crate) fn failure(format: FailureFormat, class: &str, message: &str) -> Blob {
     Blob::from(match format {
         FailureFormat::Exception => pickle::exception(class, message),

@@ -1,5 +1,6 @@
-//! Retries: a task whose worker or process was lost is tried again after a pause, until its attempts are used up. Then it
-//! is dead, and only a client can have it tried again. A task that raised is run again as often as its client wants.
+//! Retries. A task whose worker or process was lost is retried after a backoff, until its attempts are used up. It is
+//! then *dead*, and only a client can retry it. A task that raised an exception is retried as often as its options
+//! allow.
 
 use super::Tasks;
 use super::task::{Attempt, LeaseHolder, Outcome, Stage};
@@ -12,8 +13,8 @@ use state::queue::{Lost, RetryPolicy, State};
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Tasks {
-    /// Ends a lease without a result; returns what becomes of the task, and how many attempts count against it now. None when
-    /// the lease had ended before.
+    /// Ends a lease without a result. Returns the task's new state and the number of attempts that now count against
+    /// it, or `None` if the lease had already ended.
     pub(crate) fn lose_attempt(
         &mut self,
         attempt: Attempt,
@@ -30,8 +31,8 @@ impl Tasks {
         Some((lost, self.queue.tried(item)))
     }
 
-    /// An attempt raised. If the task may be run again it pauses first; returns how often that was so, and when the pause ends,
-    /// in microseconds since 1970. Otherwise nothing has changed.
+    /// Schedules a retry of an attempt that raised. Returns the number of retries so far and the end of the backoff, in
+    /// Unix microseconds. Returns `None` and changes nothing if the task has no retries left or the lease has ended.
     pub(crate) fn retry_later(
         &mut self,
         attempt: Attempt,
@@ -56,14 +57,14 @@ impl Tasks {
         Some((task.retried, task.not_before))
     }
 
-    /// Recovers that a task was to be run again, and when.
+    /// Restores a scheduled retry during recovery.
     pub(crate) fn recover_retry(&mut self, id: Uuid, retried: u16, not_before: u64) {
         if let Some(task) = self.get_mut(id) {
             (task.retried, task.not_before) = (retried, not_before);
         }
     }
 
-    /// Has a task that is ready wait for its time.
+    /// Delays a ready task until its `not_before` time.
     pub(crate) fn pause(&mut self, id: Uuid, now: Now) {
         let Some(item) = self.queue_key(id) else { return };
         let not_before = self.get(id).map_or(0, |task| task.not_before);
@@ -73,17 +74,17 @@ impl Tasks {
         }
     }
 
-    /// Makes tasks ready whose pause is over.
+    /// Marks delayed tasks as ready once their delay is over.
     pub(crate) fn end_pauses(&mut self, now: Instant) {
         self.queue.wake(now);
     }
 
-    /// When the next pause is over.
+    /// Returns when the next delay ends.
     pub(crate) fn next_pause_end(&mut self) -> Option<Instant> {
         self.queue.next_due()
     }
 
-    /// Puts a dead task into the queue again. False when it is not dead.
+    /// Requeues a dead task. Returns `false` if the task is not dead.
     pub(crate) fn retry(&mut self, id: Uuid) -> bool {
         let Some(&key) = self.by_id.get(&id) else { return false };
         let Some(task) = self.tasks.get(key) else { return false };
@@ -105,16 +106,16 @@ impl Tasks {
         true
     }
 
-    /// How many attempts at a task would count against it after a restart. A lease that lasts does not: it ends with this
-    /// process.
+    /// Returns how many attempts would count against a task after a restart. An active lease does not count, because it
+    /// ends with this process.
     pub(crate) fn attempts_used(&self, id: Uuid) -> u32 {
         let Some(item) = self.queue_key(id) else { return 0 };
         let is_leased = matches!(self.queue.state(item), Some(State::Leased(_)));
         self.queue.tried(item).saturating_sub(u32::from(is_leased))
     }
 
-    /// Recovers that an attempt of that number was begun, so that the next has another; `used`: how many count against the
-    /// task, if that changed.
+    /// Restores that attempt `number` was started, so that the next attempt gets a new number. `used` is the number of
+    /// attempts that count against the task, if that changed.
     pub(crate) fn recover_attempt(&mut self, id: Uuid, number: u32, used: Option<u32>) {
         let Some(item) = self.queue_key(id) else { return };
         let Some(task) = self.get_mut(id) else { return };

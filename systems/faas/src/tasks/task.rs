@@ -8,7 +8,7 @@ use machine::id::Key;
 use machine::{Blob, ConnId, CoreId};
 use std::sync::Arc;
 
-/// What a client asks to be run.
+/// A function call that a client has submitted.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub function: Uuid,
@@ -17,19 +17,19 @@ pub(crate) struct Call {
     /// How long it may run, in milliseconds.
     pub timeout_ms: u32,
     pub options: CallOptions,
-    /// What its arguments refer to.
+    /// The large data that the arguments refer to.
     pub data: Arc<[DataId]>,
 }
 
 impl Call {
-    /// The call as it travels between cores, and the message's blob.
+    /// Converts the call to its form in messages between cores, and returns the message's blob.
     pub(crate) fn pack(&self) -> (PackedCall, Option<Blob>) {
         let (payload, blob) = pack(&self.payload);
         let (function, data) = (self.function.0, data::hashes(&self.data));
         (PackedCall { function, timeout_ms: self.timeout_ms, options: self.options, data, payload }, blob)
     }
 
-    /// The same call on arrival.
+    /// Reverses `pack`.
     pub(crate) fn unpack(call: &ArchivedPackedCall, blob: Option<Blob>) -> Self {
         Self {
             function: Uuid(call.function.to_native()),
@@ -47,21 +47,21 @@ pub(crate) struct Task {
     pub call: Call,
     /// How often it was started, including the attempt that a worker holds now.
     pub attempts: u32,
-    /// How often it was to be run again because it had raised.
+    /// The number of retries that were scheduled after exceptions.
     pub retried: u16,
-    /// It is not run before, in microseconds since 1970; 0 where it does not wait for a time.
+    /// The earliest start time, in Unix microseconds, or 0 if the task is not delayed.
     pub not_before: u64,
     pub stage: Stage,
-    /// The number of its end; 0 before.
+    /// The task's sequence number in `EndedTasks`, or 0 if it has not ended.
     pub end: u64,
     pub times: Times,
 }
 
-/// What a task costs beside its payload and result, in bytes: a rough measurement, for limits on bytes.
+/// The approximate memory overhead of a task, in bytes, excluding its payload and result. It counts towards the limits.
 const TASK_BYTES: usize = 400;
 
 impl Task {
-    /// Bytes that it takes.
+    /// Returns the bytes that the task counts towards the limits.
     pub(super) fn bytes(&self) -> usize {
         let result = match &self.stage {
             Stage::Queued(_) => 0,
@@ -71,23 +71,23 @@ impl Task {
     }
 }
 
-/// How far a task is.
+/// A task's internal state.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
     /// It is in the queue under this key: ready, delayed, leased or dead.
     Queued(Key),
-    /// It has ended, but that is not durable yet: to everybody else it still runs.
+    /// It has ended, but its result is not durable yet. Clients still see it as running.
     Ending(Box<TaskResult>),
     /// It has ended.
     Ended(Box<TaskResult>),
 }
 
-/// How far a task is, as others see it.
+/// A task's state as clients see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TaskState<'a> {
     /// It waits for a worker.
     Queued,
-    /// It waits for its time, or for the end of the pause after an attempt.
+    /// It is waiting for its start time, or for the backoff after an attempt.
     Delayed,
     /// A worker has it.
     Running,
@@ -99,22 +99,23 @@ pub(crate) enum TaskState<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TaskResult {
     pub outcome: Outcome,
-    /// What it returned or raised, pickled.
+    /// The pickled return value or exception.
     pub value: Blob,
-    /// When, in microseconds since 1970.
+    /// When the task ended, in Unix microseconds.
     pub at: u64,
     pub output: TaskOutput,
-    /// What the value refers to.
+    /// The large data that the value refers to.
     pub data: Arc<[DataId]>,
 }
 
 impl TaskResult {
-    /// The data that holds a large value. It is named last, and the value here is empty, which no pickle is.
+    /// Returns the data that holds the value, if the value is large. In that case `value` is empty, which a pickle
+    /// never is, and the ID is the last in `data`.
     pub(crate) fn value_data(&self) -> Option<DataId> {
         self.data.last().copied().filter(|_| self.value.is_empty())
     }
 
-    /// The data that a client needs beside the value.
+    /// Returns the data that a client must fetch in addition to the value.
     pub(crate) fn referred_data(&self) -> &[DataId] {
         &self.data[..self.data.len() - usize::from(self.value_data().is_some())]
     }
@@ -125,12 +126,12 @@ impl TaskResult {
     }
 }
 
-/// What a task left for people; each is empty where there is none.
+/// A task's human-readable output. Any field may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TaskOutput {
-    /// What it printed: head and tail.
+    /// The beginning and end of the printed output.
     pub output: Box<str>,
-    /// Where it raised.
+    /// The traceback of the exception.
     pub traceback: Box<str>,
     /// Why it failed, in one sentence: `ValueError: no such colour`.
     pub error: Box<str>,
@@ -139,18 +140,18 @@ pub(crate) struct TaskOutput {
 /// Whether a task succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It returned something.
+    /// The function returned a value.
     Completed = 0,
-    /// It raised something, or its process ended.
+    /// The function raised an exception, or its process ended.
     Failed = 1,
     /// A client cancelled it.
     Cancelled = 2,
-    /// Its attempts were used up. A client can have it tried again.
+    /// Its attempts were used up. A client can retry it.
     Dead = 3,
 }
 
 impl Outcome {
-    /// The byte for it in records and messages.
+    /// Returns the encoding used in records and messages.
     pub(crate) fn to_byte(self) -> u8 {
         self as u8
     }
@@ -160,14 +161,14 @@ impl Outcome {
     }
 }
 
-/// When a task got how far, in microseconds; 0 for what has not happened yet.
+/// A task's timestamps (since the Unix epoch) and durations, in microseconds. A field is 0 until its event happens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
-    /// It was accepted, since 1970.
+    /// When the task was accepted.
     pub accepted: u64,
-    /// It was last sent to a worker, since 1970.
+    /// When it was last sent to a worker.
     pub sent: u64,
-    /// Its result arrived, since 1970.
+    /// When its result arrived.
     pub returned: u64,
     /// How long it waited on the worker.
     pub queued_us: u64,
@@ -181,11 +182,11 @@ pub(crate) struct Times {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Attempt {
     pub task: Uuid,
-    /// From 1.
+    /// Attempts are numbered from 1.
     pub number: u32,
 }
 
-/// Who has the lease of a task.
+/// The holder of a task's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseHolder {
     /// A worker that is connected to this core.
@@ -207,19 +208,19 @@ pub(crate) struct LeasedTask {
 pub(crate) struct AttemptResult {
     pub attempt: Attempt,
     pub outcome: Outcome,
-    /// What it returned or raised, pickled.
+    /// The pickled return value or exception.
     pub value: Blob,
     /// How long it waited on the worker, in microseconds.
     pub queued_us: u64,
     /// How long it ran, in microseconds.
     pub run_us: u64,
     pub output: TaskOutput,
-    /// What the value refers to.
+    /// The large data that the value refers to.
     pub data: Arc<[DataId]>,
 }
 
 impl AttemptResult {
-    /// The result for the core that owns the task, and the message's blob.
+    /// Builds the message for the core that owns the task, and the message's blob.
     pub(crate) fn pack(&self) -> (Message, Option<Blob>) {
         let (value, blob) = pack(&self.value);
         let TaskOutput { output, traceback, error } = &self.output;
@@ -238,7 +239,7 @@ impl AttemptResult {
         (message, blob)
     }
 
-    /// The same result on arrival; none of a message that is something else.
+    /// Reverses `pack`. Returns `None` if the message is not a valid `AttemptResult`.
     pub(crate) fn unpack(message: &ArchivedMessage, blob: Option<Blob>) -> Option<Self> {
         let ArchivedMessage::AttemptResult {
             task,

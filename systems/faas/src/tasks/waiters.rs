@@ -1,11 +1,11 @@
-//! Clients that wait for results, each until the result is there or its time is over.
+//! Clients that are waiting for a result, each with a deadline.
 
 use crate::message::Requester;
 use crate::uuid::Uuid;
 use machine::{Instant, TimerId, Timers};
 use std::collections::BTreeMap;
 
-/// Who waits for which task, by a number of their own.
+/// The waiting requests, each identified by a sequence number.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     waiting: BTreeMap<u64, (Uuid, Requester, Instant)>,
@@ -22,7 +22,7 @@ impl Waiters {
         self.deadlines.set(TimerId(self.last_number), Some(until));
     }
 
-    /// Removes all that wait for a task, which has ended.
+    /// Removes and returns all requests that are waiting for `task`.
     pub(crate) fn take(&mut self, task: Uuid) -> Vec<Requester> {
         let numbers = self.by_task.remove(&task).unwrap_or_default();
         let requesters = numbers.into_iter().filter_map(|number| {
@@ -32,7 +32,7 @@ impl Waiters {
         requesters.collect()
     }
 
-    /// Removes the next whose time is over.
+    /// Removes and returns the next request whose deadline has passed.
     pub(crate) fn take_due(&mut self, now: Instant) -> Option<(Uuid, Requester)> {
         let TimerId(number) = self.deadlines.due(now)?;
         let (task, requester, _) = self.waiting.remove(&number)?;
@@ -45,7 +45,7 @@ impl Waiters {
         Some((task, requester))
     }
 
-    /// Lets nobody wait longer than that, and not at all for tasks that do not run.
+    /// Caps all deadlines at `latest`. Requests for tasks that are not running expire immediately.
     pub(crate) fn wait_at_most(&mut self, now: Instant, latest: Instant, runs: impl Fn(Uuid) -> bool) {
         for (number, (task, _, until)) in &mut self.waiting {
             *until = (*until).min(if runs(*task) { latest } else { now });
@@ -53,7 +53,7 @@ impl Waiters {
         }
     }
 
-    /// When the next client's time is over.
+    /// Returns the earliest deadline.
     pub(crate) fn next_due(&mut self) -> Option<Instant> {
         self.deadlines.earliest()
     }

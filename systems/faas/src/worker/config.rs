@@ -6,64 +6,64 @@ use core::time::Duration;
 use machine::Address;
 use std::sync::Arc;
 
-/// The configuration.
+/// The configuration of a worker.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// How it gets tasks.
+    /// How the worker gets tasks.
     pub mode: WorkerMode,
     /// How many tasks run at once, each in a process of its own.
     pub slots: u16,
     /// Where the service is.
     pub service: Address,
-    /// Proves that the worker may register; empty where no token is asked for.
+    /// The authentication token. It is empty if none is required.
     pub token: Box<str>,
     /// The Python that runs functions.
     pub python: Box<str>,
     /// Modules that Python imports before it forks slots.
     pub preload: Vec<Box<str>>,
-    /// Folders with modules, searched before Python's own.
+    /// Directories to search for modules before Python's own.
     pub pythonpath: Vec<Box<str>>,
-    /// The worker's directory, with the socket for slots and a directory for each.
+    /// The worker's directory, which holds the socket for slots and a subdirectory for each slot.
     pub directory: Box<str>,
     /// Access to that directory.
     pub files: Arc<dyn Files>,
-    /// Bytes of large arguments that are kept there for further tasks; 0 for no limit.
+    /// The maximum bytes of large arguments that are cached in that directory, or 0 for no limit.
     pub data_bytes_max: u64,
-    /// What a slot may use.
+    /// The resource limits of each slot.
     pub slot_limits: SlotLimits,
     /// Functions may use the network.
     pub is_networked: bool,
-    /// Folders that functions may read, besides what everybody may.
+    /// Directories that functions may read, in addition to the world-readable ones.
     pub mounts: Vec<Box<str>>,
-    /// Files and folders that functions may not read.
+    /// Files and directories that functions may not read.
     pub hidden: Vec<Box<str>>,
-    /// Functions run even where they could read what is hidden.
+    /// Whether to run functions even if the sandbox cannot hide the `hidden` paths.
     pub is_unrestricted: bool,
-    /// The first of 65,536 user ids for slots; 0: some above 1,000,000,000.
+    /// The first of 65,536 user IDs for slots. If it is 0, a range above 1,000,000,000 is chosen.
     pub user_base: u32,
     /// The worker's own process id.
     pub pid: u32,
-    /// Writes a line for the operator.
+    /// Writes a line to the operator's log.
     pub log_line: fn(&str),
 }
 
-/// What a slot may use; 0 for no limit.
+/// The resource limits of a slot. Zero means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotLimits {
-    /// Bytes of address space of a process.
+    /// The address space of a process, in bytes.
     pub memory: u64,
-    /// Bytes of a file.
+    /// The size of a file, in bytes.
     pub file_size: u64,
-    /// Processor time of a process for one task.
+    /// The CPU time of a process per task.
     pub cpu: Duration,
-    /// Processes of a slot.
+    /// The number of processes in a slot.
     pub processes: u64,
     /// Bytes that a task may print.
     pub output: u64,
 }
 
 impl Default for SlotLimits {
-    /// 2 GiB of memory, files of 1 GiB, 5 minutes of processor time, 64 processes, 16 MiB printed.
+    /// 2 GiB of memory, files of 1 GiB, 5 minutes of CPU time, 64 processes, 16 MiB printed.
     fn default() -> Self {
         const MIB: u64 = 1024 * 1024;
         Self {

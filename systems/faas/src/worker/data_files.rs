@@ -1,5 +1,6 @@
-//! Data that the service has sent, as files that slots map: each is stored once, however many tasks use it. What no task here
-//! names is removed when there is too much, the least recently used first; the service sends it again.
+//! A cache of data from the service, kept in files that slots map into memory. Each piece of data is stored once,
+//! however many tasks use it. Above the size limit, the least recently used data that no task needs is evicted. The
+//! service resends it on demand.
 
 use crate::data::DataId;
 use crate::dispatch::protocol::DataPiece;
@@ -7,25 +8,25 @@ use core::fmt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Access to the worker's directory. The worker's state machine opens no files itself, so that tests can do without.
+/// Access to the worker's directory. The worker's state machine never opens files itself, so tests need no file system.
 pub trait Files: fmt::Debug + Send + Sync {
-    /// Appends bytes to a file, which is made if there is none.
+    /// Appends bytes to a file, and creates the file if necessary.
     ///
     /// # Errors
-    /// Why that is not possible, for people.
+    /// Returns a human-readable message if the file cannot be written.
     fn append(&self, path: &str, bytes: &[u8]) -> Result<(), String>;
 
-    /// Gives a file that is whole its name, by which every slot may read it and none may write.
+    /// Renames a complete file to its final path, and makes it readable but not writable for every slot.
     ///
     /// # Errors
-    /// Why that is not possible, for people.
+    /// Returns a human-readable message if the file cannot be published.
     fn publish(&self, from: &str, to: &str) -> Result<(), String>;
 
-    /// The bytes of a file that a slot has written, which is then removed. A slot may have put something else in its place:
-    /// nothing but a regular file is read. How long one can be, `SlotLimits` say.
+    /// Reads and then removes a file that a slot has written. A slot may have replaced it with something else, so only
+    /// a regular file is read. `SlotLimits` bounds its size.
     ///
     /// # Errors
-    /// Why that is not possible, for people.
+    /// Returns a human-readable message if the path is not a regular file or cannot be read.
     fn take(&self, path: &str) -> Result<Vec<u8>, String>;
 
     /// Removes a file, if there is one.
@@ -41,7 +42,7 @@ pub(super) struct DataFiles {
     entries: BTreeMap<DataId, Entry>,
     bytes: u64,
     uses: u64,
-    /// What arrives now, and how much of it has.
+    /// The data that is being received, and the number of bytes so far.
     incoming: Option<(DataId, u64)>,
     /// Why the last data could not be stored.
     failed: Option<(DataId, String)>,
@@ -50,12 +51,12 @@ pub(super) struct DataFiles {
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     length: u64,
-    /// The number of its last use; none before a task has named it.
+    /// The sequence number of the last use, or `None` if no task has used the data yet.
     used: Option<u64>,
 }
 
 impl DataFiles {
-    /// In the folder `data` of that directory, which is there.
+    /// Creates a cache in the existing `data` subdirectory of `directory`.
     pub(super) fn new(files: Arc<dyn Files>, directory: &str, bytes_max: u64) -> Self {
         Self {
             files,
@@ -73,7 +74,7 @@ impl DataFiles {
         format!("{}/{id}", self.directory)
     }
 
-    /// Stores the next piece. One that continues nothing is dropped.
+    /// Stores the next piece. An out-of-order piece is dropped.
     pub(super) fn add_piece(&mut self, piece: &DataPiece<'_>) {
         let id = DataId(piece.id);
         if self.entries.contains_key(&id) {
@@ -110,19 +111,20 @@ impl DataFiles {
         }
     }
 
-    /// A task names data. False when it is not here.
-    pub(super) fn use_now(&mut self, id: DataId) -> bool {
+    /// Marks the data as used by a task. Returns `false` if it is not cached.
+    pub(super) fn mark_used(&mut self, id: DataId) -> bool {
         self.uses += 1;
         let entry = self.entries.get_mut(&id);
         entry.map(|entry| entry.used = Some(self.uses)).is_some()
     }
 
-    /// Why data could not be stored, if that is why it is not here.
+    /// Returns the error if the most recent failure to store data was for `id`.
     pub(super) fn failure(&self, id: DataId) -> Option<&str> {
         self.failed.as_ref().filter(|(failed, _)| *failed == id).map(|(_, why)| &**why)
     }
 
-    /// Removes what is too much. What no task has named yet stays: its task is on the way.
+    /// Evicts data until the cache is within its limit. Data that was never used is kept, because its task is on the
+    /// way.
     pub(super) fn trim(&mut self, is_needed: impl Fn(DataId) -> bool) {
         while self.bytes_max > 0 && self.bytes > self.bytes_max {
             let unneeded = self.entries.iter().filter(|(id, entry)| entry.used.is_some() && !is_needed(**id));
@@ -134,13 +136,13 @@ impl DataFiles {
         }
     }
 
-    /// The connection to the service has ended, and with it every task that was on the way.
+    /// Handles a lost connection to the service. Tasks in transit will never arrive, so their data becomes evictable.
     pub(super) fn on_service_lost(&mut self) {
         self.drop_incoming();
         self.entries.values_mut().for_each(|entry| entry.used = entry.used.or(Some(0)));
     }
 
-    /// The bytes of data that a slot has written for a result, into its folder of that number.
+    /// Reads and removes result data from the directory of the slot with this launch number.
     pub(super) fn take_result(&self, base: &str, launch: u64, id: DataId) -> Result<Vec<u8>, String> {
         self.files.take(&format!("{base}/{launch}/data-out/{id}"))
     }
@@ -206,42 +208,42 @@ mod tests {
     }
 
     #[test]
-    fn data_is_there_when_it_is_whole() {
+    fn data_is_available_once_complete() {
         let (mut data, files) = start(100);
         data.add_piece(&DataPiece { id: id(1).0, length: 4, offset: 0, bytes: b"ab" });
-        assert!(!data.use_now(id(1)));
+        assert!(!data.mark_used(id(1)));
         data.add_piece(&DataPiece { id: id(1).0, length: 4, offset: 3, bytes: b"d" });
         data.add_piece(&DataPiece { id: id(1).0, length: 4, offset: 2, bytes: b"cd" });
-        assert!(data.use_now(id(1)));
+        assert!(data.mark_used(id(1)));
         let path = format!("/worker/data/{}", id(1));
         assert_eq!(files.0.lock().expect("no panic").get(&path), Some(&b"abcd".to_vec()));
         data.add_piece(&DataPiece { id: id(2).0, length: 4, offset: 0, bytes: b"ab" });
         data.on_service_lost();
-        assert_eq!(names(&files), 1, "what will never be whole is removed");
+        assert_eq!(names(&files), 1, "the partial file is removed");
     }
 
     #[test]
-    fn what_is_too_much_goes_but_for_what_is_needed() {
+    fn trim_evicts_only_unneeded_data() {
         let (mut data, files) = start(10);
         for number in 1..=4 {
             add(&mut data, number, &[b"abc", b"def"]);
-            assert!(number == 4 || data.use_now(id(number)));
+            assert!(number == 4 || data.mark_used(id(number)));
         }
-        data.use_now(id(1));
+        data.mark_used(id(1));
         data.trim(|needed| needed == id(2));
-        assert_eq!((data.use_now(id(2)), data.use_now(id(4)), names(&files)), (true, true, 2));
+        assert_eq!((data.mark_used(id(2)), data.mark_used(id(4)), names(&files)), (true, true, 2));
         let (mut data, files) = start(0);
         add(&mut data, 1, &[b"abc"]);
-        data.use_now(id(1));
+        data.mark_used(id(1));
         data.trim(|_| false);
         assert_eq!(names(&files), 1, "there is no limit");
     }
 
     #[test]
-    fn a_full_disk_is_told_with_the_task() {
+    fn remembers_why_data_could_not_be_stored() {
         let (mut data, files) = start(100);
         add(&mut data, 1, &[b"12345678", b"12345678", b"12345678"]);
-        assert_eq!((data.use_now(id(1)), data.failure(id(1))), (false, Some("the disk is full")));
+        assert_eq!((data.mark_used(id(1)), data.failure(id(1))), (false, Some("the disk is full")));
         assert_eq!((data.failure(id(2)), names(&files)), (None, 0));
     }
 }

@@ -1,5 +1,4 @@
-//! The code of functions that the service has sent. Those used least recently are removed when there is too much; the service
-//! sends them again.
+//! An LRU cache of the function code that the service has sent. The service resends evicted functions on demand.
 
 use crate::uuid::Uuid;
 use machine::Blob;
@@ -7,7 +6,7 @@ use std::collections::BTreeMap;
 
 const BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The code of each function, with the number of its last use.
+/// The code of each function, with the sequence number of its last use.
 #[derive(Debug, Default)]
 pub(super) struct FunctionCache {
     functions: BTreeMap<Uuid, (Blob, u64)>,

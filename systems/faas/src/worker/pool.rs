@@ -1,8 +1,8 @@
 //! The process pool: the slots, and the tasks that wait for one.
 //!
-//! A slot is sent one task at a time, so that none waits behind a long one. Only tasks of quick functions are sent ahead, so
-//! that the slot finds the next one when it has finished one. The hard thing is that every task is reported exactly once,
-//! whatever ends: a slot, its connection, the zygote, or the connection to the service.
+//! A slot is normally sent one task at a time, so that no task waits behind a long one. Only tasks of quick functions
+//! are pipelined, so that the slot can start the next without waiting. Every task must be reported exactly once, even
+//! if a slot, its connection, the zygote or the connection to the service fails.
 
 mod connections;
 mod processes;
@@ -22,7 +22,7 @@ use machine::blob::BLOB_MIN;
 use machine::{ConnId, Context, Instant, Metrics, Rng};
 use std::collections::VecDeque;
 
-/// Tasks of quick functions that a slot is sent, with the one that it runs.
+/// The maximum number of quick tasks that a slot holds, including the running one.
 const AHEAD_MAX: usize = 8;
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) struct SlotPool {
     launches: u64,
     secrets: Rng,
     run_times: RunTimes,
-    draft: Vec<u8>,
+    scratch: Vec<u8>,
     is_shutting_down: bool,
     counts: Counts,
 }
@@ -69,13 +69,13 @@ impl SlotPool {
             launches: 0,
             secrets,
             run_times: RunTimes::default(),
-            draft: Vec::new(),
+            scratch: Vec::new(),
             is_shutting_down: false,
             counts: Counts::default(),
         }
     }
 
-    /// From now on no process is started.
+    /// Stops starting new processes.
     pub(super) fn on_shutdown(&mut self) {
         self.is_shutting_down = true;
     }
@@ -90,13 +90,13 @@ impl SlotPool {
         self.waiting.len() + self.slots.iter().map(|slot| slot.sent.len()).sum::<usize>()
     }
 
-    /// How many tasks there may be: one for each slot, and a window more while they are quick.
+    /// Returns how many tasks the pool may hold: one per slot, plus `window` while tasks are quick.
     pub(super) fn capacity(&self, window: usize) -> usize {
         let slots = self.slots.iter().filter(|slot| slot.is_reliable()).count();
         if self.run_times.are_quick() && slots > 0 { slots + window } else { slots }
     }
 
-    /// Removes data that is too much and that no task here names.
+    /// Evicts cached data that exceeds the limit and that no held task refers to.
     pub(super) fn trim_data(&mut self) {
         let tasks = || self.waiting.iter().chain(self.slots.iter().flat_map(|slot| &slot.sent));
         let is_needed = |id: DataId| tasks().any(|task| task.data.contains(&id));
@@ -118,7 +118,7 @@ impl SlotPool {
         }
     }
 
-    /// A slot without a task; or for a quick function the one with the fewest tasks, all of quick ones.
+    /// Picks an idle slot. Failing that, a quick function gets the least loaded slot that is running quick tasks.
     fn free_slot(&self, function: Uuid, now: Instant) -> Option<usize> {
         let ready = || self.slots.iter().enumerate().filter(|(_, slot)| slot.stage == Stage::Ready);
         if let Some((at, _)) = ready().find(|(_, slot)| slot.sent.is_empty()) {
@@ -139,13 +139,13 @@ impl SlotPool {
     fn send(&mut self, at: usize, task: AssignedTask, cx: &mut impl Context) {
         let slot = &mut self.slots[at];
         let conn = slot.conn.expect("a ready slot has a connection");
-        self.draft.clear();
-        slot_protocol::write_task(&mut self.draft, &task, slot.add_function(task.function));
+        self.scratch.clear();
+        slot_protocol::write_task(&mut self.scratch, &task, slot.add_function(task.function));
         if task.payload.len() < BLOB_MIN {
-            self.draft.extend_from_slice(&task.payload);
-            cx.write(conn, &self.draft);
+            self.scratch.extend_from_slice(&task.payload);
+            cx.write(conn, &self.scratch);
         } else {
-            cx.write(conn, &self.draft);
+            cx.write(conn, &self.scratch);
             cx.write_blob(conn, task.payload.clone());
         }
         if slot.sent.is_empty() {
@@ -154,7 +154,7 @@ impl SlotPool {
         slot.sent.push_back(task);
     }
 
-    /// Reports on a task, unless the session has ended in which it was received.
+    /// Reports on a task, unless the session in which it was received has ended.
     fn report(&mut self, session: Session, report: &Report<'_>, cx: &mut impl Context) {
         if self.service.session() != Some(session) {
             return;
@@ -167,13 +167,14 @@ impl SlotPool {
         self.service.report(report, cx);
     }
 
-    /// Returns a task that was not started to the service.
+    /// Returns an unstarted task to the service.
     pub(super) fn return_task(&mut self, task: &AssignedTask, reason: ReturnReason, cx: &mut impl Context) {
         let end = AttemptEnd::Returned { reason, message: "" };
         self.report(task.session, &task.report((0, 0), end), cx);
     }
 
-    /// Returns a task whose data is not here: the service sends that again. Where it cannot be stored, the attempt counts.
+    /// Returns a task whose data is missing, so that the service resends the data. If the data could not be stored, the
+    /// attempt counts as lost.
     pub(super) fn return_without_data(
         &mut self,
         task: &AssignedTask,
@@ -196,18 +197,18 @@ impl SlotPool {
     /// Ends a task that is no longer wanted.
     pub(super) fn cancel(&mut self, id: Uuid, attempt: u32, cx: &mut impl Context) {
         let session = self.service.session();
-        let is_it =
+        let is_match =
             |task: &AssignedTask| (task.id, task.attempt, Some(task.session)) == (id, attempt, session);
-        if let Some(task) = self.waiting.iter().position(is_it).and_then(|at| self.waiting.remove(at)) {
+        if let Some(task) = self.waiting.iter().position(is_match).and_then(|at| self.waiting.remove(at)) {
             self.report_cancelled(&task, cx);
         } else if let Some(task) =
-            self.slots.iter_mut().flat_map(|slot| &mut slot.sent).find(|task| is_it(task))
+            self.slots.iter_mut().flat_map(|slot| &mut slot.sent).find(|task| is_match(task))
         {
             task.is_cancelled = true;
         }
     }
 
-    /// Reports on a cancelled task that was not begun.
+    /// Reports a task that was cancelled before it started.
     fn report_cancelled(&mut self, task: &AssignedTask, cx: &mut impl Context) {
         let message = "the task was cancelled";
         let exception = &pickle::exception("RuntimeError", message);
@@ -218,7 +219,7 @@ impl SlotPool {
     pub(super) fn metrics(&self, into: &mut Metrics) {
         let counts = &self.counts;
         let ready = self.slots.iter().filter(|slot| slot.stage == Stage::Ready).count();
-        into.counter("worker_completed_total", "tasks that went well", counts.completed);
+        into.counter("worker_completed_total", "tasks that succeeded", counts.completed);
         into.counter("worker_failed_total", "tasks that failed", counts.failed);
         into.counter("worker_returned_total", "tasks that went back to the service", counts.returned);
         into.counter("worker_launched_total", "processes that were forked for slots", counts.launched);

@@ -1,31 +1,31 @@
-//! How long functions run here. A quick one's tasks are sent to slots that still run another task.
+//! Tracks the run times of functions. Tasks of a quick function may be sent to a slot that is still busy.
 
 use crate::uuid::Uuid;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-/// Functions whose runs are counted; with one more, counting begins again for all.
+/// The maximum number of tracked functions. One more resets the counts of all.
 const FUNCTIONS_MAX: usize = 4096;
 
-/// A function is quick after so many quick runs in a row.
+/// A function counts as quick after this many consecutive quick runs.
 const RUNS: u32 = 8;
 
-/// Run times of functions, and of all together.
+/// Run time statistics, per function and overall.
 #[derive(Debug, Default)]
 pub(super) struct RunTimes {
     quick_runs: BTreeMap<Uuid, u32>,
-    /// The mean of all runs, in which the last count most, in microseconds.
+    /// An exponential moving average of all runs, in microseconds.
     mean_us: u64,
     runs: u32,
 }
 
 impl RunTimes {
-    /// Shorter runs are quick: a task that waits for one loses less time than a slot that waits for its next task.
+    /// The threshold for a quick run. Below it, queueing a task behind the run costs less than leaving the slot idle.
     pub(super) const QUICK: Duration = Duration::from_millis(1);
 
     const QUICK_US: u64 = 1000;
 
-    /// Longer runs count as this in the mean, in microseconds, so that a long one is soon forgotten.
+    /// Runs are capped at this many microseconds in the average, so that one long run is soon forgotten.
     const SLOW_US: u64 = 20 * Self::QUICK_US;
 
     pub(super) fn record(&mut self, function: Uuid, run_us: u64) {
@@ -48,8 +48,8 @@ impl RunTimes {
         self.runs >= RUNS && self.mean_us < Self::QUICK_US
     }
 
-    /// No task has ended for a while: what runs is not quick.
-    pub(super) fn on_standstill(&mut self) {
+    /// Records that no task has finished for a while, so the running tasks are not quick.
+    pub(super) fn on_stall(&mut self) {
         self.mean_us = self.mean_us.max(Self::SLOW_US);
     }
 }
@@ -70,7 +70,10 @@ mod tests {
         }
         assert!(times.is_quick_function(QUICK) && times.are_quick());
         times.record(QUICK, 1000);
-        assert!(!times.is_quick_function(QUICK) && times.are_quick(), "one is not all");
+        assert!(
+            !times.is_quick_function(QUICK) && times.are_quick(),
+            "one slow run barely moves the average"
+        );
     }
 
     #[test]
@@ -80,7 +83,7 @@ mod tests {
             (0..64).for_each(|_| times.record(QUICK, 5));
             assert!(times.are_quick());
             if halt {
-                times.on_standstill();
+                times.on_stall();
             } else {
                 times.record(SLOW, 60_000_000);
             }

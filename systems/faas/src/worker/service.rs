@@ -1,4 +1,4 @@
-//! The worker as the runtime sees it: its connection to the service, its pool, and its shutdown.
+//! The worker's `Service` implementation, which drives the connection to the service, the pool and shutdown.
 
 use super::config::Config;
 use super::function_cache::FunctionCache;
@@ -16,10 +16,10 @@ use machine::{
 };
 use wire::Outcome;
 
-/// The earliest time at which anything is due.
+/// The timer for the earliest deadline.
 const TIMER: TimerId = TimerId(1);
 
-/// How long before the end of a shutdown running tasks are ended.
+/// Running tasks are killed this long before the shutdown deadline.
 const STOP_BEFORE_END: Duration = Duration::from_millis(500);
 
 /// A worker.
@@ -28,7 +28,7 @@ pub struct Worker {
     pool: SlotPool,
     functions: FunctionCache,
     timer_at: Option<Instant>,
-    /// Set while the worker shuts down: when running tasks are ended.
+    /// During shutdown, the time at which running tasks are killed.
     stop_at: Option<Instant>,
     is_done: bool,
 }
@@ -57,7 +57,7 @@ impl Service for Worker {
             Listening::Bound(_) => self.pool.zygote.start(&self.pool.config, cx),
             Listening::Failed(why) => (self.pool.config.log_line)(&format!("slots cannot connect: {why}")),
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = ()>) {
@@ -66,7 +66,7 @@ impl Service for Worker {
             Opened::Dialled => {}
             Opened::Pipe(child, kind) => self.pool.zygote.on_pipe(child, kind, conn, &self.pool.config, cx),
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
@@ -75,7 +75,7 @@ impl Service for Worker {
         } else {
             self.pool.on_bytes(conn, input, cx);
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
@@ -90,7 +90,7 @@ impl Service for Worker {
         } else {
             self.pool.on_close(conn, cx);
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_close(&mut self, conn: ConnId, _: DisconnectReason, cx: &mut impl Context<Message = ()>) {
@@ -99,12 +99,12 @@ impl Service for Worker {
 
     fn on_timer(&mut self, _: TimerId, cx: &mut impl Context<Message = ()>) {
         self.timer_at = None;
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_child(&mut self, child: ChildId, event: ChildEvent, cx: &mut impl Context<Message = ()>) {
         self.pool.on_child(child, event, cx.now());
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = ()>) {
@@ -112,7 +112,7 @@ impl Service for Worker {
         self.stop_at = Some(cx.now() + span.saturating_sub(STOP_BEFORE_END.min(span / 2)));
         self.pool.on_shutdown();
         self.pool.service.send_heartbeat(self.pool.heartbeat(), cx);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn metrics(&self, into: &mut Metrics) {
@@ -128,13 +128,13 @@ impl Service for Worker {
 }
 
 impl Worker {
-    /// After each event: what is due, and a timer for what is due next.
-    fn settle(&mut self, cx: &mut impl Context<Message = ()>) {
+    /// Runs after each event. Performs the work that is due, and sets the timer for the next deadline.
+    fn after_event(&mut self, cx: &mut impl Context<Message = ()>) {
         if self.is_done {
             return;
         }
-        let pool = self.pool.settle(cx);
-        let service = self.settle_service(cx);
+        let pool = self.pool.poll(cx);
+        let service = self.poll_service(cx);
         let stop = self.stop_at.and_then(|at| self.finish(at, cx));
         if let Some(due) = [pool, service, stop].into_iter().flatten().min()
             && self.timer_at.is_none_or(|at| due < at)
@@ -145,12 +145,12 @@ impl Worker {
     }
 
     /// Connects to the service, keeps the connection alive, and requests tasks; returns when to call this again.
-    fn settle_service(&mut self, cx: &mut impl Context<Message = ()>) -> Option<Instant> {
+    fn poll_service(&mut self, cx: &mut impl Context<Message = ()>) -> Option<Instant> {
         let (heartbeat, is_shutting_down) = (self.pool.heartbeat(), self.stop_at.is_some());
         let is_busy = heartbeat.running + heartbeat.waiting > 0;
         let is_due = self.pool.service.due(is_busy) <= cx.now();
         if self.pool.service.conn().is_none() {
-            // Before Python is ready no task could run.
+            // Do not connect until Python is ready to run tasks.
             let python = self.pool.zygote.python()?;
             if is_due && !is_shutting_down {
                 self.pool.service.connect(&self.pool.config, python, cx);
@@ -191,7 +191,7 @@ impl Worker {
         let was_registered = self.pool.service.session().is_some();
         let failures = self.pool.service.on_lost(cx.now());
         self.pool.on_service_lost(cx);
-        // Once for a service that is lost, and now and then for one that does not come back.
+        // Log the initial loss, and then failed reconnects at exponentially growing intervals.
         if was_registered || failures.is_power_of_two() {
             (self.pool.config.log_line)(&format!("{why} ({}); trying again", self.pool.config.service));
         }
@@ -216,12 +216,12 @@ impl Worker {
             Frame::Ack(Ack::Welcome { .. })
                 if self.pool.config.token.is_empty() && cx.user(conn) == User::Other =>
             {
-                let why = "another user of this machine answers there: it is believed only with a token (--auth-file)";
+                let why = "another user of this machine answers there: it is trusted only with a token (--auth-file)";
                 self.lose_service(why, cx);
             }
             Frame::Ack(Ack::Welcome { heartbeat, session, version }) => {
                 self.pool.service.on_welcome(heartbeat, (session, version), cx.now());
-                // The service sends each function once a connection.
+                // The service sends each function once per connection.
                 self.functions = FunctionCache::default();
                 let (slots, service) = (self.pool.config.slots, &self.pool.config.service);
                 let python = self.pool.zygote.python().map_or("", |python| &python.python);
@@ -245,7 +245,7 @@ impl Worker {
                 }
             }
             Frame::Registration(_) | Frame::RequestTask { .. } | Frame::ResultReady { .. } => {
-                self.lose_service("what answers there is a worker, not the service", cx);
+                self.lose_service("the other end is a worker, not the service", cx);
             }
         }
     }
@@ -273,7 +273,7 @@ impl Worker {
             is_cancelled: false,
         };
         let mut missing = data::hashes(&task.data);
-        missing.retain(|id| !self.pool.data.use_now(DataId(*id)));
+        missing.retain(|id| !self.pool.data.mark_used(DataId(*id)));
         if self.stop_at.is_some() {
             self.pool.return_task(&task, ReturnReason::ShuttingDown, cx);
         } else if !has_code {

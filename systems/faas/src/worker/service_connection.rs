@@ -1,5 +1,5 @@
-//! The connection to the service: made, lost, and made again after a pause that grows. A service that sends nothing for too
-//! long is lost as well.
+//! The connection to the service, which reconnects with exponential backoff. A service that is silent for too long is
+//! treated as lost.
 
 use super::config::Config;
 use super::zygote::PythonInfo;
@@ -14,30 +14,30 @@ use machine::{Blob, ConnId, Context, Dial, Input, Instant, Progress, Rng};
 use std::collections::BTreeMap;
 use wire::Outcome;
 
-/// How long connecting may take, and after that the answer to the registration.
+/// The timeout for connecting and receiving the reply to the registration.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// The pause before the next attempt to connect, and the longest.
+/// The initial and maximum reconnect backoff.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A worker without tasks sends heartbeats this many times less often.
+/// An idle worker multiplies its heartbeat interval by this factor.
 const IDLE_FACTOR: u32 = 3;
 
-/// The service is lost after so many heartbeats without an answer.
+/// The service is considered lost after this many heartbeat intervals without a reply.
 const MISSED_MAX: u32 = 3;
 
-/// Tasks that a worker holds besides those that run, as long as tasks are quick.
+/// The number of extra tasks that a worker queues while tasks are quick.
 pub(super) const WINDOW: u16 = 64;
 
-/// While there are more bytes of reports that were not acknowledged, the worker requests no tasks.
+/// The worker stops requesting tasks while its unacknowledged reports exceed this many bytes.
 const UNACKED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// There is no connection; one is made at this time.
     Disconnected(Instant),
-    /// The service has not answered the registration; it has until this time.
+    /// The registration has been sent, and the service must reply by this time.
     Registering(ConnId, Instant),
     Registered(ConnId, Session),
 }
@@ -46,19 +46,19 @@ enum Stage {
 pub(super) struct ServiceConnection {
     stage: Stage,
     has_opened: bool,
-    /// What is sent to the service in parts, and what comes from it so.
+    /// The state of multi-part transfers to and from the service.
     sender: FrameSender,
     pub(super) parts: FrameParts,
     failures: u32,
     heartbeat_interval: Duration,
     last_received: Instant,
-    /// How far bytes had got both ways when that was last looked at.
+    /// The connection's progress in both directions at the last check.
     progress: Progress,
     last_heartbeat: Instant,
     /// Tasks that were requested and not received.
     requested: u32,
-    /// The length of each report that the service has not acknowledged, by task and attempt. They end with the session, for
-    /// they count in no other.
+    /// The length of each unacknowledged report, by task and attempt. Reports are valid only in their own session, so
+    /// this is cleared when the session ends.
     unacked_reports: BTreeMap<(Uuid, u32), usize>,
     unacked_bytes: usize,
     worker: Uuid,
@@ -101,7 +101,7 @@ impl ServiceConnection {
         }
     }
 
-    /// When to connect, to give up, or to send a heartbeat.
+    /// Returns the next deadline: for reconnecting, for the registration to time out, or for the next heartbeat.
     pub(super) fn due(&self, is_busy: bool) -> Instant {
         match self.stage {
             Stage::Disconnected(at) | Stage::Registering(_, at) => at,
@@ -161,19 +161,19 @@ impl ServiceConnection {
         (self.failures, self.requested, self.last_received, self.last_heartbeat) = (0, 0, now, now);
     }
 
-    /// The connection is lost, and will be made again; returns how often in a row that was so.
+    /// Schedules a reconnect, and returns the number of consecutive failures.
     pub(super) fn on_lost(&mut self, now: Instant) -> u32 {
         self.unacked_reports.clear();
         self.unacked_bytes = 0;
         let pause = PAUSE.saturating_mul(1 << self.failures.min(10)).min(PAUSE_MAX);
-        // Workers that lost a service together do not come back together.
+        // Add jitter, so that workers that lost the service together do not all reconnect at once.
         let pause = pause / 2 + Duration::from_nanos(self.rng.below(machine::time::nanos(pause / 2).max(1)));
         self.stage = Stage::Disconnected(now + pause);
         self.failures = self.failures.saturating_add(1);
         self.failures
     }
 
-    /// Sends a heartbeat when it is due. False when the service has not answered for too long.
+    /// Sends a heartbeat if one is due. Returns `false` if the service has been silent for too long.
     pub(super) fn keep_alive(&mut self, heartbeat: Heartbeat, cx: &mut impl Context) -> bool {
         let Stage::Registered(conn, _) = self.stage else { return true };
         let due = self.due(heartbeat.running + heartbeat.waiting > 0);
@@ -183,9 +183,10 @@ impl ServiceConnection {
         // Only a heartbeat that was sent can be unanswered.
         let is_unanswered = self.last_heartbeat > self.last_received;
         if is_unanswered && cx.now() - self.last_received > self.heartbeat_interval * MISSED_MAX {
-            // Where this worker was itself held up, answers may not be read yet.
+            // If this worker was itself stalled, it may not have read the replies yet.
             let is_late = due + self.heartbeat_interval <= cx.now();
-            // A frame that still arrives is an answer, too, and there can be none to a heartbeat that waits behind a result.
+            // A partially received frame also shows that the service is alive. So does progress on a large result,
+            // since a heartbeat that is queued behind it cannot be answered.
             let (before, progress) = (self.progress, cx.progress(conn));
             let is_taking = !progress.is_delivered && progress.taken > before.taken;
             if !is_late && !is_taking && progress.unread <= before.unread {
@@ -206,8 +207,8 @@ impl ServiceConnection {
         self.last_heartbeat = cx.now();
     }
 
-    /// Requests tasks for which there is room. It waits until there are several: with a request for each task the service
-    /// would read twice as many frames.
+    /// Requests tasks to fill `room`. Requests are batched, because one per task would double the frames that the
+    /// service reads.
     pub(super) fn request_tasks(&mut self, room: usize, cx: &mut impl Context) {
         let Stage::Registered(conn, _) = self.stage else { return };
         let more = u32::try_from(room).unwrap_or(u32::MAX).saturating_sub(self.requested);
@@ -239,24 +240,24 @@ impl ServiceConnection {
         if bytes.len() < BLOB_MIN && report.data.is_empty() {
             cx.write(conn, &bytes);
         } else {
-            // Behind the data that it names.
+            // Queue the report behind the data that it refers to.
             self.sender.send(conn, &mut bytes, cx);
         }
     }
 
-    /// Whether the service takes data beside reports, and tracebacks: an older one does not.
+    /// Whether the service accepts large data and tracebacks. Older versions do not.
     pub(super) fn takes_data(&self) -> bool {
         self.sender.takes_data()
     }
 
-    /// Sends data that the next report names.
+    /// Sends data that the next report refers to.
     pub(super) fn send_data(&mut self, id: [u8; 32], bytes: Blob, cx: &mut impl Context) {
         if let Stage::Registered(conn, _) = self.stage {
             self.sender.send_data(conn, id, bytes, cx);
         }
     }
 
-    /// The connection takes output again.
+    /// Resumes sending once the connection is writable again.
     pub(super) fn on_writable(&mut self, cx: &mut impl Context) {
         if let Stage::Registered(conn, _) = self.stage {
             self.sender.proceed(conn, cx);

@@ -1,7 +1,7 @@
-//! A slot: one process that runs one task after the other, and the tasks that it was sent.
+//! A slot: a process that runs one task at a time, together with the tasks that were sent to it.
 //!
-//! Its process can end at any time: by itself, by the worker, or by something unknown. What became of the task that it ran is
-//! clear only when the process is gone and its last output was read.
+//! The process can exit, or be killed by the worker or from outside, at any time. The outcome of its running task is
+//! known only once the process is gone and all of its output has been read.
 
 use super::config::SlotLimits;
 use super::zygote::ExitStatus;
@@ -23,15 +23,15 @@ const SIGXFSZ: i32 = 25;
 /// How long a process may take from its fork to its first record.
 const START_MAX: Duration = Duration::from_secs(30);
 
-/// How long a process may outlive its connection, and the other way round. Long enough that on a busy machine a process
-/// that ends by itself is not killed.
+/// How long a process may outlive its connection, or the reverse. It is long enough that a process that is exiting
+/// normally on a busy machine is not killed.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The pause before a slot that never came up is started again, and the longest.
+/// The initial and maximum backoff before restarting a slot that failed to start.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Functions that a slot holds. Before it gets another it drops them all.
+/// The maximum number of functions that a slot caches. The cache is cleared when it is full.
 const FUNCTIONS_MAX: usize = 1024;
 
 /// A task that the service has assigned to this worker.
@@ -44,19 +44,19 @@ pub(super) struct AssignedTask {
     pub function: Uuid,
     pub code: Blob,
     pub payload: Blob,
-    /// What its arguments refer to.
+    /// The large data that the arguments refer to.
     pub data: Arc<[DataId]>,
     /// Its result may refer to data.
     pub reads_data: bool,
-    /// How long it may run; zero for any time.
+    /// The timeout. Zero means no timeout.
     pub timeout: Duration,
     pub received: Instant,
-    /// It is no longer wanted. Where it was sent ahead, it ends when its turn comes.
+    /// The task was cancelled. If it is queued in a slot, the slot is killed when the task reaches the front.
     pub is_cancelled: bool,
 }
 
 impl AssignedTask {
-    /// A report on it, after so many microseconds in which it waited and ran, without output or data.
+    /// Builds a report with the given queue and run times, and without output or data.
     pub(super) fn report<'a>(&self, (queued_us, run_us): (u64, u64), end: AttemptEnd<'a>) -> Report<'a> {
         let (task, attempt) = (self.id, self.attempt);
         Report { task, attempt, queued_us, run_us, end, printed: b"", traceback: "", data: &[] }
@@ -66,13 +66,13 @@ impl AssignedTask {
 /// The state of a slot's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// There is none; one is started at this time.
+    /// There is no process. One will be started at this time.
     Absent(Instant),
     /// It was started at this time.
     Starting(Instant),
     /// It takes tasks.
     Ready,
-    /// It ends, and takes no more tasks.
+    /// It is exiting and takes no more tasks.
     Ending,
 }
 
@@ -91,7 +91,7 @@ pub(super) enum KillReason {
     Cancelled,
     /// The service that assigned its task is lost.
     ServiceLost,
-    /// The worker shuts down, or the process did not start in time.
+    /// The worker is shutting down, or the process did not start in time.
     Stopped,
     /// A function wrote into the connection.
     InvalidRecord,
@@ -99,36 +99,36 @@ pub(super) enum KillReason {
     ConnectionClosed,
 }
 
-/// What becomes of the task that a slot ran when it ended.
+/// The outcome of the task that a slot was running when it ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TaskEnd {
     /// It failed with an exception of this class and message.
     Failed(FailureKind, &'static str, String),
     /// It is returned to the service.
     Returned(ReturnReason, String),
-    /// Nobody waits for it.
+    /// It is dropped without a report, because its session has ended.
     Dropped,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     pub stage: Stage,
-    /// The number of the last start.
+    /// The launch number of the current process.
     pub launch: u64,
-    /// What the process must send first.
+    /// The secret that the process must send in its first record.
     pub secret: [u8; 16],
     pub conn: Option<ConnId>,
-    /// Tasks that it was sent. It runs the first.
+    /// The tasks that were sent to the slot. The first is running.
     pub sent: VecDeque<AssignedTask>,
-    /// Since when it runs the first.
+    /// When the first task started.
     pub since: Instant,
     kill_reason: Option<KillReason>,
-    /// It ends by itself, and has reported on every task that it began.
+    /// The process is exiting voluntarily, and has reported every task that it started.
     is_retired: bool,
     /// How its process ended, if it did so by itself.
     exit: Option<ExitStatus>,
     conn_closed: Option<Instant>,
-    /// When no process of it was left.
+    /// When the last of the slot's processes disappeared.
     gone: Option<Instant>,
     known_functions: BTreeSet<Uuid>,
     /// How many starts in a row failed.
@@ -136,7 +136,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// A process is being started.
+    /// Resets the slot for a newly launched process.
     pub(super) fn start(&mut self, launch: u64, secret: [u8; 16], now: Instant) {
         let (failures, sent) = (self.failures, core::mem::take(&mut self.sent));
         let stage = Stage::Starting(now);
@@ -154,7 +154,8 @@ impl Slot {
         self.stage == Stage::Ready || self.failures < 3
     }
 
-    /// Whether a function's code must be sent with a task, and whether the slot drops all other functions before.
+    /// Records that the slot gets a task of `function`. Returns whether the code must be sent, and whether the slot
+    /// must first clear its function cache.
     pub(super) fn add_function(&mut self, function: Uuid) -> (bool, bool) {
         if self.known_functions.contains(&function) {
             return (false, false);
@@ -167,13 +168,13 @@ impl Slot {
         (true, forgets)
     }
 
-    /// Its process ends by itself, after a last report.
+    /// Records that the process is exiting voluntarily after its last report.
     pub(super) fn retire(&mut self) {
         self.is_retired = true;
         self.stage = Stage::Ending;
     }
 
-    /// The worker kills it; the first reason counts. Returns whether the process is still to be killed.
+    /// Marks the slot as killed, keeping the first reason. Returns whether the caller must still kill the process.
     pub(super) fn kill(&mut self, reason: KillReason) -> bool {
         let is_first = self.kill_reason.is_none();
         self.kill_reason.get_or_insert(reason);
@@ -198,7 +199,7 @@ impl Slot {
         self.stage = Stage::Ending;
     }
 
-    /// No process of it is left.
+    /// Records that all of the slot's processes are gone.
     pub(super) fn on_gone(&mut self, now: Instant) {
         self.gone = Some(now);
         self.stage = Stage::Ending;
@@ -223,7 +224,7 @@ impl Slot {
         self.stage == Stage::Ending && self.gone.is_some() && is_silent
     }
 
-    /// What becomes of its first task, now that it is over. None when it has none, or has not begun it.
+    /// Returns the outcome of the ended slot's first task, or `None` if there is no task or it had not started.
     pub(super) fn task_end(&self, limits: &SlotLimits) -> Option<TaskEnd> {
         let task = self.sent.front().filter(|_| !self.is_retired)?;
         let died = |why: String| TaskEnd::Failed(FailureKind::Died, "RuntimeError", why);
@@ -263,7 +264,7 @@ impl Slot {
         })
     }
 
-    /// Has another process started; after a pause if this one failed to start.
+    /// Schedules a new process, with a backoff if this one failed to start.
     pub(super) fn restart(&mut self, now: Instant) {
         let has_started = !self.known_functions.is_empty() || self.conn_closed.is_some();
         self.failures = if has_started { 0 } else { self.failures + 1 };
@@ -332,7 +333,7 @@ mod tests {
         ConnId(machine::id::Key { index: 1, generation: 1 })
     }
 
-    /// A slot that runs a task, and has another.
+    /// Returns a slot with one running and one queued task.
     fn busy() -> Slot {
         let mut slot = Slot::default();
         slot.start(7, [3; 16], at(0));
@@ -392,8 +393,8 @@ mod tests {
     fn a_slot_is_over_when_it_is_gone_and_its_last_output_was_read() {
         let mut slot = busy();
         slot.on_gone(at(20));
-        assert!(!slot.is_over(at(20)), "it may have said something");
-        assert!(slot.is_over(at(20) + LINGER), "but not for ever");
+        assert!(!slot.is_over(at(20)), "output may still be unread");
+        assert!(slot.is_over(at(20) + LINGER), "the wait for output is bounded");
         let mut slot = busy();
         slot.on_conn_closed(at(20));
         assert!(!slot.is_over(at(5000)), "it may still run");
@@ -401,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_does_not_start_is_tried_less_and_less_often() {
+    fn failed_starts_back_off() {
         let mut slot = Slot::default();
         let mut pauses = Vec::new();
         for launch in 0..20 {
@@ -418,7 +419,7 @@ mod tests {
         slot.on_conn_closed(at(1));
         slot.on_gone(at(1));
         slot.restart(at(1));
-        assert_eq!(slot.stage, Stage::Absent(at(1)), "one that had started is started again at once");
+        assert_eq!(slot.stage, Stage::Absent(at(1)), "a slot that had connected restarts immediately");
     }
 
     #[test]

@@ -10,60 +10,60 @@ use wire::Outcome;
 /// Bytes of a slot's first record.
 const HELLO: usize = 24;
 
-/// Bytes of a report before its hashes.
+/// The size of a report's fields before its hashes, in bytes.
 const REPORT: usize = 43;
 
-/// Data that one result can name. A slot that names more is not ours.
+/// The maximum number of data hashes in a result. A report with more is invalid.
 const DATA_MAX: usize = 4096;
 
-/// The longest report: a result, what it names, its message, output and traceback.
+/// The maximum size of a report, including its hashes, message, output, traceback and value.
 const REPORT_MAX: usize = REPORT + 32 * DATA_MAX + TEXT_MAX + 4 * PRINTED_MAX + PAYLOAD_MAX;
 
-/// Bits of a task's flags: the function's code is there, the slot drops all other functions before, hashes are there, and
-/// the result may name data.
+/// Task flags: the function's code is included, the slot must clear its function cache first, data hashes are included,
+/// and the result may refer to data.
 const HAS_CODE: u8 = 1;
 const FORGET_OTHERS: u8 = 2;
 const HAS_DATA: u8 = 4;
 const READS_DATA: u8 = 8;
 
-/// A record that no slot writes: a function has written into the connection.
+/// A malformed record, which means that a function has written to the slot's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct InvalidRecord;
 
 /// The first record of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
-    /// The number of the start.
+    /// The slot's launch number.
     pub launch: u64,
-    /// What only this slot was given.
+    /// The secret that only this slot was given.
     pub secret: [u8; 16],
 }
 
-/// What became of a task.
+/// A slot's report of a task's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotReport<'a> {
     pub task: Uuid,
     pub attempt: u32,
     /// None when the task succeeded.
     pub failure: Option<FailureKind>,
-    /// The slot now ends by itself: the function left it in a state that is not for other tasks.
+    /// The slot is exiting, because the function left it in a state that is unfit for other tasks.
     pub retires: bool,
     /// How long the function ran, in microseconds.
     pub run_us: u64,
-    /// Why it failed, for people.
+    /// A human-readable error message.
     pub message: &'a str,
-    /// What was printed: head and tail.
+    /// The beginning and end of the printed output.
     pub output: &'a [u8],
-    /// Where it raised.
+    /// The traceback of the exception.
     pub traceback: &'a [u8],
-    /// The files that the slot wrote for what the value names.
+    /// The hashes of the data that the value refers to. The slot has written a file for each.
     pub data: &'a [[u8; 32]],
     /// The pickled value or exception.
     pub value: &'a [u8],
 }
 
-/// Appends a task without its payload, which follows. Its code is written for a slot that has not had the function (`is_new`);
-/// with `forgets` the slot drops all other functions.
+/// Appends a task record without its payload, which the caller must send next. The code is included if `is_new` is set.
+/// If `forgets` is set, the slot first clears its function cache.
 pub(super) fn write_task(into: &mut Vec<u8>, assigned: &AssignedTask, (is_new, forgets): (bool, bool)) {
     let AssignedTask { id: task, attempt, function, code, payload, data, .. } = assigned;
     let code: &[u8] = if is_new { code } else { &[] };
@@ -85,7 +85,7 @@ pub(super) fn write_task(into: &mut Vec<u8>, assigned: &AssignedTask, (is_new, f
     }
 }
 
-/// Reads a record, which is its length (4) and its body.
+/// Reads a record, which consists of a 4-byte length and a body.
 fn read_record<'a, T>(
     bytes: &'a [u8],
     length_max: usize,
@@ -120,12 +120,13 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
     let failure = match (body.byte()?, body.byte()?) {
         (0, _) => None,
         (1, kind) => Some(FailureKind::from_byte(kind)?),
-        _ => return Err("an end of no known kind"),
+        _ => return Err("unknown attempt outcome"),
     };
     let (retires, run_us) = (body.byte()? != 0, body.u64()?);
     let (message, output, traceback) = (body.u16()?, body.u32()?, body.u32()?);
     let data = body.hashes()?;
-    let message = std::str::from_utf8(body.take(message.into())?).unwrap_or("(its words are no text)");
+    let message =
+        std::str::from_utf8(body.take(message.into())?).unwrap_or("(the message is not valid UTF-8)");
     let (output, traceback) = (body.take(output as usize)?, body.take(traceback as usize)?);
     if body.0.len() > PAYLOAD_MAX || data.len() > DATA_MAX {
         return Err("a value that is too long");
@@ -189,7 +190,7 @@ mod tests {
             let mut shorter = bytes[..4 + length].to_vec();
             shorter[..4].copy_from_slice(&(length as u32).to_le_bytes());
             let read = read_report(&shorter);
-            // The result is what is left: it may be shorter.
+            // The value is the rest of the record, so a shorter one is still valid.
             let is_whole = length >= bytes.len() - 4 - b"value".len();
             assert_eq!(matches!(read, Outcome::Done { .. }), is_whole, "{length}: {read:?}");
         }

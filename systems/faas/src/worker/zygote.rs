@@ -1,5 +1,5 @@
-//! The zygote: a Python process that has imported what the operator named, and forks the slots. It reads and writes lines.
-//! When it ends, all slots end, and another is started after a pause that grows.
+//! The zygote: a Python process that imports the preloaded modules and forks the slots. It speaks a line-based protocol
+//! on stdin and stdout. When it exits, all slots end, and it is restarted with exponential backoff.
 
 use super::config::Config;
 use crate::dispatch::PAYLOAD_MAX;
@@ -9,10 +9,10 @@ use core::time::Duration;
 use machine::{ChildId, Command, ConnId, Context, Instant, PipeKind};
 use serde_json::{Value, json};
 
-/// The longest line that it writes, in bytes. Longer ones are not its own, and are dropped.
+/// The maximum length of an output line, in bytes. A longer line cannot be part of the protocol and is dropped.
 const LINE_MAX: usize = 16 * 1024;
 
-/// The pause before it is started again, and the longest.
+/// The initial and maximum backoff before a restart.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -23,27 +23,27 @@ pub struct PythonInfo {
     pub python: Box<str>,
     /// The version of dill; empty for none.
     pub dill: Box<str>,
-    /// Bits of the restrictions that hold, as in [`RESTRICTIONS`].
+    /// A bit set of the active sandbox restrictions, indexed as in [`RESTRICTIONS`].
     pub restrictions: u16,
-    /// Why the others do not.
+    /// Why the other restrictions are unavailable.
     pub remarks: Box<str>,
 }
 
 /// How the process of a slot ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitStatus {
-    /// With this status.
+    /// The process exited with this status.
     Exit(i32),
-    /// By this signal.
+    /// The process was killed by this signal.
     Signal(i32),
 }
 
-/// What the zygote reports. Slots are named by the number of their start.
+/// An event that the zygote reports. Slots are identified by their launch number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ZygoteEvent {
-    /// It can fork slots.
+    /// The zygote is ready to fork slots.
     Ready(PythonInfo),
-    /// It cannot, for this reason, and ends.
+    /// The zygote failed to start for this reason, and is exiting.
     Failed(Box<str>),
     /// The process of a slot has ended by itself.
     Ended(u64, ExitStatus),
@@ -59,12 +59,12 @@ pub(super) struct Zygote {
     input: Option<ConnId>,
     output: Option<ConnId>,
     errors: Option<ConnId>,
-    /// Of its output and its error output the line that is not whole yet.
+    /// The incomplete last lines of stdout and stderr.
     output_line: Vec<u8>,
     error_line: Vec<u8>,
     python: Option<PythonInfo>,
     failures: u32,
-    /// When to start it, while there is none.
+    /// When to start the zygote, if it is not running.
     pub(super) start_at: Option<Instant>,
 }
 
@@ -88,7 +88,7 @@ impl Zygote {
         }));
     }
 
-    /// A pipe of a child is there.
+    /// Registers one of the zygote's pipes, and sends the settings once stdin is open.
     pub(super) fn on_pipe(
         &mut self,
         child: ChildId,
@@ -110,17 +110,17 @@ impl Zygote {
         }
     }
 
-    /// Whether that connection is one of its pipes.
+    /// Whether `conn` is one of the zygote's pipes.
     pub(super) fn owns(&self, conn: ConnId) -> bool {
         [self.input, self.output, self.errors].contains(&Some(conn))
     }
 
-    /// Its Python, when it can fork slots.
+    /// Returns the details of the zygote's Python once it is ready.
     pub(super) fn python(&self) -> Option<&PythonInfo> {
         self.python.as_ref()
     }
 
-    /// A child has ended. False when it was not the zygote.
+    /// Handles the exit of a child. Returns `false` if the child was not the zygote.
     pub(super) fn on_exit(&mut self, child: ChildId, now: Instant) -> bool {
         if self.child != Some(child) {
             return false;
@@ -137,14 +137,14 @@ impl Zygote {
         }
     }
 
-    /// Has it kill a slot with all processes that the slot started.
+    /// Asks the zygote to kill a slot and all processes that the slot started.
     pub(super) fn kill_slot(&self, launch: u64, cx: &mut impl Context) {
         if let Some(conn) = self.input {
             cx.write(conn, format!("kill {launch}\n").as_bytes());
         }
     }
 
-    /// Reads its output, and logs its error output.
+    /// Parses the zygote's stdout into events, and logs its stderr.
     pub(super) fn on_output(&mut self, conn: ConnId, bytes: &[u8], log_line: fn(&str)) -> Vec<ZygoteEvent> {
         let is_error = self.errors == Some(conn);
         let held = if is_error { &mut self.error_line } else { &mut self.output_line };
@@ -172,7 +172,7 @@ impl Zygote {
     }
 }
 
-/// Reads a line of its output; none for one that is not its own.
+/// Parses a line of the zygote's stdout. Returns `None` if the line is not an event.
 #[must_use]
 pub fn parse_event(line: &str) -> Option<ZygoteEvent> {
     let (verb, rest) = line.split_once(' ')?;
@@ -204,7 +204,7 @@ fn python_info(json: &Value) -> PythonInfo {
     PythonInfo { python: text("python"), dill: text("dill"), restrictions, remarks: text("remarks") }
 }
 
-/// The line of settings that it reads first.
+/// Returns the settings line, which the zygote reads first.
 #[must_use]
 pub fn settings(config: &Config) -> String {
     let limits = &config.slot_limits;
@@ -230,7 +230,7 @@ pub fn settings(config: &Config) -> String {
     format!("{all}\n")
 }
 
-/// The line that makes it fork a slot.
+/// Returns the line that makes the zygote fork a slot.
 pub(super) fn start_line(launch: u64, secret: &[u8; 16]) -> String {
     let secret: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("start {launch} {secret}\n")

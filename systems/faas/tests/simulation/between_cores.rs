@@ -1,4 +1,4 @@
-//! What several cores do together: batches with keys, tasks that they lend each other, many clients that wait for one task.
+//! Tests that span cores: batches with keys, lending of tasks, and many clients waiting for one task.
 
 use crate::data::path;
 use crate::http::{field, request, responses};
@@ -41,7 +41,7 @@ fn a_power_cut_leaves_no_key_without_its_batch() {
 }
 
 #[test]
-fn a_client_that_waits_gets_no_id_that_a_power_cut_takes_back() {
+fn task_id_from_a_timed_out_wait_survives_a_power_cut() {
     for seed in 0..60 {
         let mut played = Played::new(seed, 3, Limits::default());
         let function = played.register(None);
@@ -67,7 +67,7 @@ fn no_call_is_accepted_whose_data_is_removed_meanwhile() {
         let [old, new] = ["old", "new"].map(|text| json!(text.repeat(250)));
         assert_eq!(played.ask("PUT", &path(&old), old.clone()).0, 201);
         played.simulation.run_for(60 * SECOND);
-        // The new data takes the place of the old, which a call names at that moment.
+        // The new data evicts the old just as a call refers to the old.
         played.send("PUT", &path(&new), &new);
         let named = path(&old).split_off("/data/".len());
         let client = played.send_once("a", "/execute_function", &call(&function, &json!({"data": [named]})));
@@ -103,7 +103,7 @@ fn no_call_is_accepted_whose_function_is_removed_meanwhile() {
 }
 
 #[test]
-fn a_function_that_was_registered_again_is_there_whatever_follows() {
+fn repeated_registration_is_durable_and_known_to_all_cores() {
     for seed in 0..60 {
         let mut played = Played::new(seed, 3, Limits::default());
         let register = |played: &mut Played| {
@@ -123,13 +123,13 @@ fn a_function_that_was_registered_again_is_there_whatever_follows() {
             played.simulation.restart(NODE);
         }
         let body: Value = serde_json::from_str(&body).expect("it is JSON");
-        // Each connection may be another core's.
+        // Each connection may be accepted by a different core.
         (0..4).for_each(|_| drop(played.call(body["function_id"].as_str().expect("an id"), Value::Null)));
     }
 }
 
 #[test]
-fn cores_do_not_pass_tasks_to_and_fro_while_their_worker_is_busy() {
+fn tasks_do_not_bounce_between_cores_while_their_worker_is_busy() {
     for seed in 0..12 {
         let mut played = Played::new(seed, 2, Limits::default());
         let [old, new] = ["3.11.7", "3.13.0"].map(|python| played.worker(python));

@@ -1,4 +1,5 @@
-//! Large arguments and results: they are on all cores, make room for each other, and are durable before anybody hears of them.
+//! Large arguments and results reach all cores, are evicted to make space, and are durable before they are
+//! acknowledged.
 
 use crate::http::responses;
 use crate::played::Played;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Data of some length. It is JSON, as all that these clients send and get.
+/// Returns test data of about `length` bytes. It is JSON, because the test client handles nothing else.
 pub(crate) fn data(number: usize, length: usize) -> Value {
     json!(format!("{number:0length$}"))
 }
@@ -30,7 +31,7 @@ fn complete(played: &mut Played, worker: usize, data: &Value) {
     played.complete_with(worker, task, sha256(data), data.to_string().as_bytes());
 }
 
-/// The power fails now, and the service starts again.
+/// Cuts the power and restarts the service.
 pub(crate) fn cut_power(played: &mut Played) {
     played.simulation.power_cut(NODE);
     played.simulation.run_for(SECOND);
@@ -41,20 +42,20 @@ pub(crate) fn cut_power(played: &mut Played) {
 #[test]
 fn after_a_restart_all_cores_have_hundreds_of_pieces_of_data() {
     let mut played = Played::new(1, 8, Limits::default());
-    // For all cores together that is more than one event may send.
+    // Distributing this much data to all cores takes more messages than one event may send.
     let all: Vec<Value> = (0..700).map(|number| data(number, 10)).collect();
     for data in &all {
         assert_eq!(played.ask("PUT", &path(data), data.clone()).0, 201);
     }
     cut_power(&mut played);
-    // Each connection may be another core's.
+    // Each connection may be accepted by a different core.
     for data in all.iter().step_by(20) {
         assert_eq!(played.ask("GET", &path(data), Value::Null), (200, data.clone()));
     }
 }
 
 #[test]
-fn large_results_make_room_first_those_that_were_fetched() {
+fn fetched_large_results_are_evicted_first() {
     for cores in [1, 3] {
         let limits = Limits { data_max: 50_000, data_bytes_max: 200_000, ..Limits::default() };
         let mut played = Played::new(2, cores, limits);
@@ -76,7 +77,7 @@ fn large_results_make_room_first_those_that_were_fetched() {
         assert_eq!(
             is_there,
             [(200, 200), (404, 404), (200, 200)],
-            "nobody had the first, and the last is new"
+            "the first was never fetched, and the last is new"
         );
         let argument = data(8, 40_000);
         assert_eq!(played.ask("PUT", &path(&argument), argument.clone()).0, 201, "there is room");
@@ -84,7 +85,7 @@ fn large_results_make_room_first_those_that_were_fetched() {
 }
 
 #[test]
-fn data_for_which_there_is_not_always_room_is_refused_for_good() {
+fn data_over_half_of_the_total_limit_gets_413() {
     let mut played =
         Played::new(3, 2, Limits { data_max: 100_000, data_bytes_max: 100_000, ..Limits::default() });
     for (length, status) in [(60_000, 413), (40_000, 201)] {
@@ -120,7 +121,7 @@ fn no_result_outlives_its_data() {
 }
 
 #[test]
-fn whoever_hears_that_data_is_there_can_rely_on_it() {
+fn acknowledged_upload_survives_a_power_cut() {
     for seed in 0..40 {
         let mut played = Played::new(seed, 3, Limits::default());
         let data = data(0, 20_000);
@@ -129,10 +130,10 @@ fn whoever_hears_that_data_is_there_can_rely_on_it() {
             played.simulation.run_for(Duration::from_micros(10 * seed));
             client
         });
-        let is_told = played.simulation.run_within(SECOND, |simulation| {
+        let has_response = played.simulation.run_within(SECOND, |simulation| {
             clients.iter().any(|client| !responses(simulation.received(*client)).is_empty())
         });
-        assert!(is_told, "seed {seed}: nobody gets a response");
+        assert!(has_response, "seed {seed}: nobody gets a response");
         cut_power(&mut played);
         assert_eq!(played.ask("GET", &path(&data), Value::Null).0, 200, "seed {seed}");
     }

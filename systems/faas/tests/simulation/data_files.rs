@@ -1,4 +1,4 @@
-//! Data that has gone to files: clients and workers see no difference, and files neither go too soon nor stay for ever.
+//! Spilling data to files is invisible to clients and workers. A file is deleted once it is unneeded, and no sooner.
 
 use crate::data::{cut_power, data, path};
 use crate::played::{Played, call};
@@ -21,7 +21,7 @@ fn files(played: &mut Played) -> usize {
     played.simulation.stored_blobs(NODE).len()
 }
 
-/// Sends data; returns it, and the options of a call that names it.
+/// Uploads data, and returns it with the options of a call that refers to it.
 fn put(played: &mut Played) -> (Value, Value) {
     let data = data(1, 2000);
     assert_eq!(played.ask("PUT", &path(&data), data.clone()).0, 201);
@@ -29,7 +29,7 @@ fn put(played: &mut Played) -> (Value, Value) {
     (data, options)
 }
 
-/// A value that is stored as data, and what clients get of it.
+/// Returns a value large enough to be stored as data, and its base64 encoding.
 fn large_value() -> (Vec<u8>, String) {
     let (value, mut text) = ((0..=250).cycle().take(1 << 20).collect::<Vec<u8>>(), Vec::new());
     base64::encode(&value, &mut text);
@@ -81,7 +81,7 @@ fn a_large_result_waits_for_room_on_the_disk_and_then_goes_to_a_file() {
 }
 
 #[test]
-fn a_call_that_comes_as_its_data_is_removed_is_refused_or_gets_it() {
+fn call_that_races_with_data_removal_is_rejected_or_keeps_the_data() {
     let mut statuses = std::collections::BTreeSet::new();
     for step in 0..300 {
         let mut played = without_memory(3 * (step % 3) + 2);

@@ -1,4 +1,4 @@
-//! What clients can ask for, one thing at a time.
+//! One test for each feature of the API.
 
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
@@ -120,7 +120,7 @@ fn a_batch_that_is_sent_again_with_its_key_is_accepted_once() {
     played.simulation.kill(NODE);
     played.simulation.run_for(SECOND);
     played.simulation.restart(NODE);
-    // Each connection may be another core's.
+    // Each connection may be accepted by a different core.
     for _ in 0..6 {
         assert_eq!(played.ask_once("a", "/execute_functions", &batch), first);
     }
@@ -137,7 +137,7 @@ fn a_function_that_is_registered_again_with_a_key_is_the_same_one() {
         assert_eq!(status, 201, "{answer}");
         answer["function_id"].as_str().expect("it is registered").to_owned()
     };
-    // Each connection may be another core's.
+    // Each connection may be accepted by a different core.
     for _ in 0..6 {
         assert_eq!(again("f", "3.11"), first);
     }
@@ -159,7 +159,7 @@ fn a_worker_that_had_no_room_gets_tasks_when_its_last_one_has_failed() {
 }
 
 #[test]
-fn the_function_that_was_not_used_for_longest_makes_room_for_a_new_one() {
+fn least_recently_used_function_is_evicted() {
     for cores in [1, 3] {
         let mut played = Played::new(12, cores, Limits { functions_max: 4, ..Limits::default() });
         let [busy, old, called, new] = [(); 4].map(|()| {
@@ -171,7 +171,7 @@ fn the_function_that_was_not_used_for_longest_makes_room_for_a_new_one() {
         let task = played.task(worker);
         let unwanted = played.call(&called, Value::Null);
         assert_eq!(played.ask("DELETE", &format!("/task/{unwanted}"), Value::Null).0, 200);
-        // Each attempt may come to another core.
+        // Each request may reach a different core.
         let is_registered = (0..9).any(|_| {
             played.simulation.run_for(2 * SECOND);
             played.ask("POST", "/register_function", function("f", None)).0 == 201
@@ -193,7 +193,7 @@ fn the_function_that_was_not_used_for_longest_makes_room_for_a_new_one() {
 }
 
 #[test]
-fn what_raises_is_run_again_later_and_later_even_after_a_restart() {
+fn retry_backoff_doubles_and_survives_a_restart() {
     let mut played = Played::new(4, 1, Limits::default());
     let function = played.register(None);
     let mut worker = played.worker("3.11.7");
@@ -230,7 +230,7 @@ fn calls_wait_for_their_time_and_higher_priorities_go_first() {
         assert_eq!(task.0.to_string(), expected);
         played.complete(worker, task, b"value");
     }
-    assert_eq!(played.task_within(worker, 5 * SECOND), None, "it is to wait");
+    assert_eq!(played.task_within(worker, 5 * SECOND), None, "the delayed task is not due yet");
     assert_eq!(played.task(worker).0.to_string(), late);
 }
 
@@ -257,7 +257,7 @@ fn functions_run_on_the_python_that_pickled_them() {
 }
 
 #[test]
-fn clients_hear_within_a_second_that_the_disk_is_full() {
+fn clients_get_503_within_a_second_of_a_full_disk() {
     let mut played = Played::new(7, 2, Limits::default());
     let (function, worker) = (played.register(None), played.worker("3.11.7"));
     let ids = [(); 2].map(|()| played.call(&function, Value::Null));
@@ -270,8 +270,8 @@ fn clients_hear_within_a_second_that_the_disk_is_full() {
     assert_eq!(played.ask("POST", "/execute_function", call(&function, &Value::Null)).0, 503);
     played.complete(worker, task, b"value");
     let at = ids.iter().position(|id| *id == task.0.to_string()).expect("it is one of them");
-    assert_eq!(played.response(waits[at]).0, 503, "its end cannot be promised");
-    // Each connection may be another core's, and core 0 stores the data.
+    assert_eq!(played.response(waits[at]).0, 503, "the result cannot be made durable");
+    // Each connection may be accepted by a different core, and core 0 stores the data.
     for _ in 0..6 {
         assert_eq!(played.ask("PUT", &format!("/data/{SHA256}"), json!("abc")).0, 503);
     }

@@ -1,4 +1,4 @@
-//! Requests and responses as a client of the simulation sends and gets them.
+//! Minimal HTTP helpers for simulated clients.
 
 pub(crate) fn request(method: &str, path: &str, body: &str) -> Vec<u8> {
     let length = body.len();

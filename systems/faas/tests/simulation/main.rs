@@ -1,6 +1,6 @@
-//! The service in seeded simulations: clients that submit tasks, workers that are lost with tasks, a service that is killed or
-//! loses power, and workers that send results too late. Every accepted task ends exactly once, with the result of an attempt
-//! that counted, and what a client was told stays true.
+//! Seeded simulations of the service, in which clients submit tasks, workers are lost, the service is killed or loses
+//! power, and results arrive late. Every accepted task must end exactly once, with the result of a valid attempt, and
+//! no response to a client may be undone.
 
 mod between_cores;
 mod data;
@@ -17,8 +17,8 @@ use std::time::Duration;
 const SEEDS: u64 = 60;
 
 /// Runs the scenario of one seed.
-fn run(seed: u64, lies: BrokenGuarantees) -> Result<(u64, sim::Counts), String> {
-    run_scenario(Scenario::new(seed, lies))
+fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, sim::Counts), String> {
+    run_scenario(Scenario::new(seed, broken))
 }
 
 /// Rounds of work and faults, then time without faults, in which every task must end.
@@ -44,7 +44,7 @@ fn run_scenario(mut scenario: Scenario) -> Result<(u64, sim::Counts), String> {
             1 => scenario.simulation.kill(NODE),
             _ => scenario.simulation.power_cut(NODE),
         }
-        // Whatever the calendar says then, results that nobody could ask for are still there.
+        // However long the service was down, results that clients could not fetch must still be there.
         let days = scenario.simulation.workload().below(8) / 7 * 3;
         scenario.simulation.run_for(Duration::from_millis(50) + Duration::from_secs(days * 24 * 3600));
         scenario.read_clients()?;
@@ -86,17 +86,17 @@ fn accepted_tasks_end_exactly_once() {
 /// With a runtime that breaks its guarantees the scenario must fail, or it tests nothing.
 #[test]
 fn broken_guarantees_are_found() {
-    for lies in [
+    for broken in [
         BrokenGuarantees { unsynced: 300, ..BrokenGuarantees::none() },
         BrokenGuarantees { unchecked: 1000, ..BrokenGuarantees::none() },
         BrokenGuarantees { lose_tell: 20, ..BrokenGuarantees::none() },
     ] {
         // A torn record shows with about one seed in twenty. The search ends at the first failure.
-        assert!((0..200).any(|seed| run(seed, lies).is_err()), "{lies:?} was not found");
+        assert!((0..200).any(|seed| run(seed, broken).is_err()), "{broken:?} was not found");
     }
 }
 
-/// Where a power cut takes back the numbers of attempts, only sessions tell late results apart.
+/// If a power cut loses attempt numbers, only the session identifies a result as late.
 #[test]
 fn a_late_result_that_names_the_present_session_is_found() {
     let run = |seed: &u64| {

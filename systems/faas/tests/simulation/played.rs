@@ -1,4 +1,4 @@
-//! A service, a client that asks one thing at a time, and workers that the test plays.
+//! A test harness: the service, a client that sends one request at a time, and scripted workers.
 
 use crate::http::{request, responses};
 use crate::scenario::{FUNCTION, NODE, TIMEOUT, config};
@@ -29,7 +29,7 @@ struct Worker {
     data: Vec<u8>,
 }
 
-/// The request that registers a function of that name, pickled by that Python.
+/// Returns the body of a registration with this function name and Python version.
 pub(crate) fn function(name: &str, python: Option<&str>) -> Value {
     let mut code = Vec::new();
     base64::encode(FUNCTION, &mut code);
@@ -66,7 +66,7 @@ impl Played {
         self.response(client)
     }
 
-    /// The same with an idempotency key.
+    /// Sends a POST with an idempotency key, and waits for the response.
     #[track_caller]
     pub(crate) fn ask_once(&mut self, key: &str, path: &str, body: &Value) -> (u16, Value) {
         let client = self.send_once(key, path, body);
@@ -106,17 +106,17 @@ impl Played {
         self.worker_of(protocol::VERSION, python, 1)
     }
 
-    /// The same with two slots.
+    /// Like `worker`, but with two slots.
     pub(crate) fn worker_with_two_slots(&mut self, python: &str) -> usize {
         self.worker_of(protocol::VERSION, python, 2)
     }
 
-    /// The same with a program that takes large data.
+    /// Like `worker`, but with support for large data.
     pub(crate) fn worker_with_data(&mut self, python: &str) -> usize {
         self.worker_of(protocol::VERSION_WITH_PARTS, python, 1)
     }
 
-    /// The connection of a worker breaks.
+    /// Resets a worker's connection.
     pub(crate) fn lose(&mut self, worker: usize) {
         self.simulation.reset(self.workers[worker].client);
     }
@@ -193,12 +193,12 @@ impl Played {
         &self.workers[worker].data
     }
 
-    /// A worker reports what a task returned.
+    /// Reports a task's return value from a worker.
     pub(crate) fn complete(&mut self, worker: usize, task: (Uuid, u32), value: &[u8]) {
         self.report(worker, task, AttemptEnd::Completed(value), "", &[]);
     }
 
-    /// The same for a value that refers to data.
+    /// Like `complete`, for a value that refers to data.
     pub(crate) fn complete_with(&mut self, worker: usize, task: (Uuid, u32), id: [u8; 32], data: &[u8]) {
         let mut bytes = Vec::new();
         let piece = DataPiece { id, length: data.len() as u64, offset: 0, bytes: data };

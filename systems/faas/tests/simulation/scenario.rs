@@ -1,4 +1,4 @@
-//! Clients that submit tasks, workers that are lost with tasks, and what must be true of the results.
+//! A randomized scenario of clients and failing workers, and the checks on its results.
 
 use crate::http::{field, request, responses};
 use faas::config::{ApiCompatibility, Config, Limits, Mode, RetryPolicy, Tokens, Workers};
@@ -16,13 +16,13 @@ use wire::Outcome;
 pub(crate) const NODE: NodeId = NodeId(0);
 const CLIENTS: usize = 3;
 pub(crate) const WORKERS: usize = 3;
-/// Results of attempts whose lease had ended begin with this; none may count.
+/// The prefix of results from attempts whose lease had ended. No such result may be accepted.
 const LATE: &str = "late ";
 /// The longest results, in bytes: several sectors of the disk, so that a power cut leaves parts of them.
 const RESULT_MAX: u64 = 2000;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// `pickle.dumps(os.path.join)`. Any callable will do, for it is not called.
+/// `pickle.dumps(os.path.join)`. Any callable will do, because it is never called.
 pub(crate) const FUNCTION: &[u8] = b"\x80\x02cposixpath\njoin\nq\x00.";
 
 pub(crate) fn config(mode: Mode) -> Config {
@@ -52,7 +52,7 @@ struct Worker {
     has_opened: bool,
     session: Option<Session>,
     received: Vec<u8>,
-    /// The task and attempt of what it has received and not reported.
+    /// The tasks and attempts that the worker has received but not reported.
     tasks: Vec<(Uuid, u32)>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Scenario {
     workers: Vec<Worker>,
     mode: Mode,
     function: Option<String>,
-    /// Tasks that clients were told are accepted.
+    /// Tasks whose acceptance a client has seen.
     accepted: BTreeSet<String>,
     /// The result of each task when a client first saw it.
     results: BTreeMap<String, String>,
@@ -70,7 +70,7 @@ pub(crate) struct Scenario {
     reported: BTreeSet<String>,
     /// Tasks of lost workers, which are reported too late, with the session in which they were received.
     late: Vec<(Session, Uuid, u32)>,
-    /// Whether late reports name that session, as they must.
+    /// Whether late reports carry their original session, as a correct worker's do.
     pub(crate) names_old_session: bool,
 }
 
@@ -79,10 +79,10 @@ fn report(task: Uuid, attempt: u32, end: AttemptEnd<'_>) -> Report<'_> {
 }
 
 impl Scenario {
-    pub(crate) fn new(seed: u64, lies: BrokenGuarantees) -> Self {
+    pub(crate) fn new(seed: u64, broken: BrokenGuarantees) -> Self {
         let mode = if seed.is_multiple_of(2) { Mode::Push } else { Mode::Pull };
         let cores = 1 + (seed % 3) as u16;
-        let setup = Setup::new(config(mode)).cores(cores).all_logs().faults(Faults::rough()).lies(lies);
+        let setup = Setup::new(config(mode)).cores(cores).all_logs().faults(Faults::rough()).lies(broken);
         let mut scenario = Self {
             simulation: Simulation::new(seed, setup),
             clients: Vec::new(),
@@ -216,7 +216,7 @@ impl Scenario {
         frame.end();
     }
 
-    /// What a lost worker had will be reported too late.
+    /// Queues a lost worker's tasks to be reported late.
     pub(crate) fn lose(&mut self, at: usize) {
         let worker = &mut self.workers[at];
         let Some(session) = worker.session else { return };
@@ -246,7 +246,7 @@ impl Scenario {
         }
     }
 
-    /// Reads which tasks clients were told are accepted.
+    /// Reads the clients' responses, and records the accepted tasks.
     pub(crate) fn read_clients(&mut self) -> Result<(), String> {
         for client in &self.clients {
             for (status, body) in responses(self.simulation.received(*client)) {

@@ -5,7 +5,7 @@ const LISTED_MAX = 100;
 const LISTS_EVERY_MS = 2000;
 
 const rate = kit.rates();
-const plot = kit.lines(document.getElementById("plot"), { label: "tasks accepted and ended a second" });
+const plot = kit.lines(document.getElementById("plot"), { label: "tasks accepted and ended per second" });
 
 const workers = kit.table(
   document.getElementById("workers"),
@@ -15,12 +15,12 @@ const workers = kit.table(
     { name: "Core", of: (row) => row.core, number: true },
     { name: "Process", of: (row) => row.pid, number: true },
     { name: "Slots", of: (row) => row.slots, number: true },
-    { name: "Has", of: (row) => row.tasks, number: true },
+    { name: "Tasks", of: (row) => row.tasks, number: true },
     { name: "Done", of: (row) => row.done, show: kit.whole, number: true },
     { name: "Failed", of: (row) => row.failed, show: kit.whole, number: true },
     { name: "Python", of: (row) => row.python },
     { name: "dill", of: (row) => row.dill || "none" },
-    { name: "Jails that hold", of: (row) => row.jails.join(", ") || "none" },
+    { name: "Sandbox restrictions", of: (row) => row.jails.join(", ") || "none" },
   ],
   (row) => row.worker_id,
 );
@@ -32,7 +32,12 @@ const functions = kit.table(
     { name: "Name", of: (row) => row.name },
     { name: "Size", of: (row) => row.bytes, show: kit.bytes, number: true },
     { name: "Pickle", of: (row) => (row.protocol === null ? "none" : `protocol ${row.protocol}`) },
-    { name: "Runs lately", of: (row) => (row.ran_us === null ? -1 : row.ran_us), show: (us) => (us < 0 ? "–" : kit.micros(us)), number: true },
+    {
+      name: "Recent run time",
+      of: (row) => (row.ran_us === null ? -1 : row.ran_us),
+      show: (us) => (us < 0 ? "–" : kit.micros(us)),
+      number: true,
+    },
   ],
   (row) => row.function_id,
 );
@@ -64,11 +69,11 @@ function heard(event) {
   kit.say("rate", kit.number(per.completed + per.failed));
   kit.say("rate-more", `${kit.whole(completed)} completed since the start`);
   kit.say("queued", kit.whole(sum("faas_tasks_ready") + sum("faas_tasks_delayed")));
-  kit.say("queued-more", `${kit.whole(sum("faas_tasks_delayed"))} wait for their time`);
+  kit.say("queued-more", `${kit.whole(sum("faas_tasks_delayed"))} delayed`);
   kit.say("running", kit.whole(sum("faas_tasks_running")));
   kit.say("running-more", `${kit.whole(sum("faas_attempts_lost_total"))} attempts lost since the start`);
   kit.say("failed", kit.whole(failed + cancelled + dead));
-  kit.say("failed-more", `${kit.whole(dead)} given up, ${kit.whole(cancelled)} cancelled`);
+  kit.say("failed-more", `${kit.whole(dead)} out of attempts, ${kit.whole(cancelled)} cancelled`);
   kit.say("workers-count", kit.whole(sum("faas_workers")));
   kit.say("workers-more", `${kit.whole(sum("faas_slots"))} slots`);
   kit.say("held", kit.bytes(sum("faas_task_bytes")));
@@ -98,7 +103,7 @@ async function lists() {
     kit.say("tasks-count", `${kit.whole(which.count)} tasks${more}`);
     kit.say("what", `${root.mode} mode on ${root.cores} cores, version ${root.version}`);
     const remarks = [...new Set(who.workers.map((worker) => worker.remarks).filter(Boolean))];
-    kit.say("jails", who.workers.length ? remarks.join(" ") || "every jail holds" : "no worker is connected");
+    kit.say("jails", who.workers.length ? remarks.join(" ") || "all sandbox restrictions are active" : "no worker is connected");
     trouble(who.missing ? new Error(who.missing.join("\n")) : null);
   } catch (error) {
     trouble(error);
@@ -116,7 +121,7 @@ async function choose(event) {
     if (document.getElementById("chosen").textContent !== id) return;
     // A traceback ends with the error.
     const parts = [left.output, left.traceback || left.error].filter(Boolean);
-    kit.say("left", parts.join("\n") || "It has printed nothing.");
+    kit.say("left", parts.join("\n") || "The task printed nothing.");
     document.getElementById("left").hidden = false;
   } catch (error) {
     trouble(error);

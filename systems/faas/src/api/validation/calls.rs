@@ -14,13 +14,13 @@ use std::sync::Arc;
 /// The longest timeout and the longest delay of a task, in seconds: a week.
 const SECONDS_MAX: f64 = 7.0 * 24.0 * 3600.0;
 
-/// How often a task may be run again after an exception.
+/// The maximum number of retries after an exception.
 const RETRIES_MAX: u16 = 1000;
 
-/// Priorities go from minus this to this.
+/// Priorities range from `-PRIORITY_MAX` to `PRIORITY_MAX`.
 const PRIORITY_MAX: i8 = 10;
 
-/// Large arguments of one call.
+/// The maximum number of large arguments in one call.
 const DATA_MAX: usize = 1000;
 
 /// The body of `POST /execute_function`.
@@ -30,11 +30,11 @@ pub struct Execute<'b> {
     pub function: Uuid,
     /// The pickled pair of arguments and keyword arguments, as base64.
     pub payload: Cow<'b, str>,
-    /// How long it may run, in milliseconds.
+    /// The task's timeout, in milliseconds.
     pub timeout_ms: Option<u32>,
-    /// When it runs, and how often.
+    /// The scheduling and retry options.
     pub options: CallOptions,
-    /// What its arguments refer to.
+    /// The large data that the arguments refer to.
     pub data: Arc<[DataId]>,
 }
 
@@ -65,7 +65,7 @@ struct BatchBody<'b> {
 }
 
 impl<'b> ExecuteBody<'b> {
-    /// None when a value is invalid.
+    /// Returns `None` if a value is invalid.
     fn parse(self) -> Option<Execute<'b>> {
         let timeout_ms = match self.timeout_s {
             None => None,
@@ -100,7 +100,7 @@ fn milliseconds(seconds: f64) -> Option<u32> {
     (0.0..=SECONDS_MAX).contains(&seconds).then_some((seconds * 1000.0) as u32)
 }
 
-/// Reads one call.
+/// Parses the body of `POST /execute_function`.
 pub fn execute(body: &[u8]) -> Result<Execute<'_>, ValidationError> {
     if let Some(execute) = serde_json::from_slice(body).ok().and_then(ExecuteBody::parse) {
         return Ok(execute);
@@ -113,7 +113,7 @@ pub fn execute(body: &[u8]) -> Result<Execute<'_>, ValidationError> {
     }
 }
 
-/// Reads a batch of calls, at most so many.
+/// Parses a batch of at most `calls_max` calls.
 pub fn batch(body: &[u8], calls_max: usize) -> Result<Vec<Execute<'_>>, ValidationError> {
     if let Ok(BatchBody { tasks }) = serde_json::from_slice::<BatchBody<'_>>(body)
         && tasks.len() <= calls_max
@@ -137,7 +137,7 @@ pub fn batch(body: &[u8], calls_max: usize) -> Result<Vec<Execute<'_>>, Validati
     if errors.is_empty() { Ok(calls) } else { Err(errors.finish()) }
 }
 
-/// Reads one call of any JSON, or adds its errors.
+/// Parses one call from generic JSON, or adds its errors to `errors`.
 fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Execute<'static>> {
     let under = |name: &'static str| -> Vec<&str> { place.iter().copied().chain([name]).collect() };
     let before = errors.len();

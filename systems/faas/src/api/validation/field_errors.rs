@@ -6,7 +6,7 @@ use crate::uuid::Uuid;
 use core::ops::Bound;
 use serde_json::{Value, json};
 
-/// Reads any JSON.
+/// Parses the body as generic JSON.
 pub(super) fn json(body: &[u8]) -> Result<Value, ValidationError> {
     let mut errors = FieldErrors::default();
     if body.iter().all(u8::is_ascii_whitespace) {
@@ -79,7 +79,7 @@ impl FieldErrors {
         value.as_object()
     }
 
-    /// A field that must be there and can be read.
+    /// Reads a required field with `read`, and records an error if it is missing or invalid.
     fn field<'v, T>(
         &mut self,
         fields: &'v Fields,
@@ -118,7 +118,7 @@ impl FieldErrors {
         self.field(fields, place, read, ("value is not a valid uuid", "type_error.uuid"))
     }
 
-    /// A number that may be missing, between two bounds.
+    /// Reads an optional number, and checks its bounds.
     pub(super) fn number(
         &mut self,
         fields: &Fields,
@@ -144,7 +144,7 @@ impl FieldErrors {
         None
     }
 
-    /// A whole number that may be missing, between two bounds.
+    /// Reads an optional integer, and checks its bounds.
     pub(super) fn integer(
         &mut self,
         fields: &Fields,
@@ -160,7 +160,7 @@ impl FieldErrors {
         self.number(fields, place, bounds).map(|number| number as i64)
     }
 
-    /// A list that must be there, of at most so many items; empty with an error.
+    /// Reads a required list of at most `items_max` items. On failure, records an error and returns an empty list.
     pub(super) fn list<'v>(&mut self, fields: &'v Fields, place: &[&str], items_max: usize) -> &'v [Value] {
         let expected = ("value is not a valid list", "type_error.list");
         let Some(list) = self.field(fields, place, Value::as_array, expected) else { return &[] };
@@ -181,7 +181,7 @@ impl FieldErrors {
                 None => {
                     let at = at.to_string();
                     let place: Vec<&str> = place.iter().copied().chain([&*at]).collect();
-                    self.add(&place, "value is no SHA-256 in hexadecimal", "value_error.sha256");
+                    self.add(&place, "value is not a SHA-256 in hexadecimal", "value_error.sha256");
                 }
             }
         }

@@ -1,22 +1,23 @@
-//! Large arguments and results travel beside the tasks and reports that name them, in pieces.
+//! DATA frames. Large arguments and results are sent in pieces, separately from the tasks and reports that refer to
+//! them.
 
 use super::frame_writer::FrameWriter;
 use super::{FrameKind, PART_MAX};
 use crate::encoding::{BodyReader, InvalidBody};
 
-/// Bytes of a piece's body before those of the data.
+/// The size of the fields that precede the data in a piece's body, in bytes.
 pub(super) const HEAD: usize = 48;
 
-/// Some of the bytes of one argument or result. Pieces come in order, and those of one follow those of another.
+/// A piece of one large argument or result. Pieces arrive in order, and pieces of different data are never interleaved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataPiece<'a> {
-    /// SHA-256 of all its bytes.
+    /// The SHA-256 of the complete data.
     pub id: [u8; 32],
-    /// How many there are.
+    /// The length of the complete data, in bytes.
     pub length: u64,
-    /// How many came before.
+    /// The offset of this piece within the data.
     pub offset: u64,
-    /// At most [`PART_MAX`], and none only of data without any.
+    /// The piece's bytes: at most [`PART_MAX`], and empty only if the complete data is empty.
     pub bytes: &'a [u8],
 }
 
@@ -32,7 +33,7 @@ impl<'a> DataPiece<'a> {
     }
 }
 
-/// Appends DATA without the bytes, which follow: the caller sends them.
+/// Appends the head of a DATA frame. The caller must send the piece's bytes next.
 pub fn write_data_head(into: &mut Vec<u8>, piece: &DataPiece<'_>) {
     let mut frame = FrameWriter::begin(into, FrameKind::Data);
     frame.put(&piece.id).u64(piece.length).u64(piece.offset).end_before(piece.bytes.len());

@@ -1,4 +1,4 @@
-//! One frame that is being written: numbers, ids, bytes and text, as `protocol.rs` says.
+//! Encodes the numbers, IDs, bytes and text of one frame, in the format that `protocol.rs` describes.
 
 use super::{FrameKind, HEADER, TEXT_MAX};
 use crate::uuid::Uuid;
@@ -47,17 +47,17 @@ impl<'v> FrameWriter<'v> {
         self.put(&number.to_le_bytes())
     }
 
-    /// At most [`BODY_MAX`](super::BODY_MAX) bytes: whoever accepted them has checked that.
+    /// Appends a byte string. The caller must have limited it to [`BODY_MAX`](super::BODY_MAX) bytes.
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.u32(u32::try_from(bytes.len()).expect("what a frame carries is bounded")).put(bytes)
     }
 
-    /// At most 65,535 hashes: whoever accepted them has checked that.
+    /// Appends a list of hashes. The caller must have limited it to 65,535 entries.
     pub(super) fn hashes(&mut self, hashes: &[[u8; 32]]) -> &mut Self {
         self.u16(u16::try_from(hashes.len()).expect("a task's data is bounded")).put(hashes.as_flattened())
     }
 
-    /// Cut at [`TEXT_MAX`].
+    /// Appends text, truncated to [`TEXT_MAX`] bytes.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
         let text = &text[..text.floor_char_boundary(TEXT_MAX)];
         self.u16(text.len() as u16).put(text.as_bytes())
@@ -67,7 +67,7 @@ impl<'v> FrameWriter<'v> {
         self.end_before(0);
     }
 
-    /// Ends the frame for a caller that sends so many more bytes of its body itself.
+    /// Ends a frame whose last `more` bytes the caller sends separately.
     pub(super) fn end_before(&mut self, more: usize) {
         let length = u32::try_from(self.length() + more).expect("what a frame carries is bounded");
         self.into[self.start..self.start + 4].copy_from_slice(&length.to_le_bytes());

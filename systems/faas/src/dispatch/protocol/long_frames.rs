@@ -1,8 +1,9 @@
-//! What is long is sent in parts while the connection has room: one sender and one receiver for both directions.
+//! Sends long frames and data in parts as the connection becomes writable, and reassembles long frames. The service and
+//! the worker both use this module.
 //!
-//! The hard thing is order. A frame may need one that is sent in parts: a task its data, a cancellation its task. So what is
-//! given to [`FrameSender::send`] goes behind all that waits. What needs nothing, such as a heartbeat, is written to the
-//! connection itself, and passes between two parts.
+//! Order matters, because a frame may depend on an earlier one that is sent in parts: a task on its data, or a
+//! cancellation on its task. [`FrameSender::send`] therefore queues frames behind everything pending. An independent
+//! frame, such as a heartbeat, is written directly to the connection and goes out between two parts.
 
 use super::{DataPiece, Frame, HEADER, PART_MAX, read_frame, write_data_head, write_part_head};
 use machine::blob::BLOB_MIN;
@@ -13,7 +14,7 @@ use wire::Outcome;
 /// Sends frames and data on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct FrameSender {
-    /// The other side takes frames in parts.
+    /// Whether the peer accepts frames in parts.
     has_parts: bool,
     waiting: VecDeque<Outgoing>,
 }
@@ -29,22 +30,23 @@ enum Outgoing {
 }
 
 impl FrameSender {
-    /// The other side takes frames in parts, and data.
+    /// Records that the peer accepts PART and DATA frames.
     pub(crate) fn allow_parts(&mut self) {
         self.has_parts = true;
     }
 
-    /// Whether the other side takes data.
+    /// Whether the peer accepts DATA frames.
     pub(crate) fn takes_data(&self) -> bool {
         self.has_parts
     }
 
-    /// Whether something waits until the connection has room.
+    /// Whether any output is waiting for the connection to become writable.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Sends whole frames behind all that wait. What is long is moved out of the buffer.
+    /// Sends complete frames after all pending output. A large buffer is taken instead of copied, which leaves it
+    /// empty.
     pub(crate) fn send(&mut self, conn: ConnId, frames: &mut Vec<u8>, cx: &mut impl Context) {
         if frames.is_empty() {
             return;
@@ -74,13 +76,13 @@ impl FrameSender {
         self.proceed(conn, cx);
     }
 
-    /// Sends data behind all that wait. Only a side that [takes data](Self::takes_data) gets any.
+    /// Sends data after all pending output. The peer must [accept data](Self::takes_data).
     pub(crate) fn send_data(&mut self, conn: ConnId, id: [u8; 32], bytes: Blob, cx: &mut impl Context) {
         self.waiting.push_back(Outgoing::Data(id, bytes, 0));
         self.proceed(conn, cx);
     }
 
-    /// The connection has room: sends what waits until it has none.
+    /// Sends pending output until the connection's buffer is full.
     pub(crate) fn proceed(&mut self, conn: ConnId, cx: &mut impl Context) {
         while cx.writable_bytes(conn) > 0
             && let Some(next) = self.waiting.front_mut()
@@ -93,7 +95,7 @@ impl FrameSender {
 }
 
 impl Outgoing {
-    /// Sends the next part. Whether it was the last.
+    /// Sends the next part, and returns whether it was the last.
     fn send_part(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
         let mut head = Vec::new();
         match self {
@@ -137,17 +139,17 @@ fn write(conn: ConnId, bytes: Blob, cx: &mut impl Context) {
     }
 }
 
-/// Bytes of the first frame, by its header; none as long as that is not whole.
+/// Returns the length of the first frame, or `None` if its length field is incomplete.
 fn frame_length(bytes: &[u8]) -> Option<usize> {
     bytes.first_chunk::<4>().map(|length| HEADER + u32::from_le_bytes(*length) as usize)
 }
 
-/// Puts a long frame together again.
+/// Reassembles a long frame from its parts.
 #[derive(Debug, Default)]
 pub(crate) struct FrameParts(Vec<u8>);
 
 impl FrameParts {
-    /// Takes the next part; returns the frame when it is whole, for [`read_whole`].
+    /// Adds the next part. Returns the frame once it is complete, for [`read_whole`] to parse.
     pub(crate) fn add(&mut self, part: &[u8]) -> Result<Option<Vec<u8>>, String> {
         self.0.extend_from_slice(part);
         let length = match read_frame(&self.0) {
@@ -165,9 +167,11 @@ impl FrameParts {
 /// Reads a frame that came in parts.
 pub(crate) fn read_whole(bytes: &[u8]) -> Result<Frame<'_>, String> {
     match read_frame(bytes) {
-        Outcome::Done { value: Frame::Part(_) | Frame::Data(_), .. } => Err("a part of a part".to_owned()),
+        Outcome::Done { value: Frame::Part(_) | Frame::Data(_), .. } => {
+            Err("PART and DATA frames cannot be nested".to_owned())
+        }
         Outcome::Done { value, .. } => Ok(value),
-        Outcome::Partial { .. } => Err("a frame that is not whole".to_owned()),
+        Outcome::Partial { .. } => Err("a reassembled frame is incomplete".to_owned()),
         Outcome::Fault(why) => Err(why),
     }
 }

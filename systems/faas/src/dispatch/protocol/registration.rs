@@ -1,12 +1,12 @@
-//! The first frame of a worker: who it is and what it offers.
+//! The first frame that a worker sends, with its identity and capacity.
 
 use super::frame_writer::FrameWriter;
 use super::{VERSION, VERSION_WITH_PARTS};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
-/// This bit among those of restrictions says that the worker speaks [`VERSION_WITH_PARTS`]. A service that does not know it
-/// takes it for a restriction without a name, and shows it nowhere.
+/// This bit of the restrictions field means that the worker supports [`VERSION_WITH_PARTS`]. An older service treats it
+/// as an unnamed restriction and never displays it.
 const SPEAKS_PARTS: u16 = 1 << 15;
 
 /// How a worker gets its tasks.
@@ -18,18 +18,18 @@ pub enum WorkerMode {
     Push = 2,
 }
 
-/// Who a worker is.
+/// A worker's identity and capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Registration<'a> {
-    /// What it speaks: [`VERSION`] or [`VERSION_WITH_PARTS`].
+    /// The worker's protocol version: [`VERSION`] or [`VERSION_WITH_PARTS`].
     pub version: u16,
-    /// Its id, the same as long as it runs.
+    /// The worker's ID, which is constant for the life of its process.
     pub worker: Uuid,
-    /// How it gets tasks.
+    /// How the worker gets tasks.
     pub mode: WorkerMode,
     /// How many tasks run at once.
     pub slots: u16,
-    /// How many more it holds at once, so that a slot need not wait for the next.
+    /// How many extra tasks the worker queues, so that a slot need not wait for its next task.
     pub window: u16,
     /// Its process id.
     pub pid: u32,
@@ -37,11 +37,11 @@ pub struct Registration<'a> {
     pub python: &'a str,
     /// The version of its dill: `0.3.8`; empty for none.
     pub dill: &'a str,
-    /// Proves that it may register; empty where no token is asked for.
+    /// The authentication token. It is empty if none is required.
     pub token: &'a str,
-    /// Bits of the restrictions that hold, as in [`RESTRICTIONS`](crate::dispatch::RESTRICTIONS).
+    /// A bit set of the active sandbox restrictions, indexed as in [`RESTRICTIONS`](crate::dispatch::RESTRICTIONS).
     pub restrictions: u16,
-    /// Why the others do not, for the operator.
+    /// Explains to the operator why the other restrictions are unavailable.
     pub remarks: &'a str,
 }
 

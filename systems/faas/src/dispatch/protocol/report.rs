@@ -1,11 +1,11 @@
-//! Reports: what became of tasks, from worker to service.
+//! Reports, in which a worker sends the outcomes of tasks to the service.
 
 use super::frame_writer::FrameWriter;
 use super::{FrameKind, Item, Session};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
-/// With this bit in the byte that says how an attempt ended, a traceback and data follow what was printed.
+/// If this bit is set in the outcome byte, a traceback and data hashes follow the printed output.
 const HAS_MORE: u8 = 1 << 7;
 
 /// Why a task failed.
@@ -15,17 +15,17 @@ pub enum FailureKind {
     Raised = 1,
     /// The function could not be unpickled.
     Function = 2,
-    /// The arguments could not be unpickled, or are no pair of a tuple and a dict.
+    /// The arguments could not be unpickled, or are not a pair of a tuple and a dict.
     Arguments = 3,
-    /// What it returned could not be pickled, or is too long.
+    /// The return value could not be pickled, or is too large.
     Result = 4,
-    /// It ran longer than it may.
+    /// The function exceeded its time limit.
     TimedOut = 5,
-    /// It ended its process, by an exit or a crash.
+    /// The function exited or crashed its process.
     Died = 6,
     /// It was cancelled.
     Cancelled = 7,
-    /// It printed more than it may.
+    /// The function exceeded its output limit.
     Output = 8,
 }
 
@@ -33,29 +33,29 @@ impl FailureKind {
     pub(crate) fn from_byte(byte: u8) -> Result<Self, InvalidBody> {
         use FailureKind::*;
         let all = [Raised, Function, Arguments, Result, TimedOut, Died, Cancelled, Output];
-        all.into_iter().find(|kind| *kind as u8 == byte).ok_or("a failure of no known kind")
+        all.into_iter().find(|kind| *kind as u8 == byte).ok_or("unknown failure kind")
     }
 }
 
-/// Why a task is returned without a result. The service gives it to a worker again.
+/// Why a worker returns a task without a result. The service then reassigns the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReturnReason {
-    /// It was not started, because there is no room after all. The attempt does not count.
+    /// The task was not started, because the worker has no room. The attempt does not count.
     NoRoom = 1,
-    /// It was not started, because the worker shuts down. The attempt does not count.
+    /// The task was not started, because the worker is shutting down. The attempt does not count.
     ShuttingDown = 2,
-    /// It was not started, because the worker no longer has the function's code. The attempt does not count.
+    /// The task was not started, because the worker no longer has the function's code. The attempt does not count.
     NeedsFunction = 3,
-    /// It was started, and something unknown killed its process.
+    /// The task was started, and its process was killed from outside.
     SlotLost = 4,
-    /// It was not started, because the worker no longer has the data that the report names. The attempt does not count.
+    /// The task was not started, because the worker lacks the data that the report lists. The attempt does not count.
     NeedsData = 5,
 }
 
 impl ReturnReason {
     fn from_byte(byte: u8) -> Result<Self, InvalidBody> {
         let all = [Self::NoRoom, Self::ShuttingDown, Self::NeedsFunction, Self::SlotLost, Self::NeedsData];
-        all.into_iter().find(|kind| *kind as u8 == byte).ok_or("a return of no known kind")
+        all.into_iter().find(|kind| *kind as u8 == byte).ok_or("unknown return reason")
     }
 }
 
@@ -66,23 +66,23 @@ pub enum AttemptEnd<'a> {
     Completed(&'a [u8]),
     /// It failed.
     Failed {
-        /// Why.
+        /// The kind of failure.
         kind: FailureKind,
-        /// One sentence for people: `ValueError: no such colour`.
+        /// A human-readable message, such as `ValueError: no such colour`.
         message: &'a str,
-        /// The pickled exception: what was raised, or one that has the same message.
+        /// The pickled exception: either the one that was raised, or a substitute with the same message.
         exception: &'a [u8],
     },
-    /// It has no result.
+    /// The task is returned to the service without a result.
     Returned {
-        /// Why.
+        /// Why the task is returned.
         reason: ReturnReason,
-        /// A sentence for people, in case this was the last attempt.
+        /// A human-readable message, which the client sees if this was the last attempt.
         message: &'a str,
     },
 }
 
-/// What became of one task.
+/// The outcome of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report<'a> {
     /// The task.
@@ -95,11 +95,11 @@ pub struct Report<'a> {
     pub run_us: u64,
     /// How it ended.
     pub end: AttemptEnd<'a>,
-    /// What it printed, at most [`PRINTED_MAX`](super::PRINTED_MAX) bytes of it.
+    /// The task's output, at most [`PRINTED_MAX`](super::PRINTED_MAX) bytes.
     pub printed: &'a [u8],
-    /// Where it raised, at most as many bytes; empty from a worker of version 1.
+    /// The traceback, with the same limit as the output. A version 1 worker leaves it empty.
     pub traceback: &'a str,
-    /// The data that the value refers to, which was sent before; or what a worker lacks that returns the task.
+    /// The data that the value refers to, which was sent earlier. For a returned task, the data that the worker lacks.
     pub data: &'a [[u8; 32]],
 }
 
@@ -119,7 +119,7 @@ impl<'a> Item<'a> for Report<'a> {
             2 => {
                 AttemptEnd::Returned { reason: ReturnReason::from_byte(body.byte()?)?, message: body.text()? }
             }
-            _ => return Err("an end of no known kind"),
+            _ => return Err("unknown attempt outcome"),
         };
         let printed = body.bytes()?;
         let (mut traceback, mut data): (&str, &[_]) = ("", &[]);
@@ -134,7 +134,7 @@ impl<'a> Item<'a> for Report<'a> {
     }
 }
 
-/// Writes a RESULT_READY. It must be ended.
+/// Writes a RESULT_READY frame. The caller must finish it with [`end`](Self::end).
 #[derive(Debug)]
 pub struct ReportFrame<'v>(FrameWriter<'v>);
 
@@ -146,7 +146,8 @@ impl<'v> ReportFrame<'v> {
         Self(frame)
     }
 
-    /// Adds a report: at most [`ITEMS_MAX`](super::ITEMS_MAX) a frame, and [`BODY_MAX`](super::BODY_MAX) bytes.
+    /// Adds a report. A frame may hold at most [`ITEMS_MAX`](super::ITEMS_MAX) reports and
+    /// [`BODY_MAX`](super::BODY_MAX) bytes.
     pub fn push(&mut self, report: &Report<'_>) {
         self.0.uuid(report.task).u32(report.attempt).u64(report.queued_us).u64(report.run_us);
         let has_more = !report.traceback.is_empty() || !report.data.is_empty();

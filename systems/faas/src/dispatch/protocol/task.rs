@@ -1,5 +1,5 @@
-//! Tasks, from service to worker. A function's code is sent once a connection. A worker that no longer has it returns the
-//! task, and gets it again with the code.
+//! Tasks, which the service sends to a worker. A function's code is sent once per connection. A worker that has evicted
+//! the code returns the task, and the service resends it with the code.
 
 use super::frame_writer::FrameWriter;
 use super::{FrameKind, Item};
@@ -7,8 +7,7 @@ use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 use std::time::Duration;
 
-/// Bits of a task's flags: its function's code follows; behind its payload follows what data it refers to; the result may refer
-/// to data.
+/// Task flags: the function's code is included, data hashes follow the payload, and the result may refer to data.
 const HAS_CODE: u8 = 1;
 const HAS_DATA: u8 = 2;
 const READS_DATA: u8 = 4;
@@ -22,15 +21,15 @@ pub struct Task<'a> {
     pub attempt: u32,
     /// Its function.
     pub function: Uuid,
-    /// How long it may run, in milliseconds and less than 50 days; zero for any time.
+    /// The timeout, sent in milliseconds and limited to just under 50 days. Zero means no timeout.
     pub timeout: Duration,
-    /// The pickled function; none when it was sent before on this connection.
+    /// The pickled function, or `None` if it was already sent on this connection.
     pub code: Option<&'a [u8]>,
     /// The pickled pair of arguments and keyword arguments.
     pub payload: &'a [u8],
-    /// The data that the payload refers to, which was sent before. A worker of version 1 gets no task that has any.
+    /// The data that the payload refers to, which was sent earlier. Always empty for a version 1 worker.
     pub data: &'a [[u8; 32]],
-    /// Who called fetches large parts of the result by their hashes. Not for a worker of version 1.
+    /// Whether the client can fetch large parts of the result by hash. Never set for a version 1 worker.
     pub reads_data: bool,
 }
 
@@ -55,7 +54,7 @@ impl<'a> Item<'a> for Task<'a> {
 }
 
 impl Task<'_> {
-    /// Bytes it takes in a frame.
+    /// Returns the encoded size of the task, in bytes.
     #[must_use]
     pub fn length(&self) -> usize {
         let data = if self.data.is_empty() { 0 } else { 2 + self.data.as_flattened().len() };
@@ -63,7 +62,7 @@ impl Task<'_> {
     }
 }
 
-/// Writes a NEW_TASK. It must be ended.
+/// Writes a NEW_TASK frame. The caller must finish it with [`end`](Self::end).
 #[derive(Debug)]
 pub struct TaskFrame<'v>(FrameWriter<'v>);
 
@@ -73,7 +72,8 @@ impl<'v> TaskFrame<'v> {
         Self(FrameWriter::begin(into, FrameKind::NewTask))
     }
 
-    /// Adds a task: at most [`ITEMS_MAX`](super::ITEMS_MAX) a frame, and [`BODY_MAX`](super::BODY_MAX) bytes.
+    /// Adds a task. A frame may hold at most [`ITEMS_MAX`](super::ITEMS_MAX) tasks and [`BODY_MAX`](super::BODY_MAX)
+    /// bytes.
     pub fn push(&mut self, task: &Task<'_>) {
         let timeout = u32::try_from(task.timeout.as_millis()).unwrap_or(u32::MAX);
         self.0.uuid(task.id).u32(task.attempt).uuid(task.function).u32(timeout);

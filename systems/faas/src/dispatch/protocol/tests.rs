@@ -1,4 +1,5 @@
-//! Every frame is read as it was written, every part of one is incomplete, and invalid ones are refused.
+//! Tests that frames round-trip, that truncated frames are reported as incomplete, and that invalid frames are
+//! rejected.
 
 use super::*;
 use crate::restrictions::restrictions_of;
@@ -151,7 +152,7 @@ fn frames_are_read_as_they_were_written() {
 }
 
 #[test]
-fn a_part_of_a_frame_is_no_error() {
+fn truncated_frame_is_incomplete() {
     for bytes in frames() {
         for cut in 0..bytes.len() {
             match read_frame(&bytes[..cut]) {
@@ -177,7 +178,7 @@ fn every_body_of_another_length_is_refused() {
                 // Lists end where their body ends.
                 Outcome::Done { value: Frame::NewTask(_) | Frame::ResultReady { .. }, .. } => {}
                 Outcome::Done { value: Frame::Ack(Ack::Reports(_)), .. } => {}
-                // And a piece of data may be shorter.
+                // A shorter piece of data is also valid.
                 Outcome::Done { value: Frame::Data(piece), .. } if !piece.bytes.is_empty() => {}
                 other => panic!("{length} of {}: {other:?}", bytes.len()),
             }
@@ -220,17 +221,17 @@ fn invalid_frames_are_refused_with_a_reason() {
 }
 
 #[test]
-fn a_worker_of_version_1_is_understood_and_writes_what_it_always_wrote() {
+fn version_1_encoding_is_unchanged() {
     let old = Registration { version: VERSION, ..registration() };
     assert_eq!(whole(&written(|into| write_registration(into, &old))), Frame::Registration(old));
-    // The end of a report of version 1 is what was printed, and that of a task its payload.
+    // In version 1, a report ends with the printed output and a task ends with its payload.
     let report = Report { end: AttemptEnd::Completed(b"value"), traceback: "", data: &[], ..reports()[0] };
     assert!(frame_of_reports(&[report]).ends_with(b"\0\x05\0\0\0value\x03\0\0\0hi\n"));
     assert!(frame_of_tasks(&tasks()[..1]).ends_with(b"\x01\x0a\0\0\0a function\x09\0\0\0arguments"));
 }
 
 #[test]
-fn a_frame_in_parts_is_whole_with_its_last_part_however_it_is_cut() {
+fn reassembles_frame_from_parts_of_any_size() {
     for bytes in frames().iter().take(12) {
         for length in 1..=bytes.len() {
             let mut parts = FrameParts::default();
@@ -246,7 +247,7 @@ fn a_frame_in_parts_is_whole_with_its_last_part_however_it_is_cut() {
 }
 
 #[test]
-fn a_part_of_a_part_is_refused() {
+fn rejects_nested_parts() {
     let mut part = written(|into| write_part_head(into, b"abc"));
     part.extend_from_slice(b"abc");
     assert_eq!(whole(&part), Frame::Part(b"abc"));

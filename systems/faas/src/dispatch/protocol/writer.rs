@@ -29,7 +29,7 @@ pub fn write_no_task(into: &mut Vec<u8>) {
     FrameWriter::begin(into, FrameKind::NoTask).end();
 }
 
-/// Appends an ACK that accepts a registration of that version.
+/// Appends an ACK that accepts a registration and confirms the protocol version.
 pub fn write_welcome(into: &mut Vec<u8>, heartbeat: Duration, session: Session, version: u16) {
     let heartbeat = u32::try_from(heartbeat.as_millis()).unwrap_or(u32::MAX);
     let mut frame = FrameWriter::begin(into, FrameKind::Ack);
@@ -45,7 +45,7 @@ pub fn write_refusal(into: &mut Vec<u8>, reason: &str) {
     FrameWriter::begin(into, FrameKind::Ack).byte(1).text(reason).end();
 }
 
-/// Appends ACKs for the reports of these tasks and attempts: one for each [`ITEMS_MAX`] of them, none for none.
+/// Appends ACKs for the reports of these tasks and attempts, [`ITEMS_MAX`] per frame. An empty list appends nothing.
 pub fn write_reports_ack(into: &mut Vec<u8>, reports: &[(Uuid, u32)]) {
     for some in reports.chunks(ITEMS_MAX) {
         let mut frame = FrameWriter::begin(into, FrameKind::Ack);
@@ -68,7 +68,7 @@ pub fn write_cancel(into: &mut Vec<u8>, task: Uuid, attempt: u32) {
     FrameWriter::begin(into, FrameKind::Cancel).uuid(task).u32(attempt).end();
 }
 
-/// Appends PART without the bytes, which follow: the caller sends them.
+/// Appends the header of a PART frame. The caller must send the part's bytes next.
 pub fn write_part_head(into: &mut Vec<u8>, part: &[u8]) {
     FrameWriter::begin(into, FrameKind::Part).end_before(part.len());
 }

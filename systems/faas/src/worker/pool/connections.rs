@@ -1,4 +1,4 @@
-//! The connections of slots. Each slot connects to the worker's socket and proves who it is; then it reports on its tasks.
+//! The connections of slots. Each slot connects to the worker's socket, authenticates, and then reports on its tasks.
 
 use super::SlotPool;
 use crate::data::DataId;
@@ -50,7 +50,7 @@ impl SlotPool {
         }
     }
 
-    /// Finds the slot that a process is. False when none was started with that number and secret.
+    /// Attaches a connection to its slot. Returns `false` if no starting slot has this launch number and secret.
     fn identify(&mut self, hello: Hello, conn: ConnId) -> bool {
         let slot = self.slots.iter_mut().find(|slot| {
             let is_starting = matches!(slot.stage, Stage::Starting(_));
@@ -59,15 +59,15 @@ impl SlotPool {
         slot.map(|slot| slot.connect(conn)).is_some()
     }
 
-    /// A slot reports on a task. False when it is not the task that the slot runs.
+    /// Handles a slot's report. Returns `false` if it is not for the task that the slot is running.
     fn on_report(&mut self, at: usize, report: &SlotReport<'_>, cx: &mut impl Context) -> bool {
         let slot = &mut self.slots[at];
-        let is_it = |task: &mut AssignedTask| (task.id, task.attempt) == (report.task, report.attempt);
-        let Some(task) = slot.sent.pop_front_if(is_it) else { return false };
+        let is_match = |task: &mut AssignedTask| (task.id, task.attempt) == (report.task, report.attempt);
+        let Some(task) = slot.sent.pop_front_if(is_match) else { return false };
         let launch = slot.launch;
         slot.since = cx.now();
         self.last_progress = cx.now();
-        // It ends, by itself or by the worker: tasks that it still has were not begun.
+        // The slot is exiting or being killed, and has not started its remaining tasks.
         if report.retires || slot.is_killed() {
             slot.retire();
         }
@@ -96,7 +96,7 @@ impl SlotPool {
         true
     }
 
-    /// Sends the data that a result names, which its slot has written into files.
+    /// Sends the data that a result refers to, which the slot has written to files.
     fn send_result_data(
         &mut self,
         launch: u64,
@@ -104,9 +104,9 @@ impl SlotPool {
         cx: &mut impl Context,
     ) -> Result<(), String> {
         if !data.is_empty() && !self.service.takes_data() {
-            return Err("the service is older than large results".to_owned());
+            return Err("the service is too old to accept large results".to_owned());
         }
-        // The same bytes may be several parts of a result; they are one file.
+        // A result may refer to the same data several times, but there is only one file.
         for id in data.iter().collect::<BTreeSet<_>>() {
             let bytes = self.data.take_result(&self.config.directory, launch, DataId(*id))?;
             self.service.send_data(*id, Blob::from(bytes), cx);
@@ -114,7 +114,7 @@ impl SlotPool {
         Ok(())
     }
 
-    /// A connection has ended; it may be a slot's.
+    /// Handles a closed connection, which may be a slot's.
     pub(in crate::worker) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) {
         if self.zygote.owns(conn) {
             return;

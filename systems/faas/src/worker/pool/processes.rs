@@ -8,11 +8,11 @@ use crate::worker::zygote::ZygoteEvent;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, Input, Instant};
 
-/// Tasks that have waited so long while no slot finished anything are returned: another worker may have room.
+/// If no slot finishes a task for this long, waiting tasks are returned, because another worker may have room.
 const STUCK: Duration = Duration::from_millis(50);
 
 impl SlotPool {
-    /// The zygote or a slot has sent something.
+    /// Handles input from the zygote or a slot.
     pub(in crate::worker) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         if !self.zygote.owns(conn) {
             return self.on_slot_bytes(conn, input, cx);
@@ -29,7 +29,7 @@ impl SlotPool {
         match event {
             ZygoteEvent::Ready(python) => {
                 if !python.remarks.is_empty() {
-                    log_line(&format!("jails that do not hold: {}", python.remarks));
+                    log_line(&format!("sandbox restrictions that are unavailable: {}", python.remarks));
                 }
             }
             ZygoteEvent::Failed(why) => log_line(&format!("Python cannot run slots: {why}")),
@@ -56,7 +56,7 @@ impl SlotPool {
         }
     }
 
-    /// A child has ended. With the zygote all slots end.
+    /// Handles an event of a child process. When the zygote exits, all slots end with it.
     pub(in crate::worker) fn on_child(&mut self, child: ChildId, event: ChildEvent, now: Instant) {
         let why = match event {
             ChildEvent::Started { .. } => return,
@@ -68,7 +68,7 @@ impl SlotPool {
             return;
         }
         (self.config.log_line)(&format!(
-            "the Python process of the slots is no more ({why}); it is started again"
+            "the Python process of the slots has exited ({why}); it is started again"
         ));
         for slot in &mut self.slots {
             match slot.stage {
@@ -78,7 +78,7 @@ impl SlotPool {
         }
     }
 
-    /// The service has taken back all tasks.
+    /// Drops all tasks, because the service takes them back when the connection is lost.
     pub(in crate::worker) fn on_service_lost(&mut self, cx: &mut impl Context) {
         self.waiting.clear();
         self.data.on_service_lost();
@@ -100,17 +100,18 @@ impl SlotPool {
         }
     }
 
-    /// After each event: starts and kills processes when that is due, and sends them tasks; returns when to call this again.
-    pub(in crate::worker) fn settle(&mut self, cx: &mut impl Context) -> Option<Instant> {
+    /// Runs after each event. Starts and kills processes as needed, and sends them tasks. Returns when to call this
+    /// again.
+    pub(in crate::worker) fn poll(&mut self, cx: &mut impl Context) -> Option<Instant> {
         for at in 0..self.slots.len() {
-            self.settle_slot(at, cx);
+            self.poll_slot(at, cx);
         }
         self.send_waiting(cx);
         let now = cx.now();
         let excess = self.excess();
         let stuck = (excess > 0).then(|| self.last_progress + STUCK);
         if stuck.is_some_and(|at| at <= now) {
-            self.run_times.on_standstill();
+            self.run_times.on_stall();
             for task in self.waiting.split_off(self.waiting.len() - excess) {
                 self.return_task(&task, ReturnReason::NoRoom, cx);
             }
@@ -119,7 +120,7 @@ impl SlotPool {
         if zygote.is_some_and(|at| at <= now) {
             self.zygote.start(&self.config, cx);
         }
-        // Without a zygote no slot can be started, and an event tells when there is one.
+        // No slot can start without a zygote. The zygote's ready event will trigger another call.
         let slots =
             self.slots.iter().filter(|slot| self.can_start() || !matches!(slot.stage, Stage::Absent(_)));
         let others = [stuck, zygote].into_iter().flatten().filter(|at| *at > now);
@@ -130,13 +131,13 @@ impl SlotPool {
         self.zygote.python().is_some() && !self.is_shutting_down
     }
 
-    /// How many tasks wait beyond those for slots that are about to be ready.
+    /// Returns the number of waiting tasks, less one for each slot that is about to be ready.
     fn excess(&self) -> usize {
         let coming = self.slots.iter().filter(|slot| slot.stage != Stage::Ready && slot.is_reliable());
         self.waiting.len().saturating_sub(coming.count())
     }
 
-    fn settle_slot(&mut self, at: usize, cx: &mut impl Context) {
+    fn poll_slot(&mut self, at: usize, cx: &mut impl Context) {
         if self.slots[at].is_over(cx.now()) {
             self.end_slot(at, cx);
         }
@@ -151,7 +152,8 @@ impl SlotPool {
                 self.kill(at, KillReason::Cancelled, cx);
             }
             Stage::Ready => self.kill(at, KillReason::TimedOut, cx),
-            // Its connection has ended and its process has not: a function closed what cannot be opened again.
+            // The connection is closed but the process is still alive, so a function must have closed the slot's
+            // descriptor.
             Stage::Ending => {
                 self.slots[at].on_conn_closed(cx.now());
                 self.kill(at, KillReason::ConnectionClosed, cx);
@@ -168,7 +170,7 @@ impl SlotPool {
         self.zygote.start_slot(self.launches, &secret, cx);
     }
 
-    /// A slot is over: its first task is reported, and the others, which were not begun, wait again.
+    /// Cleans up after a slot has ended. Reports its running task and requeues the others, which had not started.
     fn end_slot(&mut self, at: usize, cx: &mut impl Context) {
         let (now, slot) = (cx.now(), &mut self.slots[at]);
         let end = slot.task_end(&self.config.slot_limits);
