@@ -33,7 +33,7 @@ class Service:
 
 @pytest.fixture
 def start():
-    """Starts services with options of one's own."""
+    """Starts services with custom options."""
     if not PROGRAM:
         pytest.skip("RINGWISE_FAAS names no program")
     services = []
@@ -50,7 +50,7 @@ def start():
 
 @pytest.fixture(scope="session")
 def service():
-    """One service for all tests that leave it as it is."""
+    """A service that is shared by all tests that do not reconfigure or stop it."""
     if not PROGRAM:
         pytest.skip("RINGWISE_FAAS names no program")
     service = Service("--store", "memory")
@@ -60,7 +60,7 @@ def service():
 
 @pytest.fixture(scope="session", params=["as it is", "older"])
 def url(request, service):
-    """Its address, and that of one that looks like an older one."""
+    """The URL of the service, or of a relay that makes it look like an older version."""
     if request.param == "as it is":
         yield service.url
     else:

@@ -45,7 +45,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def serve(url):
-    """A relay to the service at this address; its own address is `url`."""
+    """Starts a relay to the service at `url`. The returned server's `url` is the relay's own address."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     server.daemon_threads = True
     server.upstream = url.partition("://")[2]

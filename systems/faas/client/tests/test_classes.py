@@ -1,4 +1,4 @@
-"""Classes of a script: objects and exceptions come back as they were there, and are of the same classes here."""
+"""Instances and exceptions of a script's classes survive the round trip and keep their class."""
 
 import collections
 import dataclasses

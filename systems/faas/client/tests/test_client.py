@@ -123,7 +123,7 @@ def test_retries_delay_and_output(client):
     assert time.monotonic() - began > 0.9 and future.output == "here\n"
     with pytest.raises(ringwise.ServiceError, match="less than or equal to 10"):
         client.function(shout, priority=11).submit("here").result(30)
-    with pytest.raises(ValueError, match="timeout=inf is no number of seconds"):
+    with pytest.raises(ValueError, match="timeout=inf is not a finite number of seconds"):
         client.function(shout, timeout=math.inf)
 
 
@@ -172,7 +172,7 @@ def test_cancel_reaches_a_task_that_runs(client):
 
 
 def test_cancel_reaches_a_task_when_no_thread_can_begin(service, monkeypatch):
-    """As at the end of the interpreter, from Python 3.12 on."""
+    """Threads cannot start during interpreter shutdown, from Python 3.12 on."""
     client = ringwise.Client(service.url)
     running = client.submit(time.sleep, 50)
     while client.service()["tasks"]["running"] < 1:
@@ -199,7 +199,7 @@ def test_a_short_task_does_not_wait_for_a_long_one(client):
     assert long.cancel()
 
 
-def test_what_a_function_uses_may_change(client):
+def test_a_changed_global_is_sent_again(client):
     global FACTOR
     try:
         for FACTOR in (3, 4):
@@ -208,7 +208,7 @@ def test_what_a_function_uses_may_change(client):
         FACTOR = 2
 
 
-def test_what_cannot_be_sent_is_named(client):
+def test_the_error_names_the_unpicklable_part(client):
     lock = threading.Lock()
 
     def helper():

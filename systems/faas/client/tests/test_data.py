@@ -49,7 +49,7 @@ def test_a_long_list_of_short_things_travels_as_an_array_does(service):
     array[0] = 7  # It can be written to.
 
 
-def test_what_changes_after_a_call_is_sent_as_it_was(client):
+def test_arguments_are_captured_at_submission(client):
     array = numpy.zeros(200_000)
     futures = []
     for number in range(4):

@@ -1,4 +1,4 @@
-"""What travels along with functions, and what comes back with exceptions."""
+"""Tests of the modules that are sent with functions, and of the details that return with exceptions."""
 
 import importlib
 import traceback
@@ -54,7 +54,7 @@ def test_imports_of_a_function_are_looked_for_as_python_does(client, tmp_path, m
         import sys
         import time
 
-        import depot.goods.nails  # A folder without __init__.py, with one that has a file nobody can import.
+        import depot.goods.nails  # A namespace package that contains a file with a syntax error.
 
         import __main__
 
@@ -87,7 +87,7 @@ def test_an_exception_shows_its_remote_traceback():
     assert isinstance(error, ringwise.RemoteError) and str(error) == "Error: no such colour"
 
 
-def test_a_function_is_pickled_anew_when_something_may_have_changed():
+def test_a_function_is_pickled_again_when_something_may_have_changed():
     before = used_by(outer)
     assert is_same(used_by(outer), before)
     globals()["NUMBER"] = 2.5

@@ -45,7 +45,7 @@ def proxy(service, monkeypatch):
 
 
 def break_down(proxy, fault, monkeypatch):
-    """Makes the proxy fail, and shortens the client's patience."""
+    """Makes the proxy fail, and shortens the client's timeouts."""
     proxy.fault = lambda *_: fault
     for module, name in [
         (connection, "AWAY_SECONDS_MAX"),

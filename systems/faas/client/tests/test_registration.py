@@ -1,4 +1,4 @@
-"""Functions that are registered once, and those that travel with their calls."""
+"""Functions that are registered once, and those that are sent with each call."""
 
 import pytest
 import ringwise
@@ -11,7 +11,7 @@ COUNT = 0
 
 
 def total(n):
-    TABLE[0] = n  # There, it is a copy of its own.
+    TABLE[0] = n  # The worker modifies its own copy.
     return float(TABLE.sum())
 
 

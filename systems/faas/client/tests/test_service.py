@@ -1,4 +1,4 @@
-"""The client when the service is away, refuses, or forgets."""
+"""The client's behaviour when the service is down, rejects requests or loses tasks."""
 
 import socket
 import time
@@ -9,7 +9,7 @@ import ringwise
 
 def test_nobody_listens():
     began = time.monotonic()
-    with socket.socket() as reserved:  # It has a port and refuses connections, for it does not listen.
+    with socket.socket() as reserved:  # A bound socket that does not listen refuses connections.
         reserved.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{reserved.getsockname()[1]}"
         with pytest.raises(ringwise.NoServiceError, match=f"no faas service answers at {url}: start one with `faas"):
@@ -60,7 +60,7 @@ def test_a_full_service_is_waited_for(start, caplog):
     assert "waiting until it has room" in caplog.text
 
 
-def test_a_function_too_many_is_refused_and_hinders_no_other(start):
+def test_a_function_over_the_limit_is_rejected_without_blocking_others(start):
     client = ringwise.Client(start("--store", "memory", "--functions-max", "1").url)
     in_use = client.submit(time.sleep, 50)
     futures = [client.submit(time.sleep, 0), client.submit(len, "a"), client.submit(time.sleep, 0)]

@@ -1,4 +1,4 @@
-"""`python -m ringwise [URL]`: the version, and whether a service answers."""
+"""`python -m ringwise [URL]`: prints the version and checks that a service responds."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from . import Client, ServiceError, __version__
 
 
 def main() -> int:
-    """Prints both; the exit status is 0 if a service answers."""
+    """Returns the exit status, which is 0 if a service responds."""
     print(f"ringwise {__version__}, Python {sys.version.split()[0]}")
     try:
         client = Client(*sys.argv[1:2])

@@ -1,7 +1,7 @@
-"""Queues that threads of their own work off.
+"""Queues that background threads process.
 
-Threads begin when there is something to do and end after a while without, so a client that nobody closes leaves nothing
-behind. They are daemons: the end of the interpreter does not wait for them.
+Threads start on demand and exit when they have been idle for a while, so a client that is never closed leaks nothing.
+They are daemon threads, so the interpreter does not wait for them at exit.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ _current = threading.local()
 
 
 def current_queue() -> object | None:
-    """The queue that the calling thread works for. Callbacks of futures run there, and must not wait for it."""
+    """Returns the queue that the calling thread serves. Future callbacks run there and must not wait for it."""
     return getattr(_current, "queue", None)
 
 
 class BackgroundQueue(Generic[Item]):
-    """Items that wait, and up to `threads_max` threads that handle them, each with a connection."""
+    """A queue served by up to `threads_max` threads, each with its own connection."""
 
     threads_max = 1
 
@@ -41,11 +41,11 @@ class BackgroundQueue(Generic[Item]):
         self.threads = self.idle = 0
 
     def take(self) -> list[Item]:
-        """Removes what is handled next from `waiting`, which is not empty. Called with the lock held."""
+        """Removes and returns the next batch from `waiting`, which is not empty. Called with the lock held."""
         raise NotImplementedError
 
     def handle(self, items: list[Item], connection: Connection) -> None:
-        """Handles them. Errors belong to items, so none may escape."""
+        """Processes a batch. It must report errors on the affected items instead of raising them."""
         raise NotImplementedError
 
     def put(self, items: Iterable[Item], *, first: bool = False) -> None:
@@ -72,7 +72,7 @@ class BackgroundQueue(Generic[Item]):
             return items
 
     def flush(self, seconds_max: float) -> bool:
-        """Waits until nothing waits or is being handled; whether that was reached."""
+        """Waits until the queue is empty and idle. Returns False if `seconds_max` passes first."""
         until = time.monotonic() + seconds_max
         while True:
             with self.changed:
@@ -107,7 +107,7 @@ class BackgroundQueue(Generic[Item]):
             connection.close()
 
     def _wait(self) -> bool:
-        """Waits for an item; whether there is one."""
+        """Waits for an item. Returns False if none arrives before the idle timeout."""
         until = time.monotonic() + IDLE_SECONDS_MAX
         self.idle += 1
         while not self.waiting and time.monotonic() < until:

@@ -30,8 +30,8 @@ T = TypeVar("T")
 
 URL = "http://127.0.0.1:8000"
 
-# How long cancelling waits until the service knows.
-LAST_WORDS_SECONDS_MAX = 3.0
+# How long cancellation waits for the service to confirm.
+CANCEL_FLUSH_SECONDS_MAX = 3.0
 # How long `service()` retries when a proxy cannot reach the service.
 FIRST_CONTACT_SECONDS_MAX = 5.0
 
@@ -41,8 +41,8 @@ _clients: weakref.WeakSet[Client] = weakref.WeakSet()
 class Client(concurrent.futures.Executor, Owner):
     """Runs functions on the workers of the service at `url`.
 
-    Without arguments, RINGWISE_URL and RINGWISE_TOKEN of the environment count. Nothing is connected before the first call,
-    so a module may make a client whether or not a service runs.
+    The arguments default to the environment variables RINGWISE_URL and RINGWISE_TOKEN. The client does not connect
+    until its first call, so a module can create one whether or not a service is running.
     """
 
     def __init__(self, url: str | None = None, token: str | None = None) -> None:
@@ -70,7 +70,7 @@ class Client(concurrent.futures.Executor, Owner):
         return f"<ringwise.Client {self.url}, {len(self._unfinished)} unfinished>"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        raise TypeError("a Client works only where it was made")
+        raise TypeError("a Client cannot be pickled: it works only in the process that created it")
 
     def function(
         self,
@@ -82,7 +82,7 @@ class Client(concurrent.futures.Executor, Owner):
         delay: float | None = None,
         priority: int | None = None,
     ) -> Any:
-        """Decorates a function that is also to be run on workers. The options are those of `TaskOptions`."""
+        """Decorates a function so that it can also run on workers. See `TaskOptions` for the options."""
         options = TaskOptions(retries, retry_delay, timeout, delay, priority)
         if function is not None:
             return Function(self, function, options)
@@ -107,10 +107,10 @@ class Client(concurrent.futures.Executor, Owner):
     ) -> Iterator[T]:
         """Submits a call for each item, and returns an iterator over the results in the order of the items.
 
-        With `buffersize`, only so many tasks are ahead of the results that have been read. Without it, all items are
-        submitted at once, except that an iterable without a length, which may be endless, is read 100,000 items ahead.
-        `timeout` is in seconds from this call. `chunksize` calls make one task, which pays where a call takes less than a
-        millisecond. `progress` shows a line on standard error.
+        With `buffersize`, at most that many tasks are submitted ahead of the results that have been read. Without it,
+        all items are submitted at once, except that an iterable without a length, which may be infinite, is read
+        100,000 items ahead. `timeout` is in seconds from this call. `chunksize` combines that many calls into one task,
+        which helps if a call takes less than a millisecond. `progress` shows a progress line on standard error.
         """
         until = None if timeout is None else time.monotonic() + timeout
         ahead = tasks_ahead(iterables, chunksize, buffersize)
@@ -158,7 +158,7 @@ class Client(concurrent.futures.Executor, Owner):
         self._states.close()
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
-        # After Ctrl-C nobody wants to wait for the rest.
+        # After Ctrl-C, do not wait for the remaining tasks.
         if kind is not None and issubclass(kind, KeyboardInterrupt):
             self.cancel_all()
         if kind is not None:
@@ -166,12 +166,12 @@ class Client(concurrent.futures.Executor, Owner):
         self.shutdown(wait=True)
 
     def cancel_all(self) -> None:
-        """Cancels every task whose result has not come, including running ones, and returns when the service knows."""
+        """Cancels every unfinished task, including running ones, and waits for the service to confirm."""
         self._unread.clear()
         for future in reversed(list(self._unfinished)):
             future.cancel()
-        self._submissions.flush(LAST_WORDS_SECONDS_MAX)
-        self._cancellations.flush(LAST_WORDS_SECONDS_MAX)
+        self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
+        self._cancellations.flush(CANCEL_FLUSH_SECONDS_MAX)
 
     def is_task_running(self, future: TaskFuture[Any]) -> bool:
         """Whether a worker has the task of a future. False if the service does not answer."""
@@ -185,12 +185,12 @@ class Client(concurrent.futures.Executor, Owner):
                 self._all_finished.notify_all()
 
     def cancel_task(self, future: TaskFuture[Any]) -> None:
-        """Has the service end the task of a cancelled future."""
+        """Asks the service to cancel the task of a cancelled future."""
         if future.task_id is not None:
             self._cancellations.put([future.task_id])
 
     def service(self) -> dict[str, Any]:
-        """What the service says of itself: version, counts of tasks and workers. Raises ServiceError if none answers."""
+        """Returns the service's version and its task and worker counts. Raises ServiceError if it does not respond."""
         connection = Connection(self._service)
         seconds = FIRST_CONTACT_SECONDS_MAX
         try:
@@ -198,7 +198,7 @@ class Client(concurrent.futures.Executor, Owner):
         finally:
             connection.close()
         if status != 200 or not isinstance(answer, dict) or answer.get("name") != "faas":
-            raise ServiceError(f"what answers at {self.url} is no faas service (status {status})")
+            raise ServiceError(f"the server at {self.url} is not a faas service (status {status})")
         return answer
 
     def _prepare(self, function: Callable[..., Any]) -> Prepared:
@@ -221,7 +221,7 @@ class Client(concurrent.futures.Executor, Owner):
         return future
 
     def _on_accepted(self, calls: list[Call]) -> None:
-        # Who cancelled before the task had an id has not reached it.
+        # A future that was cancelled before its task had an ID could not notify the service, so do that now.
         cancelled = [str(call.future.task_id) for call in calls if call.future.cancelled()]
         if cancelled:
             self._cancellations.put(cancelled)
@@ -241,7 +241,7 @@ class Client(concurrent.futures.Executor, Owner):
         for call in self._submissions.drain():
             call.future.cancel()
         # The batch that is being sent gets its IDs, so that the service can tell which of its tasks have started.
-        self._submissions.flush(LAST_WORDS_SECONDS_MAX)
+        self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
         accepted = []
         for future in reversed(list(self._unfinished)):
             if future.task_id is None:
@@ -277,12 +277,12 @@ class Client(concurrent.futures.Executor, Owner):
         while awaited := [each for each in list(self._unfinished) if self._is_awaited_at_exit(each)]:
             self._wait_for(awaited)
         self._submissions.flush(math.inf)
-        self._cancellations.flush(LAST_WORDS_SECONDS_MAX)
+        self._cancellations.flush(CANCEL_FLUSH_SECONDS_MAX)
 
 
 @atexit.register
 def _at_exit() -> None:
-    """A program that submits and ends without waiting has submitted all the same, but not one that Ctrl-C has ended."""
+    """Submits pending calls at exit, even if the program never waited for them. After Ctrl-C, cancels them."""
     is_interrupted = getattr(sys, "last_type", None) is KeyboardInterrupt and not hasattr(sys, "ps1")
     for client in list(_clients):
         try:

@@ -1,7 +1,7 @@
 """A keep-alive connection to the service.
 
-A lost connection is made anew and the request sent again, so that a restart of the service is survived. Requests that must
-not be carried out twice have an idempotency key.
+If the connection is lost, it is reopened and the request is resent, so that the client survives a restart of the
+service. Requests that must not run twice carry an idempotency key.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ LOG = logging.getLogger("ringwise")
 
 # How long a service that has answered before may be unavailable: a restart with a large log takes some seconds.
 AWAY_SECONDS_MAX = 60.0
-# One attempt may take what is left of that, but at least this long, in addition to the wait that was requested.
+# Each attempt may use the rest of that time, but gets at least this long on top of the requested wait.
 ANSWER_SECONDS_MIN = 10.0
-# A connection that was idle longer may be closed at the other end by now, which a request would notice too late.
+# The server may have closed a connection that has been idle for longer, and a request would notice too late.
 IDLE_SECONDS_MAX = 5.0
 PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.02, 1.0
 
@@ -33,12 +33,12 @@ UNAVAILABLE = {502, 503, 504}
 
 
 class Service:
-    """Where the service is, and the token for it."""
+    """The service's address and token."""
 
     def __init__(self, url: str, token: str | None) -> None:
         parts = urllib.parse.urlsplit(url if "://" in url else f"http://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is no address of a service: it looks like http://127.0.0.1:8000")
+            raise ValueError(f"{url!r} is not a service URL: one looks like http://127.0.0.1:8000")
         self.is_encrypted = parts.scheme == "https"
         self.host, self.port = parts.hostname, parts.port
         self.prefix = parts.path.rstrip("/")
@@ -66,13 +66,13 @@ class Connection:
         self.http.close()
 
     def ask(self, method: str, path: str, document: Any = None, **how: Any) -> tuple[int, Any]:
-        """Status and document of the answer; `how` as for `exchange`."""
+        """Sends a JSON request, and returns the status and the parsed response. `how` is passed to `exchange`."""
         body = None if document is None else json.dumps(document, separators=(",", ":")).encode()
         status, answer = self.exchange(method, path, body, **how)
         try:
             return status, json.loads(answer) if answer else None
         except ValueError:
-            raise ServiceError(f"what answers at {self.service.url} is no faas service (status {status})") from None
+            raise ServiceError(f"the server at {self.service.url} is not a faas service (status {status})") from None
 
     def exchange(
         self,
@@ -124,7 +124,7 @@ class Connection:
                     LOG.warning("%s: %s; %s", self.service.url, sentence(status, answer), plan)
                     is_reported = True
             if not is_wanted():
-                raise ServiceError("it was not sent, for nobody wants it any more")
+                raise ServiceError("the request was abandoned because its futures are done")
             time.sleep(pause)
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
 
@@ -141,7 +141,7 @@ class Connection:
         except (BrokenPipeError, ConnectionResetError):
             if not body:
                 raise
-            # A long body may be refused before it has been read: then the answer is there.
+            # The server may reject a large body without reading it all. Its response is still readable.
         response = self.http.getresponse()
         answer = response.read()
         self.used_at = time.monotonic()
@@ -163,7 +163,7 @@ class Connection:
 
 
 def sentence(status: int, answer: Any) -> str:
-    """What an answer says is wrong."""
+    """Extracts the error message from a response."""
     if isinstance(answer, bytes):
         try:
             answer = json.loads(answer)

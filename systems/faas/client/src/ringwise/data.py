@@ -1,8 +1,9 @@
-"""Large arguments and results travel beside the pickle, named by the hash of their bytes, so each content travels once.
+"""Transfers large arguments and results separately from the pickle. Each is identified by its hash and sent once.
 
-Buffers, such as those of arrays, are out of band as pickle's protocol 5 has it. Long `bytes` are persistent ids, numbered from
-the end of the list of hashes: the buffers come first there, and their number is known last. A pickle that is too long without
-those is a buffer itself, of one that loads it.
+Buffers, such as those of arrays, use the out-of-band mechanism of pickle protocol 5. Large `bytes` objects become
+persistent IDs. These count from the end of the list of hashes, because the buffers come first and their number is not
+known until pickling ends. A pickle that is still too large becomes a buffer itself, inside a small pickle that loads
+it.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ from .errors import RemoteError, ServiceError
 from .pickler import SENT_CLASSES, Pickler
 
 DATA_BYTES_MIN = 1 << 20
-# The service takes no longer pickles within a call.
+# The largest pickle that the service accepts inline in a call.
 PAYLOAD_BYTES_MAX = 30 << 20
 PERSISTENT_ID = "ringwise.data"
 SET_CLASS_STATE = "_class_setstate"
 
 
 class Data:
-    """The bytes of one content, as they were when a call was submitted."""
+    """A snapshot of a large value's bytes, taken when a call was submitted."""
 
     __slots__ = ("__weakref__", "content", "sha256")
 
@@ -37,7 +38,7 @@ class Data:
 
 
 class DataStore:
-    """One copy of each content, for as long as calls need it to be sent."""
+    """Keeps one copy of each large value for as long as a call may need to upload it."""
 
     def __init__(self, service: Service) -> None:
         self.service = service
@@ -46,19 +47,19 @@ class DataStore:
         self.supported: bool | None = None
 
     def is_supported(self) -> bool:
-        """Whether the service takes data beside calls. An older one has no such route, and gets all in the payload."""
+        """Whether the service supports separate data. An older one does not, and gets everything in the payload."""
         with self.lock:
             if self.supported is None:
                 connection = Connection(self.service)
                 status, _ = connection.ask("GET", "/data/none")
                 connection.close()
-                self.supported = status == 422  # That is no hash, says one that knows the route.
+                self.supported = status == 422  # A service with this route rejects "none" as an invalid hash.
             return self.supported
 
     def add(self, content: Any) -> tuple[Data, int]:
-        """The data of these bytes, and how many bytes more that are in memory."""
+        """Returns the `Data` for these bytes, and how many bytes of memory that added."""
         size, owner = memoryview(content).nbytes, getattr(content, "obj", content)
-        for each in list(self.contents.values()):  # Comparing takes a twentieth of hashing; `==` would take as long.
+        for each in list(self.contents.values()):  # `startswith` is 20 times faster than hashing; `==` is not.
             if len(each.content) == size and (each.content is owner or each.content.startswith(content)):
                 return each, 0
         sha256 = hashlib.sha256(content).hexdigest()
@@ -73,7 +74,7 @@ class DataStore:
 def _is_in_band(buffers: list[memoryview], buffer: pickle.PickleBuffer) -> bool:
     try:
         content = buffer.raw()
-    except BufferError:  # It does not lie in one piece.
+    except BufferError:  # The buffer is not contiguous.
         return True
     if content.nbytes >= DATA_BYTES_MIN:
         buffers.append(content)
@@ -82,16 +83,16 @@ def _is_in_band(buffers: list[memoryview], buffer: pickle.PickleBuffer) -> bool:
 
 
 class _Pickler(Pickler):
-    """Leaves out long buffers."""
+    """Keeps large buffers out of the pickle."""
 
     def __init__(self, file: io.BytesIO) -> None:
         self.buffers: list[memoryview] = []
-        # By a method it would refer to itself, and keep all that it has pickled until the garbage collector comes.
+        # A bound method would create a reference cycle, and keep all pickled objects alive until garbage collection.
         super().__init__(file, protocol=5, buffer_callback=functools.partial(_is_in_band, self.buffers))
 
 
 class _BytesPickler(_Pickler):
-    """Leaves out long `bytes`, too. It is asked about every object, which takes ten times as long."""
+    """Also keeps large `bytes` out. It is ten times slower, because `persistent_id` is called for every object."""
 
     def __init__(self, file: io.BytesIO) -> None:
         self.texts: list[bytes] = []
@@ -99,7 +100,7 @@ class _BytesPickler(_Pickler):
         super().__init__(file)
 
     def persistent_id(self, value: Any) -> Any:
-        """Pickle's question whether an object stands elsewhere."""
+        """Returns a persistent ID for a large `bytes` object, and None for anything else."""
         if type(value) is not bytes or len(value) < DATA_BYTES_MIN:
             return None
         if id(value) not in self.numbers:
@@ -109,7 +110,7 @@ class _BytesPickler(_Pickler):
 
 
 def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
-    """A value as a pickle, its long buffers, and the pickler, which lists what went by value."""
+    """Returns a value's pickle, its large buffers, and the pickler, which lists the objects pickled by value."""
     file = io.BytesIO()
     pickler = _Pickler(file)
     pickler.dump(value)
@@ -117,7 +118,7 @@ def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
 
 
 class _Pickled:
-    """Loaded, it is the value of another pickle, which is beside this one, behind the `count` buffers that belong to it."""
+    """Unpickles as the value of another pickle, which is sent out of band after its own `count` buffers."""
 
     def __init__(self, count: int) -> None:
         self.count = count
@@ -128,7 +129,7 @@ class _Pickled:
 
 
 def dumps(value: Any) -> tuple[bytes, list[Any]]:
-    """A value as a pickle, and the contents that belong beside it."""
+    """Returns a value's pickle and the large parts to send separately."""
     payload, buffers, _ = dumps_with_buffers(value)
     if len(payload) < DATA_BYTES_MIN:
         return payload, buffers
@@ -156,21 +157,21 @@ class _Unpickler(pickle.Unpickler):
         return found
 
     def persistent_load(self, pid: Any) -> Any:
-        """Pickle's question for an object that stands elsewhere."""
+        """Returns the `bytes` object for a persistent ID."""
         name, number = pid
         if name != PERSISTENT_ID:
-            raise pickle.UnpicklingError(f"there is nothing of the kind {name!r}")
+            raise pickle.UnpicklingError(f"unknown kind of persistent ID: {name!r}")
         return bytes(self.contents[-1 - number])
 
 
 def loads(payload: bytes, contents: list[bytearray]) -> Any:
-    """The value of a pickle and what belongs beside it."""
+    """Unpickles a value from its payload and its large parts."""
     is_plain = not contents and SET_CLASS_STATE.encode() not in payload
     return pickle.loads(payload) if is_plain else _Unpickler(payload, contents).load()
 
 
 def upload(missing: Iterable[str], data: dict[str, Data], connection: Connection) -> None:
-    """Sends what the service has not got."""
+    """Uploads the data that the service reported as missing."""
     for sha256 in missing:
         status, answer = connection.exchange("PUT", f"/data/{sha256}", data[sha256].content)
         if status not in (200, 201):
@@ -179,7 +180,7 @@ def upload(missing: Iterable[str], data: dict[str, Data], connection: Connection
 
 
 def download(hashes: Iterable[str], connection: Connection) -> list[bytearray]:
-    """What belongs beside a result; in arrays it can be written to."""
+    """Downloads the large parts of a result. They are mutable, so that arrays built on them are writable."""
     contents = []
     for sha256 in hashes:
         status, answer = connection.exchange("GET", f"/data/{sha256}")

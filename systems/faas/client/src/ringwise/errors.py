@@ -1,30 +1,30 @@
-"""What can go wrong between this program and its tasks."""
+"""The exceptions that the client raises."""
 
 from __future__ import annotations
 
 
 class ServiceError(Exception):
-    """The service cannot be reached, or refuses what it was asked."""
+    """The service is unreachable, or rejected a request."""
 
 
 class NoServiceError(ServiceError, ConnectionError):
-    """Nobody answers at the service's address."""
+    """No service responds at the given address."""
 
 
 class TokenError(ServiceError, PermissionError):
-    """The service wants a token, or another one."""
+    """The service requires a token, or rejected the one that was given."""
 
 
 class PicklingError(TypeError):
-    """A function or an argument cannot be sent. The sentence names the variable at fault."""
+    """A function or an argument cannot be pickled. The message names the variable at fault."""
 
 
 class RemoteError(Exception):
-    """A task failed with an exception that cannot be loaded here; this has its words."""
+    """A task failed with an exception that cannot be unpickled locally. This carries its message."""
 
 
 class RemoteTraceback(Exception):
-    """The traceback of a failed task on its worker, shown as the cause of the exception, as `concurrent.futures` does."""
+    """A failed task's traceback on its worker. As in `concurrent.futures`, it is the exception's cause."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)

@@ -19,36 +19,36 @@ T = TypeVar("T")
 
 
 class TaskOptions(NamedTuple):
-    """How a task is run. What is None is as the service does it by default."""
+    """The options of a task. None selects the service's default."""
 
     retries: int | None = None
-    """How often it is tried again after an exception."""
+    """The maximum number of retries after an exception."""
     retry_delay: float | None = None
-    """Seconds before the first of those, doubled each time."""
+    """The delay before the first retry, in seconds. It doubles with each retry."""
     timeout: float | None = None
-    """Seconds that it may run."""
+    """The time limit, in seconds."""
     delay: float | None = None
-    """Seconds before it may begin."""
+    """The delay before the task may start, in seconds."""
     priority: int | None = None
     """From -10 to 10; higher ones begin earlier."""
 
     def changed_by(self, other: TaskOptions) -> TaskOptions:
-        """The other options, and these where it has None."""
+        """Returns these options, overridden by those of `other` that are not None."""
         return self._replace(**{name: value for name, value in other._asdict().items() if value is not None})
 
     def fields(self) -> dict[str, Any]:
-        """The fields of a request."""
+        """Returns the options as the JSON fields of a request."""
         names = ("retries", "retry_delay_s", "timeout_s", "delay_s", "priority")
         return {name: value for name, value in zip(names, self) if value is not None}
 
 
 class Function(Generic[T]):
-    """Called, it is the plain function; `submit` and `map` run it on workers."""
+    """A decorated function. Calling it runs it locally, and `submit` and `map` run it on workers."""
 
     def __init__(self, client: Client, function: Callable[..., T], options: TaskOptions) -> None:
         for name, value in options._asdict().items():
             if isinstance(value, float) and not math.isfinite(value):
-                raise ValueError(f"{name}={value} is no number of seconds")
+                raise ValueError(f"{name}={value} is not a finite number of seconds")
         functools.update_wrapper(self, function)
         self.function = function
         self.task_options = options
@@ -68,11 +68,11 @@ class Function(Generic[T]):
         return f"<ringwise function {getattr(self.function, '__qualname__', self.function)}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # On a worker it is the plain function, for ringwise need not be there.
+        # Unpickle as the plain function, because ringwise need not be installed on the worker.
         return operator.getitem, ((self.function,), 0)
 
     def submit(self, /, *args: Any, **kwargs: Any) -> TaskFuture[T]:
-        """Runs it on a worker."""
+        """Runs the function on a worker."""
         self._check_bound()
         return self._client.submit(self, *args, **kwargs)
 
@@ -84,7 +84,7 @@ class Function(Generic[T]):
         buffersize: int | None = None,
         progress: bool = False,
     ) -> Iterator[T]:
-        """Runs it on workers for each item, as `Client.map` does."""
+        """Runs the function on workers for each item, like `Client.map`."""
         self._check_bound()
         return self._client.map(
             self, *iterables, timeout=timeout, chunksize=chunksize, buffersize=buffersize, progress=progress

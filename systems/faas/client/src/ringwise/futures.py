@@ -1,4 +1,4 @@
-"""What a submitted call gives back: a future of `concurrent.futures` that also knows its task."""
+"""The future of a submitted call: a `concurrent.futures` future that also knows its task."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ if TYPE_CHECKING:
     class _Future(concurrent.futures.Future[T]):
         pass
 
-else:  # Before Python 3.9 futures were no generic types.
+else:  # Before Python 3.9 `Future` was not generic.
 
     class _Future(concurrent.futures.Future, Generic[T]):
         pass
 
 
 class Owner:
-    """What a future asks of its client."""
+    """The interface that a future needs from its client."""
 
     def cancel_task(self, future: TaskFuture[Any]) -> None:
         """Ends the task wherever it is."""
         raise NotImplementedError
 
     def cancel_all(self) -> None:
-        """Ends all tasks whose results have not come, and returns when the service knows."""
+        """Cancels all unfinished tasks, and waits for the service to confirm."""
         raise NotImplementedError
 
     def is_task_running(self, future: TaskFuture[Any]) -> bool:
@@ -42,18 +42,18 @@ class Owner:
 
 
 class TaskFuture(_Future[T]):
-    """The result of a task, as soon as there is one."""
+    """The future result of a task."""
 
     def __init__(self, owner: Owner) -> None:
         super().__init__()
         self._owner = owner
         self._process = os.getpid()
         self._has_callbacks = False
-        self._told = threading.Lock()  # Taken for good by the one call of `cancel` that tells the service.
+        self._cancel_once = threading.Lock()  # Acquired once and never released, so that only one `cancel` notifies.
         self.task_id: str | None = None
         """The task's id in the service, once it is accepted there."""
         self.output = ""
-        """What the function printed: its beginning and its end, once it has ended."""
+        """The beginning and end of the function's printed output, available once the task has ended."""
         self.traceback_text = ""
         """The traceback on the worker, if the task failed."""
 
@@ -73,18 +73,18 @@ class TaskFuture(_Future[T]):
         # This calls callbacks, which may cancel other futures and this one again.
         if not super().cancel():
             return False
-        if self._told.acquire(blocking=False):
-            self.set_running_or_notify_cancel()  # `wait` and `as_completed` learn of it only so.
+        if self._cancel_once.acquire(blocking=False):
+            self.set_running_or_notify_cancel()  # This wakes up `wait` and `as_completed`.
             self._owner.cancel_task(self)
         self._owner.on_finished(self)
         return True
 
     def result(self, timeout: float | None = None) -> T:
-        """The function's result, or its exception raised here. Ctrl-C cancels all that the client still waits for."""
+        """Returns the function's result or raises its exception. Ctrl-C cancels all of the client's tasks."""
         return self._interruptible(super().result, timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        """The function's exception, if it raised one. Ctrl-C cancels all that the client still waits for."""
+        """Returns the function's exception, or None. Ctrl-C cancels all of the client's tasks."""
         return self._interruptible(super().exception, timeout)
 
     def _interruptible(self, wait: Callable[[float | None], R], timeout: float | None) -> R:
@@ -94,7 +94,7 @@ class TaskFuture(_Future[T]):
         try:
             return wait(timeout)
         except KeyboardInterrupt as error:
-            # A function may have raised one, too.
+            # The remote function may itself have raised KeyboardInterrupt.
             if not was_done and getattr(self, "_exception", None) is not error:
                 self._owner.cancel_all()
             raise

@@ -1,4 +1,4 @@
-"""Modules beside the script that a function imports only when it runs: their sources go with it."""
+"""Sends the source of local modules that a function imports only when it runs."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from typing import Any
 
 from .modules import is_under, roots
 
-# Workers leave files of this name out of tracebacks.
+# Workers omit frames with this file name from tracebacks.
 UNSHOWN = "<ringwise_slot/call>"
-# Files whose text is kept, so that the next call of `submit` need not read and compile them again.
+# The number of files whose source is cached, so that each `submit` need not read and compile them again.
 FILES_MAX = 2000
 
 
 def sources_of(functions: Iterable[types.FunctionType]) -> dict[str, tuple[str, str]]:
-    """File and text of all modules beside the script that these functions import, and of those that they import."""
+    """Returns the path and source of every local module that these functions import, directly or indirectly."""
     sources: dict[str, tuple[str, str]] = {}
     seen = {"__main__"}
     todo: list[str] = []
@@ -34,27 +34,27 @@ def sources_of(functions: Iterable[types.FunctionType]) -> dict[str, tuple[str, 
             try:
                 status = file.stat()
                 text, imported = _read(str(file), status.st_mtime_ns, status.st_size)
-            except (OSError, SyntaxError, ValueError):  # A package may have files that nobody can import.
+            except (OSError, SyntaxError, ValueError):  # A package may have files that cannot be imported.
                 continue
             sources[module] = str(file), text
             todo += imported
             folder = file.parent.parent if file.name == "__init__.py" else file.parent
-            while "." in module:  # Here a folder needs no __init__.py, but it does where it is found by its name.
+            while "." in module:  # A namespace package needs an empty __init__.py on the worker.
                 module = module.rpartition(".")[0]
                 sources.setdefault(module, (str(folder / "__init__.py"), ""))
                 folder = folder.parent
-    return dict(sorted(sources.items()))  # Another run's function is to be the same one.
+    return dict(sorted(sources.items()))  # Sorted, so that every run produces the same pickle.
 
 
 def _imported(code: types.CodeType, package: str) -> set[str]:
-    """The top modules that code in this package imports. Nearly none does, and looking at each instruction takes long."""
+    """Returns the top-level modules that the code imports. Disassembly is slow, so code without imports skips it."""
     inner = [constant for constant in code.co_consts if isinstance(constant, types.CodeType)]
     found = set().union(*(_imported(each, package) for each in inner))
     if dis.opmap["IMPORT_NAME"] in code.co_code[::2]:
         level = 0
         for step in dis.get_instructions(code):
             if step.opname.startswith("LOAD_") and type(step.argval) is int:
-                level = step.argval  # The last number before an import says how many dots it has.
+                level = step.argval  # The last integer before an import is its number of leading dots.
             elif step.opname == "IMPORT_NAME":
                 found.add((package if level else step.argval).partition(".")[0])
     return found - {""}
@@ -62,16 +62,16 @@ def _imported(code: types.CodeType, package: str) -> set[str]:
 
 @functools.lru_cache(FILES_MAX)
 def _read(file: str, _changed_ns: int, _size: int) -> tuple[str, set[str]]:
-    """Its text and what it imports, without what is in its own package, which goes along as a whole."""
+    """Returns a file's source and imports. Relative imports are omitted, because its whole package is sent anyway."""
     text = importlib.util.decode_source(Path(file).read_bytes())
     return text, _imported(compile(text, file, "exec"), "")
 
 
 def _files(name: str) -> Iterator[tuple[str, Path]]:
-    """A module and, if it is a package, all in it, with their files; none for one that is installed, built in or compiled."""
+    """Yields a module and all its submodules, with their files. Skips installed, built-in and compiled modules."""
     try:
         spec = importlib.util.find_spec(name)
-    except ValueError:  # A program has made this module itself.
+    except ValueError:  # The program created this module dynamically.
         return
     if spec is None:
         return
@@ -87,11 +87,7 @@ def _files(name: str) -> Iterator[tuple[str, Path]]:
 
 
 def with_sources(function: Callable[..., Any], sources: dict[str, tuple[str, str]]) -> Callable[..., Any]:
-    """The function, which finds these modules when it imports them. The worker puts `sys.meta_path` back.
-
-    The worker also removes the modules after each task. They are kept with the function, so that a slot runs their top level
-    once, and their state lasts as it does in a process pool.
-    """
+    """Wraps the function so that it can import these modules. The worker restores `sys.meta_path` afterwards."""
     imported: dict[str, types.ModuleType] = {}
 
     def call(*args: Any, **kwargs: Any) -> Any:

@@ -16,14 +16,14 @@ from typing import Any
 from .futures import TaskFuture
 from .progress import DRAW_SECONDS, Progress
 
-# Items that are collected at once from iterables without a length, which may be endless. More follow as results are read.
+# How many items are read ahead from iterables without a length, which may be infinite.
 AHEAD_MAX = 100_000
-# With large chunks, there must still be enough tasks to keep some hundred slots busy.
+# With large chunks, there must still be enough tasks to keep several hundred slots busy.
 CHUNKS_AHEAD_MIN = 4096
 
 
 def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
-    """A function for several calls. It is pickled by value, as every inner one, so a worker needs no ringwise."""
+    """Wraps a function to run several calls. The closure is pickled by value, so workers do not need ringwise."""
 
     def call_each(*calls: tuple[Any, ...]) -> list[Any]:
         return [function(*args) for args in calls]
@@ -47,7 +47,7 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
 
 
 class Calls:
-    """The calls of a `map` on their way. `submit` returns None if the deadline `until` passed before there was room."""
+    """The pending calls of a `map`. `submit` returns None if the deadline `until` passed before there was room."""
 
     def __init__(
         self,
@@ -78,7 +78,7 @@ class Calls:
                 self.progress.draw()
 
     def results(self, on_first_read: Callable[[Calls], None]) -> Iterator[Any]:
-        """The results in order; one more call is submitted for each."""
+        """Yields the results in order, and submits one more task for each."""
         on_first_read(self)
         try:
             while self.futures:
@@ -95,8 +95,8 @@ class Calls:
             self.cancel()
 
     def cancel(self) -> None:
-        """After an error, a timeout, or a `break` in the caller's loop nobody takes the others."""
-        # The last come first, so that a slot that becomes free does not start the next task.
+        """Cancels the remaining tasks, which are unwanted after an error, a timeout or a `break` by the caller."""
+        # Cancel in reverse order, so that a slot that becomes free does not start the next task.
         for future in reversed(self.futures):
             future.cancel()
         if self.progress:

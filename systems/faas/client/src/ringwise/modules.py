@@ -1,7 +1,7 @@
-"""Which modules only this computer has, so that functions must bring them along.
+"""Finds the local modules, which workers lack and which must therefore be sent with functions.
 
-Those are the modules beside the script and under the current folder. Installed ones are expected where workers run, and are
-pickled by name; many could not be pickled by value either.
+A module is local if it is next to the script or under the current directory. Installed modules must also be installed
+on the workers and are pickled by name. Many of them could not be pickled by value anyway.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from types import ModuleType
 from typing import Any
 
-# Typed as anything: it comes without types.
+# cloudpickle has no type annotations.
 cloudpickle: Any = importlib.import_module("cloudpickle")
 
-# What is registered is cloudpickle's for the whole process.
+# cloudpickle's registry of modules to pickle by value is global to the process.
 _LOCK = threading.RLock()
 if hasattr(os, "register_at_fork"):  # A child must not inherit the lock from a thread that it does not have.
     os.register_at_fork(before=_LOCK.acquire, after_in_parent=_LOCK.release, after_in_child=_LOCK.release)
@@ -27,33 +27,33 @@ _STANDARD_LIBRARY = os.path.dirname(os.path.realpath(os.__file__))
 
 
 class _Known:
-    """The last look at all modules. Looking takes a millisecond with a thousand, and there is one for each call."""
+    """Caches the scan of all modules, which every call needs and which takes a millisecond per thousand modules."""
 
     seen: tuple[int, str] = (0, "")
     local: frozenset[str] = frozenset()
 
 
 def roots() -> set[str]:
-    """The script's folder and the current one, with a slash at their ends."""
+    """Returns the script's directory and the current directory, each with a trailing slash."""
     script = getattr(sys.modules.get("__main__"), "__file__", None)
     try:
         folders = [os.getcwd(), os.path.dirname(script or "")]
-    except OSError:  # It was removed.
+    except OSError:  # The current directory was deleted.
         folders = [os.path.dirname(script or "")]
     return {os.path.join(os.path.realpath(folder), "") for folder in folders if folder}
 
 
 def local_modules() -> frozenset[str]:
-    """The names of all imported modules and packages that lie beside the script or under the current folder."""
+    """Returns the names of the imported modules and packages that are local."""
     try:
         here = os.getcwd()
-    except OSError:  # It was removed.
+    except OSError:  # The current directory was deleted.
         here = ""
     seen = (len(sys.modules), here)
     if _Known.seen != seen:
         places = roots()
         modules = list(sys.modules.items())
-        # What has compiled parts does not go by value.
+        # A package with compiled extensions cannot be pickled by value.
         compiled = {name.partition(".")[0] for name, module in modules if _file(module).endswith((".so", ".pyd"))}
         names = {name for name, module in modules if "." not in name and is_under(_place(module), places)}
         _Known.local = frozenset(names - compiled - _OURS)
@@ -62,7 +62,7 @@ def local_modules() -> frozenset[str]:
 
 
 def is_installed(module: str | None) -> bool:
-    """Whether what is in this module is pickled by its name."""
+    """Whether the module is installed, so that its members are pickled by name."""
     top = (module or "__main__").partition(".")[0]
     return top != "__main__" and top not in local_modules()
 
@@ -73,12 +73,12 @@ def _file(module: ModuleType) -> str:
 
 
 def _place(module: ModuleType) -> str:
-    """Its file, or the folder of one without __init__.py; nothing for what is built in."""
+    """Returns the module's file, the directory of a namespace package, or "" for a built-in module."""
     return _file(module) or next(iter(getattr(module, "__path__", ())), "")
 
 
 def is_under(place: str, folders: set[str]) -> bool:
-    """Whether a module was imported from one of these folders, or from a folder in them, where nothing is installed."""
+    """Whether `place` is under one of `folders`, and outside site-packages and the standard library."""
     folder = os.path.join(os.path.realpath(os.path.dirname(place)), "")
     if not place or not any(folder.startswith(root) for root in folders):
         return False
@@ -88,7 +88,7 @@ def is_under(place: str, folders: set[str]) -> bool:
 
 @contextlib.contextmanager
 def by_value() -> Iterator[None]:
-    """Has cloudpickle take along what only this computer has, for as long as this lasts."""
+    """Makes cloudpickle pickle local modules by value within this context."""
     with _LOCK:
         registered = cloudpickle.cloudpickle._PICKLE_BY_VALUE_MODULES
         added = local_modules() - registered

@@ -1,4 +1,4 @@
-"""cloudpickle, with what it leaves out or cannot take along of functions and classes that go by value."""
+"""Extends cloudpickle to handle the parts of by-value functions and classes that it omits or cannot pickle."""
 
 from __future__ import annotations
 
@@ -18,10 +18,7 @@ SENT_CLASSES: weakref.WeakSet[type] = weakref.WeakSet()
 
 
 class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
-    """Its pickles need nothing of ours where they are read.
-
-    `functions` and `generators` are the functions and random number generators that were pickled by value.
-    """
+    """A pickler whose output can be loaded without ringwise."""
 
     def __init__(self, file: io.BytesIO, **how: Any) -> None:
         super().__init__(file, **how)
@@ -29,18 +26,18 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
         self.generators: list[Any] = []
 
     def reducer_override(self, value: Any) -> Any:
-        """Pickle's question how an object is taken apart."""
+        """Overrides how particular kinds of objects are reduced."""
         kind = type(value)
         if generators.is_generator(value):
             if named := generators.by_name(value):
                 return named
             self.generators.append(value)
         if kind is types.CodeType:
-            # Tracebacks need the names of source files. cloudpickle omits them, so that notebooks pickle alike each day.
+            # Tracebacks need source file names. cloudpickle omits them to keep pickles from notebooks deterministic.
             make, parts = self.dispatch_table[kind](value)
             return make, tuple(value.co_filename if part == "<dynamic-code>" else part for part in parts)
         if kind is _CACHED and not is_installed(value.__module__):
-            size = {"maxsize": value.cache_info().maxsize}  # Python 3.8 tells no more.
+            size = {"maxsize": value.cache_info().maxsize}  # Python 3.8 has no `cache_parameters`.
             parameters = value.cache_parameters() if hasattr(value, "cache_parameters") else size
             return functools.lru_cache(**parameters), (value.__wrapped__,)
         if kind is functools.cached_property:  # It has a lock before Python 3.12.
@@ -52,7 +49,7 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
             SENT_CLASSES.add(value)
         slots = value.__dict__.get("__slots__") if isinstance(value, type) else None
         if slots and type(reduced) is tuple and reduced[1][0] is kind:
-            # Set later, as cloudpickle does, they would be no slots, and the class not the one that its objects have here.
+            # `__slots__` must be set when the class is created. cloudpickle sets it later, which changes the layout.
             reduced[1][3]["__slots__"] = slots
         return reduced
 

@@ -1,4 +1,4 @@
-"""Functions and arguments as bytes for a worker, and results and exceptions from there."""
+"""Pickles functions and arguments for workers, and unpickles their results and exceptions."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from .unchanged import names
 
 # Values of these types are pickled by the standard library, ten times as fast.
 _SIMPLE = {int, float, str, bytes, bool, complex, type(None)}
-# The newest that every Python 3 in use reads.
+# The newest protocol that every supported Python 3 can read.
 _PROTOCOL = 4
-# How deep in a value the part at fault is looked for, and in how many parts.
+# Limits on the depth and the number of parts in the search for an unpicklable part.
 _DEPTH_MAX, _PARTS_MAX = 6, 2000
 
 
@@ -37,7 +37,7 @@ class PickledFunction:
 
 
 class PickledCall:
-    """The arguments of a call, as they are now. `size` is what they take of the memory."""
+    """The pickled arguments of a call. `size` is the memory that they use, in bytes."""
 
     __slots__ = ("data", "payload", "size")
 
@@ -60,7 +60,7 @@ class PickledCall:
 
 
 def guarded(dumps: Callable[[Any], Any], value: Any, name: str) -> Any:
-    """Pickles, or raises an error that names what cannot be."""
+    """Pickles a value, or raises a PicklingError that names the part that cannot be pickled."""
     try:
         with by_value():
             return dumps(value)
@@ -71,7 +71,7 @@ def guarded(dumps: Callable[[Any], Any], value: Any, name: str) -> Any:
 
 
 def _culprit(value: Any, depth: int, seen: dict[int, Any]) -> str:
-    """The way to the innermost part that cannot be pickled: "`lock` in `helper`"."""
+    """Describes the path to the innermost unpicklable part, such as "`lock` in `helper`" for a helper's global."""
     for name, part in _parts(value):
         if id(part) in seen or len(seen) > _PARTS_MAX:
             continue
@@ -85,7 +85,7 @@ def _culprit(value: Any, depth: int, seen: dict[int, Any]) -> str:
 
 
 def _parts(value: Any) -> Iterator[tuple[str, Any]]:
-    """What a value consists of, with names that its author knows."""
+    """Yields the parts of a value, each with a name that the user will recognize."""
     value = getattr(value, "__func__", value)
     if isinstance(value, types.FunctionType):
         variables = value.__globals__
@@ -110,22 +110,22 @@ def _parts(value: Any) -> Iterator[tuple[str, Any]]:
 
 
 def text(content: bytes) -> str:
-    """Bytes as the service takes them."""
+    """Encodes bytes as base64 for the service."""
     return base64.b64encode(content).decode("ascii")
 
 
 def loaded(result: str, contents: list[bytearray]) -> Any:
-    """What a function returned or raised. Raises RemoteError where that cannot be loaded here."""
+    """Unpickles a function's result or exception. Raises RemoteError if that fails."""
     try:
         return data.loads(base64.b64decode(result), contents)
     except ModuleNotFoundError as error:
-        raise RemoteError(f"the result cannot be loaded here, for this Python has no module {error.name}") from error
+        raise RemoteError(f"the result cannot be loaded here, as this Python has no module {error.name}") from error
     except Exception as error:
         raise RemoteError(f"the result cannot be loaded here: {type(error).__name__}: {error}") from error
 
 
 def with_source(traceback: str) -> str:
-    """A worker's traceback with the lines of code that only this computer has."""
+    """Adds source lines, which only the client has, to a worker's traceback."""
 
     def add(place: re.Match[str]) -> str:
         line = linecache.getline(place[1], int(place[2])).strip()
@@ -140,7 +140,7 @@ def remote_exception(result: str, contents: list[bytearray], words: str, traceba
         error = loaded(result, contents) if result else RemoteError(words or "the task failed")
     except RemoteError as unloadable:
         error = RemoteError(words) if words else unloadable
-    if not isinstance(error, BaseException):  # As a service with `--failure-as string` answers.
+    if not isinstance(error, BaseException):  # A service with `--failure-as string` returns a string.
         error = RemoteError(words or str(error))
     if traceback:
         error.__cause__ = RemoteTraceback(traceback)

@@ -1,4 +1,4 @@
-"""The line that shows how far a `map` is."""
+"""The progress line of a `map`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ BAR_WIDTH = 20
 
 
 class Progress:
-    """Count, rate and time left on one line of standard error. Only the thread that takes the results draws."""
+    """Shows the count, rate and remaining time on standard error. Only the thread that reads the results draws it."""
 
     def __init__(self, name: str, total: int | None, stream: TextIO) -> None:
         self.name, self.total, self.stream = name, total, stream
@@ -38,7 +38,7 @@ class Progress:
         return cls(name, min(known) if known else None, sys.stderr)
 
     def add(self, count: int, _: TaskFuture[Any]) -> None:
-        """So many calls more have ended. Tasks end in several threads, but a lost count is mended by the end."""
+        """Counts `count` finished calls. Several threads call this without a lock, so an update may be lost."""
         self.done += count
 
     def draw(self) -> None:
@@ -49,13 +49,13 @@ class Progress:
             self._write(self.line(now - self.began_at, self._width()))
 
     def finish(self) -> None:
-        """Draws the last line, also where standard error is no terminal."""
+        """Draws the final line, even if standard error is not a terminal."""
         if not self.is_finished:
             self.is_finished = True
             self._write(self.line(time.monotonic() - self.began_at, self._width(), is_last=True) + "\n")
 
     def line(self, seconds: float, width: int, is_last: bool = False) -> str:
-        """What is shown after so many seconds, in so many columns."""
+        """Formats the line for an elapsed time of `seconds` and a terminal of `width` columns."""
         rate = self.done / seconds if seconds > 0 else 0.0
         count = f"{self.done:,}" if self.total is None else f"{self.done:,} of {self.total:,}"
         parts = [count, f"{rate:,.0f}/s" if rate >= 10 or not rate else f"{rate:.2g}/s"]
@@ -82,19 +82,19 @@ class Progress:
         if self.notebook:
             return self.notebook.show(line.rstrip("\n"))
         if self.is_live:
-            # Spaces over what was there, for not every terminal clears a line.
+            # Overwrite the old text with spaces, because not every terminal can clear a line.
             width, text = self.drawn_width, line.rstrip("\n")
             self.drawn_width = len(text)
             line = "\r" + text.ljust(min(width, self._width() - 1)) + line[len(text) :]
         try:
             self.stream.write(line)
             self.stream.flush()
-        except (OSError, ValueError):  # Nobody reads standard error any more.
+        except (OSError, ValueError):  # Standard error has been closed.
             self.is_live = False
 
 
 class Notebook:
-    """An output of a notebook's cell that is replaced: carriage returns would stay in the saved file, line after line."""
+    """A notebook cell output that is updated in place. Carriage returns would pile up in the saved notebook."""
 
     def __init__(self) -> None:
         self.display: Any = importlib.import_module("IPython.display")

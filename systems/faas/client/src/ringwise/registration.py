@@ -1,7 +1,8 @@
-"""How functions get to the service: small ones are registered once, others travel with each call.
+"""Sends functions to the service. Small ones are registered once, and the others are sent with each call.
 
-Those are functions with large data in their variables, which goes beside the call as that of arguments does, and all that a
-program makes after its first hundred: a loop that changes what a function uses makes a function each time.
+A function is sent with each call if its variables hold large data, which is then transferred like a large argument. So
+is every function after a program's first hundred, because a loop that changes a function's variables creates a new
+function on each iteration.
 """
 
 from __future__ import annotations
@@ -18,12 +19,12 @@ from .pickling import PickledCall, PickledFunction, guarded
 from .unchanged import is_same, used_by
 
 REGISTERED_MAX = 100
-# The number of travelling functions whose generator states a slot keeps.
+# The number of per-call functions whose generator states a slot keeps.
 GENERATOR_STATES_MAX = 100
 
 
 def _caller() -> Callable[..., Any]:
-    """What is registered in place of a function that travels. An inner one is pickled by value: workers have no ringwise."""
+    """Returns the stub that is registered for a per-call function. As a closure, it needs no ringwise on workers."""
 
     # The function is unpickled for each call, so the slot keeps the states of its random number generators here.
     states: dict[bytes, list[Any]] = {}
@@ -32,7 +33,7 @@ def _caller() -> Callable[..., Any]:
         import hashlib
         import pickle
 
-        # Long parts are views that cannot be written to, of memory that can.
+        # Large parts arrive as read-only views, so unwrap them to get the writable memory.
         code, *buffers = (getattr(part, "obj", part) for part in parts)
         function = pickle.loads(code, buffers=buffers)
         if type(function) is not tuple:
@@ -58,7 +59,7 @@ class Prepared(NamedTuple):
 
     registered: PickledFunction
     parts: tuple[Data, ...] = ()
-    """What travels with each call: the function's pickle and the buffers that belong to it."""
+    """The data that is sent with each call: the function's pickle and its buffers."""
 
     def call(self, args: tuple[Any, ...], kwargs: dict[str, Any], store: DataStore) -> PickledCall:
         """A call with these arguments."""
@@ -77,7 +78,7 @@ class Functions:
         self.last: tuple[list[Any], Prepared | None] = ([], None)
 
     def prepare(self, function: Callable[..., Any]) -> Prepared:
-        """Pickles it, unless nothing has changed since the last call."""
+        """Pickles the function, unless it is unchanged since the last call."""
         used = used_by(function)
         last_used, last = self.last
         if used and last and is_same(used, last_used):
@@ -101,6 +102,6 @@ class Functions:
                 pickled = PickledFunction(name, guarded(dumps, function, f"the function {name}"))
         with self.lock:
             prepared = Prepared(self.registered.setdefault(pickled.digest, pickled), parts)
-            # Files that go along may change, too.
+            # Do not cache a function that has source files attached, because they may change.
             self.last = ([] if sources else used or [], prepared)
         return prepared

@@ -12,14 +12,14 @@ from .errors import ServiceError
 from .futures import TaskFuture
 from .tasks import Cancellations
 
-# `running()` waits this long for the service. After a failure it returns False without asking for the second time span.
+# The timeout of `running()`, and how long it returns False without a request after a failure.
 STATUS_SECONDS_MAX, STATUS_PAUSE_SECONDS = 3.0, 3.0
 # How long `shutdown` retries a service that is unavailable.
 CANCEL_AWAY_SECONDS_MAX = 3.0
 
 
 class States:
-    """Asks the service in the calling thread."""
+    """Makes these requests synchronously, in the calling thread."""
 
     def __init__(self, service: Service) -> None:
         self.service = service

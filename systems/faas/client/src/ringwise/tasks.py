@@ -1,5 +1,4 @@
-"""The threads between futures and the service: calls go out in batches, results come in by long polling, cancellations beside
-both."""
+"""The threads between futures and the service, which submit calls in batches, poll for results and cancel tasks."""
 
 from __future__ import annotations
 
@@ -20,17 +19,17 @@ from .function import TaskOptions
 from .futures import TaskFuture
 from .pickling import PickledCall, PickledFunction, loaded, remote_exception, text, with_source
 
-# Of one request, well below what the service takes.
+# The limits of one request, which are well below the service's.
 BATCH_CALLS_MAX, BATCH_BYTES_MAX = 1000, 4 << 20
-# Payloads longer than that are not kept for the case that the service forgets the task.
+# Larger payloads are not kept for resubmission in case the service forgets the task.
 KEPT_BYTES_MAX = 1 << 20
-# Of a `map` on their way to the service; more waits with its author.
+# The most bytes that may be queued for sending. Beyond this, `map` blocks its caller.
 WAITING_BYTES_MAX = 128 << 20
-# Room for one more function may never come, and calls of others wait meanwhile.
+# How long registration retries while the service is full. Space may never free up, and other calls are blocked.
 FUNCTION_ROOM_SECONDS_MAX = 5.0
-# How often a task is sent again that the service has forgotten, as one with `--store memory` does in a restart.
+# How often a task is sent if the service keeps forgetting it, as `--store memory` does on a restart.
 SENDS_MAX = 4
-# The service removes data that nothing needs, perhaps before the call comes that does.
+# How often data is uploaded. The service may evict it before the call that needs it arrives.
 UPLOADS_MAX = 5
 
 CANCELLED = "the task was cancelled"
@@ -38,7 +37,7 @@ ENDED = {"COMPLETED", "COMPLETE", "FAILED", "UNKNOWN"}
 
 
 class Call:
-    """A call on its way."""
+    """A submitted call, from queueing until its result arrives."""
 
     __slots__ = ("function", "future", "options", "pickled", "sends", "size")
 
@@ -51,24 +50,24 @@ class Call:
         self.sends = 0
 
     def task(self) -> dict[str, Any]:
-        """What the service is sent."""
+        """Returns the JSON object that describes the call to the service."""
         assert self.pickled is not None
         return {
             "function_id": self.function.function_id,
             "payload": text(self.pickled.payload),
-            # Also when there is none: it says that we read data in results.
+            # Send this field even if it is empty, to signal that this client can fetch large results.
             "data": [each.sha256 for each in self.pickled.data],
             **self.options.fields(),
         }
 
     def fail(self, error: BaseException) -> None:
-        """Ends the future, unless it was cancelled."""
+        """Fails the future, unless it is already done."""
         if not self.future.done():
-            settle(self.future, error=error)
+            resolve(self.future, error=error)
 
 
-def settle(future: TaskFuture[Any], value: Any = None, error: BaseException | None = None) -> None:
-    """Gives a future its end. One that is cancelled at this moment keeps that."""
+def resolve(future: TaskFuture[Any], value: Any = None, error: BaseException | None = None) -> None:
+    """Sets a future's result or exception. A future that was cancelled concurrently stays cancelled."""
     try:
         if error is None:
             future.set_result(value)
@@ -82,7 +81,7 @@ def settle(future: TaskFuture[Any], value: Any = None, error: BaseException | No
 
 
 class Submissions(BackgroundQueue[Call]):
-    """Calls that go out. While one request is under way the next batch gathers, so a lone call never waits for others."""
+    """Submits calls. The next batch accumulates while a request is in flight, so a single call is never delayed."""
 
     def __init__(self, service: Service, on_accepted: Callable[[list[Call]], None]) -> None:
         super().__init__(service)
@@ -98,7 +97,7 @@ class Submissions(BackgroundQueue[Call]):
             self.put([call])
 
     def wait_for_room(self, until: float | None) -> bool:
-        """Waits while more is to be sent than should lie in memory. Returns False if the deadline passes first."""
+        """Waits until the queued calls fit into `WAITING_BYTES_MAX`. Returns False if the deadline passes first."""
         return self._wait_for(lambda: self.bytes_waiting <= WAITING_BYTES_MAX, until)
 
     def wait_until_sent(self, future: TaskFuture[Any], until: float | None = None) -> bool:
@@ -156,17 +155,17 @@ class Submissions(BackgroundQueue[Call]):
                 self._execute(calls, connection)
         except NoServiceError:
             raise
-        except Exception as error:  # noqa: BLE001 (it belongs to the futures)
+        except Exception as error:  # noqa: BLE001 (it is passed on to the futures)
             for call in calls:
                 call.fail(error)
 
     def _register(self, function: PickledFunction, connection: Connection) -> ServiceError | None:
-        """The error of all its calls, if the service refuses it."""
+        """Registers a function. If the service rejects it, returns the error for all of its calls."""
         version = "{}.{}".format(*sys.version_info)
         document = {"name": function.name, "payload": text(function.code)}
-        if b"cloudpickle" in function.code:  # By value. One that is pickled by name loads in every Python.
+        if b"cloudpickle" in function.code:  # Only a function pickled by value needs this Python version.
             document.update(python=version, pickler="cloudpickle")
-        # With a key, a function that another run of this program has registered is the same one.
+        # The key makes the service reuse an identical function from an earlier run of this program.
         key, room_max = function.digest.hex(), FUNCTION_ROOM_SECONDS_MAX
         status, answer = connection.ask("POST", "/register_function", document, key=key, room_max=room_max)
         if status not in (200, 201):
@@ -180,7 +179,7 @@ class Submissions(BackgroundQueue[Call]):
         def is_wanted() -> bool:
             return not all(call.future.done() for call in calls)
 
-        # The key also stands on batches: a service that knows it there runs nothing twice after a lost answer.
+        # Batches get a key too, so that a service that supports it runs nothing twice after a lost response.
         key = uuid.uuid4().hex
         if len(tasks) == 1:
             status, answer = connection.ask("POST", "/execute_function", tasks[0], key=key, is_wanted=is_wanted)
@@ -203,11 +202,11 @@ class Submissions(BackgroundQueue[Call]):
             upload(answer["missing"], data, connection)
             self._execute(calls, connection, uploads + 1)
         elif status == 429:
-            # A batch is accepted whole or not at all: there may be room for a smaller one, and a single call waits for it.
+            # A batch is accepted whole or not at all. A smaller one may fit, and a single call waits for room.
             self.calls_max = len(calls) // 2
             for half in (calls[: self.calls_max], calls[self.calls_max :]):
                 self._send(half, connection)
-        elif len(calls) > 1:  # Refused as a whole; only some are at fault.
+        elif len(calls) > 1:  # The whole batch was rejected, but only some calls may be at fault.
             for call in calls:
                 self._send([call], connection)
         elif status == 404 and calls[0].sends < SENDS_MAX:
@@ -220,14 +219,17 @@ class Submissions(BackgroundQueue[Call]):
 
 
 class Results(BackgroundQueue[Call]):
-    """Tasks whose results are asked for. One thread asks for all of them at a time, and waits in the service until one has
-    ended. What is submitted meanwhile is asked for by another, so a short task never waits for a long one."""
+    """Polls for results.
+
+    One thread long-polls for all waiting tasks until one of them ends. Another thread polls for tasks that are
+    submitted in the meantime, so a short task never waits for a long one.
+    """
 
     threads_max = 8
     ids_max = 1000
-    # The last free thread waits so long only, and then comes back for new tasks.
+    # The last free thread uses the shorter wait, so that it soon picks up new tasks.
     wait_seconds_max, wait_seconds_last = 10.0, 0.1
-    # A poll that is under way may return at once and take new tasks along: less work than one more.
+    # Pause before starting another poll, because one in flight may return soon and take over the new tasks.
     pause_seconds = 0.002
 
     def __init__(self, service: Service, on_forgotten: Callable[[list[Call]], None]) -> None:
@@ -253,7 +255,7 @@ class Results(BackgroundQueue[Call]):
         try:
             if calls:
                 ended = self._ended(calls, connection)
-        except Exception as error:  # noqa: BLE001 (it belongs to the futures)
+        except Exception as error:  # noqa: BLE001 (it is passed on to the futures)
             self._fail(list(calls.values()), error)
             calls = {}
         finally:
@@ -261,11 +263,11 @@ class Results(BackgroundQueue[Call]):
                 self.polls -= 1
         found = [(calls.pop(result["task_id"]), result) for result in ended if result["task_id"] in calls]
         if calls:
-            # Tasks end roughly in their order, so the neighbours of those that have just ended are the next.
+            # Tasks end roughly in order, so poll the rest of a batch that has made progress first.
             self.put(calls.values(), first=bool(found) and self.has_batches)
         try:
             for call, result in found:
-                self._settle(call, result, connection)
+                self._deliver(call, result, connection)
         except NoServiceError as error:
             self._fail([call for call, _ in found], error)
 
@@ -275,13 +277,13 @@ class Results(BackgroundQueue[Call]):
             call.fail(error)
 
     def _ended(self, calls: dict[str, Call], connection: Connection) -> list[dict[str, Any]]:
-        """The results that are there, after waiting for the first."""
+        """Waits for the first result, and returns all that are available."""
         began_at = time.monotonic()
         wait = self.wait_seconds_max if self.polls < self.threads_max else self.wait_seconds_last
         try:
             return self._poll(calls, connection, wait, away_max=0.0)
         except NoServiceError:
-            # A proxy may end a long poll with 504. Only a request without a wait shows whether the service is unavailable.
+            # A proxy may end a long poll with 504. Only a request without a wait shows if the service is down.
             away_max = max(0.0, began_at + transport.AWAY_SECONDS_MAX - time.monotonic())
             return self._poll(calls, connection, 0.0, away_max)
 
@@ -306,7 +308,7 @@ class Results(BackgroundQueue[Call]):
                 results.append({**answer, "task_id": task_id})
         return results
 
-    def _settle(self, call: Call, result: dict[str, Any], connection: Connection) -> None:
+    def _deliver(self, call: Call, result: dict[str, Any], connection: Connection) -> None:
         future = call.future
         if result["status"] == "UNKNOWN":
             if call.pickled is not None and call.sends < SENDS_MAX:
@@ -324,17 +326,17 @@ class Results(BackgroundQueue[Call]):
             contents = download(result.get("data") or [], connection)
             if result["status"] == "FAILED":
                 words = result.get("error") or ""
-                settle(future, error=remote_exception(result["result"], contents, words, future.traceback_text))
+                resolve(future, error=remote_exception(result["result"], contents, words, future.traceback_text))
             else:
-                settle(future, loaded(result["result"], contents))
+                resolve(future, loaded(result["result"], contents))
         except NoServiceError:
             raise
-        except BaseException as error:  # noqa: BLE001 (of code that comes with the value, too)
+        except BaseException as error:  # noqa: BLE001 (unpickling can run arbitrary code)
             call.fail(error)
 
 
 class Cancellations(BackgroundQueue[str]):
-    """Tasks that are to end. They have a connection of their own: the others may be waiting."""
+    """Sends cancellations. It has its own connection, because the others may be blocked in a long poll."""
 
     ids_max = 10_000
     has_batches = True

@@ -1,7 +1,7 @@
-"""Whether a function is still what it was when it was pickled, so that a loop of `submit` need not pickle it each time.
+"""Detects that a function is unchanged since it was pickled, so that a loop of `submit` need not pickle it again.
 
-Found out from the objects that it uses: where all of them are of kinds that cannot change, the same objects mean the same pickle.
-Where one can (a list, a class of the script, a module beside it), there is no answer, and the function is pickled anew.
+The check compares the objects that the function uses. If all are immutable, identical objects imply an identical
+pickle. If any is mutable (a list, a class from the script, a local module), the function is always pickled again.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ _MISSING = object()
 
 
 def used_by(function: Any) -> list[Any] | None:
-    """All that the function uses, itself first; None if some of it can change without being replaced."""
+    """Returns the function followed by all objects that it uses, or None if any of them is mutable."""
     used: list[Any] = []
     return used if _add(function, used, set()) else None
 
 
 def is_same(used: list[Any], before: list[Any]) -> bool:
-    """Whether both are the same objects."""
+    """Whether both lists contain the identical objects."""
     return len(used) == len(before) and all(one is other for one, other in zip(used, before))
 
 
 def names(code: types.CodeType) -> set[str]:
-    """The names that a function looks up, its inner functions too."""
+    """Returns the names that a function and its inner functions look up."""
     inner = [constant for constant in code.co_consts if isinstance(constant, types.CodeType)]
     return set(code.co_names).union(*(names(each) for each in inner))
 
@@ -58,6 +58,6 @@ def _add(value: Any, used: list[Any], seen: set[int]) -> bool:
     parts += value.__defaults__ or ()
     try:
         parts += [cell.cell_contents for cell in value.__closure__ or ()]
-    except ValueError:  # One has no value yet.
+    except ValueError:  # A closure cell is still empty.
         return False
     return all(_add(part, used, seen) for part in parts)
