@@ -8,12 +8,9 @@ import math
 import operator
 import types
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .futures import TaskFuture
-
-if TYPE_CHECKING:
-    from .client import Client
 
 T = TypeVar("T")
 
@@ -42,10 +39,26 @@ class TaskOptions(NamedTuple):
         return {name: value for name, value in zip(names, self) if value is not None}
 
 
+class Submitter(Protocol):
+    """The methods of `Client` that a `Function` calls. Declaring them here avoids an import cycle."""
+
+    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> TaskFuture[T]: ...
+
+    def map(
+        self,
+        function: Callable[..., T],
+        *iterables: Iterable[Any],
+        timeout: float | None,
+        chunksize: int,
+        buffersize: int | None,
+        progress: bool,
+    ) -> Iterator[T]: ...
+
+
 class Function(Generic[T]):
     """A decorated function. Calling it runs it locally, and `submit` and `map` run it on workers."""
 
-    def __init__(self, client: Client, function: Callable[..., T], options: TaskOptions) -> None:
+    def __init__(self, client: Submitter, function: Callable[..., T], options: TaskOptions) -> None:
         for name, value in options._asdict().items():
             if isinstance(value, float) and not math.isfinite(value):
                 raise ValueError(f"{name}={value} is not a finite number of seconds")
