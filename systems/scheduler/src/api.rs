@@ -1,4 +1,4 @@
-//! The REST interface of a node, with its page, its log and its metrics.
+//! A node's REST API, web page, log and metrics.
 
 mod jobs;
 mod output;
@@ -19,13 +19,13 @@ use web::{
     Watched,
 };
 
-/// Bytes of a job as JSON: the most that its parts may have, and what escaping adds.
+/// The maximum size of a job as JSON, in bytes. It covers the limits of all fields plus escaping.
 pub(crate) const JOB_BYTES_MAX: usize = 1024 * 1024;
 
-/// The least time between two updates of open pages.
+/// The minimum interval between updates of open pages.
 const UPDATE_EVERY: Duration = Duration::from_millis(250);
 
-/// The events that update open pages.
+/// The event stream that updates open pages.
 const UPDATES: u16 = 1;
 
 const METRICS: Ticket = Ticket(1);
@@ -37,13 +37,13 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(crate) enum Endpoint {
     Page,
     Log,
-    /// Simulates a crash, or ends it.
+    /// Starts or ends a simulated crash.
     Stop,
     Submit,
     List,
     Job,
     Result,
-    /// What a program has printed so far.
+    /// The output that a program has printed so far.
     Output,
     Cancel,
     Retry,
@@ -57,16 +57,16 @@ pub(crate) enum Endpoint {
 pub(crate) struct Api {
     pub(crate) server: HttpServer<Endpoint>,
     log_page: LogPage,
-    /// The clients' ports, which the log tells.
+    /// The source port of each client connection, for log lines.
     ports: BTreeMap<ConnId, u16>,
-    /// Jobs whose result was sent to somebody: the log tells it once.
+    /// Jobs whose result has been sent to a client, so that this is logged only once.
     results_sent: BTreeSet<JobId>,
-    /// When open pages were updated; `None` if one is new.
+    /// When open pages were last updated. `None` forces an update, because a page has just connected.
     updated_at: Option<Instant>,
     metrics_requests: Vec<RequestId>,
 }
 
-/// What all HTTP servers of this crate have in common: assets, JSON refusals and host names.
+/// Returns the settings that this crate's HTTP servers share: assets, JSON errors and host names.
 pub(crate) fn http_config(host_names: &[Box<str>]) -> HttpConfig {
     HttpConfig {
         assets: page::ASSETS,
@@ -137,7 +137,7 @@ impl Api {
             match event {
                 HttpEvent::Request(request) => self.on_request(&request, node, cx),
                 HttpEvent::BodyPart(..) | HttpEvent::BodyEnd(_) | HttpEvent::Message(..) => {
-                    unreachable!("no route has them")
+                    unreachable!("no route has streamed bodies or WebSockets")
                 }
             }
         }
@@ -159,7 +159,7 @@ impl Api {
         }
     }
 
-    /// Updates open pages, and ends logs that were followed for long enough.
+    /// Updates open pages, and ends log streams that have expired.
     pub(crate) fn tick(&mut self, node: &mut Node, cx: &mut impl Context) {
         self.log_page.end_expired(&mut self.server, cx);
         let is_due = self.updated_at.is_none_or(|at| cx.now().since(at) >= UPDATE_EVERY);
@@ -224,7 +224,8 @@ impl Api {
         }
     }
 
-    /// Simulates a crash, or ends it. Requests that wait get the same response as those that come while it is stopped.
+    /// Starts or ends a simulated crash. Pending requests get the same response as those that arrive while it is
+    /// stopped.
     fn stop(&mut self, id: RequestId, node: &mut Node, cx: &mut impl Context) {
         let waiting = node.waiting_requests();
         let is_stopped = node.toggle_stopped(cx);
@@ -240,7 +241,7 @@ impl Api {
 fn summary(overview: &serde_json::Value) -> String {
     let counts = &overview["counts"];
     let jobs = format!(
-        "{} wait, {} are with workers, {} have ended, {} results came late",
+        "{} waiting, {} on workers, {} ended, {} late results",
         counts["waiting"], counts["held"], counts["ended"], counts["late"]
     );
     match (overview["minority"].as_str(), overview["leader"].as_str()) {

@@ -1,9 +1,9 @@
-//! The client page: people create payloads, submit them and see their results arrive. On one machine its process also runs the
-//! nodes.
+//! The client page, where users create payloads, submit them and watch their results arrive. In a single-machine
+//! cluster, its process also runs the nodes.
 //!
-//! It has no copy of the jobs but asks the nodes, whichever answers, and forwards the JSON interface to them. The hard thing is to
-//! stay right while the cluster changes its leader: a job is shown as executing until a node says otherwise, and one that no node
-//! took is submitted again with its key, so that it stays one job.
+//! The page keeps no copy of the jobs. It polls whichever node responds, and proxies the JSON API to the nodes. It must
+//! stay correct while the leader changes, so a job is shown as executing until a node reports otherwise. A job that no
+//! node accepted is resubmitted with the same key, so that it is not duplicated.
 
 mod cluster_view;
 mod http_client;
@@ -21,30 +21,30 @@ use machine::Address;
 /// The configuration of the client page.
 #[derive(Clone, Debug)]
 pub struct ClientPageConfig {
-    /// Where it serves.
+    /// The address to listen on.
     pub http: Address,
     /// The nodes, by name.
     pub nodes: Vec<(Box<str>, Address)>,
     /// Nodes that run as children of this process.
     pub local_nodes: Vec<NodeSpec>,
-    /// After which time a child that ended is started again; `None` for never.
+    /// The delay before a child that has exited is restarted. `None` disables restarts.
     pub restart_after: Option<Duration>,
-    /// The tokens of which a client must show one; without any, none is needed.
+    /// Clients must present one of these tokens. If there are none, no token is required.
     pub tokens: Vec<Box<str>>,
-    /// Without tokens, whether other users of this machine may submit jobs, too.
+    /// Whether other users of this machine may submit jobs when there are no tokens.
     pub allow_other_users: bool,
-    /// Names of this host besides `localhost` and addresses: requests for other hosts are refused.
+    /// Host names to accept in addition to `localhost` and IP addresses. Requests for other hosts are rejected.
     pub host_names: Vec<Box<str>>,
     /// Prints a log line.
     pub print_line: fn(&str),
-    /// Called once, when the children serve and there is a leader.
+    /// Called once, when all children are serving and there is a leader.
     pub on_ready: fn(),
-    /// Ends the process with that status and sentence.
+    /// Exits the process with the given status and message.
     pub fail: fn(u8, &str),
 }
 
 impl ClientPageConfig {
-    /// The client page of these nodes, with defaults.
+    /// Returns the default configuration for a client page of these nodes.
     #[must_use]
     pub fn new(http: Address, nodes: Vec<(Box<str>, Address)>) -> Self {
         Self {

@@ -1,26 +1,26 @@
-//! The configuration of a node, the same on all nodes of a cluster but for what concerns its machine and process.
+//! The configuration of a node. Apart from machine and process settings, it is the same on all nodes of a cluster.
 
 use crate::crash_point::CrashPoint;
 use core::time::Duration;
 use machine::{Address, Command, NodeId};
 
-/// What a node is for.
+/// The role that a node is configured for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeKind {
-    /// It can lead and work.
+    /// A node that can be the leader and can run jobs.
     Server,
-    /// It votes, stores all jobs and the log lines of all nodes, and runs no programs.
+    /// A node that votes and stores all jobs and every node's log lines, but runs no programs.
     Log,
 }
 
 /// One node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its number among the nodes.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its name for people.
+    /// The node's display name.
     pub name: Box<str>,
-    /// What it is for.
+    /// The node's role.
     pub kind: NodeKind,
     /// Where it serves its page and the JSON interface.
     pub http: Address,
@@ -35,57 +35,58 @@ pub(crate) fn port(address: &Address) -> u16 {
     }
 }
 
-/// What a node does to its own process. Functions, because a simulated node has none.
+/// Actions on the node's own process. They are hooks because a simulated node has no process.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessHooks {
     /// Prints a log line.
     pub print_line: fn(&str),
-    /// Kills the process at a crash point, unless another node of the cluster has died there.
+    /// Kills the process at a crash point, unless another node of the cluster has already crashed there.
     pub crash: fn(CrashPoint),
-    /// Prints why the process cannot go on with the data it has, and ends it.
+    /// Prints a fatal error and exits the process.
     pub fail: fn(&str),
 }
 
 impl ProcessHooks {
-    /// Nothing is printed, no crash point kills, and a failure panics.
+    /// Hooks that print nothing, never crash, and panic on a fatal error.
     pub const NONE: Self = Self { print_line: |_| {}, crash: |_| {}, fail: |why| panic!("{why}") };
 }
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// All nodes, this one too.
+    /// All nodes of the cluster, including this one.
     pub members: Vec<Member>,
     /// The node that stands for election first in a new cluster.
     pub first_leader: Option<NodeId>,
-    /// Thousandths of processors and MiB that its jobs may take together.
+    /// The CPU (in thousandths of a CPU) and memory (in MiB) available to jobs on this node.
     pub resources: (u64, u64),
-    /// The process that prints the machine's load: lines of processor, memory and pressure in thousandths.
+    /// The command that reports the machine's load. Each line has CPU usage, memory usage and pressure, in thousandths.
     pub load_sensor: Option<Command>,
-    /// Where programs run.
+    /// The directory in which jobs get their working directories.
     pub work_dir: Box<str>,
-    /// This process.
+    /// The ID of this process.
     pub pid: u32,
     /// How long ended jobs are stored.
     pub result_ttl: Duration,
     /// The timing and limits of the Raft group.
     pub raft: consensus::Config,
-    /// Entries of the log after which a snapshot takes their place.
+    /// The number of log entries after which a snapshot replaces them.
     pub snapshot_every: u64,
-    /// Where to crash.
+    /// The point at which to crash, for tests.
     pub crash_point: Option<CrashPoint>,
-    /// The tokens of which a client must show one; without any, none is needed.
+    /// Clients must present one of these tokens. If there are none, no token is required.
     pub tokens: Vec<Box<str>>,
-    /// Without tokens, whether other users of this machine may submit jobs, too: their programs run as the user of this process.
+    /// Whether other users of this machine may submit jobs when there are no tokens. Their programs run as this
+    /// process's user.
     pub allow_other_users: bool,
-    /// Names of this host besides `localhost` and addresses: requests for other hosts are refused.
+    /// Host names to accept in addition to `localhost` and IP addresses. Requests for other hosts are rejected.
     pub host_names: Vec<Box<str>>,
-    /// What it does to its process.
+    /// The hooks for logging, crashing and exiting.
     pub hooks: ProcessHooks,
 }
 
 impl Config {
-    /// A cluster of these members, with defaults.
+    /// Returns the default configuration for a cluster of these members.
     #[must_use]
     pub fn new(members: Vec<Member>) -> Self {
         Self {
@@ -106,12 +107,12 @@ impl Config {
         }
     }
 
-    /// The member of that number.
+    /// Returns the member with this ID.
     pub(crate) fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.node == node)
     }
 
-    /// The name of the node of that number.
+    /// Returns the name of the node with this ID, or `?` if there is none.
     pub(crate) fn node_name(&self, node: u16) -> &str {
         self.member(NodeId(node)).map_or("?", |member| &member.name)
     }

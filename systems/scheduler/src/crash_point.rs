@@ -1,26 +1,26 @@
-//! The points at which a test can have a node kill itself: one between each two steps of a job, in their order. The crash table
-//! on the client page shows what each crash leads to.
+//! The points at which a test can make a node kill itself. There is one between each pair of consecutive steps of a
+//! job, listed in order. The crash table on the client page shows the outcome of each.
 
 /// A point between two steps of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CrashPoint {
-    /// The node that took the job: it is proposed, and not acknowledged.
+    /// On the node that received the job: the job is proposed but not acknowledged.
     BeforeAcknowledging,
-    /// The same node: the job is committed, and the acknowledgement is on its way.
+    /// On the node that received the job: the job is committed and the acknowledgement has been sent.
     AfterAcknowledging,
-    /// The leader: the job is committed, and not yet assigned.
+    /// On the leader: the job is committed but not assigned.
     BeforeAssigning,
-    /// The leader: the assignment is committed, and not yet sent.
+    /// On the leader: the assignment is committed but not sent to the worker.
     BeforeSending,
-    /// The worker: it was asked to run the job, and has not started it.
+    /// On the worker: the request to run the job has arrived, but the program has not started.
     BeforeStarting,
-    /// The worker: the program runs, and nobody knows.
+    /// On the worker: the program is running, but its start has not been reported.
     AfterStarting,
-    /// The worker: the program has ended, and nobody knows.
+    /// On the worker: the program has ended, but its result has not been reported.
     BeforeResult,
-    /// The worker: the result was sent to the leader, and it is not known to be committed.
+    /// On the worker: the result has been sent to the leader, but may not be committed.
     AfterResult,
-    /// The leader: the result is committed, and the client does not have it.
+    /// On the leader: the result is committed, but the client has not received it.
     BeforeClient,
 }
 
@@ -54,7 +54,7 @@ impl CrashPoint {
         }
     }
 
-    /// The point of that name.
+    /// Parses a point's [`name`](Self::name).
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|point| point.name() == text)

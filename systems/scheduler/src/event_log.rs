@@ -1,11 +1,11 @@
-//! Log lines for people: bounded and numbered, so that who follows them gets each once.
+//! A bounded log of human-readable lines. Lines are numbered, so that a follower receives each one once.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Lines that are stored; older ones are dropped.
+/// The maximum number of stored lines. The oldest are dropped.
 const LINES_MAX: usize = 2000;
 
-/// Bytes of one line.
+/// The maximum length of a line, in bytes.
 const LINE_BYTES_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
@@ -16,7 +16,8 @@ pub(crate) struct EventLog {
 }
 
 impl EventLog {
-    /// Adds a line and returns it as it is stored: control characters, which could make two lines of one, become spaces.
+    /// Adds a line and returns it as stored. Control characters are replaced with spaces, so that they cannot split the
+    /// line.
     pub(crate) fn add(&mut self, line: &str) -> &str {
         if self.lines.len() >= LINES_MAX {
             self.lines.pop_front();
@@ -28,7 +29,7 @@ impl EventLog {
         self.lines.back().expect("it was just added")
     }
 
-    /// At most `count` lines from that number on, and the number of the first of them.
+    /// Returns the number of the first stored line at or after `number`, and up to `count` lines from there.
     pub(crate) fn lines_from(&self, number: u64, count: usize) -> (u64, Vec<String>) {
         let first = number.max(self.first);
         let skipped = (first - self.first) as usize;
@@ -40,14 +41,14 @@ impl EventLog {
     }
 }
 
-/// How much of each node's log has been received: by node its boot id and the number of the next line.
+/// Tracks how much of each node's log has been received, as the node's boot ID and the number of its next line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReceivedLines {
     next: BTreeMap<u16, (u64, u64)>,
 }
 
 impl ReceivedLines {
-    /// Takes note of `count` lines from number `first` on, and returns how many of them had been received before.
+    /// Records `count` lines starting at number `first`, and returns how many of them are duplicates.
     pub(crate) fn receive(&mut self, node: u16, boot_id: u64, first: u64, count: usize) -> usize {
         let next = self.next.entry(node).or_insert((boot_id, 0));
         if next.0 != boot_id {
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_received_again_are_known_unless_the_node_was_started_anew() {
+    fn detects_duplicate_lines_until_the_node_restarts() {
         let mut received = ReceivedLines::default();
         assert_eq!(received.receive(1, 7, 0, 3), 0);
         assert_eq!(received.receive(1, 7, 1, 4), 2);

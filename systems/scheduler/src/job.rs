@@ -17,10 +17,11 @@ pub(crate) use spec::Size;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Events stored of one job: more than all attempts of several retries cause. Beyond it the oldest but the first is dropped.
+/// The maximum number of events in a job's history, which is enough for several retries with all their attempts. Beyond
+/// it, old events other than the first are dropped.
 pub const HISTORY_MAX: usize = 100;
 
-/// Late results stored of one job.
+/// The maximum number of late results stored per job.
 pub const LATE_MAX: usize = 4;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -32,22 +33,22 @@ pub struct Job {
     pub state: JobState,
     /// The number of the last attempt, from 1; 0 before the first.
     pub attempt: u32,
-    /// Workers lost since it was submitted or last retried by somebody.
+    /// The number of workers lost since the job was submitted or last retried.
     pub workers_lost: u32,
-    /// Who has or had the last attempt.
+    /// The worker of the last attempt.
     pub worker: Option<u16>,
-    /// The boot id that this worker had.
+    /// That worker's boot ID at the time of the assignment.
     pub worker_boot_id: u64,
-    /// The entry of the log that assigned the last attempt.
+    /// The index of the log entry that assigned the last attempt.
     pub assigned_index: u64,
-    /// Not to be tried again before: milliseconds since 1970.
+    /// The earliest time of the next attempt, in Unix milliseconds.
     pub not_before_ms: u64,
     pub accepted_ms: u64,
     pub accepted_index: u64,
-    /// When it ended; 0 while it has not.
+    /// When the job ended, in Unix milliseconds, or 0 if it has not.
     pub ended_ms: u64,
     pub result: Option<JobResult>,
-    /// Results that do not count: late ones, and the output of attempts that failed or were cancelled.
+    /// Results that do not affect the job: late ones, and the output of failed or cancelled attempts.
     pub late: Vec<LateResult>,
     pub history: Vec<JobEvent>,
 }
@@ -55,7 +56,7 @@ pub struct Job {
 /// Something that happened to a job.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct JobEvent {
-    /// The entry of the log that caused it.
+    /// The index of the log entry that caused the event.
     pub index: u64,
     pub what: String,
     /// Milliseconds since 1970.
@@ -68,21 +69,22 @@ pub struct JobEvent {
 /// How a program ended.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct JobResult {
-    /// Its exit status; 128 and the signal's number where one ended it, as in shells.
+    /// The exit status. As in shells, it is 128 plus the signal number if a signal ended the program.
     pub exit: i32,
     /// The signal that ended it.
     pub signal: Option<i32>,
-    /// Why it failed whatever its status: a time limit, or that it could not be started.
+    /// Why the job failed regardless of its exit status, such as a timeout or a failure to start.
     pub why: Option<String>,
-    /// Something to know that is no failure.
+    /// A remark that does not indicate a failure.
     pub note: Option<String>,
-    /// A text also where the output is none: [`stdout_bytes`](Self::stdout_bytes) has what was printed.
+    /// The output, encoded as text even if it is binary. [`stdout_bytes`](Self::stdout_bytes) returns the original
+    /// bytes.
     pub stdout: String,
     pub stderr: String,
-    /// Bytes left out between the beginning and the end.
+    /// The number of bytes omitted from the middle of the output.
     pub stdout_left_out: u64,
     pub stderr_left_out: u64,
-    /// From start to end.
+    /// The run time, in milliseconds.
     pub took_ms: u64,
 }
 
@@ -91,14 +93,14 @@ impl JobResult {
         self.exit == 0 && self.why.is_none()
     }
 
-    /// Bytes of all its texts.
+    /// Returns the total length of its strings, in bytes.
     pub(crate) fn text_bytes(&self) -> usize {
         let reasons = self.why.iter().chain(&self.note).map(String::len).sum::<usize>();
         self.stdout.len() + self.stderr.len() + reasons
     }
 }
 
-/// A result that came after its attempt was given up.
+/// A result that arrived after its attempt was abandoned.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct LateResult {
     pub attempt: u32,
@@ -107,7 +109,7 @@ pub struct LateResult {
 }
 
 impl Job {
-    /// Roughly the bytes that it takes, without the output of earlier attempts.
+    /// Returns the job's approximate size in bytes, excluding the output of earlier attempts.
     pub(crate) fn approximate_bytes(&self) -> usize {
         const FIXED: usize = 1024;
         let results = self.result.iter().chain(self.late_results().map(|late| &late.result));

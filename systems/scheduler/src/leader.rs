@@ -1,18 +1,18 @@
-//! What the leader does: it gives waiting jobs to workers, asks workers to run what is theirs, and takes back the jobs of lost
-//! workers.
+//! The leader's logic. It assigns waiting jobs to workers, asks workers to run their jobs, and reclaims the jobs of
+//! lost workers.
 //!
-//! It decides from the jobs and from the workers' heartbeats, and all that it decides is proposed as a change: so a leader that
-//! dies leaves nothing behind that the next one would have to know.
+//! The leader bases its decisions on the job store and on heartbeats, and proposes every decision as a change. A leader
+//! that dies therefore has no private state that its successor needs.
 //!
-//! The hard thing is the time between a proposal and its entry: the jobs do not show it yet. So what was proposed is remembered
-//! here until they do, or for so long that it must be lost.
+//! The job store does not reflect a proposal until it is committed. The leader remembers each proposal until it takes
+//! effect, or until so much time has passed that it must have been lost.
 
 mod placement;
 mod reservation;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use placement::{Candidate, spare_leader, waiting_reason};
+pub(crate) use placement::{Candidate, exclude_leader, waiting_reason};
 
 use crate::job::{Job, JobId, JobState, Size};
 use crate::lease::{LEASE, WorkerStatus};
@@ -23,22 +23,22 @@ use machine::{DisconnectReason, Instant, Now, Rng};
 use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Assignments that may be proposed and not yet committed: enough for one write of a disk.
+/// The maximum number of uncommitted assignments, which is enough to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
-/// Jobs and sizes that are skipped because no worker takes them now, so that a large job does not stop small ones behind it.
+/// How many jobs or sizes one pass may skip for lack of a worker. Skipping keeps a large job from blocking small ones.
 const SKIPPED_MAX: usize = 64;
 
-/// A proposal or message without effect is repeated after this.
+/// A proposal or message that has had no effect is repeated after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(600);
 
-/// Between two searches for old results.
+/// The interval between checks for expired results.
 const PURGE_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Propose(Change),
-    /// Send this worker a message to run the attempt, with the same fields.
+    /// Send `worker` a `Message::RunJob` with these fields.
     RunJob {
         worker: u16,
         id: JobId,
@@ -49,7 +49,7 @@ pub(crate) enum Action {
     ReportDeadWorker,
 }
 
-/// When something was done or seen for an attempt of a job.
+/// An attempt number and a time that relates to that attempt.
 #[derive(Clone, Copy, Debug)]
 struct Stamp {
     attempt: u32,
@@ -64,29 +64,29 @@ struct PendingAssignment {
     memory_mb: u64,
 }
 
-/// What a node knows while it leads. It begins anew with each term.
+/// The state that a node keeps while it is the leader. It is reset for each term.
 #[derive(Debug)]
 pub(crate) struct Leader {
     since: Instant,
     rng: Rng,
     me: u16,
     workers: BTreeMap<u16, WorkerStatus>,
-    /// Who proposed the entries of its log that are not yet applied. Nodes repeat what takes long, and each entry more would make all
-    /// take longer.
+    /// The origins of the log entries that are not applied yet. Nodes resend slow proposals, and appending the
+    /// duplicates would slow everything down further.
     pub(crate) proposed: BTreeSet<Origin>,
-    /// Workers that announce that they stop, with their boot ids. The jobs show it later, and an assignment between the two would
-    /// find nobody.
+    /// Workers that have announced their shutdown, with their boot IDs. The job store learns of this later, and a job
+    /// that was assigned in between would never start.
     stopping: BTreeSet<(u16, u64)>,
     assigning: BTreeMap<JobId, PendingAssignment>,
     /// When the loss of a worker was proposed.
     taking_back: BTreeMap<JobId, Stamp>,
-    /// When a worker was asked to run its job.
+    /// When each job's worker was last asked to run it.
     run_sent: BTreeMap<JobId, Stamp>,
-    /// Since when a worker's heartbeats lack a job that runs there.
+    /// When each job was first missing from the heartbeats of the worker that should be running it.
     missing: BTreeMap<JobId, Stamp>,
     /// When a job that lost its workers, or failed, may be tried again.
     backing_off: BTreeMap<JobId, Stamp>,
-    /// Since when no worker has room for waiting jobs of a size, though some is not full.
+    /// For each job size, since when no worker has had room for it although some worker was not full.
     passed_since: BTreeMap<Size, Instant>,
     purge_at: Instant,
 }
@@ -110,12 +110,12 @@ impl Leader {
         }
     }
 
-    /// A worker is alive. It may be this node itself.
+    /// Records a heartbeat from a worker, which may be this node itself.
     pub(crate) fn on_heartbeat(&mut self, now: Instant, worker: u16, heartbeat: Heartbeat) {
         self.workers.insert(worker, WorkerStatus::new(now, heartbeat));
     }
 
-    /// A worker has announced that it stops: from now on nothing is assigned to it.
+    /// Records that a worker is shutting down, so that no more jobs are assigned to it.
     pub(crate) fn on_stopping(&mut self, worker: u16, boot_id: u64) {
         self.stopping.insert((worker, boot_id));
     }
@@ -124,7 +124,8 @@ impl Leader {
         self.stopping.contains(&(worker, boot_id))
     }
 
-    /// The link to a worker ended. Where the worker did not end it, it may live and run its jobs: then only its lease counts.
+    /// Handles a lost link to a worker. Unless the worker's side closed it, the worker may still be running its jobs,
+    /// so it is presumed alive until its lease expires.
     pub(crate) fn on_disconnect(&mut self, now: Instant, worker: u16, reason: DisconnectReason) {
         let is_by_worker = matches!(reason, DisconnectReason::Closed | DisconnectReason::Reset);
         if let Some(worker) = self.workers.get_mut(&worker).filter(|_| is_by_worker) {
@@ -132,8 +133,8 @@ impl Leader {
         }
     }
 
-    /// What is to be done now. `takes_jobs` tells whether a worker may get more: it was not told to stop, and messages of this node
-    /// arrive there (its heartbeats come by a connection of their own).
+    /// Returns the actions that are due. `takes_jobs` returns whether a worker may get more jobs: it is not shutting
+    /// down, and this node can reach it. Heartbeats do not prove that, because they arrive on a separate connection.
     pub(crate) fn step(
         &mut self,
         clocks: Now,
@@ -168,14 +169,14 @@ impl Leader {
         for (number, worker) in &mut self.workers {
             if !worker.is_reported_dead && worker.dead_reason(now).is_some() {
                 worker.is_reported_dead = true;
-                if store.stopping_place(*number, worker.heartbeat.boot_id).is_none() {
+                if store.stopping_position(*number, worker.heartbeat.boot_id).is_none() {
                     actions.push(Action::ReportDeadWorker);
                 }
             }
         }
     }
 
-    /// Sees to it that the worker of a job runs it, or takes it back.
+    /// Ensures that a job's worker runs it, or reclaims the job if the worker is lost.
     fn check_assigned(&mut self, now: Instant, job: &Job, store: &JobStore, actions: &mut Vec<Action>) {
         let Some(number) = job.worker else { return };
         let stamp = Stamp { attempt: job.attempt, at: now };
@@ -203,36 +204,37 @@ impl Leader {
         }
     }
 
-    /// Why a worker no longer has a job; `None` while it has.
+    /// Returns why the worker no longer has the job, or `None` if it still does.
     fn lost_reason(&mut self, now: Instant, job: &Job, number: u16, store: &JobStore) -> Option<String> {
         let Some(worker) = self.workers.get(&number) else {
-            // It may have a lease from the leader before, and needs time to reach this one.
+            // The worker may hold a lease from the previous leader, and needs time to reach this one.
             let is_over = now.since(self.since) >= LEASE;
-            return is_over.then(|| format!("worker {number} was not heard since there is a new leader"));
+            return is_over.then(|| format!("worker {number} has sent no heartbeat to the new leader"));
         };
         if let Some(why) = worker.dead_reason(now) {
             return Some(format!("worker {number}: {why}"));
         }
         let Heartbeat { boot_id, attempts, given_up, resources, .. } = &worker.heartbeat;
         if *boot_id != job.worker_boot_id {
-            return Some(format!("worker {number} was started anew and has nothing of its earlier life"));
+            return Some(format!("worker {number} has restarted and lost its jobs"));
         }
         if given_up.contains(&(job.id, job.attempt)) {
-            if store.stopping_place(number, *boot_id).is_some() || self.is_stopping(number, *boot_id) {
+            if store.stopping_position(number, *boot_id).is_some() || self.is_stopping(number, *boot_id) {
                 return Some(NODE_STOPPED.into());
             }
             return Some(format!(
-                "worker {number} had heard no leader for two thirds of its lease, and stopped it"
+                "worker {number} stopped the job after two thirds of its lease without a leader"
             ));
         }
-        // While its disk is full it starts nothing. What may be started only once waits for it: it could yet begin there.
+        // A worker with a full disk starts nothing. An `at_most_once` job stays with it anyway, because it could still
+        // start there.
         let will_start =
             job.state == JobState::Assigned && (resources.cpu_milli > 0 || job.spec.at_most_once);
         if will_start || attempts.contains(&(job.id, job.attempt)) {
             self.missing.remove(&job.id);
             return None;
         }
-        // The heartbeat may be older than the start of the program: only one that comes a while later shows that it is missing.
+        // This heartbeat may predate the program's start. Only a later heartbeat proves that the attempt is missing.
         let first = Stamp { attempt: job.attempt, at: worker.heartbeat_at };
         let since = self.missing.entry(job.id).or_insert(first);
         if since.attempt != job.attempt {
@@ -291,7 +293,7 @@ impl Leader {
         }
     }
 
-    /// Gives a job to the chosen one of these workers, for that reason.
+    /// Assigns a job to the chosen worker, and charges the job's resources to it in `workers`.
     fn assign(
         &mut self,
         now: Instant,
@@ -310,7 +312,7 @@ impl Leader {
         Action::Propose(Change::Assigned { id, attempt, worker, boot_id, why })
     }
 
-    /// Those that a leader before this one has started count as just begun.
+    /// Returns the jobs that workers hold. Those that a previous leader started are treated as having just begun.
     fn held_jobs(&self, now: Instant, store: &JobStore) -> Vec<HeldJob> {
         let held = store.with_workers().filter_map(|job| {
             let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
@@ -320,8 +322,9 @@ impl Leader {
         held.collect()
     }
 
-    /// Whether a job that lost its workers, or failed, is not to be tried yet. Wall clocks, which may jump by an hour, tell once how
-    /// much of its wait is left, and never more than all of it; from then on this node's monotonic clock counts.
+    /// Whether a job is still in its backoff after a lost worker or a failure. The wall clock can jump, so it is read
+    /// only once to compute the remaining wait, capped at the full backoff. After that, this node's monotonic clock is
+    /// used.
     fn is_backing_off(&mut self, clocks: Now, job: &Job) -> bool {
         let back_off = job.back_off();
         if back_off.is_zero() {
@@ -332,13 +335,14 @@ impl Leader {
         clocks.at < self.backing_off.entry(job.id).or_insert(until).at
     }
 
-    /// The workers that may get jobs, with what each has. The leader itself is one only for jobs that no other could take.
+    /// Returns the workers that may get jobs, with their current load. The leader is included only if it can take jobs
+    /// that no other worker can.
     fn candidates(&self, now: Instant, store: &JobStore, takes_jobs: impl Fn(u16) -> bool) -> Vec<Candidate> {
         let is_candidate = |number: &u16, worker: &WorkerStatus| {
             let is_stopping = self.is_stopping(*number, worker.heartbeat.boot_id);
             worker.is_available(now) && !is_stopping && takes_jobs(*number)
         };
-        // A new leader has received no heartbeats of the others yet.
+        // A new leader has not received the other workers' heartbeats yet, so it waits before it considers itself.
         let knows_all = now.since(self.since) >= LEASE;
         let mut found: BTreeMap<u16, Candidate> = BTreeMap::new();
         for (number, worker) in &self.workers {
@@ -360,11 +364,11 @@ impl Leader {
             }
         }
         let mut found = found.into_values().collect();
-        spare_leader(&mut found, self.me);
+        exclude_leader(&mut found, self.me);
         found
     }
 
-    /// Removes old results, now and then.
+    /// Periodically proposes the removal of expired results.
     fn purge(&mut self, now: Instant, store: &JobStore, result_ttl: Duration, actions: &mut Vec<Action>) {
         if now < self.purge_at {
             return;

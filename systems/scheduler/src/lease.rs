@@ -1,72 +1,72 @@
-//! The lease: for how long a worker may run programs without an answer from the leader.
+//! Leases, which limit how long a worker may run programs without an acknowledgement from the leader.
 //!
-//! It makes it safe to give a job to another worker. The leader counts the lease from when a heartbeat *arrived*
-//! ([`WorkerStatus`]), the worker from when it *sent* that heartbeat ([`OwnLease`]), and the worker stops its programs after two
-//! thirds of it. So they have stopped before the leader gives them away, however long messages take, as long as the two clocks
-//! run equally fast within a third.
+//! The lease makes it safe to reassign a job. The leader measures it from when a heartbeat *arrived*
+//! ([`WorkerStatus`]). The worker measures it from when it *sent* that heartbeat ([`OwnLease`]), and stops its programs
+//! after two thirds of it. The programs therefore stop before the leader reassigns them, however long messages take,
+//! provided that the two clock rates differ by less than a third.
 
 use crate::message::Heartbeat;
 use core::time::Duration;
 use machine::Instant;
 use std::collections::VecDeque;
 
-/// A worker is dead when the leader has received no heartbeat for so long.
+/// The leader considers a worker dead after this long without a heartbeat.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 
 /// A worker stops its programs when no heartbeat that it sent within this time was acknowledged.
 const STOP_AFTER: Duration = Duration::from_millis(1000);
 
-/// A worker whose connection ended is dead when it sends nothing for so long: the kernel closes the connections of a process
-/// that dies at once, so nobody has to wait for the end of the lease.
+/// A worker whose connection has closed is considered dead after this long without a heartbeat. The kernel closes a
+/// dead process's connections immediately, so the leader need not wait for the lease to expire.
 const RECONNECT_WITHIN: Duration = Duration::from_millis(150);
 
-/// Heartbeats without an answer that are remembered; older ones no longer matter.
+/// The maximum number of unacknowledged heartbeats that are tracked. Older ones no longer matter.
 const UNACKNOWLEDGED_MAX: usize = 64;
 
-/// The leader's end: what it knows of a worker.
+/// The leader's view of a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkerStatus {
     pub(crate) heartbeat_at: Instant,
     pub(crate) heartbeat: Heartbeat,
     pub(crate) disconnected_at: Option<Instant>,
-    /// The log has a line about its death.
+    /// Whether the worker's death has been logged.
     pub(crate) is_reported_dead: bool,
 }
 
 impl WorkerStatus {
-    /// A worker of which a heartbeat has just arrived.
+    /// Creates the status of a worker whose heartbeat has just arrived.
     pub(crate) fn new(now: Instant, heartbeat: Heartbeat) -> Self {
         Self { heartbeat_at: now, heartbeat, disconnected_at: None, is_reported_dead: false }
     }
 
-    /// Why it is taken for dead; `None` while it is not.
+    /// Returns why the worker is considered dead, or `None` if it is alive.
     pub(crate) fn dead_reason(&self, now: Instant) -> Option<String> {
         let silence = now.since(self.heartbeat_at);
         if silence >= LEASE {
-            return Some(format!("its lease ended: it was not heard for {} ms", silence.as_millis()));
+            return Some(format!("its lease ended: it sent no heartbeat for {} ms", silence.as_millis()));
         }
         let disconnected = now.since(self.disconnected_at?);
         (disconnected >= RECONNECT_WITHIN).then(|| {
-            format!("its connection ended {} ms ago and it was not heard again", disconnected.as_millis())
+            format!("its connection ended {} ms ago and it has not reconnected", disconnected.as_millis())
         })
     }
 
-    /// Whether it may be given a job: it is connected, its last heartbeat is recent, as those of idle workers are, too, and it has
-    /// resources, as it has while its disk is not full.
+    /// Whether the worker may be given a job. It must be connected, have a recent heartbeat (the threshold allows for
+    /// the slower interval of idle workers), and report resources, which it does unless its disk is full.
     pub(crate) fn is_available(&self, now: Instant) -> bool {
-        let is_heard = self.disconnected_at.is_none() && now.since(self.heartbeat_at) < LEASE * 2 / 3;
-        is_heard && self.heartbeat.resources.cpu_milli > 0
+        let is_live = self.disconnected_at.is_none() && now.since(self.heartbeat_at) < LEASE * 2 / 3;
+        is_live && self.heartbeat.resources.cpu_milli > 0
     }
 }
 
-/// The worker's end: until when it may run programs.
+/// The worker's side of the lease, which determines until when it may run programs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnLease {
-    /// Heartbeats without an answer: their number, and when each was sent.
+    /// The number and send time of each unacknowledged heartbeat.
     unacknowledged: VecDeque<(u64, Instant)>,
     /// When the last acknowledged heartbeat was sent.
     since: Option<Instant>,
-    /// Nothing may run here any more, whatever is acknowledged.
+    /// The lease has ended permanently, regardless of further acknowledgements.
     is_over: bool,
 }
 
@@ -85,7 +85,7 @@ impl OwnLease {
         self.unacknowledged.drain(..=at);
     }
 
-    /// Ends it for good: this node stops.
+    /// Ends the lease permanently, because this node is shutting down.
     pub(crate) fn end(&mut self) {
         self.is_over = true;
     }

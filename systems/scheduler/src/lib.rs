@@ -1,20 +1,20 @@
-//! A replicated job scheduler: nodes run the programs that people submit, and no job is lost when nodes die.
+//! A replicated job scheduler. Nodes run the programs that users submit, and no job is lost when nodes die.
 //!
-//! One node leads and gives each job to a worker with free resources. When the leader dies another takes over; when a worker
-//! dies its jobs run elsewhere. All nodes have the same jobs, because each applies the same log to its [`state_machine`]; the
-//! log is replicated by Raft ([`consensus`]).
+//! One node is the leader and assigns each job to a worker with free resources. If the leader dies, another node takes
+//! over. If a worker dies, its jobs run elsewhere. All nodes have the same jobs, because each applies the same log to
+//! its [`state_machine`]. The log is replicated by Raft ([`consensus`]).
 //!
-//! What always holds:
+//! Invariants:
 //!
-//! - an acknowledged job is on the disks of a majority, and ends exactly once;
-//! - only the last attempt that was assigned can end a job; results of others are stored as late;
-//! - a job marked `at_most_once` is never started twice;
-//! - a worker that no leader has acknowledged for two thirds of its lease stops its programs.
+//! - An acknowledged job is on the disks of a majority of nodes, and ends exactly once.
+//! - Only the most recently assigned attempt can end a job. Results of other attempts are stored as late.
+//! - A job marked `at_most_once` is never started twice.
+//! - A worker stops its programs if no leader has acknowledged it for two thirds of its lease.
 //!
-//! A job's path: any node takes it by HTTP (`api`) and proposes it to the leader (`node`). Once it is committed it is
-//! acknowledged. The leader chooses a worker (`leader`) and proposes the assignment; once that is committed the worker starts
-//! the program (`worker`) and proposes the result until it finds it in its own copy of the jobs. A [`CrashPoint`] lies between
-//! each two of these steps.
+//! Any node receives a job over HTTP (`api`), proposes it to the leader (`node`), and acknowledges it once it is
+//! committed. The leader chooses a worker (`leader`) and proposes the assignment. Once that is committed, the worker
+//! starts the program (`worker`). It then proposes the result until the result appears in its own copy of the jobs.
+//! There is a [`CrashPoint`] between each pair of steps.
 
 #![forbid(unsafe_code)]
 

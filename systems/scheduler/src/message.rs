@@ -1,7 +1,8 @@
-//! The messages between nodes. Archived by rkyv, checked on arrival, read in place.
+//! Messages between nodes. They are serialized with rkyv, validated on arrival and read in place.
 //!
-//! All that is lost with a link is sent again: heartbeats by their interval, proposals until they are applied, assignments and
-//! results until the replicated state shows them, log lines when the link is back.
+//! Every message that is lost with a link is sent again. Heartbeats are periodic, proposals repeat until they are
+//! applied, assignments and results repeat until the replicated state shows them, and log lines are resent on
+//! reconnect.
 
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
@@ -11,7 +12,7 @@ use crate::state_machine::{Change, Origin};
 use machine::Context;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The runtime's context, by which nodes send messages.
+/// The runtime's context, specialized to the scheduler's messages.
 pub trait Cx: Context<Message = Message> {}
 
 impl<C: Context<Message = Message>> Cx for C {}
@@ -19,26 +20,26 @@ impl<C: Context<Message = Message>> Cx for C {}
 #[derive(Archive, Serialize, Clone, Debug)]
 pub enum Message {
     Raft(consensus::Message),
-    /// To all nodes, at an interval.
+    /// Sent periodically to all nodes.
     Heartbeat(Heartbeat),
-    /// The leader's answer: the lease begins when that heartbeat was sent.
+    /// The leader's reply to a heartbeat. It renews the lease from the time at which that heartbeat was sent.
     HeartbeatAck {
         boot_id: u64,
         number: u64,
     },
-    /// To the leader: propose this.
+    /// Asks the leader to propose a change.
     Propose {
         origin: Origin,
         change: Change,
     },
-    /// To a worker: the entry at `index` assigned this attempt to you. Start it, if you have not.
+    /// Asks a worker to start the attempt that the log entry at `index` assigned to it, unless it already has.
     RunJob {
         id: JobId,
         attempt: u32,
         index: u64,
         boot_id: u64,
     },
-    /// To the node that has everybody's log: lines of mine, from number `first` on.
+    /// Sends the sender's log lines, starting at number `first`, to a log node.
     LogLines {
         boot_id: u64,
         first: u64,
@@ -46,17 +47,17 @@ pub enum Message {
     },
 }
 
-/// That a node is alive, and what it does.
+/// A node's periodic report of its liveness and activity.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Drawn at each start of the node.
+    /// A random number that changes each time the node starts.
     pub boot_id: u64,
     pub number: u64,
     pub pid: u32,
     pub resources: Resources,
-    /// The index of the last entry applied there.
+    /// The index of the last entry that the node has applied.
     pub applied: u64,
-    /// The attempts that it runs or has the result of.
+    /// The attempts that the node is running or has a result for.
     pub attempts: Vec<(JobId, u32)>,
     /// Attempts that it stopped because its lease had expired.
     pub given_up: Vec<(JobId, u32)>,

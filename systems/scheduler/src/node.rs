@@ -1,8 +1,8 @@
-//! A node: its share of the Raft group, its copy of all jobs, and what it does as leader and as worker.
+//! A node: a member of the Raft group, with a copy of all jobs and the leader and worker roles.
 //!
-//! The hard thing is order. A client may be answered only after its entry is committed and applied, and a leader may decide only
-//! once it has applied all that was committed before. Both hold because of one loop, [`Node::advance`]: it handles the effects of
-//! the Raft group in their order, and only then lets leader and worker act.
+//! Ordering matters. A client may be answered only after its entry is committed and applied, and a leader may make
+//! decisions only after it has applied all previously committed entries. One loop, [`Node::advance`], guarantees both.
+//! It handles the Raft group's effects in order, and only then lets the leader and the worker act.
 
 mod crash;
 mod logs;
@@ -43,47 +43,47 @@ use std::collections::BTreeMap;
 use storage::Storage;
 use web::RequestId;
 
-/// The core that has the node.
+/// The core on which the node runs.
 pub(crate) const CORE: CoreId = CoreId(0);
 
-/// For [`Node::advance`], once all events that have arrived together are handled.
+/// The timer for [`Node::advance`]. It fires after the current batch of events has been handled.
 pub(crate) const ADVANCE: TimerId = TimerId(1);
-/// For [`Node::on_raft_timer`].
+/// The timer for [`Node::on_raft_timer`].
 pub(crate) const RAFT: TimerId = TimerId(2);
-/// For [`Node::tick`].
+/// The timer for [`Node::tick`].
 pub(crate) const TICK: TimerId = TimerId(3);
 
-/// Between two ticks, each with a heartbeat, while there is anything to do.
+/// The tick interval while there is work to do. Each tick sends a heartbeat.
 const TICK_EVERY: Duration = Duration::from_millis(100);
 
-/// The same while nothing happens, because each heartbeat wakes every other node: half of a lease, so that who is alive shows. The
-/// first job has all nodes tick at once.
+/// The tick interval while the cluster is idle. It is longer because each heartbeat wakes every other node, but is
+/// under half a lease so that nodes still appear alive. The first job makes all nodes tick immediately.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(700);
 
-/// How much slower the Raft group's own heartbeats are then. A follower's patience is up to 600 ms, and a dead leader is to be
-/// noticed within 2 s.
+/// The factor by which Raft's own heartbeats slow down while the cluster is idle. The election timeout is up to 600 ms,
+/// and a dead leader must be detected within 2 s.
 const IDLE_SLOWDOWN: u32 = 3;
 
-/// Rounds of [`Node::advance`] before other events have their turn.
+/// The maximum number of rounds in [`Node::advance`] before it yields to other events.
 const ROUNDS_MAX: usize = 16;
 
 /// One node.
 pub struct Node {
     pub(crate) me: Member,
     pub(crate) config: Config,
-    /// Drawn at each start, so that others know that all before is gone.
+    /// A random number that changes at each start, so that other nodes can detect a restart.
     boot_id: u64,
     rng: Rng,
     pub(crate) raft: Group,
     last_leader: Option<NodeId>,
     leaderless_since: Option<Instant>,
-    /// The last reason that was logged for this node being no voter.
+    /// The last logged reason why this node is not a voter.
     logged_joining_reason: Option<String>,
     store: JobStore,
     storage: Storage,
     proposals: Proposals,
     reads: PendingReads,
-    /// What came of requests and was not yet told.
+    /// The outcomes of requests that have not been responded to yet.
     pub(crate) outcomes: Vec<(RequestId, RequestOutcome)>,
     leader: Option<Leader>,
     worker: Option<Worker>,
@@ -91,26 +91,26 @@ pub struct Node {
     load_sensor: LoadSensor,
     peers: BTreeMap<u16, Peer>,
     heartbeats: u64,
-    /// When the last tick was; zero to have the next at once.
+    /// The time of the last tick. Setting it to zero triggers a tick immediately.
     ticked_at: Instant,
-    /// What the wall's clock showed a moment ago: milliseconds since 1970. Only to be shown.
+    /// A recent wall-clock time, in Unix milliseconds. It is used only for display.
     wall_ms: u64,
     logs: Logs,
-    /// It acts as if it had crashed.
+    /// Whether the node is simulating a crash.
     pub(crate) is_stopped: bool,
-    /// It was told to end.
+    /// Set once the node has been asked to shut down.
     shutdown: Option<Shutdown>,
     pending_crash: Option<CrashPoint>,
-    /// Something that pages show has changed.
+    /// Whether anything that the pages show has changed.
     pub(crate) is_changed: bool,
     acknowledged: u64,
 }
 
 impl Node {
-    /// A node before its data is recovered.
+    /// Creates a node whose data has not been recovered yet.
     ///
     /// # Panics
-    /// When it is no member of its cluster.
+    /// Panics if the node is not a member of its cluster.
     pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
         let me = config.member(shard.node).expect("a node is a member of its cluster").clone();
         let voters: Vec<NodeId> = config.members.iter().map(|member| member.node).collect();
@@ -151,30 +151,30 @@ impl Node {
         }
     }
 
-    /// Its copy of all jobs.
+    /// Returns this node's copy of all jobs.
     #[must_use]
     pub fn store(&self) -> &JobStore {
         &self.store
     }
 
-    /// Whether it leads and has applied all that was committed before.
+    /// Whether this node is the leader and has applied all previously committed entries.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.leader.is_some()
     }
 
-    /// Its share of the Raft group, which knows the term and the standing of each node.
+    /// Returns this node's Raft state, which includes the term and the standing of each node.
     #[must_use]
     pub fn group(&self) -> &Group {
         &self.raft
     }
 
-    /// Its programs, if it is one that runs any.
+    /// Returns the worker, or `None` on a log node.
     pub(crate) fn worker(&self) -> Option<&Worker> {
         self.worker.as_ref()
     }
 
-    /// All its data is recovered.
+    /// Starts the node once its data has been recovered.
     pub(crate) fn start(&mut self, cx: &mut impl Context) {
         self.restore_jobs();
         self.raft.on_start(cx.now());
@@ -193,12 +193,12 @@ impl Node {
         self.schedule_advance(cx);
     }
 
-    /// Has [`advance`](Self::advance) called once all events that have arrived together are handled.
+    /// Schedules [`advance`](Self::advance) to run after the current batch of events.
     pub(crate) fn schedule_advance(&self, cx: &mut impl Context) {
         cx.set_timer_at(ADVANCE, cx.now());
     }
 
-    /// Applies what is committed, and lets leader and worker act.
+    /// Applies committed entries, and lets the leader and the worker act.
     pub(crate) fn advance(&mut self, cx: &mut impl Cx) {
         if let Some(point) = self.pending_crash.take() {
             (self.config.hooks.crash)(point);
@@ -219,16 +219,16 @@ impl Node {
         cx.set_timer_at(RAFT, self.is_active().then(|| self.raft.next_wake()));
     }
 
-    /// One round. Whether there may be more to do.
+    /// Runs one round, and returns whether there may be more to do.
     fn advance_once(&mut self, cx: &mut impl Cx) -> bool {
-        // A group that cannot log its records must stand still.
+        // Raft must not make progress while it cannot write its records.
         let has_disk = !self.storage.is_full && !self.storage.has_failed;
         let had_effects = has_disk && self.handle_raft_effects(cx);
         let has_acted = !self.is_stopped && !self.storage.has_failed && self.act(cx);
         had_effects || has_acted
     }
 
-    /// Whether it takes part in its Raft group at this moment.
+    /// Whether this node is currently participating in its Raft group.
     fn is_active(&self) -> bool {
         !self.is_stopped && !self.storage.is_full && !self.storage.has_failed
     }
@@ -244,7 +244,7 @@ impl Node {
             && self.raft.leader().is_some()
     }
 
-    /// Sends a heartbeat, and refuses requests whose time is over.
+    /// Sends a heartbeat, and fails requests that have timed out.
     pub(crate) fn tick(&mut self, cx: &mut impl Cx) {
         self.ticked_at = cx.now();
         if !self.is_stopped {
@@ -256,7 +256,7 @@ impl Node {
         }
     }
 
-    /// A pipe of a child is open: the load sensor's or that of a job's program.
+    /// Registers a pipe of the load sensor or of a job's program.
     pub(crate) fn on_pipe(&mut self, conn: ConnId, (child, kind): (ChildId, PipeKind), cx: &mut impl Cx) {
         if !self.load_sensor.on_open(conn, child)
             && let Some(worker) = &mut self.worker
@@ -265,13 +265,13 @@ impl Node {
         }
     }
 
-    /// Bytes have arrived on a connection. Whether it is a pipe of a child; then they are consumed.
+    /// If `conn` is a child's pipe, consumes its input and returns `true`.
     pub(crate) fn on_pipe_bytes(&mut self, conn: ConnId, input: &mut Input<'_>) -> bool {
         self.load_sensor.on_bytes(conn, input, &mut self.resources)
             || self.worker.as_mut().is_some_and(|worker| worker.on_bytes(conn, input))
     }
 
-    /// A connection ended. Whether it was a pipe of a child.
+    /// Handles a closed connection. Returns whether it was a child's pipe.
     pub(crate) fn on_pipe_close(&mut self, conn: ConnId, reason: DisconnectReason) -> bool {
         self.load_sensor.on_close(conn)
             || self.worker.as_mut().is_some_and(|worker| worker.on_close(conn, reason))

@@ -1,6 +1,6 @@
-//! The web pages: HTML made from the JSON that programs get, so that both show the same.
+//! The web pages. They are rendered from the API's JSON, so that both always show the same data.
 //!
-//! Every text is escaped: programs and what they print come from strangers.
+//! All text is escaped, because programs and their output are untrusted.
 
 mod log;
 mod tables;
@@ -52,7 +52,7 @@ pub(crate) fn client_page(
     fill(include_str!("page/client.html"), &places)
 }
 
-/// What the script of an open page puts in its places.
+/// The content that an open page's script inserts into the page.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Update {
     jobs: String,
@@ -75,8 +75,8 @@ impl Update {
         self.jobs == other.jobs
     }
 
-    /// For a page that shows `before`, if that is known. The load of nodes changes all the time, so the long rows of jobs are left
-    /// out where they have not.
+    /// Serializes the update for a page that currently shows `before`, if known. Node load changes constantly, so the
+    /// large job rows are omitted when they are unchanged.
     pub(crate) fn to_json(&self, before: Option<&Self>) -> String {
         let mut json =
             serde_json::json!({"nodes": self.nodes, "summary": self.summary, "limits": self.limits});
@@ -99,7 +99,7 @@ fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// Puts HTML into the places `<!--name-->` of a template.
+/// Replaces the `<!--name-->` placeholders of a template with HTML.
 fn fill(template: &str, places: &[(&str, &str)]) -> String {
     places
         .iter()

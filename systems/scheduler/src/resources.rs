@@ -1,7 +1,7 @@
-//! The processors and memory of a node: what it may give to jobs, and how busy the machine is.
+//! A node's CPU and memory: how much it offers to jobs, and how busy the machine is.
 //!
-//! A service does not read the machine itself, so that it can be simulated. A small process beside the node prints the load,
-//! line by line.
+//! The service does not query the machine itself, so that it can be simulated. A small helper process, the load sensor,
+//! prints the load one line at a time.
 
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
@@ -9,29 +9,29 @@ use crate::job::Size;
 use machine::{ChildEvent, ChildId, ConnId, Input};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Bytes of an unfinished line of the load sensor; more is no line.
+/// The maximum length of a line from the load sensor, in bytes. Longer input is discarded.
 const LINE_MAX: usize = 256;
 
-/// What a node has and what of it is in use.
+/// A node's capacity and current load.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resources {
-    /// Thousandths of processors that it may give to jobs.
+    /// The CPU available to jobs, in thousandths of a CPU.
     pub cpu_milli: u64,
-    /// MiB that it may give to jobs.
+    /// The memory available to jobs, in MiB.
     pub memory_mb: u64,
-    /// Thousandths of all processors' time in use, whoever uses it.
+    /// The CPU usage of the whole machine, in thousandths.
     pub cpu_used: u64,
-    /// Thousandths of memory in use.
+    /// The memory usage, in thousandths.
     pub memory_used: u64,
-    /// Thousandths of the last ten seconds in which something waited for processor, memory or disk
-    /// (`/proc/pressure`), the greatest of the three.
+    /// The share of the last ten seconds, in thousandths, in which a process was stalled on CPU, memory or I/O
+    /// (`/proc/pressure`). It is the highest of the three.
     pub pressure: u64,
-    /// Whether a control group holds the memory of each job; else it is watched.
+    /// Whether a cgroup enforces each job's memory limit. Otherwise, memory usage is polled.
     pub has_cgroup: bool,
 }
 
 impl Resources {
-    /// Resources of which nothing is in use.
+    /// Returns the given capacity with no load.
     pub(crate) const fn idle(cpu_milli: u64, memory_mb: u64) -> Self {
         Self { cpu_milli, memory_mb, cpu_used: 0, memory_used: 0, pressure: 0, has_cgroup: false }
     }
@@ -40,13 +40,13 @@ impl Resources {
         Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
     }
 
-    /// What holds the memory of jobs to their limits, in a word.
+    /// Returns the name of the mechanism that enforces memory limits.
     pub(crate) const fn memory_limit(&self) -> &'static str {
         if self.has_cgroup { "cgroup v2" } else { "watched" }
     }
 
-    /// Takes the load from a line `cpu_used memory_used pressure`, in thousandths, after which `cgroup` may stand. Any other line
-    /// changes nothing.
+    /// Updates the load from a line `cpu_used memory_used pressure` (in thousandths), optionally followed by `cgroup`.
+    /// Any other line is ignored.
     fn update(&mut self, line: &str) {
         let mut numbers =
             line.split_whitespace().map(|word| word.parse::<u64>().ok().filter(|part| *part <= 1000));
@@ -65,7 +65,7 @@ pub(crate) struct LoadSensor {
 }
 
 impl LoadSensor {
-    /// A pipe of a child is open. Whether it is the sensor's.
+    /// Registers a child's pipe if it belongs to the sensor, and returns whether it does.
     pub(crate) fn on_open(&mut self, conn: ConnId, child: ChildId) -> bool {
         let is_own = self.process == Some(child);
         if is_own {
@@ -74,7 +74,7 @@ impl LoadSensor {
         is_own
     }
 
-    /// Bytes have arrived on a connection. If it is the sensor's output, updates the resources.
+    /// If `conn` is the sensor's output, updates `resources` from its input and returns `true`.
     pub(crate) fn on_bytes(&self, conn: ConnId, input: &mut Input<'_>, resources: &mut Resources) -> bool {
         if self.output != Some(conn) {
             return false;
@@ -89,12 +89,12 @@ impl LoadSensor {
         true
     }
 
-    /// A connection ended. Whether it was the sensor's.
+    /// Handles a closed connection. Returns whether it was the sensor's.
     pub(crate) fn on_close(&mut self, conn: ConnId) -> bool {
         self.output.take_if(|output| *output == conn).is_some()
     }
 
-    /// Something happened to a child. Whether it is the sensor.
+    /// Handles an event of a child process. Returns whether the child is the sensor.
     pub(crate) fn on_child(&mut self, child: ChildId, event: &ChildEvent) -> bool {
         let is_own = self.process == Some(child);
         if is_own && !matches!(event, ChildEvent::Started { .. }) {
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_taken_whole_or_not_at_all() {
+    fn invalid_sensor_line_changes_nothing() {
         let mut resources = Resources::idle(2000, 1024);
         resources.update("120 500 30");
         let updated = resources;

@@ -1,4 +1,4 @@
-//! The scheduler as a service: each event goes to the part that it concerns. Nothing is decided here.
+//! The scheduler's `Service` implementation, which only routes events to the components that handle them.
 
 use crate::api::Api;
 use crate::config::Config;
@@ -9,21 +9,20 @@ use machine::{
     Listening, Metrics, NodeId, Opened, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 
-/// One core of a node. The first has all: a log is one order, which leaves nothing for a second core.
+/// One core of a node. Only the first core does any work, because the replicated log is sequential.
 pub struct Scheduler {
     node: Option<Box<Node>>,
     api: Api,
 }
 
 impl Scheduler {
-    /// The node, on the core that has it.
+    /// Returns the node, or `None` on any core but the first.
     #[must_use]
     pub fn node(&self) -> Option<&Node> {
         self.node.as_deref()
     }
 
-    /// Responds to requests whose outcome is known now. What else follows from the event is done once those that arrived with it
-    /// are handled.
+    /// Responds to requests whose outcome is now known. Other follow-up work runs after the current batch of events.
     fn finish_event(&mut self, cx: &mut impl Context) {
         if let Some(node) = &mut self.node {
             self.api.respond(node, cx);
@@ -31,7 +30,7 @@ impl Scheduler {
         }
     }
 
-    /// A connection ended. Whether it was a pipe of a child.
+    /// Handles a closed connection. Returns whether it was a child's pipe.
     fn on_pipe_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) -> bool {
         let is_pipe = self.node.as_mut().is_some_and(|node| node.on_pipe_close(conn, reason));
         if is_pipe {
@@ -73,7 +72,7 @@ impl Service for Scheduler {
                 }
                 self.finish_event(cx);
             }
-            Opened::Dialled => unreachable!("a node dials nobody"),
+            Opened::Dialled => unreachable!("a node never dials a connection"),
         }
     }
 
@@ -108,7 +107,7 @@ impl Service for Scheduler {
         }
     }
 
-    /// No node sends blobs. One that another version sends must not end this process.
+    /// Nodes do not send blobs, but a blob from another version must not crash this process.
     fn on_message_with_blob(&mut self, from: Peer, message: &ArchivedMessage, _: Blob, cx: &mut impl Cx) {
         self.on_message(from, message, cx);
     }
@@ -130,10 +129,10 @@ impl Service for Scheduler {
                 self.api.tick(node, cx);
                 node.schedule_advance(cx);
             }
-            other => assert!(self.api.server.on_timer(other, cx), "nobody has set {other:?}"),
+            other => assert!(self.api.server.on_timer(other, cx), "unknown timer {other:?}"),
         }
         if self.api.respond(node, cx) {
-            // A response may be followed by another proposal: a retry is a read first.
+            // Handling an outcome may create a proposal, because a retry starts with a read.
             node.schedule_advance(cx);
         }
     }

@@ -1,15 +1,15 @@
-//! The replicated state machine: every node applies the same log of entries, in its order, to its own [`JobStore`], and so all
+//! The replicated state machine. Every node applies the same log entries in order to its own [`JobStore`], so all nodes
 //! have the same jobs.
 //!
-//! What holds, whatever the order of entries:
+//! These invariants hold for any order of entries:
 //!
-//! - a job that has ended never ends otherwise, unless somebody retries it, and only its last attempt can end it: any other
-//!   result is stored as late;
-//! - a job marked `at_most_once` is assigned at most once;
-//! - a key names one job for as long as that job is stored.
+//! - A job's outcome never changes unless the job is retried. Only its last attempt can end it, and any other result is
+//!   stored as late.
+//! - A job marked `at_most_once` is assigned at most once.
+//! - A key identifies one job for as long as that job is stored.
 //!
-//! Entries race: a result is under way while a lease is found to have expired, a cancellation meets an assignment. So each
-//! change names the attempt that it is about, and one about an earlier attempt changes nothing.
+//! Entries can race. For example, a result may be in flight when a lease expires, or a cancellation may cross an
+//! assignment. A change to an attempt therefore carries its number, and has no effect if that attempt is out of date.
 
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
@@ -29,5 +29,5 @@ pub use retries::{ATTEMPTS_MAX, NODE_STOPPED};
 pub(crate) use snapshot::SnapshotParts;
 pub(crate) use transitions::CANCELLED;
 
-/// Jobs that may wait and run at once; one more is rejected.
+/// The maximum number of waiting and running jobs. Further submissions are rejected.
 pub const UNFINISHED_MAX: usize = 100_000;

@@ -1,9 +1,9 @@
-//! What a worker does: it runs the programs of the jobs that are assigned to it while it has a lease, and reports each result
-//! until its own copy of the jobs shows it.
+//! The worker role. While it holds a lease, it runs the programs of its assigned jobs. It reports each result until its
+//! own copy of the jobs shows that result.
 //!
-//! The hard thing is to start each attempt at most once. A message to run a job may come twice, late, or from a leader of the
-//! past. So it is only a hint: an attempt is started once the entry that assigned it is applied here, if the jobs still show it
-//! as this worker's, and if it was not here before.
+//! Each attempt must start at most once, but a `RunJob` message may be duplicated, late, or from a former leader. The
+//! message is therefore only a hint. An attempt starts only if the entry that assigned it has been applied here, the
+//! job store still shows it as this worker's, and it has not run here before.
 
 mod attempt;
 mod output;
@@ -17,16 +17,17 @@ use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, PipeKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A start or a result that was proposed without effect is proposed again after this.
+/// A report of a start or a result that has had no effect is proposed again after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
-/// How often the result of an attempt that was given up or cancelled is proposed: it does not count, so not for ever.
+/// The maximum number of times that the result of an abandoned or cancelled attempt is proposed. It does not affect the
+/// job, so it is not retried forever.
 const LATE_REPORTS_MAX: u32 = 5;
 
 /// An attempt: its job and its number.
 type AttemptId = (JobId, u32);
 
-/// A step that the worker has made: for people, and for crash points.
+/// A step in an attempt's progress, used for log lines and crash points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WorkerEvent {
     Received(JobId),
@@ -35,7 +36,7 @@ pub(crate) enum WorkerEvent {
     ResultSent(JobId),
 }
 
-/// The programs of this node.
+/// Runs this node's programs.
 #[derive(Debug)]
 pub(crate) struct Worker {
     me: u16,
@@ -45,13 +46,13 @@ pub(crate) struct Worker {
     attempts: BTreeMap<AttemptId, Attempt>,
     by_process: BTreeMap<ChildId, AttemptId>,
     by_pipe: BTreeMap<ConnId, AttemptId>,
-    /// Attempts to run once the entry of that index is applied.
+    /// Attempts to start, each once the entry with the given index has been applied.
     requested: BTreeMap<AttemptId, u64>,
     given_up: BTreeSet<AttemptId>,
-    /// What has happened and was not yet told.
+    /// Events that the node has not handled yet.
     pub(crate) events: Vec<WorkerEvent>,
     pub(crate) started: u64,
-    /// How many were stopped because the lease had expired.
+    /// The number of programs that were killed because the lease had expired.
     pub(crate) fenced: u64,
 }
 
@@ -73,7 +74,7 @@ impl Worker {
         }
     }
 
-    /// The attempts that it runs, will run or has the result of.
+    /// Returns the attempts that this worker is running, is about to run, or has a result for.
     pub(crate) fn attempts(&self) -> Vec<AttemptId> {
         let requested = self.requested.keys().filter(|id| !self.attempts.contains_key(id));
         let begun = self.attempts.iter().filter(|(_, attempt)| !attempt.was_stopped()).map(|(id, _)| id);
@@ -85,19 +86,19 @@ impl Worker {
         self.given_up.iter().copied().collect()
     }
 
-    /// How many programs run.
+    /// Returns the number of running programs.
     pub(crate) fn running(&self) -> usize {
         self.attempts.values().filter(|attempt| attempt.is_running()).count()
     }
 
-    /// A leader asks to run this attempt, which the entry at `index` assigned.
+    /// Handles a leader's request to run the attempt that the entry at `index` assigned.
     pub(crate) fn on_run_job(&mut self, id: JobId, attempt: u32, index: u64, boot_id: u64) {
         if boot_id == self.boot_id && self.is_new((id, attempt)) {
             self.requested.insert((id, attempt), index);
         }
     }
 
-    /// Starts nothing of what it was asked to: the leader asks again, or asks others.
+    /// Drops all pending run requests. The leader will repeat them or reassign the jobs.
     pub(crate) fn forget_requested(&mut self) {
         self.requested.clear();
     }
@@ -117,7 +118,7 @@ impl Worker {
         }
     }
 
-    /// A pipe of a program is open.
+    /// Registers a program's pipe. If it is stdin, writes the job's input to it.
     pub(crate) fn on_open(
         &mut self,
         conn: ConnId,
@@ -139,13 +140,12 @@ impl Worker {
         self.by_pipe.insert(conn, id);
     }
 
-    /// What an attempt has printed from these positions on, and the positions after that: of standard output, then of standard
-    /// error. None where it is not here.
+    /// Returns an attempt's stdout and stderr from these positions on, or `None` if the attempt is not on this worker.
     pub(crate) fn output_since(&self, id: AttemptId, positions: [u64; 2]) -> Option<[OutputPart; 2]> {
         Some(self.attempts.get(&id)?.output_since(positions))
     }
 
-    /// Bytes have arrived on a connection. Whether it is a program's output; then they are consumed.
+    /// If `conn` is a program's pipe, consumes its input and returns `true`.
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>) -> bool {
         let Some(id) = self.by_pipe.get(&conn) else { return false };
         if let Some(attempt) = self.attempts.get_mut(id) {
@@ -155,7 +155,7 @@ impl Worker {
         true
     }
 
-    /// A connection ended. Whether it was a program's pipe.
+    /// Handles a closed connection. Returns whether it was a program's pipe.
     pub(crate) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason) -> bool {
         let Some(id) = self.by_pipe.remove(&conn) else { return false };
         if let Some(attempt) = self.attempts.get_mut(&id) {
@@ -164,7 +164,7 @@ impl Worker {
         true
     }
 
-    /// Does all that is due and returns the changes to propose.
+    /// Performs the work that is due, and returns the changes to propose.
     pub(crate) fn step(&mut self, store: &JobStore, cx: &mut impl Context) -> Vec<Change> {
         if !self.lease.is_valid(cx.now()) {
             self.stop_all(cx);
@@ -177,7 +177,7 @@ impl Worker {
         changes
     }
 
-    /// Without a lease nothing may run: the leader may give the jobs to others at any moment.
+    /// Kills all programs. Without a lease, the leader may reassign their jobs at any moment.
     fn stop_all(&mut self, cx: &mut impl Context) {
         for (id, attempt) in &mut self.attempts {
             if attempt.stop(StopReason::LeaseExpired, cx) {
@@ -205,7 +205,8 @@ impl Worker {
         }
     }
 
-    /// Stops an attempt that is to end, and returns its start or result while the jobs do not show it.
+    /// Kills an attempt that has timed out or is no longer wanted. Returns its start or result to propose, until the
+    /// job store shows it.
     fn check(&mut self, key: AttemptId, store: &JobStore, cx: &mut impl Context) -> Option<Change> {
         let run = self.attempts.get_mut(&key)?;
         let ((id, attempt), worker, now) = (key, self.me, cx.now());
@@ -251,7 +252,7 @@ impl Worker {
         Some(change)
     }
 
-    /// The node simulates a crash: all programs end, and nothing is known any more.
+    /// Kills all programs and forgets all attempts, as a crash would.
     pub(crate) fn crash(&mut self, boot_id: u64, cx: &mut impl Context) {
         for process in self.by_process.keys() {
             cx.signal(*process, machine::Signal::Kill);
@@ -265,7 +266,7 @@ impl Worker {
     }
 }
 
-/// Whether the jobs show that attempt as that worker's, since its last start.
+/// Whether the job store shows the attempt as assigned to this worker with this boot ID.
 fn is_assigned(store: &JobStore, (id, attempt): AttemptId, worker: u16, boot_id: u64) -> bool {
     store.job(id).is_some_and(|job| {
         job.state.is_with_worker()

@@ -1,4 +1,4 @@
-//! The replicated state machine under random orders of entries: what its documentation promises must hold for all.
+//! Checks the documented invariants of the replicated state machine under random sequences of entries.
 //!
 //! Many entries make no sense (attempts that never were, results of other workers, retries of running jobs). Entries race, so
 //! the state machine must not depend on proposers being right.
@@ -100,7 +100,7 @@ fn a_late_result_is_stored_without_effect() {
 }
 
 #[test]
-fn a_job_that_lost_its_worker_is_before_all_that_came_later() {
+fn job_that_lost_its_worker_keeps_its_queue_position() {
     let mut replica = Replica::default();
     let ids = ["one", "two", "three"].map(|key| replica.submit(key, false));
     replica.assign(ids[0], 1, 2);
@@ -182,7 +182,7 @@ fn a_job_that_asks_for_retries_fails_only_after_the_last() {
     replica.assign(id, 3, 2);
     replica.end(id, 3, 2, 1);
     assert_eq!(replica.job(id).state, JobState::Failed);
-    // Somebody's retry has as many again.
+    // A manual retry resets the number of automatic retries.
     replica.retry(id, 3);
     replica.assign(id, 4, 2);
     replica.end(id, 4, 2, 1);
@@ -213,7 +213,7 @@ fn a_purged_job_is_removed_with_its_key() {
     assert_eq!(replica.job(one).attempt, 0);
 }
 
-/// Any change to any of a few jobs.
+/// Returns a random change to one of a few jobs.
 fn random_change(rng: &mut Rng) -> Change {
     let key = format!("key-{}", rng.below(KEYS));
     let id = JobId::from_key(&key);
@@ -231,7 +231,7 @@ fn random_change(rng: &mut Rng) -> Change {
     }
 }
 
-/// The model of one job: the least that tells whether a change is allowed.
+/// A minimal model of one job, sufficient to decide whether a change is allowed.
 #[derive(Clone, Debug, Default)]
 struct JobModel {
     assigned: Vec<u32>,
@@ -241,7 +241,7 @@ struct JobModel {
 }
 
 #[test]
-fn whatever_comes_a_job_ends_once_and_by_its_last_attempt() {
+fn under_random_entries_a_job_ends_once_and_by_its_last_attempt() {
     for seed in 0..SEEDS {
         let mut rng = Seed::new(seed).stream("facts");
         let mut replica = Replica::default();
@@ -303,7 +303,7 @@ fn check(
         return;
     }
     let is_retry = matches!(change, Change::Retried { .. });
-    assert!(!before.state.is_final() || is_retry, "{context}: an end was no end");
+    assert!(!before.state.is_final() || is_retry, "{context}: an ended job changed without a retry");
     match change {
         Change::Assigned { attempt, .. } => {
             assert!(!model.assigned.contains(attempt), "{context}: an attempt was given twice");

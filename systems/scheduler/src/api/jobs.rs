@@ -1,4 +1,4 @@
-//! Requests about jobs, and their responses once the node knows what came of them.
+//! Handles requests about jobs, and responds once the node knows their outcome.
 
 use super::{Api, Endpoint, submission, views};
 use crate::job::{JobId, JobState};
@@ -8,14 +8,14 @@ use machine::Context;
 use serde_json::json;
 use web::{RequestId, Response};
 
-/// Jobs in one list, where no limit is given.
+/// The default and maximum number of jobs in a listing.
 const LIST: usize = 100;
 const LIST_MAX: usize = 1000;
 
-/// Bytes of an Idempotency-Key.
+/// The maximum length of an Idempotency-Key, in bytes.
 const KEY_MAX: usize = 256;
 
-/// Results that were sent and are remembered as such.
+/// The maximum size of `Api::results_sent`.
 const RESULTS_SENT_MAX: usize = 1000;
 
 type Request<'a> = web::Request<'a, Endpoint>;
@@ -48,7 +48,7 @@ impl Api {
         };
         let kind = match request.to {
             Endpoint::Cancel => return node.request_change(cx.now(), request.id, Change::Cancelled { id }),
-            // What is retried is the last attempt, so that is read first.
+            // A retry names the last attempt, so the job must be read first.
             Endpoint::Retry => ReadKind::Retry,
             Endpoint::Result => ReadKind::Result,
             _ => ReadKind::Job,
@@ -61,7 +61,7 @@ impl Api {
         let limit = match query.parse::<usize>("limit") {
             Ok(limit) => limit.unwrap_or(LIST).min(LIST_MAX),
             Err(wrong) => {
-                return self.server.refuse(request.id, 400, &format!("limit={wrong} is no number"), cx);
+                return self.server.refuse(request.id, 400, &format!("limit={wrong} is not a number"), cx);
             }
         };
         let name = query.get("state");
@@ -86,8 +86,8 @@ impl Api {
         self.server.respond_json(request.id, 200, &list, cx);
     }
 
-    /// Responds to the requests whose outcome is known, and sends new lines to those who follow the log. Whether there was any
-    /// such request.
+    /// Responds to requests whose outcome is known, and sends new lines to log followers. Returns whether there were
+    /// any such requests.
     pub(crate) fn respond(&mut self, node: &mut Node, cx: &mut impl Context) -> bool {
         let outcomes = core::mem::take(&mut node.outcomes);
         let had_any = !outcomes.is_empty();
@@ -103,7 +103,7 @@ impl Api {
         had_any
     }
 
-    /// `status` is that of a success.
+    /// Responds to a request whose change has been applied. `status` is the status code on success.
     fn respond_applied(
         &mut self,
         request: RequestId,
@@ -123,7 +123,7 @@ impl Api {
             }
             ApplyResult::Rejected(why) => self.reject(request, why, cx),
             ApplyResult::Stale | ApplyResult::Purged => {
-                self.server.refuse(request, 409, "the job has changed meanwhile: look at it again", cx);
+                self.server.refuse(request, 409, "the job has changed in the meantime: fetch it again", cx);
             }
         }
     }

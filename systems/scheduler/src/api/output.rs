@@ -1,7 +1,7 @@
-//! What a program has printed so far, for who follows it: asked for again and again from a position on.
+//! Serves a program's output so far. A client follows it by polling with the position that it has reached.
 //!
-//! Only the node that runs it has its output before the end, so any other names that node. Afterwards all have the result.
-//! With `stream=stdout` or `stderr` come the bytes themselves, which need not be text.
+//! While a program runs, only its node has the output, and other nodes redirect there. Once it has ended, every node
+//! has the result. With `stream=stdout` or `stream=stderr` the response is the raw bytes, which need not be text.
 
 use super::views::base64_unless_text;
 use super::{Api, Endpoint};
@@ -25,7 +25,7 @@ impl Api {
         };
         let query = request.query();
         let (Ok(stdout), Ok(stderr)) = (query.parse::<u64>("stdout"), query.parse::<u64>("stderr")) else {
-            let why = "stdout and stderr are positions: how many bytes of each are known";
+            let why = "stdout and stderr are positions: the number of bytes of each that you already have";
             return self.server.refuse(request.id, 400, why, cx);
         };
         let positions = [stdout.unwrap_or(0), stderr.unwrap_or(0)];
@@ -34,7 +34,7 @@ impl Api {
         };
         let attempt = attempt.unwrap_or(job.attempt);
         let Some([stdout, stderr]) = parts(job, attempt, node, positions, cx.now()) else {
-            return self.name_worker(request, job, node, cx);
+            return self.redirect_to_worker(request, job, node, cx);
         };
         match query.get("stream").as_deref() {
             Some("stdout") => {
@@ -69,7 +69,7 @@ impl Api {
         self.server.respond_json(request.id, 200, &answer, cx);
     }
 
-    fn name_worker(
+    fn redirect_to_worker(
         &mut self,
         request: &Request<'_, Endpoint>,
         job: &Job,
@@ -89,7 +89,7 @@ impl Api {
     }
 }
 
-/// The output of that attempt from these positions on; `None` if another node has it.
+/// Returns an attempt's stdout and stderr from these positions on, or `None` if another node has the output.
 fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant) -> Option<[OutputPart; 2]> {
     if let Some(result) = job.output_of(attempt) {
         let stdout = part_of_result(&result.stdout_bytes(), result.stdout_left_out, positions[0]);
@@ -100,13 +100,13 @@ fn parts(job: &Job, attempt: u32, node: &Node, positions: [u64; 2], now: Instant
         return Some(nothing);
     }
     let live = node.worker().and_then(|worker| worker.output_since((job.id, attempt), positions));
-    // Its own worker may be about to start the program.
+    // If the job is assigned to this node, its program may not have started yet.
     live.or_else(|| (job.worker == Some(node.me.node.0)).then_some(nothing))
 }
 
-/// Whether a worker has the output of that attempt.
+/// Whether the attempt's output is still on a worker.
 fn is_live(job: &Job, attempt: u32, node: &Node, now: Instant) -> bool {
-    // The output of a job that was cancelled is stored a moment later, and until then its worker has it.
+    // A cancelled job's output is stored shortly after the cancellation, and stays on its worker until then.
     let has_it = |member: MemberStatus<'_>| {
         member.state == "alive" && member.heartbeat.is_some_and(|it| it.attempts.contains(&(job.id, attempt)))
     };
@@ -114,7 +114,7 @@ fn is_live(job: &Job, attempt: u32, node: &Node, now: Instant) -> bool {
     attempt == job.attempt && (job.state.is_with_worker() || is_cancelling())
 }
 
-/// The same of a stored result, which has a line in place of what was left out.
+/// Returns a stored result's output from `position` on. The stored bytes have a marker line in place of omitted output.
 fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> OutputPart {
     let note = gap_line(left_out);
     let gap = bytes.windows(note.len()).position(|window| left_out > 0 && window == note.as_bytes());
@@ -133,7 +133,7 @@ fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> OutputPart {
     }
 }
 
-/// While more may come, the beginning of a character is left for the next time.
+/// Holds back an incomplete UTF-8 character at the end, so that the next poll returns it whole.
 fn without_cut_end(OutputPart { mut bytes, mut next, left_out }: OutputPart) -> OutputPart {
     if let Err(error) = core::str::from_utf8(&bytes)
         && error.error_len().is_none()
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_goes_on_where_the_live_output_ended() {
+    fn stored_result_continues_where_live_output_ended() {
         #[track_caller]
         fn check(text: &str, left_out: u64, position: u64, expected: &str, next: u64) {
             let part = part_of_result(text.as_bytes(), left_out, position);
@@ -158,7 +158,7 @@ mod tests {
         check("abcdef", 0, 0, "abcdef", 6);
         check("abcdef", 0, 4, "ef", 6);
         check("abcdef", 0, 99, "", 6);
-        // Three bytes, seven that were left out, three more.
+        // The original output had three bytes, then seven that were omitted, then three more.
         let text = "abc\n[7 bytes left out]\nxyz";
         check(text, 7, 0, text, 13);
         check(text, 7, 2, "c\n[7 bytes left out]\nxyz", 13);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_character_comes_whole() {
+    fn incomplete_character_is_held_back() {
         let part = |bytes: &[u8]| OutputPart { bytes: bytes.to_vec(), next: 10, left_out: 0 };
         assert_eq!(without_cut_end(part("aü".as_bytes())), part("aü".as_bytes()));
         assert_eq!(without_cut_end(part(b"a\xc3")), OutputPart { next: 9, ..part(b"a") });

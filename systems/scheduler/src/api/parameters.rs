@@ -1,14 +1,14 @@
-//! What a request to the JSON interface may name besides its path. Anything else is refused by name: whoever sent it expects an
-//! effect.
+//! Checks the parameters of API requests. An unknown parameter is rejected by name rather than ignored, because the
+//! client expects it to have an effect.
 
 use super::Endpoint;
 use serde_json::{Map, Value};
 use web::Query;
 
-/// What scripts add to get past caches.
+/// The parameter that scripts add to bypass caches.
 const CACHE_BUSTER: &str = "_";
 
-/// Why a request with this query and body is refused, if it is.
+/// Returns an error message if the query or body has a parameter that the endpoint does not accept.
 pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<String> {
     let (known, instead): (&[&str], &str) = match to {
         Endpoint::List => (&["state", "limit", "whole"], ""),

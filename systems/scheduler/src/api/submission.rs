@@ -1,19 +1,19 @@
-//! A job as clients send it. Nothing of it is swallowed: a field that does not exist is refused by name, with the nearest that does.
+//! Parses job submissions. An unknown field is rejected by name, with a suggestion of the most similar known field.
 
 use crate::job::JobSpec;
 use serde_json::{Map, Value};
 
-/// Bytes of a job's name.
+/// The maximum length of a job's name, in bytes.
 const NAME_MAX: usize = 100;
 
-/// How often a program that failed may be tried again: the history of a job has room for all that.
+/// The maximum number of retries after a failure. A job's history has space for all of them.
 const RETRIES_MAX: f64 = 20.0;
 
-/// The longest first wait before that, in seconds.
+/// The maximum and default delay before the first retry, in seconds.
 const RETRY_DELAY_MAX_S: f64 = 3600.0;
 const RETRY_DELAY_S: f64 = 1.0;
 
-/// What a field has to be, as JSON.
+/// The JSON type that a field must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Text,
@@ -23,7 +23,7 @@ enum Kind {
     Flag,
 }
 
-/// All fields, the most used first: they are listed where none is near a wrong name.
+/// All fields, most common first. They are listed in this order in the error for an unknown field that resembles none.
 const FIELDS: &[(&str, Kind)] = &[
     ("program", Kind::Text),
     ("interpreter", Kind::Text),
@@ -52,9 +52,9 @@ impl Kind {
 
     const fn description(self) -> &'static str {
         match self {
-            Self::Text => "a text",
-            Self::Texts => "a list of texts",
-            Self::Variables => "an object whose values are texts",
+            Self::Text => "a string",
+            Self::Texts => "a list of strings",
+            Self::Variables => "an object whose values are strings",
             Self::Number => "a number",
             Self::Flag => "true or false",
         }
@@ -63,13 +63,13 @@ impl Kind {
 
 /// Reads and validates a job.
 ///
-/// What releases have added since the first is stored among the variables of the environment, under names that none can have
-/// ([`JobSpec::option`]). So jobs of every release stay readable.
+/// Options that were added after the first release are stored as environment variables with otherwise invalid names
+/// (see [`JobSpec::option`]). This keeps the stored format of jobs compatible across releases.
 ///
 /// # Errors
-/// A sentence for who submitted it.
+/// Returns a message for the submitter if the job is invalid.
 pub(super) fn parse(json: &[u8]) -> Result<JobSpec, String> {
-    // What is no object is refused below, with the place where it goes wrong.
+    // Input that is not a JSON object is rejected below by `JobSpec::parse`.
     let fields = serde_json::from_slice::<Map<String, Value>>(json).unwrap_or_default();
     for (name, value) in &fields {
         check_field(name, value)?;
@@ -97,7 +97,8 @@ fn check_field(name: &str, value: &Value) -> Result<(), String> {
     }
 }
 
-/// The field that begins most like that name, if three letters are the same, or that has the same letters.
+/// Returns the known field that shares the longest prefix (at least three letters) with `name`, or else an anagram of
+/// it.
 fn nearest(name: &str) -> Option<&'static str> {
     let name = name.to_lowercase();
     let sorted = |text: &str| {
@@ -115,7 +116,7 @@ fn nearest(name: &str) -> Option<&'static str> {
     alike.map(|(_, known)| known).or_else(|| known.clone().find(|known| sorted(known) == sorted(&name)))
 }
 
-/// The fields that [`JobSpec::option`] has.
+/// Converts the fields that are stored as options, for [`JobSpec::option`] to read.
 fn options(fields: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
     let mut options = Vec::new();
     let mut add = |name: &str, value: String| options.push((name.to_owned(), value));
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_job_does_not_have_is_refused_by_name() {
+    fn invalid_field_is_rejected_by_name() {
         #[track_caller]
         fn check(field: &str, expected: &str) {
             let json = format!("{{\"program\":\"\",{field}}}");
@@ -163,9 +164,9 @@ mod tests {
         check(r#""=name":"x""#, "did you mean \"name\"?");
         check(r#""colour":"red""#, "there is no \"colour\"; a job has program, interpreter, ");
         check(r#""memory_mb":"1g""#, "\"memory_mb\" has to be a number");
-        check(r#""stdin":null"#, "\"stdin\" has to be a text");
-        check(r#""args":"one""#, "\"args\" has to be a list of texts");
-        check(r#""env":{"A":1}"#, "\"env\" has to be an object whose values are texts");
+        check(r#""stdin":null"#, "\"stdin\" has to be a string");
+        check(r#""args":"one""#, "\"args\" has to be a list of strings");
+        check(r#""env":{"A":1}"#, "\"env\" has to be an object whose values are strings");
         check(r#""retries":1.5"#, "\"retries\" has to be a whole number");
         check(r#""retries":-1"#, "from 0 to 20");
         check(r#""retry_delay_s":1"#, "needs \"retries\"");
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_later_releases_are_no_variables() {
+    fn options_are_distinct_from_environment_variables() {
         let spec =
             parse(br#"{"program":"x","name":"nightly","retries":3,"retry_delay_s":0.5,"env":{"A":"b"}}"#)
                 .expect("it is valid");

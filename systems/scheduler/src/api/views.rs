@@ -7,7 +7,7 @@ use data_encoding::BASE64;
 use machine::Instant;
 use serde_json::{Value, json};
 
-/// Jobs on a node's page.
+/// The number of jobs on a node's page.
 const PAGE_JOBS: usize = 50;
 
 pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
@@ -27,7 +27,7 @@ pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
     })
 }
 
-/// The same with its program, its history and its result.
+/// Returns a job's summary together with its program, history and result.
 pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
     let history: Vec<Value> = job.history.iter().map(|each| event(each, &node.config)).collect();
     let late = job.late_results().map(|late| {
@@ -63,7 +63,7 @@ fn started_ms(job: &Job) -> Option<u64> {
     job.history.iter().rfind(is_start).map(|event| event.at_ms)
 }
 
-/// What a program printed is text, with U+FFFD for what is none; then its bytes come as base64, too.
+/// Formats a result. Invalid UTF-8 in the output is replaced with U+FFFD, and the exact bytes are then added as base64.
 pub(super) fn job_result(result: &JobResult) -> Value {
     let (stdout, stderr) = (result.stdout_bytes(), result.stderr_bytes());
     json!({
@@ -131,7 +131,7 @@ fn member(status: &MemberStatus<'_>, node: &Node) -> Value {
     })
 }
 
-/// Everything on a node's page.
+/// Returns all the data that a node's page shows.
 pub(super) fn overview(node: &Node, now: Instant) -> Value {
     let store = node.store();
     let reasons = node.waiting_reasons(now);
@@ -156,7 +156,7 @@ mod tests {
     use crate::job::output::to_text;
 
     #[test]
-    fn bytes_that_are_no_text_come_as_base64() {
+    fn invalid_utf8_is_also_returned_as_base64() {
         for (printed, expected) in [(&b"text"[..], Value::Null), (b"\xff\xfe\xfd\xfc", "//79/A==".into())] {
             let result = JobResult { stdout: to_text(printed), ..JobResult::default() };
             assert_eq!(job_result(&result)["stdout_base64"], expected);

@@ -1,13 +1,13 @@
-//! What the client page shows: jobs and nodes as a node answered last, the payloads that are not among those jobs yet, and what is
-//! wrong.
+//! The state that the client page shows: the jobs and nodes from the last poll, the payloads that are not listed yet,
+//! and any error.
 
 use super::payload::Payload;
 use crate::page;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// After so many lists in a row without it a job that was accepted is not waited for any more: so many came after it that no list will
-/// have it. One list alone may be from before the job.
+/// The page stops waiting for an accepted job once it is missing from this many consecutive listings, because newer
+/// jobs have pushed it out. A single listing proves nothing, since it may predate the job.
 const LISTS_MAX: u32 = 10;
 
 #[derive(Debug, Default)]
@@ -17,12 +17,12 @@ pub(super) struct ClusterView {
     problem: Option<String>,
     /// Payloads that were sent and are not yet among the jobs.
     pub(super) sent: Vec<Payload>,
-    /// Ids of jobs of this page whose results have not arrived, and how many lists in a row have come without each.
+    /// The jobs from this page that have no result yet, each with the number of consecutive listings that lacked it.
     pub(super) awaited: BTreeMap<String, u32>,
 }
 
 impl ClusterView {
-    /// Whether something is expected to change.
+    /// Whether any payload or job from this page is still pending.
     pub(super) fn is_waiting(&self) -> bool {
         !self.sent.is_empty() || !self.awaited.is_empty()
     }
@@ -36,7 +36,7 @@ impl ClusterView {
         self.problem.get_or_insert_with(|| "no node answers".to_owned());
     }
 
-    /// A node has answered. What it sent, unless that is a refusal.
+    /// Parses a node's response. If it is an error, records the error and returns `None`.
     pub(super) fn on_answer(&mut self, status: u16, body: &[u8]) -> Option<Value> {
         match serde_json::from_slice::<Value>(body) {
             Ok(value) if status == 200 => {
@@ -49,7 +49,7 @@ impl ClusterView {
         None
     }
 
-    /// Takes these jobs, and returns the ids of those whose results have arrived with them.
+    /// Replaces the job list, and returns the IDs of the awaited jobs whose results have now arrived.
     pub(super) fn set_jobs(&mut self, jobs: Value) -> Vec<String> {
         let all = jobs["jobs"].as_array().map(Vec::as_slice).unwrap_or_default();
         let job = |id: &str| all.iter().find(|job| job["id"] == id);
@@ -66,7 +66,7 @@ impl ClusterView {
         arrived
     }
 
-    /// The jobs of the cluster after the payloads that are not yet among them.
+    /// Returns the payloads that are not listed yet, followed by the cluster's jobs.
     fn shown_jobs(&self) -> Value {
         let sent = self
             .sent
@@ -88,7 +88,7 @@ impl ClusterView {
         }
     }
 
-    /// The page, with a payload that was created and not yet sent.
+    /// Renders the page. `payload` has been created but not sent yet.
     pub(super) fn page(&self, payload: Option<&Payload>) -> String {
         let id = payload.map(Payload::id);
         let payload = id.as_deref().zip(payload.map(|payload| payload.program.as_str()));
@@ -106,7 +106,7 @@ mod tests {
     use machine::Seed;
 
     #[test]
-    fn a_job_that_no_list_has_any_more_is_not_waited_for() {
+    fn stops_waiting_for_a_job_that_is_no_longer_listed() {
         let payload = Payload::generate(&mut Seed::new(1).stream("client"));
         let mut view = ClusterView::default();
         view.awaited.insert(payload.id(), 0);

@@ -1,5 +1,5 @@
-//! An HTTP client for the nodes: each request has a connection of its own, and is sent to the next node where one does not
-//! answer or can promise nothing. Sending again is safe: a job has its key, and everything else may happen twice.
+//! An HTTP client for the nodes. Each request uses its own connection, and fails over to the next node if one does not
+//! respond or is unavailable. Resending is safe, because submissions carry a key and all other requests are idempotent.
 
 use super::response_parser::{NotHttp, ResponseParser};
 use core::time::Duration;
@@ -7,25 +7,25 @@ use machine::{Address, ConnId, Context, Dial, Input, Instant};
 use std::collections::{BTreeMap, VecDeque};
 use wire::http::{Fields, Framing, HeadWriter, Method, Version};
 
-/// Requests under way; one more is refused.
+/// The maximum number of requests in flight. Further requests fail.
 const REQUESTS_MAX: usize = 4096;
 
-/// How long one node may take before the next is asked: longer than it waits for a majority itself.
+/// The timeout for one node. It is longer than the node's own wait for a majority.
 const NODE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// How long all nodes may take together.
+/// The overall timeout of a request, across all nodes.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The wait after all nodes were asked, before they are asked again.
+/// The pause after every node has been tried, before the next round.
 const ROUND_PAUSE: Duration = Duration::from_millis(150);
 
-/// Fields of a client's request that are forwarded to the node.
+/// The request headers that are forwarded to the node.
 const REQUEST_FIELDS: &[&str] = &["idempotency-key", "authorization", "content-type", "accept"];
 
-/// A request to the nodes. `P` tells what it is for.
+/// A request to the nodes. `P` identifies its purpose.
 #[derive(Clone, Debug)]
 pub(super) struct OutgoingRequest<P> {
     pub(super) purpose: P,
@@ -35,7 +35,7 @@ pub(super) struct OutgoingRequest<P> {
     pub(super) target: String,
     pub(super) body: Vec<u8>,
     pub(super) fields: Vec<(String, Vec<u8>)>,
-    /// Only this node is asked: its place among all.
+    /// If set, the index of the only node to try.
     pub(super) only_node: Option<usize>,
 }
 
@@ -45,7 +45,7 @@ impl<P> OutgoingRequest<P> {
         Self { purpose, method, target: target.into(), body, fields, only_node }
     }
 
-    /// Copies the fields of a client's request that are forwarded.
+    /// Copies the `REQUEST_FIELDS` headers from a client's request.
     pub(super) fn forward_fields(&mut self, fields: &Fields<'_>) {
         for name in REQUEST_FIELDS {
             if let Some(value) = fields.get(name) {
@@ -61,7 +61,7 @@ impl<P> OutgoingRequest<P> {
         };
         head.known("Host", host);
         for (name, value) in &self.fields {
-            // A value that cannot be written was not received either.
+            // This cannot fail, because an invalid header value would have been rejected on receipt.
             let _ = head.field(name, value);
         }
         head.persistence(Version::Http11, false);
@@ -76,10 +76,10 @@ impl<P> OutgoingRequest<P> {
 #[derive(Clone, Debug)]
 pub(super) struct NodeResponse<P> {
     pub(super) purpose: P,
-    /// 503 also where no node answered.
+    /// The status code. It is also 503 if no node responded.
     pub(super) status: u16,
     pub(super) media: String,
-    /// The fields that are forwarded.
+    /// The response headers that are forwarded to the client.
     pub(super) fields: Vec<(&'static str, String)>,
     pub(super) body: Vec<u8>,
     pub(super) node: usize,
@@ -88,23 +88,23 @@ pub(super) struct NodeResponse<P> {
 struct Exchange<P> {
     request: OutgoingRequest<P>,
     began: Instant,
-    /// The node that is asked now, since when, and how many were before it.
+    /// The node that is being tried, when it was contacted, and how many tries came before.
     node: usize,
     asked_at: Instant,
     tried: usize,
     response: ResponseParser,
-    /// The last refusal of a node, with status 503: its media type and body.
+    /// The media type and body of the last 503 response.
     refusal: Option<(String, Vec<u8>)>,
 }
 
 pub(super) struct HttpClient<P> {
     nodes: Vec<Address>,
-    /// The node that new requests ask first.
+    /// The node that new requests try first.
     preferred: usize,
     exchanges: BTreeMap<ConnId, Exchange<P>>,
-    /// Requests that all nodes have refused, and when they are sent again.
+    /// Requests that have failed on every node, each with the time of its next round.
     paused: Vec<(Instant, Exchange<P>)>,
-    /// Those that nobody has taken yet.
+    /// Completed responses that the caller has not taken yet.
     pub(super) responses: VecDeque<NodeResponse<P>>,
 }
 
@@ -156,7 +156,7 @@ impl<P> HttpClient<P> {
         self.responses.push_back(NodeResponse { purpose, status: 503, media, fields, body, node });
     }
 
-    /// Asks the next node; after all of them there is a pause, and in the end no other.
+    /// Fails over to the next node. Pauses after each full round, and eventually gives up.
     fn try_next(&mut self, mut exchange: Exchange<P>, cx: &mut impl Context) {
         exchange.tried += 1;
         let is_over = cx.now().since(exchange.began) >= TIMEOUT;
@@ -200,21 +200,22 @@ impl<P> HttpClient<P> {
         }
     }
 
-    /// The whole response is here.
+    /// Handles a complete response.
     fn finish(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(mut exchange) = self.exchanges.remove(&conn) else { return };
         let response = core::mem::replace(&mut exchange.response, ResponseParser::new());
         let ResponseParser { head: Some(head), fields, body, .. } = response else {
             return self.try_next(exchange, cx);
         };
-        // A node that simulates a crash, or has no majority: another may do better.
+        // This node is simulating a crash or has no majority, so try another.
         if matches!(head.status, 418 | 503) && exchange.request.only_node.is_none() {
             if head.status == 503 {
                 exchange.refusal = Some((head.media, body));
             }
             return self.try_next(exchange, cx);
         }
-        // It names another node, which has the output of a job: that is no worse than this one.
+        // A redirect means that another node has the job's output. This node is healthy, so it remains the preferred
+        // one.
         if head.status == 307 && exchange.request.only_node.is_none() {
             let preferred = self.preferred;
             self.try_next(exchange, cx);
@@ -226,7 +227,7 @@ impl<P> HttpClient<P> {
         self.responses.push_back(NodeResponse { purpose, status, media, fields, body, node });
     }
 
-    /// The node will send nothing more. Whether the connection is one to a node.
+    /// Handles EOF. Returns whether `conn` is a connection to a node.
     pub(super) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
         let is_own = self.owns(conn);
         if is_own {
@@ -236,7 +237,7 @@ impl<P> HttpClient<P> {
         is_own
     }
 
-    /// A connection ended, or could not be made. Whether it was one to a node.
+    /// Handles a closed or failed connection. Returns whether `conn` was a connection to a node.
     pub(super) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
         let Some(exchange) = self.exchanges.get(&conn) else { return false };
         if exchange.response.ends_with_connection() {
@@ -247,7 +248,7 @@ impl<P> HttpClient<P> {
         true
     }
 
-    /// Gives up nodes that are too slow, and sends again what has paused.
+    /// Fails over from nodes that have timed out, and resumes paused requests that are due.
     pub(super) fn tick(&mut self, cx: &mut impl Context) {
         let now = cx.now();
         let is_slow = |exchange: &Exchange<P>| now.since(exchange.asked_at) >= NODE_TIMEOUT;

@@ -1,15 +1,15 @@
-//! The nodes of a cluster on one machine, as children of this process: started, logged, and started again a while after they have
-//! ended, so that the others can be seen to go on without them.
+//! Runs the nodes of a single-machine cluster as child processes and relays their output. A node that exits is
+//! restarted after a delay, so that users can see the others carry on without it.
 
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, Command, ConnId, Context, Instant, PipeKind, Signal};
 use std::collections::BTreeMap;
 
-/// Bytes of an unfinished line; a longer one is split.
+/// The maximum length of a buffered line, in bytes. A longer line is split.
 const LINE_MAX: usize = 4096;
 
-/// The exit statuses of a node that cannot run: wrong options, a port or data in use, unreadable data, something that the machine
-/// lacks.
+/// The exit statuses of a node that cannot run: invalid options, a port or data directory in use, unreadable data, or a
+/// missing system feature.
 const CANNOT_RUN: core::ops::RangeInclusive<i32> = 2..=5;
 
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -17,7 +17,7 @@ const NEVER: Instant = Instant::from_nanos(u64::MAX);
 /// A node to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSpec {
-    /// Its name for people.
+    /// The node's display name.
     pub name: Box<str>,
     /// How it is started.
     pub command: Command,
@@ -29,14 +29,14 @@ struct Child {
     /// `None` while it does not run.
     process: Option<ChildId>,
     start_at: Instant,
-    /// It has printed that it serves.
+    /// Whether the child has printed its READY line.
     is_ready: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct NodeSupervisor {
     children: Vec<Child>,
-    /// Open pipes, and whose they are.
+    /// The open pipes, each with the index of its child.
     pipes: BTreeMap<ConnId, (usize, PipeKind)>,
     restart_after: Option<Duration>,
     /// A child that cannot run, and its exit status.
@@ -73,16 +73,16 @@ impl NodeSupervisor {
         }
     }
 
-    /// The exit status of a node that cannot run, so that starting it again would change nothing, and a sentence about it; `None`
-    /// until all that it printed was read.
+    /// Returns the exit status and a message for a node that cannot run, and that a restart would not fix. Returns
+    /// `None` until all of the node's output has been read.
     pub(super) fn failure(&self) -> Option<(u8, String)> {
         let (at, status) = self.failed?;
         let is_read = self.pipes.values().all(|(other, _)| *other != at);
         let name = &self.children[at].spec.name;
-        is_read.then(|| (status, format!("{name} cannot be started; what it said is above")))
+        is_read.then(|| (status, format!("{name} cannot be started; see its output above")))
     }
 
-    /// Something happened to a child. Returns a line for the log.
+    /// Handles an event of a child process. Returns a line to log, if any.
     pub(super) fn on_child(&mut self, now: Instant, id: ChildId, event: &ChildEvent) -> Option<String> {
         let at = self.children.iter().position(|child| child.process == Some(id))?;
         let child = &mut self.children[at];
@@ -108,7 +108,7 @@ impl NodeSupervisor {
         }
     }
 
-    /// Bytes have arrived on a connection. If it is a child's output, returns whole lines of it and how many bytes they take.
+    /// If `conn` is a child's pipe, returns the complete lines in `bytes` and the number of bytes that they occupy.
     pub(super) fn on_bytes(&mut self, conn: ConnId, bytes: &[u8]) -> Option<(Vec<String>, usize)> {
         let (at, kind) = *self.pipes.get(&conn)?;
         let end = match bytes.iter().rposition(|byte| *byte == b'\n') {
@@ -128,7 +128,7 @@ impl NodeSupervisor {
         Some((lines, end))
     }
 
-    /// A connection ended. Whether it was a child's pipe.
+    /// Handles a closed connection. Returns whether it was a child's pipe.
     pub(super) fn on_close(&mut self, conn: ConnId) -> bool {
         self.pipes.remove(&conn).is_some()
     }

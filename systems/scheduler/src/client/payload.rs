@@ -1,9 +1,9 @@
-//! A payload: a job that the page makes for people to try the cluster.
+//! A payload: a sample job that the page generates so that users can try the cluster.
 
 use crate::job::JobId;
 use machine::Rng;
 
-/// Seconds after which its program is killed: the longest that it sleeps, and as long again.
+/// The job's time limit in seconds, which is twice its longest sleep.
 const TIMEOUT_S: u64 = 120;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

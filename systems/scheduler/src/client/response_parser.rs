@@ -1,20 +1,20 @@
-//! A node's response as far as it has arrived.
+//! An incremental parser for a node's HTTP response.
 
 use machine::Input;
 use wire::Outcome;
 use wire::http::{Asked, Body, Limits, ResponseReader};
 
-/// Bytes of a body.
+/// The maximum size of a body, in bytes.
 const BODY_MAX: u64 = 64 << 20;
 
-/// Fields that are forwarded to the client.
+/// The response headers that are forwarded to the client.
 const FORWARDED: &[&str] = &["Location", "Allow"];
 
 pub(super) struct ResponseParser {
     reader: ResponseReader,
-    /// `None` until all of it is here.
+    /// `None` until the whole head has arrived.
     pub(super) head: Option<Head>,
-    /// The fields that are forwarded.
+    /// The values of the `FORWARDED` headers.
     pub(super) fields: Vec<(&'static str, String)>,
     pub(super) body: Vec<u8>,
 }
@@ -33,7 +33,7 @@ impl ResponseParser {
         Self { reader, head: None, fields: Vec::new(), body: Vec::new() }
     }
 
-    /// Reads on. Whether the response is complete.
+    /// Consumes input, and returns whether the response is complete.
     pub(super) fn read(&mut self, input: &mut Input<'_>) -> Result<bool, NotHttp> {
         while self.head.is_none() {
             match self.reader.next(input.bytes(), Asked::Plain) {

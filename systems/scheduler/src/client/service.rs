@@ -1,5 +1,5 @@
-//! The client page as a service: events go to the HTTP server, to the HTTP client or to the nodes that are children. While somebody
-//! looks or waits for a result, the nodes are polled.
+//! The client page's `Service` implementation, which routes events to the HTTP server, the HTTP client or the node
+//! supervisor. It polls the nodes while a page is open or a result is awaited.
 
 mod requests;
 
@@ -22,41 +22,41 @@ use web::{HttpEvent, HttpServer, RequestId, Response};
 const TICK: TimerId = TimerId(1);
 const TICK_EVERY: Duration = Duration::from_millis(100);
 
-/// The least time between two polls of the nodes.
+/// The minimum interval between polls of the nodes.
 const POLL_EVERY: Duration = Duration::from_millis(300);
 
-/// The same while no job changes: an open page must not keep an idle cluster busy.
+/// The poll interval while no job is changing, so that an open page does not keep an idle cluster busy.
 const QUIET_POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// How long the page waits for the nodes before it shows what was known.
+/// How long a page request waits for the nodes before it gets the last known state.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Jobs on the page.
+/// The number of jobs on the page.
 const JOBS: usize = 50;
 
 #[derive(Clone, Debug)]
 enum Purpose {
-    /// A program's request: the response is forwarded.
+    /// An API request whose response is forwarded to the client.
     Forward(RequestId),
-    /// Somebody has pressed a button, and is sent back to the page.
+    /// A button press, after which the browser is redirected to the page.
     Button(RequestId),
     PollJobs,
     PollNodes,
     Submit(Payload),
-    /// Whether there is a leader.
+    /// A check for whether there is a leader.
     CheckHealth,
 }
 
-/// The client page. Its first core has all.
+/// The client page service. It runs entirely on the first core.
 pub struct ClientPage {
     config: ClientPageConfig,
     server: HttpServer<Endpoint>,
     http_client: HttpClient<Purpose>,
     supervisor: NodeSupervisor,
     rng: Rng,
-    /// Created and not yet sent.
+    /// The payload that has been created but not sent yet.
     payload: Option<Payload>,
-    /// No node could take them: they are sent again at the next tick.
+    /// Payloads that no node accepted. They are resent at the next tick.
     refused: Vec<Payload>,
     view: ClusterView,
     /// The last update of open pages.
@@ -65,9 +65,9 @@ pub struct ClientPage {
     is_quiet: bool,
     /// `None` to poll at once.
     polled_at: Option<Instant>,
-    /// Responses to a poll that are still to come.
+    /// The number of outstanding responses to the current poll.
     polls: u8,
-    /// Requests for the page that wait for a poll, and since when.
+    /// Page requests that are waiting for a poll, each with its arrival time.
     page_requests: Vec<(RequestId, Instant)>,
     log: EventLog,
     log_page: LogPage,
@@ -82,7 +82,7 @@ impl ClientPage {
         (self.config.print_line)(&format!("client,{line}"));
     }
 
-    /// Submits a payload, with this page's own token where nodes want one.
+    /// Submits a payload, with this page's own token if tokens are configured.
     fn submit(&mut self, payload: Payload, cx: &mut impl Context) {
         let key = ("idempotency-key".to_owned(), payload.key.clone().into_bytes());
         let body = payload.to_json();
@@ -114,7 +114,7 @@ impl ClientPage {
         self.polled_at = None;
     }
 
-    /// Asks the nodes for what the page shows.
+    /// Requests the job and node lists, if a poll is due.
     fn poll(&mut self, cx: &mut impl Context) {
         let every = if self.is_quiet { QUIET_POLL_EVERY } else { POLL_EVERY };
         if self.polls > 0 || self.polled_at.is_some_and(|at| cx.now().since(at) < every) {
@@ -127,7 +127,7 @@ impl ClientPage {
         self.send_with_token(OutgoingRequest::new("GET", Purpose::PollNodes, "/api/v1/nodes"), cx);
     }
 
-    /// Handles what nodes have answered. That may lead to requests that are refused at once.
+    /// Handles all completed responses, including those of follow-up requests that fail immediately.
     fn handle_responses(&mut self, cx: &mut impl Context) {
         while let Some(response) = self.http_client.responses.pop_front() {
             self.handle_response(response, cx);
@@ -138,7 +138,7 @@ impl ClientPage {
         let NodeResponse { purpose, status, media, fields, body, node } = response;
         match purpose {
             Purpose::Button(request) if status < 400 => self.return_to_page(request, cx),
-            // Whoever pressed a button without effect reads why.
+            // If a button's action failed, forward the error so that the user sees why.
             Purpose::Forward(request) | Purpose::Button(request) => {
                 let mut fields: Vec<(&str, &str)> =
                     fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -238,7 +238,7 @@ impl ClientPage {
         }
     }
 
-    /// Ends this process, too, if a node cannot run, with that node's status.
+    /// If a node cannot run, exits this process with the node's status.
     fn fail_with_node(&self) {
         if let Some((status, why)) = self.supervisor.failure().filter(|_| !self.is_shutting_down) {
             (self.config.fail)(status, &why);
@@ -300,7 +300,7 @@ impl Service for ClientPage {
                 match event {
                     HttpEvent::Request(request) => self.on_request(&request, cx),
                     HttpEvent::BodyPart(..) | HttpEvent::BodyEnd(_) | HttpEvent::Message(..) => {
-                        unreachable!("no route has them")
+                        unreachable!("no route has streamed bodies or WebSockets")
                     }
                 }
             }
@@ -336,7 +336,7 @@ impl Service for ClientPage {
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = ()>) {
         match timer {
             TICK => self.tick(cx),
-            other => assert!(self.server.on_timer(other, cx), "nobody has set {other:?}"),
+            other => assert!(self.server.on_timer(other, cx), "unknown timer {other:?}"),
         }
         self.handle_responses(cx);
     }

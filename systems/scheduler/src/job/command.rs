@@ -1,24 +1,25 @@
 //! How a job becomes a process: the interpreter's command line, its environment and its limits.
 //!
-//! The program text must not stand on the command line, which every user of the machine can read in the process list. So it is a file
-//! in the job's folder. Every interpreter takes a file, and much asks for the program's own: `node`, or Python's `multiprocessing`.
-//! Who starts the process writes it: a shell in between would drop variables whose names are none to it (`db.url`).
+//! The program text must not appear on the command line, which every user of the machine can read in the process list.
+//! It is therefore written to a file in the job's directory. Every interpreter accepts a file, and some need one, such
+//! as `node` and Python's `multiprocessing`. The supervisor that starts the process writes the file. An intermediate
+//! shell would drop environment variables whose names it considers invalid, such as `db.url`.
 
 use super::JobSpec;
 use machine::{Command, Limit, PipeKind};
 use std::time::Duration;
 
-/// The least memory of a program, in MiB: with less an interpreter does not start.
+/// The minimum memory limit of a program, in MiB. An interpreter cannot start with less.
 const MEMORY_MB_MIN: u64 = 16;
 
-/// The program's file, hidden from a program that lists what it has written.
+/// The program's file name. It is a dotfile, so that it does not show up when the program lists its directory.
 const FILE: &str = ".program";
 
-/// Endings by which `node`, `deno` and `java` know a language: the file takes them from the job's name.
+/// The extensions from which `node`, `deno` and `java` infer a language. The file inherits one from the job's name.
 const ENDINGS: [&str; 5] = [".cjs", ".java", ".mjs", ".mts", ".ts"];
 
 impl JobSpec {
-    /// The process that runs this job in a folder of its own within `dir`.
+    /// Returns the command that runs this job in its own directory under `dir`.
     #[must_use]
     pub fn command(&self, id: &str, attempt: u32, dir: &str) -> Command {
         let file = self.file_name();
@@ -26,14 +27,14 @@ impl JobSpec {
         let words = self.interpreter.iter().chain([&path]).chain(&self.args);
         let mut words = words.map(|word| Box::<str>::from(word.as_str()));
         let program = words.next().unwrap_or_default();
-        // Python would hold back what it prints to a pipe: nobody could follow it, and a time limit would lose it.
+        // Python buffers output to a pipe, which would prevent live output and lose it on a timeout.
         let mut env: Vec<(Box<str>, Box<str>)> = vec![("PYTHONUNBUFFERED".into(), "1".into())];
-        // What begins with = is an option of the job.
+        // A name that begins with `=` is a job option, not a variable.
         let variables = self.env.iter().filter(|(name, _)| !name.starts_with('='));
         env.extend(variables.map(|(name, value)| (name.as_str().into(), value.as_str().into())));
         env.push(("JOB_ID".into(), id.into()));
         env.push(("ATTEMPT".into(), attempt.to_string().into()));
-        // No variable but a file: the supervisor of an isolated process writes it.
+        // A leading `=` asks the supervisor of an isolated process to write a file instead of setting a variable.
         env.push((format!("={file}").into(), plain_text(&self.program).into()));
         let cpu = Duration::from_millis(self.timeout_ms.saturating_mul(self.cpu_milli.div_ceil(1000)));
         Command {
@@ -45,7 +46,8 @@ impl JobSpec {
             limits: vec![
                 Limit::Isolated,
                 Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20),
-                // The declared processors for the whole time limit: only who uses more of them than declared gets here.
+                // Allow the declared CPUs for the whole time limit. Only a job that uses more CPUs than it declared can
+                // reach this.
                 Limit::Cpu(cpu + Duration::from_secs(1)),
             ],
         }
@@ -57,8 +59,8 @@ impl JobSpec {
     }
 }
 
-/// A program without the byte-order mark and the line ends of Windows, which a shell takes for parts of words. Where only some lines
-/// end so, that is meant.
+/// Strips the byte-order mark and Windows line endings, which a shell would treat as parts of words. Mixed line endings
+/// are assumed to be deliberate and are kept.
 fn plain_text(program: &str) -> String {
     let text = program.trim_start_matches('\u{feff}');
     let is_windows = text.matches("\r\n").count() == text.matches('\n').count();

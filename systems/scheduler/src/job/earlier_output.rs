@@ -1,10 +1,11 @@
-//! What attempts printed that gave the job no result: those that failed and were tried again, and those that were cancelled.
+//! Stores the output of attempts that did not produce the job's result, because they were retried or cancelled.
 //!
-//! It is stored among the late results, under a reason that no result has. So jobs of every release stay readable.
+//! The output is stored among the late results, marked by a reason that no real result has. This keeps the stored
+//! format of jobs compatible across releases.
 
 use super::{Job, JobResult, LateResult};
 
-/// Attempts of one job whose output is stored: the last ones.
+/// The number of most recent attempts per job whose output is stored.
 const OUTPUTS_MAX: usize = 4;
 
 const OUTPUT_ONLY: &str = "=output";
@@ -26,7 +27,7 @@ impl Job {
         self.late.push(LateResult { attempt, worker, result });
     }
 
-    /// Bytes of all such output.
+    /// Returns the total bytes of output from earlier attempts.
     pub(crate) fn earlier_output_bytes(&self) -> usize {
         self.late.iter().filter(|each| each.is_output_only()).map(|each| each.result.text_bytes()).sum()
     }
@@ -35,13 +36,13 @@ impl Job {
         self.late.retain(|each| !each.is_output_only());
     }
 
-    /// What has the output of that attempt, if it has ended and that is stored.
+    /// Returns the result that holds an attempt's output, if the attempt has ended and its output is stored.
     pub(crate) fn output_of(&self, attempt: u32) -> Option<&JobResult> {
         let earlier = || self.late.iter().find(|each| each.attempt == attempt).map(|each| &each.result);
         self.result.as_ref().filter(|_| attempt == self.attempt).or_else(earlier)
     }
 
-    /// Results that came after their attempts were given up.
+    /// Returns the results that arrived after their attempts were abandoned.
     pub(crate) fn late_results(&self) -> impl Iterator<Item = &LateResult> {
         self.late.iter().filter(|each| !each.is_output_only())
     }

@@ -1,9 +1,9 @@
-//! A job's id: a hash of the key under which it was submitted, so that the same job submitted twice is one job.
+//! Job IDs. An ID is a hash of the job's idempotency key, so submitting the same job twice creates only one.
 
 use core::fmt;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Names a job. People see it as 16 hexadecimal digits.
+/// Identifies a job. It is displayed as 16 hexadecimal digits.
 #[derive(
     Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default,
 )]

@@ -1,21 +1,21 @@
-//! What a program printed, as results store it: a text, in which each byte that is no UTF-8 stands as a character of its own. So all of
-//! it comes back as it was, and results of every release are read alike.
+//! Encodes a program's output as the text that results store. Each byte that is not valid UTF-8 is mapped to its own
+//! character. The encoding is lossless, and results from every release can be decoded in the same way.
 
 use super::JobResult;
 use std::borrow::Cow;
 
-/// The character for byte 0. They are the last that there are, for private use, and nobody uses them: where a program does print
-/// one, its bytes are stored like those that are no UTF-8.
+/// The start of the range to which raw bytes are mapped: the last 256 code points, which are rarely used. If a program
+/// does print one of the mapped characters, its UTF-8 bytes are escaped like invalid ones.
 const FIRST: u32 = 0x10_FF00;
 
 impl JobResult {
-    /// What the program printed to its standard output. It is borrowed if it is text.
+    /// Returns the program's standard output. It is borrowed unless it has to be decoded.
     #[must_use]
     pub fn stdout_bytes(&self) -> Cow<'_, [u8]> {
         to_bytes(&self.stdout)
     }
 
-    /// The same of its standard error.
+    /// Returns the program's standard error. It is borrowed unless it has to be decoded.
     #[must_use]
     pub fn stderr_bytes(&self) -> Cow<'_, [u8]> {
         to_bytes(&self.stderr)
@@ -33,12 +33,12 @@ pub(crate) struct OutputPart {
     pub(crate) left_out: u64,
 }
 
-/// What stands in place of bytes that are not stored.
+/// Returns the marker line that replaces omitted output.
 pub(crate) fn gap_line(left_out: u64) -> String {
     format!("\n[{left_out} bytes left out]\n")
 }
 
-/// Bytes as the text that is stored.
+/// Encodes bytes as text for storage.
 pub(crate) fn to_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let add_bytes = |text: &mut String, bytes: &[u8]| {
@@ -70,7 +70,7 @@ fn to_bytes(text: &str) -> Cow<'_, [u8]> {
     Cow::Owned(bytes)
 }
 
-/// The byte that a character stands for. Below 128 every byte is text.
+/// Returns the raw byte that a character encodes. Bytes below 128 are always valid UTF-8 and are never encoded.
 fn byte_of(each: char) -> Option<u8> {
     u32::from(each).checked_sub(FIRST).and_then(|byte| u8::try_from(byte).ok()).filter(|byte| *byte >= 128)
 }

@@ -1,27 +1,27 @@
-//! What somebody submits: a program text for an interpreter, with its input, environment and limits.
+//! A job specification: a program text for an interpreter, with its input, environment and limits.
 //!
-//! It comes from strangers as JSON and is replicated, stored and given to a worker: so it is validated once, here, and every
-//! part has a bound.
+//! It arrives as untrusted JSON and is then replicated, stored and sent to a worker. It is validated once, here, and
+//! every field has a size limit.
 
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Bytes of program, arguments and environment together: what the kernel takes for one process, less some room.
+/// The maximum combined bytes of program, arguments and environment: the kernel's limit, less a margin.
 pub const COMMAND_BYTES_MAX: usize = 112 * 1024;
 
-/// Bytes of standard input. Every node stores it, so it is no place for data.
+/// The maximum size of standard input, in bytes. Every node stores it, so it is not meant for bulk data.
 const STDIN_MAX: usize = 256 * 1024;
 
-/// What runs a program that names nothing else.
+/// The default interpreter.
 const INTERPRETER: &str = "python3";
 
 /// The longest time limit: a day.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The most that a job may declare: more than any machine has.
+/// The maximum number of CPUs that a job may declare, which is more than any machine has.
 const CPU_MAX: f64 = 1024.0;
-/// The same for memory, in MiB: 16 TiB.
+/// The maximum memory that a job may declare, in MiB (16 TiB).
 const MEMORY_MB_MAX: u64 = 16 << 20;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -30,21 +30,22 @@ pub struct JobSpec {
     /// The interpreter's command line, as words.
     pub interpreter: Vec<String>,
     pub args: Vec<String>,
-    /// What it reads from its standard input.
+    /// The program's standard input.
     pub stdin: String,
-    /// Its environment, besides PATH, HOME, LANG, JOB_ID and ATTEMPT; and what [`option`](Self::option) reads.
+    /// Environment variables in addition to PATH, HOME, LANG, JOB_ID and ATTEMPT. It also stores the values that
+    /// [`option`](Self::option) reads.
     pub env: Vec<(String, String)>,
     /// How long it may run, in milliseconds.
     pub timeout_ms: u64,
-    /// Thousandths of a processor that it declares.
+    /// The declared CPU requirement, in thousandths of a CPU.
     pub cpu_milli: u64,
-    /// Memory that it declares, in MiB.
+    /// The declared memory requirement, in MiB.
     pub memory_mb: u64,
-    /// It is never started twice.
+    /// Whether the job must never be started twice.
     pub at_most_once: bool,
 }
 
-/// What a job declares, or what a worker has.
+/// The resources that a job declares or a worker offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Size {
     pub(crate) cpu_milli: u64,
@@ -91,17 +92,17 @@ impl JobSpec {
     /// Reads and validates a job.
     ///
     /// # Errors
-    /// A sentence for who submitted it.
+    /// Returns a message for the submitter if the job is invalid.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         if !json.trim_ascii_start().starts_with(b"{") {
-            return Err("this is no job: a job is a JSON object".into());
+            return Err("invalid job: a job is a JSON object".into());
         }
-        let job: JobJson =
-            serde_json::from_slice(json).map_err(|error| format!("this is no job: {error}"))?;
+        let job: JobJson = serde_json::from_slice(json).map_err(|error| format!("invalid job: {error}"))?;
         Self::validate(job)
     }
 
-    /// An option that a later release has added: stored among the variables, under a name that none can have.
+    /// Returns an option that was added after the first release. Options are stored in `env`, with a name prefix (`=`)
+    /// that no variable can have.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
         let found = self.env.iter().find(|(known, _)| known.strip_prefix('=') == Some(name));
@@ -112,7 +113,8 @@ impl JobSpec {
         Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
     }
 
-    /// Whether `again` is this job, sent once more. The first release did not read `#!` lines, so its jobs have another interpreter.
+    /// Whether `again` is a resubmission of this job. The first release ignored `#!` lines, so a job that it stored may
+    /// differ in its interpreter.
     pub(crate) fn is_same(&self, again: &Self) -> bool {
         let is_line_unread = || {
             self.interpreter == [INTERPRETER]
@@ -141,12 +143,12 @@ impl JobSpec {
             + env.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
         if bytes > COMMAND_BYTES_MAX {
             return Err(format!(
-                "program, arguments and environment take {bytes} bytes; at most {COMMAND_BYTES_MAX} are taken"
+                "program, arguments and environment take {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed"
             ));
         }
         if job.stdin.len() > STDIN_MAX {
             return Err(format!(
-                "standard input has {} bytes; at most {STDIN_MAX} are taken",
+                "standard input has {} bytes; at most {STDIN_MAX} are allowed",
                 job.stdin.len()
             ));
         }
@@ -169,7 +171,7 @@ impl JobSpec {
     }
 }
 
-/// What a program's first line names after `#!`: an interpreter, and all that follows as one argument, as the kernel reads it.
+/// Parses a `#!` line as the kernel does: an interpreter, and the rest of the line as a single argument.
 fn first_line(program: &str) -> Option<Vec<String>> {
     let line = program.trim_start_matches('\u{feff}').strip_prefix("#!")?.lines().next()?.trim();
     let (interpreter, argument) = line.split_once([' ', '\t']).unwrap_or((line, ""));
@@ -196,7 +198,7 @@ fn split_words(text: &str) -> Result<Vec<String>, String> {
     }
     words.extend(word);
     match (quote, words.is_empty()) {
-        (Some(_), _) => Err(format!("the interpreter {text:?} has a quote that does not end")),
+        (Some(_), _) => Err(format!("the interpreter {text:?} has an unclosed quote")),
         (None, true) => Err("the interpreter is empty".into()),
         (None, false) => Ok(words),
     }
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_from_before_first_lines_were_read_is_the_same_when_it_is_sent_again() {
+    fn resubmission_matches_a_job_stored_before_shebang_support() {
         let again = spec(r##"{"program":"#!/usr/bin/python3"}"##);
         let stored = JobSpec { interpreter: vec!["python3".into()], ..again.clone() };
         assert!(stored.is_same(&again));
@@ -255,8 +257,8 @@ mod tests {
             let error = JobSpec::parse(json.as_bytes()).expect_err(json);
             assert!(error.contains(words), "{json}: {error:?}");
         }
-        check("", "no job");
-        check("[]", "no job");
+        check("", "invalid job");
+        check("[]", "invalid job");
         check("{}", "needs a \"program\"");
         check(r#"{"program":7}"#, "line 1");
         check(r#"{"program":"","interpreter":" "}"#, "empty");

@@ -1,15 +1,16 @@
-//! Placement: which worker gets a job. Of those with enough free resources it is the better of two drawn from the best.
+//! Placement: chooses the worker for a job. Among the workers with enough free resources, it draws two at random from
+//! the better half and picks the one with the higher score.
 //!
-//! The hard thing is a burst: the load that a worker reports is old by the time the next job comes, so all would go to the one
-//! that looked idle. So what a job declares is subtracted as soon as it is assigned, and drawing two of the better half keeps
-//! the same view from leading to the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
+//! Reported load is stale during a burst of jobs, so they would all go to the worker that looked idlest. Two measures
+//! prevent this. A job's declared resources are subtracted as soon as it is assigned, and the random draw keeps the
+//! same view from always producing the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
 
 use crate::job::{JobSpec, Size};
 use crate::resources::Resources;
 use core::fmt::Write as _;
 use machine::Rng;
 
-/// Weights of free processors, free memory and the absence of pressure, in hundredths.
+/// The weights of free CPU, free memory and low pressure in a worker's score, in percent.
 const WEIGHTS: [u64; 3] = [50, 30, 20];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,9 +18,9 @@ pub(crate) struct Candidate {
     pub(crate) worker: u16,
     /// Its resources as it reported them last.
     pub(crate) resources: Resources,
-    /// Thousandths of processors that its jobs declare.
+    /// The CPU that its jobs declare, in thousandths of a CPU.
     pub(crate) assigned_cpu_milli: u64,
-    /// MiB that its jobs declare.
+    /// The memory that its jobs declare, in MiB.
     pub(crate) assigned_memory_mb: u64,
 }
 
@@ -34,25 +35,25 @@ impl Candidate {
         self.resources.memory_mb.saturating_sub(self.assigned_memory_mb.max(used))
     }
 
-    /// Whether it has what the job declares. Only what its jobs declare counts: the load of the machine lowers the score, because
-    /// it changes all the time.
+    /// Whether the worker has room for a job of this size. Only declared resources count here. The machine's actual
+    /// load fluctuates, so it only lowers the score.
     pub(super) fn has_room_for(&self, size: Size) -> bool {
         self.assigned_cpu_milli + size.cpu_milli <= self.resources.cpu_milli
             && self.assigned_memory_mb + size.memory_mb <= self.resources.memory_mb
     }
 
-    /// Whether it could take such a job if it had no other.
+    /// Whether the worker could take a job of this size if it were idle.
     pub(super) fn is_large_enough_for(&self, size: Size) -> bool {
         size.fits_in(self.resources.size())
     }
 
-    /// Whether it has nothing left for any job.
+    /// Whether the worker's CPU or memory is fully assigned.
     pub(super) fn is_full(&self) -> bool {
         self.assigned_cpu_milli >= self.resources.cpu_milli
             || self.assigned_memory_mb >= self.resources.memory_mb
     }
 
-    /// How free it is, from 0 to 1000.
+    /// Returns how idle the worker is, from 0 to 1000.
     fn score(&self) -> u64 {
         let cpu = self.free_cpu_milli() * 1000 / self.resources.cpu_milli.max(1);
         let memory = self.free_memory_mb() * 1000 / self.resources.memory_mb.max(1);
@@ -75,8 +76,9 @@ impl Candidate {
     }
 }
 
-/// Takes the leader out of the workers, unless it could take a job that no other can: else they would never all be full.
-pub(crate) fn spare_leader(workers: &mut Vec<Candidate>, leader: u16) {
+/// Removes the leader from `workers`, unless it can take a job that no other worker can. An unused leader in the list
+/// would keep the workers from ever all being full.
+pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     let Some(own) = workers.iter().find(|each| each.worker == leader).map(|own| own.resources.size()) else {
         return;
     };
@@ -85,7 +87,7 @@ pub(crate) fn spare_leader(workers: &mut Vec<Candidate>, leader: u16) {
     }
 }
 
-/// The workers that a job of this size may go to: the leader only where no other is large enough.
+/// Returns the workers that are large enough for a job of this size. The leader is included only if no other worker is.
 pub(super) fn eligible(size: Size, workers: &[Candidate], leader: u16) -> Vec<Candidate> {
     let mut large: Vec<Candidate> =
         workers.iter().filter(|each| each.is_large_enough_for(size)).copied().collect();
@@ -95,7 +97,8 @@ pub(super) fn eligible(size: Size, workers: &[Candidate], leader: u16) -> Vec<Ca
     large
 }
 
-/// Chooses a worker, and says in a sentence which figures led to the choice; `None` when none has room.
+/// Chooses a worker, and returns it with a description of the figures behind the choice. Returns `None` if none has
+/// room.
 pub(crate) fn choose(spec: &JobSpec, workers: &[Candidate], rng: &mut Rng) -> Option<(u16, String)> {
     let mut able: Vec<&Candidate> = workers.iter().filter(|each| each.has_room_for(spec.size())).collect();
     able.sort_by_key(|each| (core::cmp::Reverse(each.score()), each.worker));
@@ -113,7 +116,7 @@ pub(crate) fn choose(spec: &JobSpec, workers: &[Candidate], rng: &mut Rng) -> Op
     Some((chosen.worker, why))
 }
 
-/// Why no worker has taken the job yet, and what would help, for who submitted it. `ahead` tells how many jobs wait before it.
+/// Explains to the submitter why a job is waiting and what would help. `ahead` is the number of jobs queued before it.
 pub(crate) fn waiting_reason(spec: &JobSpec, workers: &[Candidate], ahead: usize) -> String {
     let (cpus, memory_mb) = (spec.cpu_milli as f64 / 1000.0, spec.memory_mb);
     let most_cpu_milli = workers.iter().map(|each| each.resources.cpu_milli).max();
@@ -172,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_more_than_it_has_room_for() {
+    fn no_worker_is_assigned_more_than_its_capacity() {
         let mut workers = vec![candidate(1, 4), candidate(2, 8), candidate(3, 16)];
         let mut rng = Seed::new(1).stream("placement");
         for _ in 0..28 {
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_job_tells_what_it_waits_for_and_what_would_help() {
+    fn waiting_reason_names_the_cause_and_the_remedy() {
         #[track_caller]
         fn check(json: &str, workers: &[Candidate], ahead: usize, expected: &str) {
             let spec = JobSpec::parse(json.as_bytes()).expect(json);

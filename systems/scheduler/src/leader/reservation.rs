@@ -1,32 +1,32 @@
-//! Workers that are held for large jobs, which smaller ones would otherwise pass for ever: each takes what becomes free before there
-//! is enough.
+//! Reserves workers for large jobs. Otherwise smaller jobs would starve them, by taking resources as they become free
+//! and before enough has accumulated.
 //!
-//! Later jobs still go to such a worker if their time limits end before there is room for the large one, for then they do not delay it
-//! (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
+//! A later job may still run on a reserved worker if its time limit ends before the large job could start, because it
+//! then causes no delay (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
 
 use super::Candidate;
 use crate::job::{JobSpec, Size};
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-/// So long jobs of a size are passed before a worker is held for one, which leaves processors idle.
+/// How long jobs of one size may be overtaken before a worker is reserved for them. A reservation leaves CPUs idle.
 pub(super) const RESERVE_AFTER: Duration = Duration::from_secs(5);
 
 /// A job that a worker has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HeldJob {
-    /// Until its time limit.
+    /// The time remaining until the job's time limit.
     pub(super) left: Duration,
     pub(super) worker: u16,
     pub(super) size: Size,
 }
 
-/// By worker: after how long it has room at the latest.
+/// The reserved workers, each with the longest time until it has room for its large job.
 #[derive(Debug, Default)]
 pub(super) struct Reservations(BTreeMap<u16, Duration>);
 
 impl Reservations {
-    /// Holds the one of these workers that has room for such a job first, of those that are not held yet.
+    /// Reserves the unreserved worker that will be the first to have room for a job of this size.
     pub(super) fn reserve(&mut self, size: Size, workers: &[Candidate], mut held: Vec<HeldJob>) {
         held.sort_unstable();
         let others = workers.iter().filter(|each| !self.0.contains_key(&each.worker));
@@ -36,13 +36,13 @@ impl Reservations {
         }
     }
 
-    /// Whether a later job may go to that worker.
+    /// Whether a later job may be assigned to `worker` without delaying a reservation.
     pub(super) fn allow(&self, spec: &JobSpec, worker: u16) -> bool {
         self.0.get(&worker).is_none_or(|after| Duration::from_millis(spec.timeout_ms) < *after)
     }
 }
 
-/// When enough of a worker's jobs have reached their time limits. `held` is in that order.
+/// Returns the time until enough of the worker's jobs have reached their limits. `held` is sorted by remaining time.
 fn room_after(size: Size, mut worker: Candidate, held: &[HeldJob]) -> Duration {
     let (number, mut after) = (worker.worker, Duration::ZERO);
     for job in held.iter().filter(|job| job.worker == number) {

@@ -4,7 +4,7 @@ use crate::resources::Resources;
 use crate::state_machine::{Entry, Origin};
 use machine::{Seed, WallTime};
 
-/// Of a worker with one processor.
+/// Returns the heartbeat of a worker with one CPU.
 fn heartbeat() -> Heartbeat {
     Heartbeat {
         boot_id: 1,
@@ -27,7 +27,7 @@ fn store(changes: impl IntoIterator<Item = Change>) -> JobStore {
 }
 
 #[test]
-fn jobs_that_are_too_large_for_every_worker_stop_no_other() {
+fn oversized_jobs_do_not_block_smaller_ones() {
     let submitted = |number: usize| {
         let cpu = if number < 2 * SKIPPED_MAX { 8 } else { 1 };
         let spec = JobSpec::parse(format!(r#"{{"program":"","cpu":{cpu}}}"#).as_bytes());
@@ -68,7 +68,7 @@ fn a_new_leader_waits_for_the_rest_of_a_back_off() {
     ];
     let store = store(changes);
     let job = store.job(id).expect("it was submitted");
-    // The wall clock when it leads, and how long it waits then. The last two have jumped.
+    // The wall clock when the node becomes leader, and the expected wait. In the last two cases the clock has jumped.
     for (wall_ms, left_ms) in
         [(50_000_u64, 10_000_u64), (57_000, 3000), (60_000, 0), (9_000_000, 0), (0, 10_000)]
     {
@@ -87,8 +87,8 @@ fn submitted(key: &str, fields: &str) -> Change {
     Change::Submitted { key: key.into(), spec: spec.expect("it is valid") }
 }
 
-/// The keys of the jobs that `leader`, node 1, assigns after so many seconds, each with its worker. Workers from 1 on have so many
-/// processors.
+/// Returns the key and worker of each job that `leader` (node 1) assigns after `seconds`. `cpus` has the CPU count of
+/// each worker, starting with node 1.
 fn assigned(leader: &mut Leader, store: &JobStore, cpus: &[u64], seconds: u64) -> Vec<(String, u16)> {
     let at = Instant::ZERO + LEASE + Duration::from_secs(seconds);
     for (worker, cpus) in (1..).zip(cpus) {
@@ -109,7 +109,7 @@ fn leader() -> Leader {
 }
 
 #[test]
-fn the_leader_takes_only_what_no_other_could() {
+fn leader_runs_only_jobs_that_fit_no_other_worker() {
     let large = (0..2 * SKIPPED_MAX).map(|number| submitted(&number.to_string(), r#""cpu":4"#));
     let store = store(large.chain([submitted("a", r#""cpu":2"#), submitted("b", r#""cpu":2"#)]));
     assert_eq!(assigned(&mut leader(), &store, &[6, 2], 0), [("0".into(), 1), ("a".into(), 2)]);
@@ -118,7 +118,7 @@ fn the_leader_takes_only_what_no_other_could() {
 }
 
 #[test]
-fn a_large_job_that_has_waited_is_passed_only_by_those_that_do_not_delay_it() {
+fn only_jobs_that_cause_no_delay_overtake_a_reservation() {
     let running = |key: &str, fields| {
         let id = JobId::from_key(key);
         [

@@ -5,21 +5,21 @@ use crate::crash_point::CrashPoint;
 use machine::Context;
 
 impl Node {
-    /// Crashes here, if the configuration wants it.
+    /// Crashes now if `point` is the configured crash point.
     pub(super) fn crash_at(&self, point: CrashPoint) {
         if self.config.crash_point == Some(point) {
             (self.config.hooks.crash)(point);
         }
     }
 
-    /// The same once all that was written and sent in this turn has left.
+    /// Like `crash_at`, but crashes only after this event's writes and messages have been flushed.
     pub(super) fn exit_after_flush(&mut self, point: CrashPoint) {
         if self.config.crash_point == Some(point) {
             self.pending_crash.get_or_insert(point);
         }
     }
 
-    /// Acts as if it had crashed, or as if it was started again. Whether it is stopped now.
+    /// Starts a simulated crash, or ends it as if the node had restarted. Returns whether the node is now stopped.
     pub(crate) fn toggle_stopped(&mut self, cx: &mut impl Context) -> bool {
         self.is_stopped = !self.is_stopped;
         self.is_changed = true;

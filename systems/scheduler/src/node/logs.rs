@@ -1,4 +1,4 @@
-//! Log lines for people: this node's own, and on the node that has the event log those of all nodes.
+//! Human-readable logs. Each node has its own lines, and a log node also collects those of all other nodes.
 
 use super::{CORE, Node};
 use crate::config::NodeKind;
@@ -6,13 +6,13 @@ use crate::event_log::{EventLog, ReceivedLines};
 use crate::job::JobId;
 use crate::message::{Cx, Message};
 
-/// Lines in one message.
+/// The maximum number of lines per message.
 const LINES_MAX: usize = 200;
 
 #[derive(Debug, Default)]
 pub(super) struct Logs {
     own: EventLog,
-    /// Everybody's lines, on the node that has the event log.
+    /// The lines of all nodes. Only a log node fills this.
     all: EventLog,
     received: ReceivedLines,
 }
@@ -38,7 +38,7 @@ impl Node {
         self.log(&format!("Sent result: {id} for client to port: {port}"));
     }
 
-    /// The log that people are shown at this node.
+    /// Returns the log that this node shows to users.
     pub(crate) fn shown_log(&self) -> &EventLog {
         match self.me.kind {
             NodeKind::Server => &self.logs.own,
@@ -57,7 +57,7 @@ impl Node {
         self.is_changed = true;
     }
 
-    /// Sends new lines to the nodes that have the event log.
+    /// Sends new lines to the log nodes.
     pub(super) fn send_log_lines(&mut self, cx: &mut impl Cx) {
         if self.is_stopped || self.me.kind == NodeKind::Log {
             return;

@@ -71,7 +71,7 @@ impl Node {
     /// Logs each change in the standing of this node, and each peer that turns out to be foreign.
     pub(super) fn log_standing(&mut self, now: Instant) {
         let reason = self.joining_reason(now);
-        // The moments before a new cluster has formed are not worth a line.
+        // Do not log the brief period before a new cluster has formed.
         let is_lasting = self.raft.leader().is_some() || self.minority_reason(now).is_some();
         if reason != self.logged_joining_reason && (is_lasting || reason.is_none()) {
             self.log(reason.as_deref().unwrap_or("Has joined the cluster as a voter"));
@@ -87,7 +87,7 @@ impl Node {
         for node in newly_foreign {
             let name = self.config.node_name(node);
             self.log(&format!(
-                "Ignores {name}, which has other IDs in --cluster or the data of another cluster"
+                "Ignoring {name}, which has other IDs in --cluster or the data of another cluster"
             ));
         }
     }

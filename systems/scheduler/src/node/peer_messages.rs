@@ -1,4 +1,4 @@
-//! Messages between this node and the others, and what it knows of them.
+//! Messages between this node and its peers, and this node's view of each peer.
 
 use super::{CORE, Node};
 use crate::config::NodeKind;
@@ -14,11 +14,11 @@ use machine::{Instant, LinkEvent, NodeId};
 /// Another node as this one knows it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
-    /// The last heartbeat, and when it arrived.
+    /// The last heartbeat and its arrival time.
     pub(super) heartbeat: Option<(Instant, Heartbeat)>,
-    /// There is a connection in one direction at least.
+    /// Whether there is a connection in at least one direction.
     pub(super) is_connected: bool,
-    /// There is a connection to it. After a restart it may come a second later than the one from it.
+    /// Whether there is an outgoing connection. After a restart, it may come up a second later than the incoming one.
     pub(super) is_reachable: bool,
     /// The number of the next log line to send to it.
     pub(super) next_log_line: u64,
@@ -26,10 +26,10 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// Its place among the nodes that were told to stop, if it is one.
-    pub(super) fn stopping_place(&self, node: u16, store: &JobStore) -> Option<usize> {
+    /// Returns the peer's position in the shutdown order, if it is shutting down.
+    pub(super) fn stopping_position(&self, node: u16, store: &JobStore) -> Option<usize> {
         let (_, heartbeat) = self.heartbeat.as_ref()?;
-        store.stopping_place(node, heartbeat.boot_id)
+        store.stopping_position(node, heartbeat.boot_id)
     }
 
     pub(super) fn is_alive(&self, now: Instant) -> bool {
@@ -41,7 +41,7 @@ impl Node {
     pub(crate) fn on_message(&mut self, from: NodeId, message: &ArchivedMessage, cx: &mut impl Cx) {
         match message {
             _ if self.is_stopped || self.storage.has_failed => {}
-            // A group that cannot log its records must stand still.
+            // Raft must not make progress while it cannot write its records.
             ArchivedMessage::Raft(_) if self.storage.is_full => {}
             ArchivedMessage::Raft(message) => {
                 if let Err(error) = self.raft.on_message(cx.now(), from, message) {
@@ -52,7 +52,7 @@ impl Node {
                 }
                 self.check_identity();
             }
-            // The greeting finds out when the node is no longer foreign.
+            // Greet a foreign node again, to detect when it is no longer foreign.
             _ if self.raft.standing(from) == Standing::Foreign => self.raft.greet(from),
             ArchivedMessage::Heartbeat(heartbeat) => {
                 let heartbeat = rkyv::deserialize::<_, rkyv::rancor::Error>(heartbeat);
@@ -81,9 +81,9 @@ impl Node {
         }
     }
 
-    /// What this node tells the others of itself.
+    /// Builds this node's heartbeat.
     pub(super) fn heartbeat(&self) -> Heartbeat {
-        // While its disk is full it takes no job: it could not even learn that it was given one.
+        // A node with a full disk offers no resources, because it could not even apply an assignment.
         let none = Resources { cpu_milli: 0, memory_mb: 0, ..self.resources };
         Heartbeat {
             boot_id: self.boot_id,
@@ -96,7 +96,7 @@ impl Node {
         }
     }
 
-    /// Sends a heartbeat to all others. If this node leads, its own worker counts as one of them.
+    /// Sends a heartbeat to all other nodes. If this node is the leader, it also delivers the heartbeat to itself.
     pub(super) fn send_heartbeat(&mut self, cx: &mut impl Cx) {
         self.heartbeats += 1;
         let heartbeat = self.heartbeat();
@@ -110,7 +110,7 @@ impl Node {
         for node in self.peers.keys() {
             cx.send_to_node(NodeId(*node), CORE, &message);
         }
-        self.tell_leader(cx.now(), self.me.node, heartbeat);
+        self.notify_leader(cx.now(), self.me.node, heartbeat);
     }
 
     fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat, cx: &mut impl Cx) {
@@ -127,11 +127,11 @@ impl Node {
             peer.is_connected = true;
             self.is_changed = true;
         }
-        self.tell_leader(cx.now(), from, heartbeat);
+        self.notify_leader(cx.now(), from, heartbeat);
     }
 
-    /// Gives the leader, if this node is it, the heartbeat of a worker.
-    fn tell_leader(&mut self, now: Instant, from: NodeId, heartbeat: Heartbeat) {
+    /// Passes a worker's heartbeat to the leader role, if this node is the leader.
+    fn notify_leader(&mut self, now: Instant, from: NodeId, heartbeat: Heartbeat) {
         let is_worker = self.config.member(from).is_some_and(|member| member.kind == NodeKind::Server);
         if let Some(leader) = self.leader.as_mut().filter(|_| is_worker) {
             leader.on_heartbeat(now, from.0, heartbeat);
@@ -142,7 +142,8 @@ impl Node {
     pub(crate) fn on_link(&mut self, now: Instant, node: NodeId, link: LinkEvent) {
         let is_up = matches!(link, LinkEvent::Up { .. });
         self.is_changed = true;
-        // Whoever lost one of two connections hears by the other that this node is alive.
+        // Send a heartbeat immediately, so that a peer that lost one of its two connections learns that this node is
+        // alive.
         self.ticked_at = Instant::ZERO;
         if let Some(peer) = self.peers.get_mut(&node.0) {
             peer.is_connected = is_up;
@@ -152,7 +153,8 @@ impl Node {
         if is_up {
             self.raft.greet(node);
             self.proposals.send_all_again();
-            // The first leader of a new cluster cannot win before there is a majority: it tries again with each node.
+            // The first leader of a new cluster cannot win until a majority is connected, so it campaigns again at each
+            // new link.
             let is_new = self.raft.term() <= 1 && self.raft.leader().is_none();
             if is_new && self.config.first_leader == Some(self.me.node) {
                 self.raft.campaign(now);

@@ -1,5 +1,5 @@
-//! Changes that this node has proposed and not yet applied. They are sent to the leader again and again until they are, or until
-//! their time is over. Proposing one twice does no harm: the second entry has no effect.
+//! Changes that this node has proposed but not yet applied. They are resent to the leader until they are applied or
+//! time out. A duplicate is harmless, because the second entry has no effect.
 
 use crate::state_machine::{Change, Origin};
 use core::time::Duration;
@@ -7,16 +7,16 @@ use machine::Instant;
 use std::collections::BTreeMap;
 use web::RequestId;
 
-/// Proposals that may be pending before requests are refused.
+/// The maximum number of pending proposals. Further requests are rejected.
 pub(super) const PENDING_MAX: usize = 20_000;
 
-/// A proposal that was not applied is sent again after this.
+/// A proposal that has not been applied is resent after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     change: Change,
-    /// The client's request that it answers.
+    /// The client request that is waiting for this proposal.
     request: Option<RequestId>,
     since: Instant,
     sent_at: Option<Instant>,
@@ -28,9 +28,9 @@ pub(super) struct Proposals {
     boot_id: u64,
     last_number: u64,
     pub(super) pending: BTreeMap<u64, Pending>,
-    /// Those to send at once, so that not all have to be looked at each time.
+    /// The proposals to send immediately. This list avoids scanning all pending ones each time.
     unsent: Vec<u64>,
-    /// When all were looked at.
+    /// When all pending proposals were last scanned.
     checked_at: Instant,
 }
 
@@ -46,19 +46,20 @@ impl Proposals {
         self.unsent.push(self.last_number);
     }
 
-    /// As [`Self::add`], for what is repeated until the jobs show it: each time it would be one more to send, and a result is long.
+    /// Like [`Self::add`], but skips a change that is already pending. Workers repeat their reports until the job store
+    /// shows them, and a result can be large.
     pub(super) fn add_report(&mut self, now: Instant, change: Change) {
         if !self.pending.values().any(|each| each.request.is_none() && each.change == change) {
             self.add(now, change, None);
         }
     }
 
-    /// There is another leader, or the way to it is new.
+    /// Resends all proposals, because the leader or the link to it has changed.
     pub(super) fn send_all_again(&mut self) {
         self.unsent = self.pending.keys().copied().collect();
     }
 
-    /// What is to be sent to the leader now.
+    /// Returns the proposals that are due to be sent to the leader.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<(Origin, Change)> {
         let mut numbers = core::mem::take(&mut self.unsent);
         if now.since(self.checked_at) >= REPEAT_AFTER / 2 {
@@ -76,14 +77,14 @@ impl Proposals {
         due
     }
 
-    /// An entry was applied. The request that waits for it, if there is one.
+    /// Removes an applied proposal, and returns the request that was waiting for it, if any.
     pub(super) fn on_applied(&mut self, origin: Origin) -> Option<RequestId> {
         let is_own = (origin.node, origin.boot_id) == (self.node, self.boot_id);
         is_own.then(|| self.pending.remove(&origin.number))??.request
     }
 
-    /// Drops proposals that are older than `timeout`, and returns the requests that waited for them. The others were made by
-    /// leader or worker, who propose again what the jobs still do not show.
+    /// Drops proposals older than `timeout`, and returns the requests that were waiting for them. Proposals without a
+    /// request come from the leader or the worker, which propose again if they still need to.
     pub(super) fn take_expired(&mut self, now: Instant, timeout: Duration) -> Vec<RequestId> {
         let expired = self.pending.extract_if(.., |_, each| now.since(each.since) >= timeout);
         expired.filter_map(|(_, pending)| pending.request).collect()
@@ -93,7 +94,7 @@ impl Proposals {
         self.pending.values().filter_map(|pending| pending.request)
     }
 
-    /// Drops all: this node starts anew.
+    /// Drops all proposals, because the node is simulating a restart.
     pub(super) fn restart(&mut self, boot_id: u64) {
         self.boot_id = boot_id;
         self.pending.clear();
@@ -107,7 +108,7 @@ mod tests {
     use crate::job::JobId;
 
     #[test]
-    fn a_report_waits_once_however_often_it_is_made() {
+    fn repeated_report_is_queued_once() {
         let mut proposals = Proposals::new(1, 7);
         let started = |pid| Change::Started { id: JobId(1), attempt: 1, worker: 1, pid };
         for pid in [10, 10, 11, 10] {

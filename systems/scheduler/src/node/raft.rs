@@ -10,7 +10,7 @@ use consensus::Effect;
 use machine::{Context, Instant, NodeId, Now, Seed};
 
 impl Node {
-    /// Sends due proposals to the leader. Whether that is this node and there were any.
+    /// Sends due proposals to the leader. Returns whether any went to this node's own Raft group.
     pub(super) fn send_proposals(&mut self, cx: &mut impl Cx) -> bool {
         let Some(leader) = self.raft.leader() else { return false };
         let due = self.proposals.take_due(cx.now());
@@ -25,9 +25,10 @@ impl Node {
         has_own
     }
 
-    /// Proposes a change of this node or another one to the group. If it is refused, its node proposes it again.
+    /// Proposes a change from any node to the Raft group. If it is rejected, the originating node resends it.
     pub(super) fn propose(&mut self, now: Now, origin: Origin, change: Change) {
-        // Who stops says so once, and then with each job that it gives back: a leader that was started anew may have forgotten it.
+        // A stopping node announces its shutdown once, and a restarted leader may have forgotten that. A returned job
+        // implies it too.
         let is_stopping = matches!(change, Change::Stopping { .. } | Change::Returned { .. });
         if let Some(leader) = self.leader.as_mut().filter(|_| is_stopping) {
             leader.on_stopping(origin.node, origin.boot_id);
@@ -42,8 +43,9 @@ impl Node {
         }
     }
 
-    /// Whether it gives a job to a worker that has announced its stop: proposed before that, and repeated since. Or it reports what the
-    /// jobs show already: a worker whose disk is full does not see that, and repeats it for as long.
+    /// Whether a change is obsolete. An assignment is obsolete if its worker has since announced its shutdown. A report
+    /// is obsolete if the job store already shows it. A worker with a full disk cannot see that, and keeps repeating
+    /// the report.
     fn is_too_late(&self, change: &Change) -> bool {
         if let Change::Started { id, .. } = change {
             return self.store.job(*id).is_none_or(|job| job.state != JobState::Assigned);
@@ -54,7 +56,7 @@ impl Node {
         let Change::Assigned { worker, boot_id, .. } = change else { return false };
         let is_stopping = |leader: &Leader| leader.is_stopping(*worker, *boot_id);
         self.leader.as_ref().is_some_and(is_stopping)
-            || self.store.stopping_place(*worker, *boot_id).is_some()
+            || self.store.stopping_position(*worker, *boot_id).is_some()
     }
 
     pub(crate) fn on_raft_timer(&mut self, cx: &mut impl Context) {
@@ -64,7 +66,7 @@ impl Node {
         self.schedule_advance(cx);
     }
 
-    /// Handles what the group wants done, in its order. Whether there was anything.
+    /// Handles the Raft group's effects in order. Returns whether there were any.
     pub(super) fn handle_raft_effects(&mut self, cx: &mut impl Cx) -> bool {
         let effects = self.raft.effects(&mut |record| self.storage.append(record, cx));
         let had_any = !effects.is_empty();
@@ -110,7 +112,7 @@ impl Node {
         }
     }
 
-    /// The group has this leader now, or none.
+    /// Handles a change of leader. `None` means that there is no leader.
     fn on_leader(&mut self, now: Instant, leader: Option<NodeId>) {
         self.is_changed = true;
         let me = self.me.node;
@@ -118,10 +120,10 @@ impl Node {
             self.leader = None;
         }
         let last = core::mem::replace(&mut self.last_leader, leader);
-        let was_told_to_stop = |node: NodeId| {
-            self.peers.get(&node.0).is_some_and(|peer| peer.stopping_place(node.0, &self.store).is_some())
+        let is_stopping = |node: NodeId| {
+            self.peers.get(&node.0).is_some_and(|peer| peer.stopping_position(node.0, &self.store).is_some())
         };
-        if last.is_some_and(|last| Some(last) != leader && last != me && !was_told_to_stop(last))
+        if last.is_some_and(|last| Some(last) != leader && last != me && !is_stopping(last))
             && !self.is_stopped
         {
             self.log("Leader has crashed");
@@ -129,7 +131,7 @@ impl Node {
         if leader.is_some() {
             self.leaderless_since = None;
             self.proposals.send_all_again();
-            // A new leader knows of no worker before it has a heartbeat.
+            // Send a heartbeat immediately, because a new leader knows no workers until it receives one.
             self.ticked_at = Instant::ZERO;
         } else {
             self.leaderless_since.get_or_insert(now);
@@ -188,7 +190,7 @@ mod tests {
     use machine::{Address, LogPosition, ShardInfo};
     use web::RequestId;
 
-    /// A cluster of one node.
+    /// Returns the only node of a single-node cluster.
     fn alone() -> Node {
         let http = Address::Ip(([127, 0, 0, 1], 3002).into());
         let me = Member { node: NodeId(1), name: "node-1".into(), kind: NodeKind::Server, http };
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_learns_from_a_job_that_is_given_back_who_stops() {
+    fn returned_job_marks_its_worker_as_stopping() {
         let mut node = alone();
         node.leader = Some(Leader::new(1, Instant::ZERO, Seed::new(1).stream("leader")));
         let origin = Origin { node: 2, boot_id: 7, number: 1 };
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_result_that_no_retry_undoes_is_read_without_the_others() {
+    fn only_a_finished_job_is_read_without_a_quorum() {
         for exit in [0, 1] {
             let mut node = alone();
             let (id, result) = (JobId::from_key("key"), JobResult { exit, ..JobResult::default() });

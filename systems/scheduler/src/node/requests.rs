@@ -1,5 +1,5 @@
-//! Requests of clients. A change is answered once it is applied here, a read once this copy of the jobs is as new as the
-//! request. What cannot be promised is refused with a reason.
+//! Client requests. A write is answered once it has been applied on this node. A read is answered once this node's copy
+//! includes everything committed before the request. A request that cannot be served is rejected with a reason.
 
 use super::Node;
 use super::proposals::PENDING_MAX;
@@ -14,14 +14,14 @@ use web::RequestId;
 /// How long a request waits for a majority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Without a leader for so long, all requests are refused at once.
+/// After this long without a leader, requests are rejected immediately.
 const LEADERLESS_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadKind {
     Job,
     Result,
-    /// The last attempt, because it is to be retried.
+    /// Reads the last attempt in order to retry it.
     Retry,
 }
 
@@ -37,7 +37,7 @@ pub(crate) enum RequestOutcome {
     Unavailable(String),
 }
 
-/// Reads that wait until this node's copy is new enough.
+/// Reads that are waiting for this node's copy to catch up.
 pub(super) type PendingReads = BTreeMap<ReadId, PendingRead>;
 
 #[derive(Clone, Copy, Debug)]
@@ -58,9 +58,10 @@ impl Node {
         }
     }
 
-    /// Reads a job for a client, as it is now.
+    /// Starts a linearizable read of a job for a client.
     pub(crate) fn request_read(&mut self, now: Instant, request: RequestId, job: JobId, kind: ReadKind) {
-        // Of the final states only this one is never undone by a retry, which this copy may not show yet.
+        // `Finished` is the only state that can never change. Any other may have been undone by a retry that this copy
+        // lacks.
         if self.store.job(job).is_some_and(|job| job.state == JobState::Finished) {
             self.outcomes.push((request, RequestOutcome::Readable(job, kind)));
         } else if let Some(why) = self.minority_reason(now) {
@@ -71,7 +72,7 @@ impl Node {
         }
     }
 
-    /// A key for a job that was submitted without one.
+    /// Generates a key for a job that was submitted without one.
     pub(crate) fn new_key(&mut self) -> String {
         format!("{}-{:016x}{:016x}", self.me.name, self.rng.next_u64(), self.rng.next_u64())
     }
@@ -81,7 +82,7 @@ impl Node {
         self.reads.values().map(|read| read.request).chain(self.proposals.requests()).collect()
     }
 
-    /// Why this node has no majority and so can promise nothing; `None` while it can, or may soon.
+    /// Returns why this node cannot reach a majority, or `None` if it can or soon may.
     pub(crate) fn minority_reason(&self, now: Instant) -> Option<String> {
         let disk = match (self.storage.has_failed, self.storage.is_full) {
             (true, _) => Some("failed"),
@@ -98,14 +99,14 @@ impl Node {
         let alive = 1 + self.alive_voters(now).count();
         let nodes = self.config.members.len();
         Some(format!(
-            "no leader for {} ms: {} hears {alive} of {nodes} nodes, and a majority is {}",
+            "no leader for {} ms: {} can reach {alive} of {nodes} nodes, and a majority is {}",
             now.since(since).as_millis(),
             self.me.name,
             nodes / 2 + 1,
         ))
     }
 
-    /// Why this node can promise nothing at this moment.
+    /// Returns why this node cannot serve requests right now.
     pub(crate) fn unavailable_reason(&self, now: Instant) -> Option<String> {
         let no_leader = || "there is no leader at this moment".to_owned();
         self.incomplete_reason(now).or_else(|| self.raft.leader().is_none().then(no_leader))

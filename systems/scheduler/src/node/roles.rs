@@ -1,4 +1,4 @@
-//! What leader and worker decide, carried out.
+//! Carries out the decisions of the leader and worker roles.
 
 use super::{CORE, Node};
 use crate::config::port;
@@ -12,7 +12,7 @@ use consensus::Standing;
 use machine::NodeId;
 
 impl Node {
-    /// Lets leader and worker act, and sends what they propose. Whether this node's own Raft group got any of it.
+    /// Runs the leader and the worker, and sends their proposals. Returns whether this node's Raft group has new work.
     pub(super) fn act(&mut self, cx: &mut impl Cx) -> bool {
         if self.pending_crash.is_some() {
             return false;
@@ -22,7 +22,7 @@ impl Node {
             let me = self.me.node.0;
             let takes_jobs = |node: u16| match self.peers.get(&node) {
                 Some(_) if self.raft.standing(NodeId(node)) != Standing::Voter => false,
-                Some(peer) => peer.is_reachable && peer.stopping_place(node, &self.store).is_none(),
+                Some(peer) => peer.is_reachable && peer.stopping_position(node, &self.store).is_none(),
                 None => node == me && self.shutdown.is_none(),
             };
             let actions = leader.step(cx.clocks(), &self.store, takes_jobs, self.config.result_ttl);
@@ -42,8 +42,8 @@ impl Node {
                 self.proposals.add_report(cx.now(), change);
             }
         }
-        let has_handed_on = self.advance_shutdown(cx.now());
-        self.send_proposals(cx) || has_handed_on
+        let has_transferred = self.advance_shutdown(cx.now());
+        self.send_proposals(cx) || has_transferred
     }
 
     fn carry_out(&mut self, action: Action, cx: &mut impl Cx) {
@@ -71,7 +71,7 @@ impl Node {
 
     pub(super) fn on_run_job(&mut self, id: JobId, attempt: u32, index: u64, boot_id: u64) {
         self.crash_at(CrashPoint::BeforeStarting);
-        // What comes after it was told to stop is given back.
+        // A job that arrives during shutdown is not started. It is returned to the leader.
         if let Some(worker) = self.worker.as_mut().filter(|_| self.shutdown.is_none()) {
             worker.on_run_job(id, attempt, index, boot_id);
         }

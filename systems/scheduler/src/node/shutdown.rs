@@ -1,10 +1,11 @@
-//! A node that was told to stop: programs that run here may end, jobs that have not started go back, and it stays a voter until
-//! their results are committed.
+//! Graceful shutdown. Running programs may finish, jobs that have not started are returned, and the node remains a
+//! voter until its results are committed.
 //!
-//! The hard thing is a cluster that stops as a whole: each node that leaves takes a vote with it, and the last result needs a
-//! majority. So a stop is announced in the replicated log ([`Change::Stopping`]), whose order all nodes see alike. A node leaves
-//! at once if those that were told after it, or not at all, are a majority and one of them leads, however many of them leave at
-//! the same moment; the others wait until no worker has a job.
+//! When a whole cluster shuts down, each departing node takes a vote with it, but the last result still needs a
+//! majority. A shutdown is therefore announced in the replicated log ([`Change::Stopping`]), which gives all nodes the
+//! same order. A node may leave immediately if the nodes that announced later, or not at all, form a majority that
+//! includes the leader. This is safe however many nodes leave at once. The remaining nodes wait until no worker has a
+//! job.
 
 use super::{Node, Peer};
 use crate::config::NodeKind;
@@ -15,35 +16,35 @@ use crate::state_machine::Change;
 use core::time::Duration;
 use machine::{Instant, NodeId};
 
-/// So long before the end programs that still run are stopped, so that their jobs are given back in time.
+/// Running programs are killed this long before the shutdown deadline, so that their jobs can be returned in time.
 const RETURN_WITHIN: Duration = Duration::from_secs(1);
 
-/// What had no effect is tried again after this.
+/// A shutdown step that has had no effect is repeated after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
 #[derive(Debug)]
 pub(super) struct Shutdown {
     stop_programs_at: Instant,
     is_announced: bool,
-    /// When it last announced itself, gave jobs back or handed leadership on.
+    /// When the node last announced its shutdown, returned jobs or transferred leadership.
     acted_at: Option<Instant>,
     is_complete: bool,
 }
 
 impl Node {
-    /// The program is to end, by that moment at the latest.
+    /// Starts a shutdown that must complete before `by`.
     pub(crate) fn on_shutdown(&mut self, by: Instant, cx: &mut impl Cx) {
         let left = by.since(cx.now());
         let stop_programs_at = cx.now() + left.saturating_sub(RETURN_WITHIN.min(left / 4));
         self.shutdown =
             Some(Shutdown { stop_programs_at, is_announced: false, acted_at: None, is_complete: false });
-        self.log("Is told to stop");
+        self.log("Is shutting down");
         self.schedule_advance(cx);
     }
 
-    /// Does what is due before this node can leave. Whether its own Raft group has to act on it.
+    /// Performs the shutdown steps that are due. Returns whether this node's Raft group has new work.
     pub(super) fn advance_shutdown(&mut self, now: Instant) -> bool {
-        let is_announced = self.own_stopping_place().is_some();
+        let is_announced = self.own_stopping_position().is_some();
         let Some(shutdown) = &mut self.shutdown else { return false };
         if now >= shutdown.stop_programs_at
             && let Some(worker) = &mut self.worker
@@ -62,31 +63,31 @@ impl Node {
         for change in self.unstarted_jobs() {
             self.proposals.add(now, change, None);
         }
-        let heir = self.heir(now);
-        if heir.is_some() {
-            self.raft.transfer_leadership(now, heir);
+        let successor = self.successor(now);
+        if successor.is_some() {
+            self.raft.transfer_leadership(now, successor);
         }
-        heir.is_some()
+        successor.is_some()
     }
 
-    /// Ends the program once nothing needs this node any more.
+    /// Completes the shutdown once nothing depends on this node.
     pub(super) fn complete_shutdown(&mut self, cx: &mut impl Cx) {
         if self.shutdown.as_ref().is_none_or(|shutdown| shutdown.is_complete) {
             return;
         }
-        let is_useless = self.is_stopped || self.storage.has_failed || self.storage.is_full;
-        let may_leave = is_useless || (self.outcomes.is_empty() && self.may_leave(cx.now()));
+        let is_inactive = self.is_stopped || self.storage.has_failed || self.storage.is_full;
+        let may_leave = is_inactive || (self.outcomes.is_empty() && self.may_leave(cx.now()));
         if let Some(shutdown) = self.shutdown.as_mut().filter(|_| may_leave) {
             shutdown.is_complete = true;
             cx.shutdown_complete();
         }
     }
 
-    fn own_stopping_place(&self) -> Option<usize> {
-        self.store.stopping_place(self.me.node.0, self.boot_id)
+    fn own_stopping_position(&self) -> Option<usize> {
+        self.store.stopping_position(self.me.node.0, self.boot_id)
     }
 
-    /// Gives back what was assigned to this node and is not started: it never will be.
+    /// Builds the changes that return this node's assigned but unstarted jobs, which it will never start.
     fn unstarted_jobs(&self) -> Vec<Change> {
         let Some(worker) = &self.worker else { return Vec::new() };
         let (me, known) = (self.me.node.0, [worker.attempts(), worker.given_up()].concat());
@@ -97,19 +98,20 @@ impl Node {
         unstarted.map(|job| Change::Returned { id: job.id, attempt: job.attempt, worker: me }).collect()
     }
 
-    /// Who is to lead instead of this node, if it does: of the servers that stay longer, the one that stays longest.
-    fn heir(&self, now: Instant) -> Option<NodeId> {
+    /// If this node is the leader, returns its successor: the server that stays longest, provided that it outlasts this
+    /// one.
+    fn successor(&self, now: Instant) -> Option<NodeId> {
         if self.raft.leader() != Some(self.me.node) {
             return None;
         }
-        let own = self.own_stopping_place()?;
+        let own = self.own_stopping_position()?;
         let place = |node: NodeId| {
             let peer = self.peers.get(&node.0).filter(|peer| peer.is_alive(now) && self.is_voter(node))?;
-            Some(peer.stopping_place(node.0, &self.store).unwrap_or(usize::MAX))
+            Some(peer.stopping_position(node.0, &self.store).unwrap_or(usize::MAX))
         };
         let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
-        let heirs = servers.filter_map(|member| Some((place(member.node)?, member.node)));
-        heirs.filter(|(place, _)| *place > own).max().map(|(_, node)| node)
+        let successors = servers.filter_map(|member| Some((place(member.node)?, member.node)));
+        successors.filter(|(place, _)| *place > own).max().map(|(_, node)| node)
     }
 
     fn may_leave(&self, now: Instant) -> bool {
@@ -124,24 +126,25 @@ impl Node {
             return self.waiting_requests().is_empty();
         }
         if 1 + alive.len() < majority {
-            // Without a majority nothing more is committed. But a node that has just started has not heard all others yet, and they
-            // may count on it: its stop is not announced.
+            // Nothing can be committed without a majority, so there is no reason to stay. But a node that has just
+            // started has not received heartbeats from all peers yet. They may depend on its vote, because its shutdown
+            // is not announced.
             let is_new = self.peers.values().any(|peer| peer.heartbeat.is_none());
             return !is_new || self.leaderless_since.is_some_and(|since| now.since(since) >= LEASE);
         }
-        let Some(own) = self.own_stopping_place() else { return false };
+        let Some(own) = self.own_stopping_position() else { return false };
         let me = Some(self.me.node.0);
         let mut held = self.store.with_workers();
         let has_jobs = held.any(|job| (job.worker, job.worker_boot_id) == (me, self.boot_id));
-        if has_jobs || !self.waiting_requests().is_empty() || self.heir(now).is_some() {
+        if has_jobs || !self.waiting_requests().is_empty() || self.successor(now).is_some() {
             return false;
         }
-        let place = |(node, peer): &(u16, &Peer)| peer.stopping_place(*node, &self.store);
+        let place = |(node, peer): &(u16, &Peer)| peer.stopping_position(*node, &self.store);
         let staying = alive.iter().filter(|each| place(each).is_none_or(|place| place > own));
         let staying: Vec<u16> = staying.map(|(node, _)| *node).collect();
-        // A leader that leaves earlier is about to hand on, perhaps to this node.
+        // A leader that leaves earlier is about to transfer leadership, perhaps to this node.
         let is_led = self.raft.leader().is_some_and(|leader| staying.contains(&leader.0));
-        // Who has a result and has not yet heard that it is committed needs a leader, too.
+        // A peer with a result that it does not yet know to be committed also needs a leader.
         let has_result = |(_, peer): &(u16, &Peer)| {
             peer.heartbeat.as_ref().is_some_and(|(_, heartbeat)| !heartbeat.attempts.is_empty())
         };

@@ -10,10 +10,10 @@ use std::borrow::Cow;
 
 pub(crate) struct MemberStatus<'a> {
     pub(crate) member: &'a Member,
-    /// `alive`, `stopping`, `dead`, `unknown` if it was never heard, `broken` if its disk failed, `joining` until it votes, or
-    /// `foreign` if it has another cluster's data or another list of nodes.
+    /// One of `alive`, `stopping`, `dead`, `unknown` (it has never sent a heartbeat), `broken` (its disk failed),
+    /// `joining` (it is not a voter yet) or `foreign` (it has another cluster's data or a different list of nodes).
     pub(crate) state: &'static str,
-    /// The last.
+    /// The node's last heartbeat.
     pub(crate) heartbeat: Option<Cow<'a, Heartbeat>>,
 }
 
@@ -31,7 +31,7 @@ impl Node {
             }
             let peer = self.peers.get(&member.node.0);
             let heartbeat = peer.and_then(|peer| peer.heartbeat.as_ref()).map(|(_, heartbeat)| heartbeat);
-            let is_stopping = |peer: &Peer| peer.stopping_place(member.node.0, &self.store).is_some();
+            let is_stopping = |peer: &Peer| peer.stopping_position(member.node.0, &self.store).is_some();
             let state = match heartbeat {
                 _ if self.raft.standing(member.node) == Standing::Foreign => "foreign",
                 _ if peer.is_some_and(|peer| peer.is_alive(now)) && !self.is_voter(member.node) => "joining",
@@ -64,7 +64,7 @@ impl Node {
         into.gauge("scheduler_running", "programs that run here", worker.map_or(0, Worker::running) as i64);
         let started = worker.map_or(0, |worker| worker.started);
         into.counter("scheduler_started_total", "programs started here", started);
-        let help = "programs stopped here because no leader was heard";
+        let help = "programs stopped here because the lease expired";
         into.counter("scheduler_fenced_total", help, worker.map_or(0, |worker| worker.fenced));
     }
 }

@@ -1,42 +1,44 @@
-//! What a node has on its disk: the records of its Raft group, and snapshots that take their place when they are many.
+//! A node's persistent state: its Raft records, and the snapshots that periodically replace them.
 
 use super::{ADVANCE, Node};
 use crate::state_machine::{JobStore, SnapshotParts};
 use core::time::Duration;
 use machine::{Context, LogPosition, StorageEvent};
 
-/// The first byte of each record and each part of a snapshot tells whether it is the Raft group's.
+/// The tag (first byte) of a record or snapshot part that belongs to the Raft group.
 const RAFT: u8 = b'G';
-/// Or all jobs': the index of the last entry applied, then the parts of [`JobStore::snapshot_parts`].
+/// The tag of a snapshot part that belongs to the job store. The first such part holds the index of the last applied
+/// entry, and the rest come from [`JobStore::snapshot_parts`].
 const JOBS: u8 = b'L';
 
-/// How long a snapshot waits for a disk that is behind.
+/// How long to wait when the snapshot's write buffer is full.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Default)]
 enum SnapshotStage {
     #[default]
     None,
-    /// These jobs are still to be written, and then the record of the Raft group. They stand for the log up to that position.
+    /// The jobs that remain to be written, the Raft record that follows them, and the log position that the snapshot
+    /// covers.
     Writing(SnapshotParts, Vec<u8>, LogPosition),
-    /// All is written, and not durable yet.
+    /// The snapshot is complete but not durable yet.
     Written,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Storage {
-    /// Whether there was data from before the start.
+    /// Whether any data was recovered at startup.
     pub(super) has_recovered: bool,
     recovered_jobs: Vec<Vec<u8>>,
-    /// Why what was recovered cannot be read.
+    /// Why the recovered data cannot be read.
     unreadable: Option<String>,
     log_end: LogPosition,
-    /// The last entry in the last snapshot.
+    /// The index of the last entry in the latest snapshot.
     pub(super) snapshot_index: u64,
     snapshot: SnapshotStage,
-    /// It has no room: nothing can be promised until it has.
+    /// The disk is full, so this node cannot commit anything until there is space.
     pub(super) is_full: bool,
-    /// This node can promise nothing any more.
+    /// This node has failed permanently and cannot commit anything.
     pub(super) has_failed: bool,
 }
 
@@ -49,7 +51,7 @@ impl Storage {
 }
 
 impl Node {
-    /// A record or a part of a snapshot from before the start.
+    /// Replays a record or snapshot part during recovery.
     pub(crate) fn on_recover(&mut self, bytes: &[u8]) {
         self.storage.has_recovered = true;
         let result = match bytes.split_first() {
@@ -58,7 +60,7 @@ impl Node {
                 self.storage.recovered_jobs.push(part.to_vec());
                 Ok(())
             }
-            _ => Err("what was kept is not what a scheduler keeps".to_owned()),
+            _ => Err("the stored data was not written by a scheduler".to_owned()),
         };
         if let Err(why) = result {
             self.storage.unreadable.get_or_insert(why);
@@ -79,8 +81,8 @@ impl Node {
         }
     }
 
-    /// Begins a snapshot when it is due, and writes as much of it as the disk has room for: where more waits, the runtime takes nothing
-    /// from any socket.
+    /// Starts a snapshot when one is due, and writes as much as the buffer can take. Writing more would make the
+    /// runtime stop reading from all sockets.
     pub(super) fn continue_snapshot(&mut self, cx: &mut impl Context) {
         let applied = self.raft.applied();
         let storage = &mut self.storage;
@@ -122,14 +124,15 @@ impl Node {
             StorageEvent::DiskFull => {
                 if !self.storage.is_full {
                     self.storage.is_full = true;
-                    self.log("The disk is full: nothing is promised here until there is room");
+                    self.log("The disk is full: this node accepts no changes until there is space");
                 }
             }
             StorageEvent::DiskFailed => self.on_disk_failed(cx),
         }
     }
 
-    /// This node sends no heartbeat any more, so others take its jobs: nothing may run here then.
+    /// Handles a failed disk. The node stops sending heartbeats and its jobs will be reassigned, so its programs are
+    /// killed.
     pub(super) fn on_disk_failed(&mut self, cx: &mut impl Context) {
         self.storage.has_failed = true;
         self.storage.snapshot = SnapshotStage::None;

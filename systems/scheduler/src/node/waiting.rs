@@ -1,26 +1,27 @@
-//! Why a job waits: found when somebody asks. Every node hears the heartbeats of all and has all jobs, so each can tell.
+//! Explains on demand why a job is waiting. Any node can do this, because each has all jobs and receives all
+//! heartbeats.
 
 use super::Node;
 use crate::config::NodeKind;
 use crate::job::{Job, JobId, JobState};
-use crate::leader::{Candidate, spare_leader, waiting_reason};
+use crate::leader::{Candidate, exclude_leader, waiting_reason};
 use core::cell::OnceCell;
 use machine::Instant;
 use std::collections::BTreeMap;
 
-/// Jobs ahead of one that are counted: beyond, their number helps nobody.
+/// The maximum queue position that is counted. An exact figure beyond it would not help the user.
 const AHEAD_MAX: usize = 1000;
 
-/// Why jobs wait, for one answer. What is the same for all of them is worked out once, and only if one waits.
+/// Computes the waiting reasons for one response. State that all jobs share is computed once, and only if needed.
 pub(crate) struct WaitingReasons<'a> {
     node: &'a Node,
     now: Instant,
-    /// The workers, and how many jobs are ahead of each.
+    /// The workers, and the number of jobs ahead of each waiting job.
     shared: OnceCell<(Vec<Candidate>, BTreeMap<JobId, usize>)>,
 }
 
 impl WaitingReasons<'_> {
-    /// Why no worker has that job, and what would help; `None` if it does not wait for one.
+    /// Returns why the job has no worker and what would help, or `None` if it is not waiting for one.
     pub(crate) fn of(&self, job: &Job) -> Option<String> {
         let node = self.node;
         if job.state != JobState::Accepted {
@@ -49,7 +50,7 @@ impl Node {
         WaitingReasons { node: self, now, shared: OnceCell::new() }
     }
 
-    /// Whether a job waits that some worker is large enough for.
+    /// Whether some worker is large enough for some waiting job.
     pub(super) fn has_placeable_job(&self) -> bool {
         let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
         let rooms = servers.filter_map(|member| match self.peers.get(&member.node.0) {
@@ -59,7 +60,7 @@ impl Node {
         self.store.waiting_sizes().any(|size| rooms.clone().any(|room| size.fits_in(room)))
     }
 
-    /// The workers that take jobs, with what each has.
+    /// Returns the workers that accept jobs, with their current load.
     fn workers(&self, now: Instant) -> Vec<Candidate> {
         let alive = self
             .members(now)
@@ -72,7 +73,7 @@ impl Node {
             .filter(|each| each.resources.cpu_milli > 0)
             .collect();
         if let Some(leader) = self.raft.leader() {
-            spare_leader(&mut workers, leader.0);
+            exclude_leader(&mut workers, leader.0);
         }
         for job in self.store.with_workers() {
             if let Some(each) = workers.iter_mut().find(|each| Some(each.worker) == job.worker) {

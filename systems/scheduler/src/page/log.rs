@@ -1,4 +1,4 @@
-//! The log at `/logging`: a page for browsers, a stream of events for its script, and text for everybody else.
+//! The log at `/logging`, served as a page to browsers, as an event stream to the page's script, and otherwise as text.
 
 use super::{HTML, escape, fill};
 use crate::event_log::EventLog;
@@ -6,17 +6,17 @@ use core::time::Duration;
 use machine::{ConnId, Context, Instant};
 use web::{HttpServer, Request, RequestId, Response};
 
-/// How long text is followed without `?follow`: long enough to show that it is live, short enough for programs that wait for
-/// its end.
+/// How long the text log streams without `?follow`. It is long enough to show that the log is live, and short enough
+/// for clients that wait for the end of the response.
 const FOLLOW_FOR: Duration = Duration::from_secs(3);
 
-/// Lines that are sent to a follower in one piece.
+/// The maximum number of lines per write to a follower.
 const LINES_MAX: usize = 500;
 
-/// The events with the lines of the log.
+/// The event stream of log lines.
 const LINES: u16 = 2;
 
-/// Somebody who gets the log as text.
+/// A client that is streaming the log as text.
 #[derive(Clone, Copy, Debug)]
 struct Follower {
     request: RequestId,
@@ -45,7 +45,7 @@ impl LogPage {
         if accept.contains("text/event-stream") {
             server.begin_events(request.id, LINES, cx);
             let (first, lines) = log.lines_from(0, usize::MAX);
-            // What was not yet published comes as an event.
+            // Send only lines that were already published. The rest will arrive as regular events.
             self.next_event = self.next_event.max(first);
             let published = (self.next_event - first) as usize;
             for line in lines.iter().take(published) {
@@ -87,7 +87,7 @@ impl LogPage {
         }
     }
 
-    /// Ends texts that were followed for long enough.
+    /// Ends the text streams that have expired.
     pub(crate) fn end_expired<R: Copy>(&mut self, server: &mut HttpServer<R>, cx: &mut impl Context) {
         let now = cx.now();
         for follower in self.followers.extract_if(.., |it| it.until.is_some_and(|until| until <= now)) {

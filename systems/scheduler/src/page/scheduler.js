@@ -108,7 +108,7 @@
 
   const run = async (form) => {
     const value = (name) => form.elements[name].value;
-    if (value("args").replace(WORD, "").trim()) return show_problem("The arguments have a quote that does not end.");
+    if (value("args").replace(WORD, "").trim()) return show_problem("The arguments have an unclosed quote.");
     const job = { program: value("program"), args: words(value("args")) };
     for (const name of ["memory_mb", "timeout_s", "retries"]) job[name] = Number(value(name));
     for (const name of ["interpreter", "name"]) if (value(name)) job[name] = value(name);

@@ -1,17 +1,17 @@
-//! The tables of jobs, of nodes, and of crashes: who dies when, what happens, and how often it did.
+//! Renders the tables of jobs, nodes and crash test results.
 
 use super::{escape, list, text};
 use core::fmt::Write as _;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Bytes of a program and of a result in a row; the job's own page has all.
+/// The maximum bytes of a program or result shown in a row. The job's own page has the full text.
 const TEXT_MAX: usize = 600;
 
-/// What came of killing real processes at each point the last time: written by `scripts/clients/scheduler_kills.py`.
+/// The results of the last crash test with real processes, written by `scripts/clients/scheduler_kills.py`.
 const CRASHES: &str = include_str!("crashes.json");
 
-/// The column of results: `executing` until the job has ended.
+/// Returns the text of the result column, which is `executing` until the job has ended.
 pub(crate) fn result_text(job: &Value) -> String {
     let last = || list(job, "history").last().map_or("", |event| text(event, "why"));
     let result = &job["result"];
@@ -21,7 +21,7 @@ pub(crate) fn result_text(job: &Value) -> String {
             let why = result["why"]
                 .as_str()
                 .map_or_else(|| format!("exit status {}", result["exit"]), str::to_owned);
-            // What went wrong is what a program says last.
+            // Show the end of the output, where a program usually reports its error.
             let printed = [text(result, "stdout"), text(result, "stderr")].concat();
             let start = printed.ceil_char_boundary(printed.len().saturating_sub(TEXT_MAX / 2));
             format!("failed: {why}\n{}{}", if start > 0 { "… " } else { "" }, &printed[start..])
@@ -31,13 +31,13 @@ pub(crate) fn result_text(job: &Value) -> String {
     }
 }
 
-/// Rows of jobs: its name and times, its state with a button, its program, its result with the history.
+/// Renders one row per job: its name and times, its state and a button, its program, and its result and history.
 pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
     let mut html = String::new();
     for job in all {
         let id = escape(text(job, "id"));
         let state = escape(text(job, "state"));
-        // Its output can be followed where requests are forwarded to the node that has it.
+        // Only the client page can show live output, because it forwards requests to the node that has it.
         let live = if has_buttons && state == "running" { "<pre class=\"live\"></pre>" } else { "" };
         let _ = write!(
             html,
@@ -46,7 +46,7 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
              <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{live}{}</td></tr>",
             job["name"].as_str().map(|name| format!("<b>{}</b>", escape(name))).unwrap_or_default(),
             times(job),
-            whereabouts(job),
+            placement(job),
             if has_buttons { button(job, &id) } else { String::new() },
             shortened(text(job, "program")),
             shortened(&result_text(job)),
@@ -76,7 +76,7 @@ fn times(job: &Value) -> String {
 }
 
 /// Where a job runs or ran, which attempt that was, and why it waits.
-fn whereabouts(job: &Value) -> String {
+fn placement(job: &Value) -> String {
     let mut html = String::new();
     if let Some(worker) = job["worker"].as_str() {
         let _ = write!(html, "<small>on {}</small>", escape(worker));
@@ -90,7 +90,7 @@ fn whereabouts(job: &Value) -> String {
     html
 }
 
-/// What keeps jobs within their memory, as the workers among these nodes say.
+/// Describes how the workers among these nodes enforce memory limits.
 pub(super) fn memory_limit(nodes: &[Value]) -> String {
     let runs_jobs = |node: &&Value| text(node, "role") != "log";
     let limits: BTreeSet<&str> =
@@ -98,7 +98,7 @@ pub(super) fn memory_limit(nodes: &[Value]) -> String {
     match limits.into_iter().collect::<Vec<_>>()[..] {
         [] => String::new(),
         ["watched"] => {
-            "Memory limits: watched; a job that has taken more is ended (cgroup v2 is not delegated here)."
+            "Memory limits: watched; a job that exceeds its limit is ended (cgroup v2 is not delegated here)."
                 .to_owned()
         }
         [one] => format!("Memory limits: {one}."),
@@ -151,7 +151,7 @@ pub(super) fn node_rows(all: &[Value], has_buttons: bool) -> String {
         };
         let stop = match has_buttons {
             true => format!(
-                "<form method=\"post\" action=\"/nodes/{id}/stop\"><button>stop / go on</button></form>"
+                "<form method=\"post\" action=\"/nodes/{id}/stop\"><button>stop / resume</button></form>"
             ),
             false => String::new(),
         };
@@ -173,7 +173,8 @@ pub(super) fn node_rows(all: &[Value], has_buttons: bool) -> String {
 }
 
 pub(super) fn crash_rows() -> String {
-    let all: Vec<Value> = serde_json::from_str(CRASHES).expect("a test has read it");
+    let all: Vec<Value> =
+        serde_json::from_str(CRASHES).expect("a unit test checks that crashes.json is valid");
     let mut html = String::new();
     for row in &all {
         let has_held = row["held"] == row["rounds"];

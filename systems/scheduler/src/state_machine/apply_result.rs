@@ -1,35 +1,35 @@
-//! What applying an entry leads to.
+//! The outcome of applying an entry.
 
 use super::UNFINISHED_MAX;
 use crate::job::{JobId, JobState};
 use core::fmt;
 
-/// What an entry did.
+/// The effect that an entry had on the job store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyResult {
     Changed(JobId),
-    /// The job is already as the entry wants it.
+    /// The job was already in the requested state.
     AlreadyDone(JobId),
-    /// It brought the result of an attempt that was given up: stored, without effect.
+    /// The entry carried the result of an abandoned attempt, which is stored but has no effect.
     LateResult(JobId),
-    /// It has changed no job: it is out of date, or about a node.
+    /// No job changed, because the entry is out of date or concerns a node.
     Stale,
-    /// It cannot be done.
+    /// The change is not allowed.
     Rejected(Rejection),
-    /// It removed old jobs.
+    /// The entry removed old jobs.
     Purged,
 }
 
-/// Why a change cannot be made. Displayed as a sentence for who asked for it.
+/// Why a change was rejected. `Display` produces a message for the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// Another job has that key.
     KeyInUse,
     NotFound,
     AlreadyEnded(JobState),
-    /// It has not ended, or succeeded.
+    /// The job has not ended, or has succeeded.
     NotRetryable(JobState),
-    /// It may be started only once, and perhaps was.
+    /// The job is `at_most_once` and may already have started.
     StartedOnce,
     /// Too many jobs are unfinished.
     Full,

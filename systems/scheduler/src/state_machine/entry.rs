@@ -1,7 +1,7 @@
-//! The entries of the replicated log: each a change to the jobs.
+//! The entries of the replicated log. Each one is a change to the jobs.
 //!
-//! An entry has all that every node needs to apply it alone, also the time at which it was proposed: no node looks at its own
-//! clock when it applies one.
+//! An entry contains everything needed to apply it, including the time at which it was proposed. Nodes never read their
+//! own clocks when they apply an entry.
 
 use crate::job::{JobId, JobResult, JobSpec};
 use machine::message::{Archived, Batch, Message, ParseError};
@@ -17,24 +17,25 @@ pub struct Entry {
     pub change: Change,
 }
 
-/// Who proposed an entry: that node waits for it to be applied.
+/// Identifies a proposal and the node that is waiting for it to be applied.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     pub node: u16,
-    /// Drawn at each start of that node.
+    /// The node's boot ID, which changes each time it starts.
     pub boot_id: u64,
-    /// Counted by that node.
+    /// The proposal's sequence number on that node.
     pub number: u64,
 }
 
-/// Stored logs hold these: a new variant goes to the end, and is no larger than `Ended`, so that older ones are read as they were.
+/// A change to the jobs. These are stored in logs, so a new variant must go at the end and be no larger than `Ended`.
+/// Otherwise older logs could no longer be read.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     Submitted {
         key: String,
         spec: JobSpec,
     },
-    /// The leader gave it to a worker that has this boot id.
+    /// The leader assigned the job to a worker with this boot ID.
     Assigned {
         id: JobId,
         attempt: u32,
@@ -64,7 +65,7 @@ pub enum Change {
     Cancelled {
         id: JobId,
     },
-    /// Somebody who saw that attempt asked for another.
+    /// A client requested a retry of this attempt.
     Retried {
         id: JobId,
         attempt: u32,
@@ -73,13 +74,13 @@ pub enum Change {
     Purged {
         before_ms: u64,
     },
-    /// The worker stops and gives back an attempt that it has not started, and never will.
+    /// A worker that is shutting down returns an attempt that it has not started and never will.
     Returned {
         id: JobId,
         attempt: u32,
         worker: u16,
     },
-    /// A node that has this boot id was told to stop: it is given nothing more.
+    /// The node with this boot ID is shutting down, and gets no more jobs.
     Stopping {
         node: u16,
         boot_id: u64,
@@ -87,7 +88,7 @@ pub enum Change {
 }
 
 impl Entry {
-    /// As bytes for the log.
+    /// Serializes the entry for the log.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         to_bytes(self)
@@ -96,26 +97,26 @@ impl Entry {
     /// Reads what [`to_bytes`](Self::to_bytes) wrote.
     ///
     /// # Errors
-    /// When these bytes are no entry: the disk is damaged, or another version wrote them.
+    /// Fails if the bytes are not a valid entry, because the disk is corrupt or another version wrote them.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ParseError> {
         from_bytes(bytes)
     }
 }
 
-/// A value as bytes for the log or a snapshot.
+/// Serializes a value for the log or a snapshot.
 pub(super) fn to_bytes(value: &impl Message) -> Vec<u8> {
     let mut batch = Batch::new();
     value.write(&mut batch, false);
     batch.envelopes().next().expect("one was written").archive.to_vec()
 }
 
-/// Reads what [`to_bytes`] wrote, after checking all of it.
+/// Validates and deserializes the output of [`to_bytes`].
 pub(super) fn from_bytes<T>(bytes: &[u8]) -> Result<T, ParseError>
 where
     T: Message,
     Archived<T>: Deserialize<T, Strategy<Pool, Error>>,
 {
-    // An archive must be aligned to be read, which a batch sees to.
+    // Copy the bytes into a batch, which provides the alignment that an archive needs.
     let mut batch = Batch::new();
     batch.carry(bytes, false);
     let envelope = batch.envelopes().next().ok_or(ParseError::Cut)?;
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_read_as_it_was_written_and_never_from_less() {
+    fn entry_round_trips_and_truncation_is_an_error() {
         let bytes = entry().to_bytes();
         assert_eq!(Entry::from_bytes(&bytes), Ok(entry()));
         for cut in 0..bytes.len() {
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_changed_anywhere_are_an_entry_or_an_error_and_nothing_else() {
+    fn flipped_bit_never_panics() {
         let bytes = entry().to_bytes();
         for at in 0..bytes.len() {
             for bit in 0..8 {

@@ -1,4 +1,4 @@
-//! All jobs, and the order in which they wait, ended and were accepted.
+//! The store of all jobs, with indexes by queue order, end time and acceptance.
 
 use super::queue::{Fitting, Queue};
 use super::transitions::AppliedEntry;
@@ -7,45 +7,45 @@ use crate::job::{Job, JobId, JobSpec, Size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Ended jobs that are stored; beyond it the oldest are removed.
+/// The maximum number of ended jobs. The oldest are removed.
 const ENDED_MAX: usize = 50_000;
 
-/// Approximate bytes of all jobs; beyond it the oldest ended ones are removed.
+/// The approximate maximum size of all jobs, in bytes. The oldest ended jobs are removed to stay within it.
 const BYTES_MAX: usize = 512 << 20;
 
-/// While unfinished jobs take so many bytes nodes take no more: the rest is for results. It is no rule of the state machine, because
-/// all nodes must apply an old log as they did.
+/// Nodes reject new jobs while unfinished ones use this many bytes, which leaves the rest for results. The API enforces
+/// this rather than the state machine, because replaying an old log must give the same result as before.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 
-/// Bytes of what earlier attempts printed; beyond it that of the oldest jobs is dropped. It has a bound of its own, so that jobs which
-/// fail again and again take no room from results.
+/// The maximum bytes of output from earlier attempts. The oldest jobs lose theirs first. The limit is separate, so that
+/// jobs that fail repeatedly do not displace results.
 const EARLIER_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// All jobs. [`apply`](Self::apply) is the only way to change them.
 #[derive(Clone, Debug, Default)]
 pub struct JobStore {
-    /// Shared with a snapshot that is being written: a job that changes meanwhile is copied.
+    /// The jobs are shared with any snapshot in progress, and are copied on write.
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
     waiting: Queue,
     with_workers: BTreeSet<JobId>,
     /// Ended jobs, oldest end first.
     ended: BTreeSet<(u64, JobId)>,
-    /// All jobs by the entry that accepted them.
+    /// All jobs, by the index of the entry that accepted them.
     accepted: BTreeMap<u64, JobId>,
     applied: u64,
     now_ms: u64,
     bytes: usize,
     unfinished_bytes: usize,
-    /// Jobs that have output of earlier attempts, by the entry that accepted them, and its bytes.
+    /// The jobs that have output from earlier attempts, by the index of the entry that accepted them.
     with_earlier_output: BTreeMap<u64, JobId>,
     earlier_output_bytes: usize,
     late: u64,
-    /// Nodes that were told to stop, with the boot ids that they had, in that order. No change to a job depends on it, so snapshots
-    /// do without: the leader learns it again from the next job that such a node gives back.
+    /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this, because no
+    /// change to a job depends on it. The leader learns it again from the next job that such a node returns.
     stopping: Vec<(u16, u64)>,
 }
 
-/// How many jobs there are.
+/// The number of jobs in each stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
     pub waiting: usize,
@@ -54,7 +54,7 @@ pub struct Counts {
 }
 
 impl JobStore {
-    /// The store of a snapshot that was taken after the entry at `applied`.
+    /// Rebuilds the store from a snapshot that was taken after the entry at `applied`.
     pub(super) fn restore(applied: u64, now_ms: u64, jobs: impl IntoIterator<Item = Job>) -> Self {
         let mut store = Self { applied, now_ms, ..Self::default() };
         for job in jobs {
@@ -71,27 +71,27 @@ impl JobStore {
         self.jobs.get(&id).map(Arc::as_ref)
     }
 
-    /// All jobs, the youngest first.
+    /// Returns all jobs, newest first.
     pub fn newest(&self) -> impl Iterator<Item = &Job> {
         self.accepted.values().rev().filter_map(|id| self.job(*id))
     }
 
-    /// Jobs that wait for a worker, by when they were accepted.
+    /// Returns the jobs that are waiting for a worker, in order of acceptance.
     pub fn waiting(&self) -> impl Iterator<Item = &Job> {
         self.waiting.iter().filter_map(|id| self.job(id))
     }
 
-    /// The ids of those among them whose size fits.
+    /// Returns the IDs of the waiting jobs whose size satisfies `fits`.
     pub(crate) fn waiting_that(&self, fits: impl Fn(Size) -> bool) -> Fitting<'_> {
         self.waiting.fitting(fits)
     }
 
-    /// The sizes of waiting jobs, each once.
+    /// Returns the distinct sizes of the waiting jobs.
     pub(crate) fn waiting_sizes(&self) -> impl Iterator<Item = Size> {
         self.waiting.sizes()
     }
 
-    /// Jobs that workers have.
+    /// Returns the jobs that are assigned or running.
     pub fn with_workers(&self) -> impl Iterator<Item = &Job> {
         self.with_workers.iter().filter_map(|id| self.job(*id))
     }
@@ -101,13 +101,13 @@ impl JobStore {
         Counts { waiting: self.waiting.len(), with_workers: self.with_workers.len(), ended: self.ended.len() }
     }
 
-    /// How many jobs there are in all.
+    /// Returns the total number of jobs.
     #[must_use]
     pub fn count(&self) -> usize {
         self.jobs.len()
     }
 
-    /// How many late results came.
+    /// Returns the number of late results received.
     pub(crate) fn late(&self) -> u64 {
         self.late
     }
@@ -118,7 +118,7 @@ impl JobStore {
         self.applied
     }
 
-    /// The latest time of any entry: milliseconds since 1970.
+    /// Returns the latest timestamp of any entry, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
     }
@@ -128,8 +128,8 @@ impl JobStore {
         self.ended.first().map(|(at, _)| *at)
     }
 
-    /// The place of a node among those that were told to stop, first come first; `None` if it was not, or was started again since.
-    pub(crate) fn stopping_place(&self, node: u16, boot_id: u64) -> Option<usize> {
+    /// Returns a node's position in the shutdown order, or `None` if it is not shutting down or has restarted since.
+    pub(crate) fn stopping_position(&self, node: u16, boot_id: u64) -> Option<usize> {
         self.stopping.iter().position(|known| *known == (node, boot_id))
     }
 
@@ -138,12 +138,12 @@ impl JobStore {
         self.bytes
     }
 
-    /// The same of those that have not ended.
+    /// Returns the approximate bytes of unfinished jobs.
     pub(crate) fn unfinished_bytes(&self) -> usize {
         self.unfinished_bytes
     }
 
-    /// Applies the entry at that index. Entries come in order, each once.
+    /// Applies the entry at `index`. Entries must be applied in order, and only once.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> ApplyResult {
         debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
@@ -184,7 +184,7 @@ impl JobStore {
     }
 
     fn add_stopping(&mut self, node: u16, boot_id: u64) {
-        if self.stopping_place(node, boot_id).is_none() {
+        if self.stopping_position(node, boot_id).is_none() {
             self.stopping.retain(|(known, _)| *known != node);
             self.stopping.push((node, boot_id));
         }
@@ -205,7 +205,7 @@ impl JobStore {
         ApplyResult::Changed(id)
     }
 
-    /// Changes one job, and its place in the orders.
+    /// Modifies one job and updates the indexes.
     fn change(&mut self, id: JobId, change: impl FnOnce(&mut Job) -> ApplyResult) -> ApplyResult {
         let Some(mut job) = self.remove(id) else { return ApplyResult::Rejected(Rejection::NotFound) };
         let result = change(&mut job);
@@ -262,7 +262,7 @@ impl JobStore {
         }
     }
 
-    /// Removes jobs that ended before that time, and as many others as are too much.
+    /// Removes the jobs that ended before `before_ms`, and further ended jobs until the store is within its limits.
     fn purge(&mut self, before_ms: u64) {
         while let Some(&(ended_ms, id)) = self.ended.first() {
             let is_too_much = self.ended.len() > ENDED_MAX || self.bytes > BYTES_MAX;
@@ -281,7 +281,7 @@ mod tests {
     use crate::state_machine::Origin;
 
     #[test]
-    fn only_jobs_that_have_not_ended_take_room_from_new_ones() {
+    fn only_unfinished_jobs_count_towards_the_admission_limit() {
         let mut store = JobStore::default();
         let spec = JobSpec::parse(br#"{"program":"print(1)"}"#).expect("it is valid");
         let id = JobId::from_key("key");
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn output_of_earlier_attempts_takes_no_room_from_jobs_and_the_oldest_gives_way() {
+    fn earlier_output_has_its_own_limit_and_evicts_the_oldest() {
         let spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
         let stdout = "x".repeat(EARLIER_OUTPUT_BYTES_MAX / 2 - 100);
         let result = JobResult { exit: 1, stdout, ..JobResult::default() };

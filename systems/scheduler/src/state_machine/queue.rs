@@ -1,13 +1,14 @@
-//! The jobs that wait for a worker, by when they were accepted: one that lost its worker is not behind all that came since.
+//! The queue of jobs that are waiting for a worker. It is ordered by acceptance, so a job that lost its worker keeps
+//! its place ahead of newer jobs.
 //!
-//! They are also kept by size. The leader looks at them after every event, and must not pass thousands each time that are too large
-//! for every worker.
+//! Jobs are also indexed by size. The leader scans the queue after every event, and must be able to skip thousands of
+//! jobs that are too large for every worker.
 
 use crate::job::{Job, JobId, Size};
 use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
-/// The entry that accepted a job, and the job.
+/// The index of the entry that accepted a job, and the job's ID.
 type Place = (u64, JobId);
 
 #[derive(Clone, Debug, Default)]
@@ -39,7 +40,7 @@ impl Queue {
         self.all.iter().map(|(_, id)| *id)
     }
 
-    /// Each size once.
+    /// Returns the distinct sizes of the queued jobs.
     pub(super) fn sizes(&self) -> impl Iterator<Item = Size> {
         self.by_size.keys().copied()
     }
@@ -52,16 +53,16 @@ impl Queue {
     }
 }
 
-/// The waiting jobs of some sizes, in their order.
+/// An iterator over the waiting jobs of selected sizes, in queue order.
 pub(crate) struct Fitting<'a> {
-    /// One for each size.
+    /// One iterator per size.
     lines: Vec<btree_set::Iter<'a, Place>>,
     firsts: BinaryHeap<Reverse<(Place, usize)>>,
     last_line: Option<usize>,
 }
 
 impl Fitting<'_> {
-    /// Leaves out all further jobs of the size that came last.
+    /// Skips all remaining jobs that have the size of the job returned last.
     pub(crate) fn skip_size(&mut self) {
         self.last_line = None;
     }
@@ -87,7 +88,7 @@ mod tests {
     use crate::state_machine::transitions::AppliedEntry;
 
     #[test]
-    fn jobs_that_fit_come_in_the_order_of_all() {
+    fn fitting_jobs_keep_their_queue_order() {
         let job = |(index, cpu): (u64, u32)| {
             let spec = JobSpec::parse(format!(r#"{{"program":"","cpu":{cpu}}}"#).as_bytes());
             Job::accept(AppliedEntry { index, at_ms: 0 }, JobId(index), "", &spec.expect("it is valid"))

@@ -1,5 +1,5 @@
-//! How a job is tried again: by itself when its worker is lost or stops, after a failure if the job asks for that, or because
-//! somebody does.
+//! Retries. A job is retried automatically if its worker is lost or shuts down, after a failure if it has the `retries`
+//! option, and manually at a client's request.
 
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Rejection};
@@ -9,29 +9,29 @@ use core::time::Duration;
 /// How many workers in a row a job may lose before it is dead.
 pub const ATTEMPTS_MAX: u32 = 5;
 
-/// The wait after the second lost worker in a row; each further one doubles it.
+/// The backoff after the second consecutive lost worker. It doubles with each further loss.
 const BACK_OFF: Duration = Duration::from_millis(500);
 
-/// The most that a job is tried again after failures, whatever it asks for: they are counted in its history, which is bounded.
+/// A hard limit on retries after failures. They are counted in the job's history, whose length is bounded.
 const RETRIES_MAX: u64 = 50;
 
-/// The wait before the first of them, where the job names none.
+/// The default delay before the first retry.
 const RETRY_DELAY_MS: u64 = 1000;
 
-/// However often the wait was doubled.
+/// The upper bound of the exponential retry delay.
 const RETRY_DELAY_MAX_MS: u64 = 24 * 3600 * 1000;
 
-/// Characters of a line that a failed program wrote last.
+/// The maximum number of characters of a failed program's last stderr line that go into the history.
 const LINE_CHARS_MAX: usize = 200;
 
-/// Why a job lost its worker when somebody had told that one to stop: the job is not to blame.
+/// The reason recorded when a job loses its worker to a shutdown. Such a loss does not count against the job.
 pub const NODE_STOPPED: &str = "not finished, its node was stopped";
 
-/// What happened when a worker gave a job back.
+/// The name of the history event for a job that its worker returned.
 const RETURNED: &str = "returned";
 
-/// How long a job that lost so many workers in a row waits for the next. After the first there is no wait: most likely the
-/// worker is to blame and not the job.
+/// Returns the backoff after `workers_lost` consecutive lost workers. There is none after the first, because the worker
+/// is then more likely to be at fault than the job.
 fn back_off(workers_lost: u32) -> Duration {
     match workers_lost {
         0 | 1 => Duration::ZERO,
@@ -59,25 +59,25 @@ impl Job {
         ApplyResult::Changed(self.id)
     }
 
-    /// Its worker stops and never starts that attempt: it waits as if it had not been given away.
+    /// Requeues a job whose worker is shutting down and never started it, as if it had not been assigned.
     pub(super) fn give_back(&mut self, at: AppliedEntry, by: (u32, u16)) -> ApplyResult {
         if self.state != JobState::Assigned || !self.is_last_attempt(by) {
             return ApplyResult::Stale;
         }
         self.state = JobState::Accepted;
         self.not_before_ms = 0;
-        self.log(at, RETURNED, "its worker was told to stop and had not started it");
+        self.log(at, RETURNED, "its worker was shutting down and had not started it");
         ApplyResult::Changed(self.id)
     }
 
-    /// Whether a program of it may have run: each attempt may that was not given back.
+    /// Whether the job's program may have run. Any attempt that was not returned may have.
     pub(super) fn may_have_started(&self) -> bool {
         let is_about_start = |event: &&JobEvent| matches!(event.what.as_str(), "assigned" | RETURNED);
         let last = self.history.iter().rfind(is_about_start);
         self.attempt > 0 && last.is_none_or(|event| event.what != RETURNED)
     }
 
-    /// How long it waits after the failure of its program, doubled each time; `None` if it is not tried again.
+    /// Returns the delay before retrying a failed program, which doubles each time, or `None` if it is not retried.
     pub(super) fn retry_delay_ms(&self) -> Option<u64> {
         let option = |name: &str| self.spec.option(name).and_then(|text| text.parse::<u64>().ok());
         let since = self.history.iter().rev().take_while(|event| event.what != JobState::Accepted.name());
@@ -87,7 +87,8 @@ impl Job {
         is_left.then(|| first.saturating_mul(1_u64 << failures).min(RETRY_DELAY_MAX_MS))
     }
 
-    /// Its program failed, and is tried again. The history gets the line that most likely tells what was wrong.
+    /// Schedules a retry of a failed program. The history records its last stderr line, which most likely has the
+    /// error.
     pub(super) fn try_again_later(
         &mut self,
         at: AppliedEntry,
@@ -107,13 +108,14 @@ impl Job {
         ApplyResult::Changed(self.id)
     }
 
-    /// How long it waits for its next attempt, from what happened to it last: each node can count that by its own clock.
+    /// Returns the wait before the next attempt, measured from the job's last event, so that each node can time it on
+    /// its own clock.
     pub(crate) fn back_off(&self) -> Duration {
         let last = self.history.iter().rfind(|event| event.what != "late");
         Duration::from_millis(self.not_before_ms.saturating_sub(last.map_or(0, |event| event.at_ms)))
     }
 
-    /// Somebody who saw that attempt asked for another.
+    /// Retries the job at a client's request, provided that `attempt` is still the last one.
     pub(super) fn retry(&mut self, at: AppliedEntry, attempt: u32) -> ApplyResult {
         if attempt != self.attempt {
             return ApplyResult::Stale;

@@ -1,4 +1,5 @@
-//! All jobs as bytes: in parts for this node's disk, in one piece for another node that is too far behind.
+//! Snapshots of the job store. They are written in parts to this node's disk, or sent whole to a node that is too far
+//! behind.
 
 use super::JobStore;
 use super::entry::{from_bytes, to_bytes};
@@ -7,15 +8,15 @@ use machine::message::ParseError;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
-/// Approximate bytes of a part: enough that what each costs does not matter.
+/// The approximate size of a part, in bytes. It is large enough to make the overhead per part negligible.
 const PART_BYTES: usize = 256 << 10;
 
-/// The first byte of the part that holds the store's clock in 8 more bytes. No archive of jobs has that odd length. Snapshots of
-/// earlier releases lack this part.
+/// The tag of the snapshot part that holds the store's clock, in the 8 bytes that follow. No archive of jobs is 9 bytes
+/// long, so the part is unambiguous. Snapshots from earlier releases lack it.
 const CLOCK: u8 = b'T';
 
-/// All jobs as they were when the snapshot began, in parts. Each is made when it is asked for: all at once may take longer than a
-/// worker's lease.
+/// The parts of a point-in-time snapshot. Each is serialized on demand, because serializing all of them at once could
+/// take longer than a worker's lease.
 #[derive(Debug)]
 pub(crate) struct SnapshotParts {
     now_ms: Option<u64>,
@@ -43,13 +44,13 @@ impl Iterator for SnapshotParts {
 }
 
 impl JobStore {
-    /// All jobs in parts.
+    /// Starts a snapshot that is serialized part by part.
     pub(crate) fn snapshot_parts(&self) -> SnapshotParts {
         let jobs: Vec<_> = self.jobs.values().cloned().collect();
         SnapshotParts { now_ms: Some(self.now_ms()), jobs: Some(jobs.into_iter()) }
     }
 
-    /// All jobs in one piece: each part after its length in 8 bytes.
+    /// Serializes all jobs into one buffer, in which each part has an 8-byte length prefix.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -60,10 +61,10 @@ impl JobStore {
         bytes
     }
 
-    /// The store that [`snapshot`](Self::snapshot) was taken of, after the entry at `applied`.
+    /// Restores a store from a [`snapshot`](Self::snapshot) that was taken after the entry at `applied`.
     ///
     /// # Errors
-    /// When these bytes are no snapshot.
+    /// Fails if the bytes are not a valid snapshot.
     pub fn from_snapshot(applied: u64, bytes: &[u8]) -> Result<Self, ParseError> {
         let (mut parts, mut rest) = (Vec::new(), bytes);
         while !rest.is_empty() {
@@ -76,7 +77,7 @@ impl JobStore {
         Self::from_snapshot_parts(applied, parts)
     }
 
-    /// The same of [`snapshot_parts`](Self::snapshot_parts).
+    /// Restores a store from the output of [`snapshot_parts`](Self::snapshot_parts).
     pub(crate) fn from_snapshot_parts<'a>(
         applied: u64,
         parts: impl IntoIterator<Item = &'a [u8]>,

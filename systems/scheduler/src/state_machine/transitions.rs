@@ -1,9 +1,10 @@
-//! What each change does to a job. How a job is tried again is in `retries`.
+//! The state transitions of a job. Retries are in `retries`.
 
 use super::{ApplyResult, Rejection};
 use crate::job::{HISTORY_MAX, Job, JobEvent, JobId, JobResult, JobSpec, JobState, LATE_MAX, LateResult};
 
-/// Why a worker ended a program whose job was cancelled. Only the output of such a result counts.
+/// The failure reason of a program that was killed because its job was cancelled. Only the output of such a result is
+/// kept.
 pub(crate) const CANCELLED: &str = "it was cancelled";
 
 /// The entry that is being applied.
@@ -85,7 +86,7 @@ impl Job {
         self.finish(at, if result.is_success() { JobState::Finished } else { JobState::Failed }, &why)
     }
 
-    /// The job has ended in that state.
+    /// Ends the job in `state`.
     pub(super) fn finish(&mut self, at: AppliedEntry, state: JobState, why: &str) -> ApplyResult {
         self.state = state;
         self.ended_ms = at.at_ms;
@@ -122,7 +123,8 @@ impl Job {
         }
     }
 
-    /// Whether the job has the result of that attempt: as its own, as a late one, or as a failure after which it is tried again.
+    /// Whether the job has already recorded this attempt's result, as its final result, a late one, or a retried
+    /// failure.
     pub(crate) fn has_result_of(&self, by: AttemptOf) -> bool {
         let is_failure = |event: &JobEvent| {
             event.what == JobState::Failed.name() && (event.attempt, event.worker) == (by.0, Some(by.1))
@@ -144,7 +146,7 @@ impl Job {
     fn log_of(&mut self, (attempt, worker): (u32, Option<u16>), at: AppliedEntry, what: &str, why: String) {
         let AppliedEntry { index, at_ms } = at;
         if self.history.len() >= HISTORY_MAX {
-            // Failures are counted here when a program is tried again, so they are dropped last.
+            // The retry limit counts the failures in the history, so they are dropped last.
             let others = self.history.iter().skip(1);
             let oldest = others.take_while(|event| event.what == JobState::Failed.name()).count() + 1;
             self.history.remove(if oldest < HISTORY_MAX { oldest } else { 1 });

@@ -1,8 +1,7 @@
 //! One attempt to run a job: its process, its output, its time limit and its result.
 //!
-//! The hard thing is to know when all output is here. The process ends at one moment and each of its streams at another, in any
-//! order, and only the end of a stream shows that nothing of it is missing. So a result waits for all three; where a stream
-//! does not end, or breaks, the result tells.
+//! The process and its two output streams can end in any order, and only EOF on a stream proves that its output is
+//! complete. The result therefore waits for all three. If a stream never ends or breaks, the result records that.
 
 use super::output::Output;
 use crate::job::JobResult;
@@ -11,22 +10,22 @@ use crate::state_machine::CANCELLED;
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal};
 
-/// How often the streams are checked after the process has ended, before they are closed. All that it has started is ended with it,
-/// so only who was given a stream by it, or cannot die, holds them open. Checks are counted and not time, because a worker that
-/// stood still meanwhile has read nothing.
+/// How many times the streams are checked after the process has exited, before they are closed. All descendants are
+/// killed with the process, so a stream stays open only if it was passed to another process or a descendant cannot be
+/// killed. Checks are counted instead of time, because a stalled worker has not had a chance to read.
 const STREAM_CHECKS_MAX: u32 = 50;
-/// The least time between two checks.
+/// The minimum interval between two checks.
 const STREAM_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// What a result notes when streams were held open until the last check.
+/// The note on a result whose streams were still open at the last check.
 const HELD_OPEN: &str =
-    "a process that it left behind held its output open; what that printed later is not here";
+    "a process that it left behind held its output open; later output from that process is missing";
 
 /// The exit status of a program that could not be started, as in shells.
 const NOT_STARTED: i32 = 127;
 
 const SIGKILL: i32 = 9;
-/// The processor time was used up.
+/// The signal for an exceeded CPU time limit.
 const SIGXCPU: i32 = 24;
 
 #[derive(Clone, Debug)]
@@ -50,7 +49,7 @@ enum Phase {
 struct Stream {
     name: &'static str,
     output: Output,
-    /// None before it is open.
+    /// `None` until the pipe is open.
     conn: Option<ConnId>,
     /// How it ended, if it has.
     end: Option<DisconnectReason>,
@@ -61,7 +60,7 @@ impl Stream {
         Self { name, output: Output::default(), conn: None, end: None }
     }
 
-    /// Why something of it may be missing.
+    /// Returns why the stream's output may be incomplete.
     fn incomplete_reason(&self) -> Option<String> {
         match self.end {
             None | Some(DisconnectReason::Closed) => None,
@@ -76,7 +75,7 @@ pub(super) enum StopReason {
     TimedOut,
     LeaseExpired,
     Cancelled,
-    /// The job is another worker's, or nobody's.
+    /// The job is no longer assigned to this worker.
     Unwanted,
 }
 
@@ -90,7 +89,7 @@ pub(super) struct Attempt {
     started_at: Instant,
     timeout: Duration,
     stop_reason: Option<StopReason>,
-    /// What it had, if it was ended because that was more memory than it may have.
+    /// A description of the memory usage, if the process was killed for exceeding its limit.
     over_memory: Option<Box<str>>,
     /// When its start or its result was proposed last.
     pub(super) reported_at: Option<Instant>,
@@ -124,7 +123,7 @@ impl Attempt {
         }
     }
 
-    /// The result, once all of it is here.
+    /// Returns the result once it is complete.
     pub(super) fn result(&self) -> Option<&JobResult> {
         match &self.phase {
             Phase::Done(result) => Some(result),
@@ -141,7 +140,7 @@ impl Attempt {
         matches!(self.phase, Phase::Running { .. }) && now.since(self.started_at) >= self.timeout
     }
 
-    /// Ends the process, if it runs and is not being ended already. Whether it did.
+    /// Kills the process, unless it has exited or is already being killed. Returns whether it sent the signal.
     pub(super) fn stop(&mut self, reason: StopReason, cx: &mut impl Context) -> bool {
         let is_to_end = self.is_running() && self.stop_reason.is_none();
         if is_to_end {
@@ -151,13 +150,13 @@ impl Attempt {
         is_to_end
     }
 
-    /// Whether the worker ended the process for a reason of its own: then the result tells nothing about the program.
+    /// Whether the worker killed the process for a reason unrelated to the program, which makes the result meaningless.
     pub(super) fn was_stopped(&self) -> bool {
         matches!(self.stop_reason, Some(StopReason::LeaseExpired | StopReason::Unwanted))
             && self.result().is_some_and(|result| result.signal == Some(SIGKILL))
     }
 
-    /// A pipe of the process is open.
+    /// Registers one of the process's pipes.
     pub(super) fn on_open(&mut self, kind: PipeKind, conn: ConnId) {
         match kind {
             PipeKind::Input => self.stdin = Some(conn),
@@ -176,7 +175,7 @@ impl Attempt {
         }
     }
 
-    /// What it has printed from these positions on, and the positions after that: of standard output, then of standard error.
+    /// Returns stdout and stderr from these positions on.
     pub(super) fn output_since(&self, [stdout, stderr]: [u64; 2]) -> [OutputPart; 2] {
         [self.stdout.output.since(stdout), self.stderr.output.since(stderr)]
     }
@@ -196,7 +195,7 @@ impl Attempt {
                 self.started_at = now;
                 Phase::Running { pid: *pid }
             }
-            // After its start.
+            // After the start, this event means that the process was killed for exceeding its memory limit.
             ChildEvent::Unstarted(why) if matches!(self.phase, Phase::Running { .. }) => {
                 self.over_memory = Some(why.clone());
                 draining(128 + SIGKILL, Some(SIGKILL))
@@ -211,7 +210,7 @@ impl Attempt {
         };
     }
 
-    /// Makes the result if all of it is here. Returns the pipes to close, because they do not end.
+    /// Builds the result once the output is complete or the wait is over. Returns the pipes that the caller must close.
     pub(super) fn try_finish(&mut self, now: Instant) -> Vec<ConnId> {
         let Phase::Draining { exit, signal, checks, next_check } = self.phase else { return Vec::new() };
         let is_complete = self.stdout.end.is_some() && self.stderr.end.is_some();
@@ -241,10 +240,10 @@ impl Attempt {
         }
         match signal {
             _ if self.stop_reason == Some(StopReason::TimedOut) => {
-                format!("its time limit of {} s was over", self.timeout.as_secs_f64())
+                format!("its time limit of {} s was exceeded", self.timeout.as_secs_f64())
             }
             _ if self.stop_reason == Some(StopReason::Cancelled) => CANCELLED.into(),
-            SIGXCPU => "it used more processor time than it declared".into(),
+            SIGXCPU => "it used more CPU time than it declared".into(),
             _ => format!("signal {signal} ended it"),
         }
     }
@@ -290,12 +289,12 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_stood_still_has_not_read_all_output() {
+    fn stalled_worker_still_waits_for_output() {
         let mut attempt = exited();
         attempt.try_finish(at(2));
-        // Hours later the timers come first, and the output after them.
+        // After a stall of hours, the timers fire before the output is read.
         attempt.try_finish(at(10_000_000));
-        assert!(attempt.result().is_none(), "it was taken for complete");
+        assert!(attempt.result().is_none(), "the output was wrongly considered complete");
         attempt.on_bytes(OUT, b"lf");
         attempt.on_close(OUT, DisconnectReason::Closed);
         attempt.on_close(ERR, DisconnectReason::Closed);
@@ -312,7 +311,7 @@ mod tests {
         while attempt.result().is_none() {
             closed = attempt.try_finish(now);
             now += STREAM_CHECK_EVERY;
-            assert!(now < at(60_000), "it waits without end");
+            assert!(now < at(60_000), "the wait must be bounded");
         }
         assert_eq!(closed, [OUT]);
         assert!(now >= at(2) + STREAM_CHECK_EVERY * STREAM_CHECKS_MAX);
@@ -321,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_had_too_much_memory_is_told_so() {
+    fn result_reports_exceeded_memory_limit() {
         let mut attempt = Attempt::new(ChildId(1), Duration::from_secs(60), at(0));
         attempt.on_child(at(1), &ChildEvent::Started { pid: 7 });
         attempt.on_open(PipeKind::Output, OUT);

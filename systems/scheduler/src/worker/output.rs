@@ -1,13 +1,13 @@
-//! The output of a job's program: its beginning and its end, and how many bytes between them were left out. So it is bounded,
-//! however much a program prints.
+//! A bounded buffer for a program's output. It keeps the beginning and the end, and counts the bytes omitted in
+//! between.
 
 use crate::job::output::{OutputPart, gap_line, to_text};
 use std::collections::VecDeque;
 
-/// Bytes that are stored of the beginning, and as many of the end.
+/// The number of bytes kept from the beginning, and also from the end.
 const PART_BYTES: usize = 64 * 1024;
 
-/// What a program has printed to one stream.
+/// The captured output of one stream.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Output {
     head: Vec<u8>,
@@ -28,19 +28,19 @@ impl Output {
         self.tail.extend(last);
     }
 
-    /// As results store it, with a line that tells how many bytes were left out, and that number.
+    /// Returns the output as results store it, with a marker line for any gap, and the number of omitted bytes.
     pub(super) fn to_text(&self) -> (String, u64) {
         let tail: Vec<u8> = self.tail.iter().copied().collect();
         if self.left_out == 0 {
             return (to_text(&[&self.head[..], &tail].concat()), 0);
         }
-        // A character that was cut where bytes are left out is left out, too.
+        // Also omit any character that the gap cuts in two.
         let (head, tail) = (without_cut_end(&self.head), without_cut_start(&tail));
         let left_out = self.left_out + (2 * PART_BYTES - head.len() - tail.len()) as u64;
         ([to_text(head), gap_line(left_out), to_text(tail)].concat(), left_out)
     }
 
-    /// What is here from a position on, with a line in place of what is not, and the position after it.
+    /// Returns the output from `position` on, with a marker line for any gap.
     pub(super) fn since(&self, position: u64) -> OutputPart {
         let (head, tail) = (self.head.len() as u64, self.tail.len() as u64);
         let after_gap = head + self.left_out;
@@ -53,7 +53,7 @@ impl Output {
     }
 }
 
-/// Text without the beginning of a character at its end. What is no text stays as it is.
+/// Strips an incomplete character from the end of UTF-8 text. Binary data is left unchanged.
 fn without_cut_end(bytes: &[u8]) -> &[u8] {
     match core::str::from_utf8(bytes) {
         Err(error) if error.error_len().is_none() => &bytes[..error.valid_up_to()],
@@ -61,7 +61,7 @@ fn without_cut_end(bytes: &[u8]) -> &[u8] {
     }
 }
 
-/// Text without the rest of a character at its beginning. What is no text stays as it is.
+/// Strips an incomplete character from the start of UTF-8 text. Binary data is left unchanged.
 fn without_cut_start(bytes: &[u8]) -> &[u8] {
     let rest = bytes.iter().take(3).take_while(|byte| **byte & 0xC0 == 0x80).count();
     let text = &bytes[rest..];
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fits_is_whole_whatever_its_pieces() {
+    fn short_output_is_kept_whole_for_any_chunk_size() {
         for piece in [1, 7, 4096, PART_BYTES, 2 * PART_BYTES] {
             let bytes: Vec<u8> = (0..2 * PART_BYTES).map(|at| b'a' + (at % 26) as u8).collect();
             let mut output = Output::default();
@@ -116,10 +116,10 @@ mod tests {
         output.add(&vec![b'x'; 3 * PART_BYTES]);
         let OutputPart { bytes, next, left_out } = output.since(3);
         assert_eq!(left_out, PART_BYTES as u64 + 3);
-        let told = |bytes: Vec<u8>| String::from_utf8(bytes).expect("letters").replace('x', "");
+        let without_x = |bytes: Vec<u8>| String::from_utf8(bytes).expect("letters").replace('x', "");
         assert_eq!(bytes.iter().filter(|byte| **byte == b'x').count(), 2 * PART_BYTES - 3);
-        assert_eq!((told(bytes), next), (gap_line(PART_BYTES as u64 + 3), 3 * PART_BYTES as u64 + 3));
-        assert_eq!(told(output.since(2 * PART_BYTES as u64).bytes), "\n[3 bytes left out]\n");
+        assert_eq!((without_x(bytes), next), (gap_line(PART_BYTES as u64 + 3), 3 * PART_BYTES as u64 + 3));
+        assert_eq!(without_x(output.since(2 * PART_BYTES as u64).bytes), "\n[3 bytes left out]\n");
         assert_eq!(output.since(next - 1), whole(b"x", next));
         assert_eq!(output.since(next + 9), whole(b"", next));
     }

@@ -1,5 +1,5 @@
-//! A simulated cluster with clients who submit jobs and repeat that when they must. In the end it checks that every acknowledged
-//! job is on every node and has ended exactly once, by its last attempt.
+//! A simulated cluster with clients that submit jobs and retry when necessary. At the end it checks that every
+//! acknowledged job is on every node and was ended exactly once, by its last attempt.
 
 use crate::faulty_node::{Defect, FaultyConfig, FaultyNode};
 use machine::{Command, CoreId, Instant, NodeId, Rng};
@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Servers, and one event log besides.
+/// The number of server nodes. The cluster also has one log node.
 pub(crate) const SERVERS: u16 = 4;
 pub(crate) const NODES: u16 = SERVERS + 1;
 
 /// How long a client waits for a response before it asks another node.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The most that attempts, back-off and elections may take once there are no more faults.
+/// The longest time that attempts, backoff and elections may take once faults have stopped.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(90);
 
 /// The core that has a node.
@@ -36,11 +36,11 @@ pub(crate) struct Submission {
     pub(crate) takes: Duration,
     pub(crate) status: i32,
     pub(crate) at_most_once: bool,
-    /// How many of its first attempts fail; it asks for as many retries.
+    /// The number of initial attempts that fail. The job requests the same number of retries.
     pub(crate) failures: u32,
-    /// What it reads.
+    /// The job's standard input.
     pub(crate) stdin: String,
-    /// The request under way, and since when.
+    /// The request in flight, and when it was sent.
     request: Option<(Client, Instant)>,
     pub(crate) acknowledged: bool,
 }
@@ -109,8 +109,8 @@ pub(crate) fn config() -> Config {
     config
 }
 
-/// What a program does, by its text: `run MILLISECONDS STATUS FAILURES`, where so many first attempts fail. It prints its job and
-/// its attempt.
+/// Simulates a program whose text is `run MILLISECONDS STATUS FAILURES`. Its first FAILURES attempts fail. It prints
+/// its job ID and attempt number.
 fn script(starts: Starts) -> impl FnMut(&Command, &mut Rng) -> ChildScript + 'static {
     move |command, _| {
         let variable = |name: &str| {
@@ -132,9 +132,9 @@ fn script(starts: Starts) -> impl FnMut(&Command, &mut Rng) -> ChildScript + 'st
 }
 
 impl Cluster {
-    pub(crate) fn new(seed: u64, faults: Faults, lies: BrokenGuarantees, defect: Defect) -> Self {
+    pub(crate) fn new(seed: u64, faults: Faults, broken: BrokenGuarantees, defect: Defect) -> Self {
         let config = FaultyConfig { config: config(), defect, lists: BTreeMap::new() };
-        Self::with_config(seed, config, (NODES, NODES), faults, lies)
+        Self::with_config(seed, config, (NODES, NODES), faults, broken)
     }
 
     /// Simulates a cluster of the first `size` machines. Clients also send their jobs to the other machines.
@@ -143,9 +143,9 @@ impl Cluster {
         config: FaultyConfig,
         (size, machines): (u16, u16),
         faults: Faults,
-        lies: BrokenGuarantees,
+        broken: BrokenGuarantees,
     ) -> Self {
-        let setup = Setup::new(config).nodes(machines).faults(faults).lies(lies);
+        let setup = Setup::new(config).nodes(machines).faults(faults).lies(broken);
         let mut simulation = Simulation::new(seed, setup);
         let starts = Starts::default();
         simulation.children(script(starts.clone()));
@@ -175,7 +175,7 @@ impl Cluster {
         self.alive().into_iter().find(|node| self.node(*node).is_leader())
     }
 
-    /// A job as the leader has it.
+    /// Returns the leader's copy of a job.
     pub(crate) fn leaders_job(&self, submission: usize) -> Option<&Job> {
         self.leader().and_then(|leader| self.job(leader, submission))
     }
@@ -197,7 +197,7 @@ impl Cluster {
         self.submissions[number].request = Some((client, self.simulation.now()));
     }
 
-    /// Clients read their responses, and ask another node where there is none.
+    /// Reads the clients' responses, and retries on another node where a request failed or timed out.
     fn check_responses(&mut self) -> Result<(), String> {
         for number in 0..self.submissions.len() {
             if self.submissions[number].acknowledged {
@@ -234,7 +234,7 @@ impl Cluster {
         self.check_responses()
     }
 
-    /// Runs for so long.
+    /// Runs the cluster for `span`.
     pub(crate) fn run_for(&mut self, span: Duration) -> Result<(), String> {
         const STEP: Duration = Duration::from_millis(50);
         let mut ran = Duration::ZERO;
@@ -245,12 +245,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs until something holds, or returns that it never did.
+    /// Runs until `holds` is true, or returns an error if it never is.
     pub(crate) fn run_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
         self.run_in_steps_until(Duration::from_millis(20), what, holds)
     }
 
-    /// The same, seen after so long at the latest.
+    /// Like `run_until`, but checks the condition after every `step`.
     pub(crate) fn run_in_steps_until(
         &mut self,
         step: Duration,
@@ -299,7 +299,7 @@ impl Cluster {
         self.check()
     }
 
-    /// What must hold for every job at the end.
+    /// Checks the final invariants of every job.
     fn check(&self) -> Result<(), String> {
         let mut starts: BTreeMap<JobId, Vec<u32>> = BTreeMap::new();
         for (job, attempt) in self.starts.borrow().iter() {
@@ -323,7 +323,7 @@ impl Cluster {
     }
 }
 
-/// It has ended exactly once, by its last attempt.
+/// Checks that the job was ended exactly once, by its last attempt.
 fn check_end(submission: &Submission, job: &Job) -> Result<(), String> {
     let wrong = |why: String| Err(format!("{}: {why}: {:#?}", submission.key, job.history));
     let is_final = |what: &&str| JobState::ALL.iter().any(|state| state.is_final() && state.name() == *what);
@@ -339,7 +339,7 @@ fn check_end(submission: &Submission, job: &Job) -> Result<(), String> {
             other => wrong(format!("it is {} without a result", other.name())),
         };
     };
-    // One that could not be started has printed nothing.
+    // A program that could not be started has printed nothing.
     if result.exit == 127 {
         return Ok(());
     }

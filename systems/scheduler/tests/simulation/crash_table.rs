@@ -1,5 +1,5 @@
-//! The rows of the crash table, simulated: a node is killed at the moment that the row names, over several seeds, and what the row
-//! promises must hold, with all that a cluster checks at its end.
+//! Simulates each row of the crash table over several seeds. A node is killed at the moment that the row describes. The
+//! row's expected outcome must hold, and so must the cluster's final checks.
 
 use crate::cluster::{Cluster, NODES, SERVERS, Submission};
 use crate::faulty_node::Defect;
@@ -24,13 +24,13 @@ pub(crate) fn job(millis: u64) -> Submission {
     Submission::new("job", Duration::from_millis(millis))
 }
 
-/// Runs until the leader has the first job so.
+/// Runs until the leader's copy of the first job satisfies the condition.
 pub(crate) fn until_job(
     cluster: &mut Cluster,
     what: &str,
-    is_so: impl Fn(&Job) -> bool,
+    condition: impl Fn(&Job) -> bool,
 ) -> Result<(), String> {
-    cluster.run_until(what, |cluster| cluster.leaders_job(0).is_some_and(&is_so))
+    cluster.run_until(what, |cluster| cluster.leaders_job(0).is_some_and(&condition))
 }
 
 /// Starts all nodes again, and checks the jobs.
@@ -61,7 +61,7 @@ fn a_leader_that_dies_before_it_acknowledges_loses_nothing_and_the_same_key_is_o
 }
 
 #[test]
-fn what_a_dead_leader_acknowledged_the_next_one_assigns() {
+fn next_leader_assigns_a_job_that_a_dead_leader_acknowledged() {
     over_seeds(|mut cluster| {
         let leader = cluster.leader().ok_or("no leader")?;
         cluster.submit(job(200), Some(leader));
@@ -82,7 +82,7 @@ fn an_assignment_that_was_not_sent_is_sent_as_the_same_attempt_by_the_next_leade
         cluster.run_in_steps_until(delay_min, "it is assigned", |cluster| {
             cluster.leaders_job(0).is_some_and(|job| job.state != JobState::Accepted)
         })?;
-        assert!(cluster.starts.borrow().is_empty(), "its worker has heard of it");
+        assert!(cluster.starts.borrow().is_empty(), "the worker has already started the job");
         kill(&mut cluster, leader);
         until_job(&mut cluster, "it has finished", |job| job.state == JobState::Finished)?;
         let attempt = cluster.leaders_job(0).map(|job| job.attempt);
@@ -127,7 +127,7 @@ fn a_worker_stores_a_result_until_it_is_committed() {
 }
 
 #[test]
-fn a_result_that_a_leader_had_is_at_every_node() {
+fn committed_result_survives_the_death_of_the_leader() {
     over_seeds(|mut cluster| {
         cluster.submit(job(100), None);
         until_job(&mut cluster, "it has finished", |job| job.state == JobState::Finished)?;
@@ -141,7 +141,7 @@ fn a_result_that_a_leader_had_is_at_every_node() {
 }
 
 #[test]
-fn a_worker_that_was_cut_off_stops_what_it_runs_before_it_is_elsewhere() {
+fn partitioned_worker_stops_its_job_before_it_is_reassigned() {
     over_seeds(|mut cluster| {
         cluster.submit(job(5000), None);
         until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
@@ -196,7 +196,7 @@ fn a_node_whose_disk_is_full_holds_its_jobs_to_their_limits_and_others_take_new_
 }
 
 #[test]
-fn two_at_once_may_die_and_a_minority_refuses() {
+fn cluster_survives_two_deaths_and_a_minority_rejects_requests() {
     over_seeds(|mut cluster| {
         let leader = cluster.leader().ok_or("no leader")?;
         let other = (0..SERVERS).find(|node| *node != leader).ok_or("alone")?;
@@ -248,7 +248,7 @@ fn a_large_snapshot_is_written_in_steps_and_is_whole_after_a_power_cut() {
             submission.stdin = "x".repeat(100_000);
             cluster.submit(submission, None);
         }
-        // Each is three entries or four, and the snapshot is due after 60. A part has three jobs.
+        // Each job takes three or four entries, and a snapshot is due after 60. Each snapshot part holds three jobs.
         cluster.run_until("every node has written its snapshot", |cluster| {
             let steps = |node| cluster.simulation.shard(NodeId(node), CoreId(0)).snapshot_steps;
             (0..NODES).all(|node| steps(node) >= 5)

@@ -1,4 +1,4 @@
-//! A node with a defect, to show that the tests notice it: the real one with one promise broken.
+//! Wraps the real node and breaks one of its guarantees, to show that the tests detect the defect.
 
 use machine::message::{Batch, Message as _};
 use machine::{
@@ -11,13 +11,13 @@ use scheduler::state_machine::{Change, Origin};
 use scheduler::{Config, Member, Node, Scheduler};
 use std::collections::BTreeMap;
 
-/// Which promise is broken.
+/// The guarantee that the node breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Defect {
     None,
     /// A job is acknowledged when it arrives.
     AcknowledgesEarly,
-    /// The result of an earlier attempt is taken for that of the last.
+    /// The result of an earlier attempt is accepted as that of the last.
     AcceptsOldAttempts,
 }
 
@@ -25,14 +25,14 @@ pub(crate) enum Defect {
 pub(crate) struct FaultyConfig {
     pub(crate) config: Config,
     pub(crate) defect: Defect,
-    /// The lists of the nodes that do not use the one in `config`.
+    /// The member lists of nodes that do not use the one in `config`.
     pub(crate) lists: BTreeMap<NodeId, Vec<Member>>,
 }
 
 pub(crate) struct FaultyNode {
     inner: Scheduler,
     defect: Defect,
-    /// Events that have left the disk no room for more of a snapshot.
+    /// The number of events that filled the snapshot's write buffer.
     pub(crate) snapshot_steps: usize,
 }
 
@@ -41,7 +41,7 @@ impl FaultyNode {
         self.inner.node().expect("one core has it")
     }
 
-    /// A result of an earlier attempt as one of the last.
+    /// Rewrites the result of an earlier attempt so that it appears to come from the last.
     fn falsified(&self, message: &ArchivedMessage) -> Option<Message> {
         let ArchivedMessage::Propose { origin, change } = message else { return None };
         let change = rkyv::deserialize::<Change, rkyv::rancor::Error>(change).ok()?;
@@ -54,7 +54,7 @@ impl FaultyNode {
     }
 }
 
-/// Events that go to the real node as they are.
+/// Forwards events unchanged to the real node.
 macro_rules! pass_on {
     ($($event:ident($($name:ident: $type:ty),*);)*) => {
         $(fn $event(&mut self, $($name: $type,)* cx: &mut impl Cx) {
@@ -124,7 +124,7 @@ impl Service for FaultyNode {
     }
 }
 
-/// The job that a whole request submits.
+/// Returns the ID of the job that a complete request submits.
 fn submitted_job(bytes: &[u8]) -> Option<JobId> {
     let text = core::str::from_utf8(bytes).ok()?.strip_prefix("POST /api/v1/jobs ")?;
     let (_, rest) = text.split_once("Idempotency-Key: ")?;

@@ -1,4 +1,4 @@
-//! Simulated clusters. They are one program, because the simulation is compiled anew for each.
+//! Simulated clusters. The tests share one binary, because each binary compiles the simulation again.
 
 mod cluster;
 mod crash_table;

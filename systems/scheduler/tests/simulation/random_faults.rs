@@ -9,14 +9,14 @@ use std::time::Duration;
 
 const SEEDS: u64 = 10;
 
-/// Within so many seeds each defect must be noticed.
+/// Each defect must be detected within this many seeds.
 const DEFECT_SEEDS: u64 = 60;
 
 const JOBS: usize = 8;
 
-/// Submits jobs over some seconds of faults, then ends those. Returns the hash of the trace, or what is wrong.
-fn run(seed: u64, faults: Faults, lies: BrokenGuarantees, defect: Defect) -> Result<u64, String> {
-    let mut cluster = Cluster::new(seed, faults, lies, defect);
+/// Submits jobs during several seconds of faults, and then stops the faults. Returns the trace hash or an error.
+fn run(seed: u64, faults: Faults, broken: BrokenGuarantees, defect: Defect) -> Result<u64, String> {
+    let mut cluster = Cluster::new(seed, faults, broken, defect);
     let mut rng = Seed::new(seed).stream("wishes");
     for number in 0..JOBS {
         let takes = Duration::from_millis(rng.between(1, 4000));
@@ -51,7 +51,7 @@ fn without_faults_every_job_succeeds_at_its_first_attempt() {
 }
 
 #[test]
-fn whatever_fails_an_acknowledged_job_ends_once_and_by_its_last_attempt() {
+fn under_all_faults_a_job_ends_once_and_by_its_last_attempt() {
     for_seeds(SEEDS, |seed| {
         let first = run(seed, all_faults(), BrokenGuarantees::none(), Defect::None)
             .unwrap_or_else(|why| panic!("{why}"));
@@ -63,8 +63,8 @@ fn whatever_fails_an_acknowledged_job_ends_once_and_by_its_last_attempt() {
 }
 
 #[track_caller]
-fn is_noticed(name: &str, lies: BrokenGuarantees, defect: Defect) {
-    let found = (0..DEFECT_SEEDS).find(|seed| run(*seed, all_faults(), lies, defect).is_err());
+fn is_noticed(name: &str, broken: BrokenGuarantees, defect: Defect) {
+    let found = (0..DEFECT_SEEDS).find(|seed| run(*seed, all_faults(), broken, defect).is_err());
     assert!(found.is_some(), "{name} was not noticed for {DEFECT_SEEDS} seeds");
 }
 
@@ -82,9 +82,9 @@ fn a_leader_that_accepts_results_of_old_attempts_is_noticed() {
 fn a_disk_that_loses_synced_data_is_noticed() {
     // Every disk reports data as durable that is not: a power cut at a majority loses acknowledged jobs, or the Raft group
     // itself finds a contradiction and stops.
-    let lies = BrokenGuarantees { unsynced: 700, ..BrokenGuarantees::none() };
+    let broken = BrokenGuarantees { unsynced: 700, ..BrokenGuarantees::none() };
     let is_unnoticed = (0..DEFECT_SEEDS).all(|seed| {
-        let outcome = std::panic::catch_unwind(|| run(seed, all_faults(), lies, Defect::None));
+        let outcome = std::panic::catch_unwind(|| run(seed, all_faults(), broken, Defect::None));
         matches!(outcome, Ok(Ok(_)))
     });
     assert!(!is_unnoticed, "lost data was not noticed for {DEFECT_SEEDS} seeds");

@@ -1,5 +1,5 @@
-//! Nodes that are told to stop: what runs there ends, what has not started goes elsewhere, and nothing is lost. And a cluster that
-//! has nothing to do: it is quiet, and still notices a dead leader.
+//! Tests of graceful shutdown: running jobs finish, unstarted jobs move to other nodes, and nothing is lost. Also tests
+//! that an idle cluster is quiet but still detects a dead leader.
 
 use crate::cluster::{Cluster, NODES, SERVERS, Submission};
 use crate::crash_table::{job, over_seeds, settle, until_job};
@@ -8,7 +8,7 @@ use scheduler::job::JobState;
 use scheduler::state_machine::NODE_STOPPED;
 use std::time::Duration;
 
-/// Runs until these nodes have left, each when it says that it may, as its process would.
+/// Runs until these nodes have exited. Each is killed once it reports that its shutdown is complete.
 fn until_left(cluster: &mut Cluster, nodes: &[u16]) -> Result<(), String> {
     const STEP: Duration = Duration::from_millis(50);
     for _ in 0..200 {
@@ -32,14 +32,14 @@ fn submit_once_only(cluster: &mut Cluster, key: &str, takes: Duration) {
 }
 
 #[test]
-fn a_worker_that_is_told_to_stop_lets_its_job_end() {
+fn stopping_worker_lets_its_job_finish() {
     over_seeds(|mut cluster| {
         submit_once_only(&mut cluster, "job", Duration::from_secs(4));
         until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
         let worker = cluster.leaders_job(0).and_then(|job| job.worker).ok_or("nobody has it")?;
         cluster.simulation.drain(NodeId(worker));
         until_left(&mut cluster, &[worker])?;
-        // The leader may not have heard yet that a majority has the result.
+        // The leader may not know yet that a majority has the result.
         until_job(&mut cluster, "it has ended", |job| job.state != JobState::Running)?;
         let job = cluster.leaders_job(0).ok_or("gone")?;
         assert_eq!((job.state, job.worker), (JobState::Finished, Some(worker)), "{:#?}", job.history);
@@ -96,14 +96,14 @@ fn a_job_that_does_not_end_in_time_goes_elsewhere_with_that_reason() {
             job.state == JobState::Running && job.worker != Some(worker)
         })?;
         let job = cluster.leaders_job(0).ok_or("gone")?;
-        let is_told = job.history.iter().any(|event| event.why == NODE_STOPPED);
-        assert!(is_told && job.attempt == 2, "{:#?}", job.history);
+        let has_reason = job.history.iter().any(|event| event.why == NODE_STOPPED);
+        assert!(has_reason && job.attempt == 2, "{:#?}", job.history);
         settle(&mut cluster)
     });
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_hands_leadership_on() {
+fn stopping_leader_transfers_leadership() {
     over_seeds(|mut cluster| {
         let leader = cluster.leader().ok_or("no leader")?;
         cluster.simulation.drain(NodeId(leader));
@@ -148,7 +148,7 @@ fn an_idle_cluster_sends_few_messages_and_notices_a_leader_that_stands_still() {
             (0..SERVERS).any(|node| node != leader && leads(node))
         })?;
         let took = cluster.simulation.now().since(paused);
-        // Two may stand for election at once, and once more.
+        // Allow for a split vote and a second election.
         assert!(took <= Duration::from_secs(3), "another leads after {took:?}");
         settle(&mut cluster)
     });

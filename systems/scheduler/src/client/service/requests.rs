@@ -1,4 +1,4 @@
-//! Requests of browsers to the client page, and of programs to the JSON interface, which are forwarded to the nodes.
+//! Handles browser requests to the client page, and forwards JSON API requests to the nodes.
 
 use super::{ClientPage, Purpose};
 use crate::api::{JOB_BYTES_MAX, http_config};
@@ -11,7 +11,7 @@ use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Rou
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Endpoint {
     Page,
-    /// The page's form: its button is in the body.
+    /// The page's form. The request body names the button that was pressed.
     Form,
     CreatePayload,
     SendPayload,
@@ -24,7 +24,7 @@ pub(super) enum Endpoint {
     StopNode,
 }
 
-/// The events that update open pages.
+/// The event stream that updates open pages.
 pub(super) const UPDATES: u16 = 1;
 
 const NOTHING_HERE: &str = "there is nothing here";
@@ -116,7 +116,7 @@ impl ClientPage {
         }
     }
 
-    /// After a button: the page again (RFC 9110, section 15.4.4).
+    /// Redirects to the page after a button press (RFC 9110, section 15.4.4).
     pub(super) fn return_to_page(&mut self, id: RequestId, cx: &mut impl Context) {
         self.polled_at = None;
         self.server.respond(id, Response::empty(303).with(&[("Location", "/")]), cx);
@@ -127,7 +127,7 @@ impl ClientPage {
             Method::Get | Method::Head => "GET",
             Method::Post => "POST",
             _ => {
-                let why = "this can be asked by GET and POST only";
+                let why = "only GET and POST are allowed";
                 return self.server.refuse(request.id, 405, why, cx);
             }
         };
@@ -139,7 +139,7 @@ impl ClientPage {
         self.is_quiet &= method == "GET";
         let has_key = outgoing.fields.iter().any(|(name, _)| name == "idempotency-key");
         if method == "POST" && !has_key {
-            // So that it is one job, whichever node takes it and however often it is sent.
+            // Add a key, so that resending the request to any node cannot create a duplicate job.
             let key = format!("client-{:016x}{:016x}", self.rng.next_u64(), self.rng.next_u64());
             outgoing.fields.push(("idempotency-key".to_owned(), key.into_bytes()));
         }
