@@ -1,7 +1,8 @@
-//! A web server whose answers take known times, to hold a load generator against: `known_times [CORE]`.
+//! A web server with known response times, for checking the accuracy of a load generator: `known_times [CORE]`.
 //!
-//! Of a hundred requests 80 are answered after 10 ms, 13 after 20 ms, 6 after 40 ms, and one never. Given a core, it never sleeps
-//! there: waking would add to each time. `scripts/clients/loadgen_known_times.py` uses it.
+//! Of every hundred requests, 80 are answered after 10 ms, 13 after 20 ms, 6 after 40 ms, and one is never answered. If
+//! a core is given, the server spins on it instead of sleeping, because waking up would add to each time.
+//! `scripts/clients/loadgen_known_times.py` uses this server.
 
 use machine::{ConnId, Context, Input, Instant, ListenerId, Listening, Service, TimerId};
 use reactor::{ExitError, RuntimeConfig};
@@ -9,14 +10,14 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Up to which of a hundred requests an answer takes so many milliseconds.
+/// Pairs of a cumulative percentage of requests and their delay in milliseconds.
 const DELAYS: [(u64, u64); 3] = [(80, 10), (93, 20), (99, 40)];
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 #[derive(Default)]
 struct KnownTimes {
     requests: u64,
-    /// A queue and a timer for each delay: those of one are due in the order in which they came.
+    /// One queue per delay, each with its own timer. Requests with the same delay are due in the order of arrival.
     due: [VecDeque<(Instant, ConnId)>; DELAYS.len()],
 }
 
@@ -39,7 +40,7 @@ impl Service for KnownTimes {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
-        // One request at a time on a connection, and no body.
+        // Assume one request at a time per connection, without a body.
         if !input.bytes().ends_with(b"\r\n\r\n") {
             return;
         }

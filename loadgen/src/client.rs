@@ -1,5 +1,6 @@
-//! The client that sends the load: one [`Client`] on each core, a service like any other, so that what it measures is
-//! tested in simulated time. It connects, sends what is due, checks the replies and follows the redirects of a cluster.
+//! The client that generates the load. Each core runs one [`Client`], which connects, sends the requests that are due,
+//! checks the replies and follows cluster redirects. It is an ordinary service, so its measurements can be tested in
+//! simulated time.
 
 mod cluster_routing;
 mod connections;

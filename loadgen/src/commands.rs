@@ -1,4 +1,4 @@
-//! The commands of the program, one file each.
+//! The subcommands, one module each.
 
 mod agents;
 mod check;
@@ -15,11 +15,11 @@ use crate::report::{compare, write_page};
 use reactor::ExitError;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Returns the exit status.
+/// Runs the subcommand and returns the exit status.
 pub(crate) fn execute(cli: Cli) -> Result<u8, ExitError> {
     match cli.command {
         Command::Run(mut args) => {
-            // Without the program and `run`.
+            // Skip the program name and `run`.
             args.arguments = std::env::args().skip(2).collect();
             run::run(RunPlan::new(*args, random_seed())?)
         }
@@ -38,7 +38,7 @@ pub(crate) fn execute(cli: Cli) -> Result<u8, ExitError> {
     }
 }
 
-/// For runs without --seed.
+/// Returns a seed for runs without --seed.
 fn random_seed() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     (since.as_nanos() as u64 ^ u64::from(std::process::id()) << 40) >> 11

@@ -1,16 +1,16 @@
-//! A load generator for tens of thousands of connections that shows what a request costs, and whether the measurement is
-//! valid. It knows the protocols of the servers that it measures, and nothing else about them.
+//! A load generator for tens of thousands of connections. It measures throughput and latency, and reports whether the
+//! measurement is valid. It depends only on the protocols of the servers that it measures, not on their code.
 //!
-//! Its folders are layers. Each uses those above it in this table and knows none below it:
+//! The modules form layers. Each may use only the modules above it in this table:
 //!
-//! | folder | what |
+//! | module | purpose |
 //! |---|---|
-//! | `options` | the command line and scenario files, as they were typed |
-//! | `plan` | what that means: the operations, when each is due, the stages of a run |
-//! | `measurement` | what is recorded: times, errors, the history and its checks, the machine |
-//! | `client` | connects, sends and reads, on each core |
-//! | `report` | the verdict, tables, files, the page, the comparison of two runs |
-//! | `commands` | what the program does for each command, here and on agents |
+//! | `options` | parses the command line and scenario files |
+//! | `plan` | derives the operations, their due times and the stages of a run |
+//! | `measurement` | records times, errors and the environment, and checks histories |
+//! | `client` | connects, sends requests and reads replies on each core |
+//! | `report` | produces the verdict, tables, result files, the HTML page and comparisons |
+//! | `commands` | implements the subcommands, locally and on agents |
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,7 @@
-//! What is measured during a run: times, errors, each second, the server's own counters, what the machine did meanwhile,
-//! and, if asked for, every read and write, from which lost writes and violations of linearizability are found.
+//! The data recorded during a run: times, errors, a per-second timeline, the server's own counters and the state of the
+//! machine. Optionally, every read and write is recorded too, to detect lost writes and violations of linearizability.
 //!
-//! One rule holds everywhere: time that the generator or its machine lost is shown, and never counted as the server's.
+//! Time lost by the generator or its machine is always reported, and is never attributed to the server.
 
 mod cpu_usage;
 mod environment;

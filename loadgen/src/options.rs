@@ -1,4 +1,4 @@
-//! What was typed: the command line, its units and lists, and scenario files.
+//! Parses the command line, including its units and lists, and scenario files.
 
 mod arguments;
 mod cli;

@@ -1,5 +1,5 @@
-//! What a run does, with every default filled in and every option checked: a [`RunPlan`] can be run. From the seed of its
-//! [`Load`] follows every operation, and from its rate when each request is due.
+//! Turns options into a validated [`RunPlan`] with all defaults filled in. The seed of its [`Load`] determines every
+//! operation, and the rate determines when each request is due.
 
 mod addresses;
 mod cluster_map;

@@ -1,5 +1,4 @@
-//! What a run has found, for people and for programs: the verdict, tables, the files of a folder, the page, and the
-//! comparison of two runs.
+//! Presents the results of a run: the verdict, tables, result files, the HTML page, and the comparison of two results.
 
 mod comparison;
 mod histogram_files;

@@ -1,6 +1,6 @@
-//! What the program measures, compared with a server that replies after a known time. The server records what its own clock
-//! saw, and the simplest possible client measures the way between the two at the same time. So a machine that is busy with
-//! other things makes all three late and none wrong.
+//! Checks loadgen's measurements against a server with known reply times. The server records its own timings, and a
+//! minimal client measures the round trip at the same time. Background load on the machine therefore delays all three
+//! alike and does not fail the tests.
 
 mod support;
 
@@ -14,24 +14,24 @@ use support::{run_json, signal, take_command, temporary_path};
 
 type Replies = Arc<Mutex<Vec<WrittenReply>>>;
 
-/// What the server saw of a reply, in µs.
+/// The server's own timing of a reply, in µs.
 #[derive(Clone, Copy)]
 struct WrittenReply {
-    /// From reading the request to writing it.
+    /// The time from reading the request to writing the reply.
     took: u64,
-    /// How much later than planned it was written: what the machine took from the server.
+    /// How much later than planned the reply was written, because the machine delayed the server.
     late: u64,
 }
 
 #[derive(Clone, Copy)]
 enum Delay {
-    /// Each reply comes so long after its request.
+    /// Each reply is sent this long after its request.
     Fixed(Duration),
-    /// The server is silent at the beginning of each period, and else replies at once.
+    /// The server stalls at the start of each period, and otherwise replies immediately.
     Stalls { period: Duration, silent: Duration },
 }
 
-/// A server without any value: reads are answered with a null.
+/// Starts a server that answers every read with a null.
 fn serve(delay: Delay) -> (SocketAddr, Replies) {
     let replies = Replies::default();
     let (written, started) = (replies.clone(), Instant::now());
@@ -50,7 +50,7 @@ fn reply(mut stream: TcpStream, delay: Delay, started: Instant, written: &Replie
                 _ => b"$-1\r\n",
             };
             let due = wait(delay, started, read_at);
-            // Measured before it is written: afterwards this thread may have to wait for a processor.
+            // Measure before the write, because this thread may be descheduled after it.
             let took = read_at.elapsed().as_micros() as u64;
             if stream.write_all(reply).is_err() {
                 return;
@@ -61,7 +61,7 @@ fn reply(mut stream: TcpStream, delay: Delay, started: Instant, written: &Replie
     }
 }
 
-/// Waits until a reply is due, and returns when that was. The last part is spent spinning, since a sleep ends late.
+/// Waits until a reply is due, and returns that time. It spins for the last part, because a sleep overshoots.
 fn wait(delay: Delay, started: Instant, read_at: Instant) -> Instant {
     let until = match delay {
         Delay::Fixed(span) => read_at + span,
@@ -81,7 +81,7 @@ fn wait(delay: Delay, started: Instant, read_at: Instant) -> Instant {
     until
 }
 
-/// `run.json`, and the shortest service time, µs.
+/// Runs loadgen, and returns its `run.json` and the shortest service time in µs.
 fn loadgen(target: SocketAddr, options: &str, name: &str) -> (serde_json::Value, u64) {
     let out = temporary_path(name);
     let line = format!("run resp://{target} --no-preload --mix get=1 --seed 1 {options} --out");
@@ -101,8 +101,9 @@ fn loadgen(target: SocketAddr, options: &str, name: &str) -> (serde_json::Value,
 /// Tests that measure time run one at a time.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// The simplest client: each connection has a thread that writes a request every `interval`, blocks in `read`, and reads the
-/// clock before and after. The function that it returns stops that, and gives how long each request took, µs.
+/// Starts a minimal reference client. Each connection has a thread that writes a request every `interval`, blocks in
+/// `read`, and reads the clock before and after. The returned function stops the client and returns the duration of
+/// each request in µs.
 fn simple_client(target: SocketAddr, connections: u32, interval: Duration) -> impl FnOnce() -> Vec<u64> {
     let stop = Arc::new(AtomicBool::new(false));
     let thread = |connection| {
@@ -136,13 +137,13 @@ fn request_times(target: SocketAddr, interval: Duration, stop: &AtomicBool) -> V
     took
 }
 
-/// The machine can only add to the time of a request, so the shortest of two hundred is compared.
+/// Noise from the machine can only lengthen a request, so the test compares the shortest of two hundred.
 #[test]
 fn a_known_time_is_measured_to_two_percent() {
     let _alone = ALONE.lock();
     for (name, span) in [("short", Duration::from_millis(5)), ("long", Duration::from_millis(40))] {
         let (target, written) = serve(Delay::Fixed(span));
-        // As many connections and as fast, but a little slower, so that the two do not keep in step.
+        // Use as many connections as loadgen, at a slightly lower rate so that the two do not synchronize.
         let stop_simple = simple_client(target, 4, Duration::from_millis(103));
         let (_, measured) = loadgen(target, "-c 4 --rate 40 -d 5s", name);
         let simple = stop_simple();
@@ -159,24 +160,25 @@ fn a_known_time_is_measured_to_two_percent() {
     }
 }
 
-/// One request in ten is due while the server is silent, so the p99 is near the whole silence. A closed loop has only one
-/// slow reply for each connection and silence.
+/// One request in ten is due during a stall, so the p99 is close to the length of a stall. A closed loop sees only one
+/// slow reply per connection and stall.
 #[test]
-fn a_stall_is_measured_whole_and_a_closed_loop_misses_it() {
+fn an_open_loop_measures_a_stall_that_a_closed_loop_misses() {
     let _alone = ALONE.lock();
     let (period, silent) = (Duration::from_secs(2), Duration::from_millis(200));
     let (target, written) = serve(Delay::Stalls { period, silent });
     let (json, _) = loadgen(target, "-c 20 --rate 1000 -d 20s", "stalls");
     let response = |name: &str| json["latency_us"]["response"][name].as_u64().unwrap();
     let (p50, p99, p99_9, max) = (response("p50"), response("p99"), response("p99_9"), response("max"));
-    // The machine can prolong a silence, and delay the reading of a reply.
+    // The machine can prolong a stall, and can delay the reading of a reply.
     let late = written.lock().unwrap().iter().map(|reply| reply.late).max().unwrap();
     let hiccup = json["hiccup_us"]["max"].as_u64().unwrap();
     println!(
         "p50 {p50} p99 {p99} p99.9 {p99_9} max {max}, the server late by {late}, the generator by {hiccup}"
     );
     assert_eq!(json["requests"], 20_000);
-    // Arrivals are even: a tenth of those in a silence of 200 ms waits for 180 ms and more, and so on.
+    // Arrivals are evenly spaced, so a tenth of the requests in a 200 ms stall wait at least 180 ms, and a hundredth at
+    // least 198 ms.
     let near = |measured: u64, truth: u64| {
         let allowed = (truth / 50).max(10_000);
         measured + allowed >= truth && measured <= truth + allowed + late + hiccup
@@ -185,10 +187,10 @@ fn a_stall_is_measured_whole_and_a_closed_loop_misses_it() {
     assert!(near(p99, 180_000) && near(p99_9, 198_000) && near(max, 200_000), "{p99} {p99_9} {max}");
     let closed = redis_benchmark(target);
     println!("redis-benchmark measures p99 {closed} µs");
-    assert!(closed < p99 / 2, "a closed loop cannot see it: {closed}");
+    assert!(closed < p99 / 2, "a closed loop should miss the stall: {closed}");
 }
 
-/// The p99 that redis-benchmark measures with the same server, in µs.
+/// Returns the p99 that redis-benchmark measures against the same server, in µs.
 fn redis_benchmark(target: SocketAddr) -> u64 {
     let output = Command::new("redis-benchmark")
         .args(["-h", "127.0.0.1", "-p", &target.port().to_string(), "-c", "20", "-n", "200000", "--csv"])
@@ -227,7 +229,7 @@ fn a_machine_that_stalls_makes_a_run_invalid() {
 }
 
 #[test]
-fn a_scenario_fails_when_its_options_say_so() {
+fn a_scenario_fails_when_a_fail_if_condition_is_true() {
     let (target, _) = serve(Delay::Fixed(Duration::ZERO));
     let options = "--rate 100 --duration 300ms --no-preload --fail-if requests<1G";
     let line = format!("scenario scenarios/too-much.toml --target resp://{target} -- {options}");
@@ -255,6 +257,6 @@ fn a_sweep_ends_at_the_first_interrupt_in_any_run() {
     assert!(child.wait().unwrap().success());
     // On a slow machine the signal may arrive in a later run.
     let at = ended_early.as_deref().and_then(|text| text.strip_suffix(" of 8")?.parse::<u32>().ok());
-    assert_eq!(at, Some(runs), "it did not end with the last run that was begun");
-    assert!((3..8).contains(&runs), "{runs} runs were begun");
+    assert_eq!(at, Some(runs), "the sweep did not stop at the last run that it started");
+    assert!((3..8).contains(&runs), "{runs} runs were started");
 }

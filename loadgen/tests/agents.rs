@@ -1,4 +1,5 @@
-//! Several agents do what one process with as many cores does: the same operations, every connection, all of the rate.
+//! Checks that several agents generate the same operations, connections and rate as one process with the same number of
+//! cores.
 
 mod support;
 
@@ -9,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use support::{loadgen, run_json, serve_replies, signal, temporary_path};
 
-/// A server without any value, and the keys that it was asked for.
+/// Starts a server that stores nothing. Returns its address and the list of keys requested from it.
 fn serve() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let keys: Arc<Mutex<Vec<String>>> = Arc::default();
     let asked = keys.clone();
@@ -53,7 +54,7 @@ impl Drop for Agent {
     }
 }
 
-/// `run.json`, and the keys that the server was asked for, in order.
+/// Runs loadgen, and returns its `run.json` and the sorted keys that it requested.
 fn run(name: &str, options: &str) -> (serde_json::Value, Vec<String>) {
     let (target, keys) = serve();
     let out = temporary_path(name);
@@ -68,7 +69,7 @@ fn run(name: &str, options: &str) -> (serde_json::Value, Vec<String>) {
 }
 
 #[test]
-fn agents_together_are_one_process_with_the_sum_of_cores() {
+fn agents_match_one_process_with_the_same_number_of_cores() {
     let (single, single_keys) = run("single", "--cores 0,1");
     let agents = [Agent::start(""), Agent::start("")];
     let both = format!("--agents {},{}", agents[0].address, agents[1].address);
@@ -103,7 +104,7 @@ fn an_agent_with_a_key_refuses_others() {
         assert!(errors.contains("key") || errors.contains("cannot be reached"), "{errors}");
     }
     assert_eq!(loadgen("agent --listen 0.0.0.0:0").output().unwrap().status.code(), Some(2));
-    // Something else than a greeting ends the connection, and not the agent.
+    // An invalid handshake closes the connection but does not stop the agent.
     let mut stream = TcpStream::connect(&agent.address).unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let _ = stream.read_to_end(&mut Vec::new());
@@ -112,7 +113,8 @@ fn an_agent_with_a_key_refuses_others() {
     [key, other].into_iter().for_each(|file| std::fs::remove_file(file).unwrap());
 }
 
-/// A run of a minute on this agent that has begun, and the keys that its server was asked for.
+/// Starts a one-minute run on this agent and waits for its first request. Returns the coordinator's process and the
+/// list of requested keys.
 fn start_run(agent: &Agent) -> (Child, Arc<Mutex<Vec<String>>>) {
     let (target, keys) = serve();
     let load = "--no-preload --mix get=1 -c 2 --rate 500 -d 60s";
@@ -120,31 +122,31 @@ fn start_run(agent: &Agent) -> (Child, Arc<Mutex<Vec<String>>>) {
     let run = run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let started = Instant::now();
     while keys.lock().unwrap().is_empty() {
-        assert!(started.elapsed() < Duration::from_secs(20), "it never began");
+        assert!(started.elapsed() < Duration::from_secs(20), "the run never started");
         std::thread::sleep(Duration::from_millis(10));
     }
     (run, keys)
 }
 
 #[test]
-fn a_run_ends_on_its_agents_with_the_program_that_ordered_it() {
+fn agents_stop_a_run_when_its_coordinator_exits() {
     let agent = Agent::start("");
-    let (mut ordering, _) = start_run(&agent);
-    signal(&ordering, "-TERM");
-    ordering.wait().unwrap();
-    // An agent that still has the first run would not greet.
+    let (mut coordinator, _) = start_run(&agent);
+    signal(&coordinator, "-TERM");
+    coordinator.wait().unwrap();
+    // An agent that was still busy with the first run would not complete the handshake.
     let (next, _) = run("after", &format!("--agents {}", agent.address));
     assert_eq!(next["requests"], 1_000);
 }
 
 #[test]
-fn an_agent_that_is_stopped_ends_with_its_run() {
+fn stopping_an_agent_stops_its_run() {
     Agent::start("").stop("-TERM");
     for signal in ["-TERM", "-INT"] {
         let mut agent = Agent::start("");
         let (mut run, keys) = start_run(&agent);
         agent.stop(signal);
-        // The coordinator has the result until then.
+        // The coordinator still receives the partial result.
         assert_eq!(run.wait().unwrap().code(), Some(0), "{signal}");
         let count = keys.lock().unwrap().len();
         std::thread::sleep(Duration::from_millis(200));

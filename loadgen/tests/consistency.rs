@@ -1,5 +1,5 @@
-//! A server that breaks its promises is detected: one that answers from an old copy, and one that forgets acknowledged
-//! writes. A server that keeps them is not accused.
+//! Checks that loadgen detects a server that serves stale reads or loses acknowledged writes, and reports nothing for a
+//! correct server.
 
 mod support;
 
@@ -15,7 +15,7 @@ type Values = BTreeMap<String, String>;
 #[derive(Default)]
 struct Store {
     values: Values,
-    /// Reads are answered from here if there is one.
+    /// If present, reads are answered from this stale copy.
     old_copy: Option<Values>,
 }
 
@@ -45,7 +45,7 @@ fn loadgen(line: &str) -> Output {
     output
 }
 
-/// The output and the status of `loadgen check` after two seconds with this store.
+/// Records a two-second history against this store, and returns the output and exit status of `loadgen check`.
 fn check(name: &str, store: &SharedStore) -> (String, Option<i32>) {
     let (target, file) = (serve(store), temporary_path(name));
     let run = loadgen(&format!(
@@ -78,7 +78,7 @@ fn a_server_that_answers_from_an_old_copy_is_not_linearizable() {
     assert!(output.contains("key 0: version "), "{output}");
 }
 
-/// Two runs: in the second the store goes back to its values of half a second before. Both send an event by UDP.
+/// Performs two runs. In the second, the store rolls back by half a second. Both send an event by UDP.
 #[test]
 fn lost_acknowledged_writes_are_counted() {
     for forgets in [false, true] {
@@ -96,7 +96,7 @@ fn lost_acknowledged_writes_are_counted() {
             }
             UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"went back", events).unwrap();
         });
-        // Few writes to many keys: most of what is lost is not written again before the end.
+        // With few writes to many keys, most lost writes are not overwritten before the run ends.
         let run = loadgen(&format!(
             "run resp://{target} -c 8 -k 2000 -m get=50,set=50 -d 4s --rate 1k --seed 1 --events {events} -o {}",
             out.display()

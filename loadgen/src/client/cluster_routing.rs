@@ -1,6 +1,6 @@
-//! Which node of a cluster a request goes to, and the requests that wait for a free connection there. A node without room
-//! does not hold up requests to others. What waits keeps its times, and so does a request that is redirected: the time
-//! that it took to find the right node is part of its response time.
+//! Routes requests to cluster nodes, and queues those that wait for a free connection. Each node has its own queue, so
+//! a busy node does not delay requests to other nodes. Queued and redirected requests keep their timestamps, so the
+//! time spent finding the right node is part of the response time.
 
 use super::request::Request;
 use crate::plan::{NODES_MAX, SLOTS};
@@ -8,21 +8,21 @@ use machine::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 
-/// How often a request is redirected before it counts as failed.
+/// The maximum number of redirects for one request. After that, the request counts as failed.
 pub(super) const REDIRECTS_MAX: u8 = 16;
 
-/// Where a node says that a request belongs.
+/// A parsed `MOVED` or `ASK` reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Redirect {
     slot: u16,
     node: SocketAddr,
-    /// Whether it is for this request only (`ASK`), or for the slot from now on (`MOVED`).
+    /// Whether the redirect applies to this request only (`ASK`) or to all later requests for the slot (`MOVED`).
     pub(super) once: bool,
 }
 
 impl Redirect {
-    /// From an error message of the node `from`; none when that is no redirect. Nodes can have names, or none: then it is
-    /// the address of the one that speaks.
+    /// Parses an error message from the node `from`. Returns `None` if it is not a redirect. Host names are looked up
+    /// in `names`, and an empty or unknown (`?`) host means the address of `from`.
     pub(super) fn parse(message: &[u8], names: &BTreeMap<String, IpAddr>, from: SocketAddr) -> Option<Self> {
         let message = core::str::from_utf8(message).ok()?;
         let mut words = message.split(' ');
@@ -54,9 +54,9 @@ pub(super) struct ClusterRouting {
     /// The node of each slot.
     owners: Box<[u16]>,
     pub(super) nodes: Vec<SocketAddr>,
-    /// By node.
+    /// One queue per node.
     queues: Vec<VecDeque<QueuedRequest>>,
-    /// Over all nodes.
+    /// The total length of all queues.
     pub(super) queued: usize,
 }
 
@@ -72,7 +72,8 @@ impl ClusterRouting {
         self.owners[usize::from(slot_of(key))]
     }
 
-    /// Returns the node that a redirect names, and whether it is new; none when there are too many.
+    /// Applies a redirect. Returns the index of its node and whether that node is new, or `None` if a new node would
+    /// exceed [`NODES_MAX`].
     pub(super) fn learn(&mut self, redirect: Redirect) -> Option<(u16, bool)> {
         let known = self.nodes.iter().position(|node| *node == redirect.node);
         let (node, is_new) = match known {
@@ -106,7 +107,7 @@ impl ClusterRouting {
         Some(first)
     }
 
-    /// Removes and returns those that have waited since before `then`.
+    /// Removes and returns the requests that have been waiting since before `then`.
     pub(super) fn expire(&mut self, then: Instant) -> Vec<Request> {
         let mut expired = Vec::new();
         for queue in &mut self.queues {
@@ -121,7 +122,8 @@ impl ClusterRouting {
     }
 }
 
-/// The slot of a key: CRC16 (XMODEM) of what is in its first braces, if anything is, else of all of it.
+/// Returns the slot of a key: the CRC16 (XMODEM) of its hash tag (the non-empty text in its first pair of braces), or
+/// of the whole key if it has no tag.
 pub(super) fn slot_of(key: &[u8]) -> u16 {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];
@@ -154,7 +156,7 @@ mod tests {
 
     #[test]
     fn slots_are_those_of_redis() {
-        // 0x31c3 is CRC16/XMODEM of "123456789"; the others were asked of a redis-server.
+        // 0x31c3 is the CRC16/XMODEM of "123456789". The other values come from redis-server.
         assert_eq!(slot_of(b"123456789"), 0x31c3);
         assert_eq!(slot_of(b"foo"), 12_182);
         assert_eq!(slot_of(b"{foo}bar"), 12_182);
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_are_told_from_other_errors() {
+    fn redirects_are_distinguished_from_other_errors() {
         let node = "127.0.0.1:7001".parse().unwrap();
         let names = BTreeMap::from([("one.test".to_owned(), "10.0.0.1".parse().unwrap())]);
         let parse = |message: &[u8]| Redirect::parse(message, &names, node);
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_slot_is_remembered_and_one_being_moved_is_not() {
+    fn moved_updates_the_slot_owner_and_ask_does_not() {
         let nodes: Vec<SocketAddr> = vec!["10.0.0.1:1".parse().unwrap(), "10.0.0.2:1".parse().unwrap()];
         let mut routing = ClusterRouting::new(&nodes, &[0; SLOTS]);
         let redirect = Redirect { slot: slot_of(b"k"), node: nodes[1], once: true };

@@ -1,5 +1,6 @@
-//! The connections of one core: what is in flight on each, and which has room for another request. Requests go to the one
-//! that has been free for longest, so the load is spread, and a connection that was free when a request was due carries it.
+//! Tracks the connections of one core and the requests in flight on each. A request goes to the connection that has
+//! been free the longest. This spreads the load, and picks a connection that was already free when the request was due,
+//! if there is one.
 
 use super::protocol::ReplyReader;
 use super::request::Request;
@@ -9,22 +10,22 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-/// All connections of one core. Each has an index that stays the same when it is replaced, since target and source follow
-/// from it. In a cluster each leads to one node, else all to node 0.
+/// All connections of one core. A connection keeps its index when it is reopened, because the index determines its
+/// target and source addresses. Outside a cluster, all connections belong to node 0.
 #[derive(Debug)]
 pub(super) struct Connections {
     protocol: Protocol,
     all: Vec<Connection>,
-    /// The index of each connection by that of its `ConnId`.
+    /// Maps the index of a `ConnId` to an index in `all`.
     by_conn: Vec<u32>,
     nodes: Vec<Node>,
     /// How many requests may be in flight on each connection.
     depth: usize,
     /// How long a connection waits after a response before it is free.
     pub(super) think_time: Duration,
-    /// Those that wait, the first to be free first.
+    /// The connections in their think time, ordered by when it ends.
     thinking: VecDeque<(Instant, u32)>,
-    /// How many are open.
+    /// The number of open connections.
     pub(super) open: usize,
     pub(super) in_flight: usize,
 }
@@ -38,7 +39,7 @@ struct Connection {
     reader: ReplyReader,
     in_flight: VecDeque<Request>,
     free_since: Instant,
-    /// Whether it is in the queue of its node.
+    /// Whether the connection is in its node's `free` queue.
     is_queued: bool,
     is_thinking: bool,
     opens_after_thinking: bool,
@@ -52,7 +53,7 @@ struct Node {
 }
 
 impl Connections {
-    /// `count` connections, distributed over the nodes in turn.
+    /// Creates `count` connections, assigned to the nodes round-robin.
     pub(super) fn new(load: &Load, count: usize, depth: usize, nodes: usize) -> Self {
         let node = |_| Node { free: VecDeque::with_capacity(count / nodes + 1), open: 0 };
         let mut connections = Self {
@@ -70,7 +71,7 @@ impl Connections {
         connections
     }
 
-    /// Adds a node with so many connections; returns the index of the first.
+    /// Adds a node with `count` connections. Returns the index of the first connection.
     pub(super) fn add_node(&mut self, count: usize) -> u32 {
         let first = self.all.len() as u32;
         self.nodes.push(Node::default());
@@ -94,12 +95,12 @@ impl Connections {
         });
     }
 
-    /// Open or not.
+    /// Returns the number of connections, including closed ones.
     pub(super) fn count(&self) -> u32 {
         self.all.len() as u32
     }
 
-    /// How many requests may be in flight on all.
+    /// Returns the maximum number of requests in flight across all connections.
     pub(super) fn capacity(&self) -> usize {
         self.all.len() * self.depth
     }
@@ -108,16 +109,16 @@ impl Connections {
         self.all[index as usize].node
     }
 
-    /// This node, or the next one with an open connection when it has none.
+    /// Returns `node`, or the next node with an open connection if `node` has none.
     pub(super) fn open_node(&self, node: u16) -> u16 {
         let count = self.nodes.len();
         let mut in_turn = (0..count).map(|step| (usize::from(node) + step) % count);
         in_turn.find(|node| self.nodes[*node].open > 0).map_or(node, |node| node as u16)
     }
 
-    /// Nothing may be in flight.
+    /// Sets the pipeline depth. Panics if a request is in flight.
     pub(super) fn set_depth(&mut self, depth: usize) {
-        assert_eq!(self.in_flight, 0, "the depth changes between stages");
+        assert_eq!(self.in_flight, 0, "the depth may change only between stages");
         self.depth = depth;
     }
 
@@ -148,7 +149,8 @@ impl Connections {
         connection.dialled_at = now;
     }
 
-    /// The connection is free now, unless something was sent first. Returns when it was dialled.
+    /// Marks the connection as open, with the requests `first` in flight. It is free at once if `first` is empty.
+    /// Returns the time at which it was dialled.
     pub(super) fn on_open(&mut self, index: u32, first: &[Request], now: Instant) -> Instant {
         let connection = &mut self.all[index as usize];
         connection.is_open = true;
@@ -164,7 +166,7 @@ impl Connections {
         self.all[index as usize].dialled_at
     }
 
-    /// Returns whether the connection had been open, and what was in flight on it.
+    /// Marks the connection as closed. Returns whether it had been open, and the requests that were in flight on it.
     pub(super) fn on_close(&mut self, index: u32) -> (bool, impl Iterator<Item = Request> + '_) {
         let connection = &mut self.all[index as usize];
         let was_open = core::mem::take(&mut connection.is_open);
@@ -175,7 +177,7 @@ impl Connections {
         (was_open, connection.in_flight.drain(..))
     }
 
-    /// The connection to this node that has been free for longest, and since when.
+    /// Returns the connection to `node` that has been free the longest, and the time at which it became free.
     #[inline]
     pub(super) fn longest_free(&mut self, node: u16) -> Option<(u32, ConnId, Instant)> {
         let free = &mut self.nodes[usize::from(node)].free;
@@ -194,24 +196,26 @@ impl Connections {
         None
     }
 
-    /// The request was sent on the connection that [`longest_free`](Self::longest_free) returned.
+    /// Records a request sent on the connection that [`longest_free`](Self::longest_free) returned.
     pub(super) fn on_sent(&mut self, index: u32, request: Request) {
         self.on_sent_before(index, request);
         let connection = &mut self.all[index as usize];
         connection.is_queued = false;
         let first = self.nodes[usize::from(connection.node)].free.pop_front();
-        debug_assert_eq!(first, Some(index), "requests go to the first that is free");
+        debug_assert_eq!(first, Some(index), "requests go to the first free connection");
         self.queue_if_free(index);
     }
 
-    /// The same for a request that needs no room, since another follows it.
+    /// Records a sent request without changing the queue of free connections, as for an `ASKING` that precedes the
+    /// actual request.
     pub(super) fn on_sent_before(&mut self, index: u32, request: Request) {
         self.all[index as usize].in_flight.push_back(request);
         self.in_flight += 1;
     }
 
-    /// Returns the request that a reply answers; none when there is none. `flushed` is when the connection's output was last
-    /// handed to the kernel: the exact time of sending for the last request in flight.
+    /// Removes and returns the request that a reply answers, or `None` if no request is in flight. `flushed` is when
+    /// the connection's output was last passed to the kernel, which is the exact send time of the last request in
+    /// flight.
     pub(super) fn on_reply(
         &mut self,
         index: u32,
@@ -234,8 +238,7 @@ impl Connections {
         Some(request)
     }
 
-    /// Lets the next connection go on that has waited long enough since its last response. Returns it, and whether it has to be
-    /// opened again for that.
+    /// Frees the next connection whose think time is over. Returns its index and whether it has to be reopened.
     pub(super) fn end_thinking(&mut self, now: Instant) -> Option<(u32, bool)> {
         let (_, index) = self.thinking.pop_front_if(|(until, _)| *until <= now)?;
         let connection = &mut self.all[index as usize];
@@ -246,7 +249,7 @@ impl Connections {
         Some((index, opens))
     }
 
-    /// Whether the connection, which has ended, is waiting and will be opened only then.
+    /// If this closed connection is in its think time, defers reopening it until that ends and returns true.
     pub(super) fn opens_after_thinking(&mut self, index: u32) -> bool {
         let connection = &mut self.all[index as usize];
         connection.opens_after_thinking = connection.is_thinking;
@@ -257,12 +260,12 @@ impl Connections {
         self.all[index as usize].in_flight.is_empty()
     }
 
-    /// When the next one may.
+    /// Returns the earliest time at which a think time ends.
     pub(super) fn thinking_until(&self) -> Option<Instant> {
         self.thinking.front().map(|(until, _)| *until)
     }
 
-    /// The first of these connections whose oldest request was sent before `then`.
+    /// Returns the first connection in `among` whose oldest request was sent before `then`.
     pub(super) fn next_overdue(&self, mut among: Range<u32>, then: Instant) -> Option<u32> {
         let oldest = |index: u32| self.all[index as usize].in_flight.front();
         among.find(|index| oldest(*index).is_some_and(|request| request.sent < then))
@@ -320,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_have_connections_of_their_own() {
+    fn each_node_has_its_own_connections() {
         let mut conns = Slab::new();
         let mut connections = Connections::new(&Load::default(), 3, 1, 2);
         assert_eq!(connections.add_node(1), 3);

@@ -1,8 +1,9 @@
-//! Which connections are still to be made, and when. The number of dials in flight is limited, because a listener whose
-//! backlog overflows is silent for a second, which would be measured as the server's; with a ramp, each has its due time.
+//! Decides which connections to dial and when. The number of dials in flight is limited, because an overflowing listen
+//! backlog delays a connection by a second, which would be measured as server latency. With a ramp, each dial also has
+//! a due time.
 //!
-//! The kernel opens a connection before the server accepts it. So before the run a dial ends only when the server has
-//! replied to a ping.
+//! The kernel completes a handshake before the server accepts the connection. Before the run, a dial therefore counts
+//! as finished only when the server has replied to a ping.
 
 use crate::plan::{Load, NextRequest, Pacing};
 use machine::{Address, Dial, Instant};
@@ -10,16 +11,16 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// On one core: a part of the shortest backlog in common use (511).
+/// The maximum number of dials in flight per core. It is well below the shortest common backlog (511).
 const IN_FLIGHT_MAX: u32 = 128;
-/// After a dial that failed during a run.
+/// The delay before a dial that failed during a run is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Chooses the connections of one core, by their index, that are dialled next.
+/// Chooses which connection of a core to dial next.
 #[derive(Debug)]
 pub(super) struct Dialler {
     wanted: VecDeque<u32>,
-    /// Those that failed and when to try them again, the earliest first.
+    /// The failed dials and their retry times, earliest first.
     retries: VecDeque<(Instant, u32)>,
     in_flight: u32,
     pacing: Pacing,
@@ -27,15 +28,15 @@ pub(super) struct Dialler {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextDial {
-    /// The connection with this index.
+    /// Dial the connection with this index.
     Now(u32),
     NotBefore(Instant),
-    /// Nothing until a dial ends or a connection is wanted.
+    /// There is nothing to dial until a dial finishes or another connection is requested.
     Idle,
 }
 
 impl Dialler {
-    /// Wants all of `count` connections.
+    /// Creates a dialler with all `count` connections waiting to be dialled.
     pub(super) fn new(load: &Load, count: u32, core: u16, cores: u16, start: Instant) -> Self {
         let pacing = Pacing::new(load.ramp, core, cores, start);
         Self { wanted: (0..count).collect(), retries: VecDeque::new(), in_flight: 0, pacing }
@@ -45,7 +46,7 @@ impl Dialler {
         self.wanted.push_back(index);
     }
 
-    /// These, and none that were wanted before.
+    /// Replaces all waiting dials and retries with `indices`.
     pub(super) fn want_only(&mut self, indices: impl Iterator<Item = u32>) {
         self.retries.clear();
         self.wanted = indices.collect();
@@ -80,12 +81,12 @@ impl Dialler {
         self.in_flight -= 1;
     }
 
-    /// Connections that will be open soon, if nothing fails.
-    pub(super) fn coming(&self) -> usize {
+    /// Returns the number of dials that are waiting or in flight.
+    pub(super) fn pending(&self) -> usize {
         self.wanted.len() + self.in_flight as usize
     }
 
-    /// A ramp is over when the run begins: what is opened again is due at once.
+    /// Ends the ramp when the run begins, so that connections are reopened without delay.
     pub(super) fn end_ramp(&mut self) {
         self.pacing = Pacing::Closed;
     }
@@ -95,8 +96,8 @@ impl Dialler {
     }
 }
 
-/// The dial of a connection, to `to` or to the target that follows from its index: first all targets in turn, then all
-/// sources, so that every pair is used.
+/// Returns the dial for connection `index`. It goes to `to`, or else to the target that the index selects. Indices
+/// cycle through the targets first and then through the sources, so that every pair is used.
 pub(super) fn dial(load: &Load, index: u32, to: Option<SocketAddr>, by: Instant) -> Dial {
     let index = index as usize;
     let to = to.unwrap_or(load.targets[index % load.targets.len()]);

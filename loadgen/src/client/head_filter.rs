@@ -21,7 +21,7 @@ pub(super) struct HeadFilter {
     line_start: usize,
     /// The number of bytes that have been searched for a line end.
     searched: usize,
-    /// Whether the previous header was kept, and so its continuation lines are too.
+    /// Whether the previous header was kept. If so, its continuation lines are kept too.
     keeps_header: bool,
 }
 

@@ -1,5 +1,5 @@
-//! HTTP/1.1: reads the responses of a connection, and checks each one's status and body. A body is searched while it arrives,
-//! once, and not kept.
+//! Reads the HTTP/1.1 responses of a connection and checks the status and body of each. The body is searched as it
+//! arrives and is not stored.
 
 use super::head_filter::HeadFilter;
 use super::request::{Malformed, Reply};
@@ -26,12 +26,12 @@ pub(super) struct HttpResponses {
     filter: Option<Box<HeadFilter>>,
     /// The response whose body is arriving.
     current: Option<Response>,
-    /// Bytes of an unfinished response that are done with.
+    /// The number of bytes of an incomplete response that have been processed and can be consumed.
     read: usize,
     has_answered: bool,
-    /// Whether the server ends the connection after the last response.
+    /// Whether the server will close the connection after the most recent response.
     pub(super) is_last: bool,
-    /// Where the last response redirects to, if that is followed.
+    /// The redirect target of the most recent response, if redirects are followed.
     pub(super) location: Option<Box<[u8]>>,
 }
 
@@ -42,11 +42,11 @@ struct Response {
     search: Search,
 }
 
-/// Searches bytes that arrive in pieces.
+/// A substring search over a body that arrives in pieces.
 #[derive(Debug, Default)]
 struct Search {
     found: bool,
-    /// The last bytes, in which the wanted ones may begin.
+    /// The last bytes seen, in which a match may begin.
     tail: Vec<u8>,
 }
 
@@ -77,8 +77,8 @@ impl HttpResponses {
         }
     }
 
-    /// Reads the first response. `bytes` are all that arrived and were not consumed; of those of an unfinished response
-    /// [`take_read`](Self::take_read) tells how many are not needed again.
+    /// Reads the first response from `bytes`, which holds all unconsumed input. If the response is incomplete,
+    /// [`take_read`](Self::take_read) returns how many bytes the caller must consume.
     pub(super) fn next(&mut self, bytes: &[u8]) -> Outcome<Reply<'static>, Malformed> {
         let mut read = 0;
         while self.current.is_none() {
@@ -104,7 +104,7 @@ impl HttpResponses {
         self.finish().map_or(Outcome::Fault(Malformed), |value| Outcome::Done { value, used: read })
     }
 
-    /// Reads one head, and begins its response unless it is an interim one.
+    /// Reads one head and starts a response, unless the head is an interim (1xx) one.
     #[inline]
     fn read_head(&mut self, bytes: &[u8]) -> Outcome<(), Malformed> {
         if self.filter.is_some() {
@@ -137,7 +137,8 @@ impl HttpResponses {
         if head.is_interim() {
             return;
         }
-        // A 204 with a Content-Length of 0 is not to be trusted by a proxy. It is common, and nobody is behind us.
+        // The parser marks a 204 with a Content-Length of 0 as not persistent, because a proxy must not trust it. Such
+        // responses are common and loadgen forwards nothing, so it keeps the connection.
         let persists = head.persistent
             || head.framing == Framing::None
                 && head.length == Some(0)
@@ -165,19 +166,20 @@ impl HttpResponses {
         })
     }
 
-    /// How many bytes of an unfinished response were read, once.
+    /// Returns the number of processed bytes of an incomplete response, and resets that count.
     pub(super) fn take_read(&mut self) -> usize {
         core::mem::take(&mut self.read)
     }
 
-    /// The server has ended the connection. Returns the response whose body ends with it, if one does.
+    /// Handles the server closing the connection. Returns the current response if the close marks the end of its body.
     pub(super) fn end(&mut self) -> Option<Reply<'static>> {
         self.current.as_mut()?.body.end().ok()?;
         self.finish()
     }
 
-    /// Whether requests without a response can be sent again when the connection ends without a last one: the server had ended
-    /// an idle connection before it saw them. That it could do so shows in an earlier response.
+    /// Returns whether unanswered requests can be retried after an unannounced close. This assumes that the server
+    /// closed an idle keep-alive connection before it saw them, so it requires an earlier response on the connection,
+    /// idempotent requests, and no partial response.
     pub(super) fn may_repeat(&self) -> bool {
         let has_begun = self.heads.has_begun() || self.filter.is_some() || self.current.is_some();
         self.has_answered && self.request.is_idempotent && !has_begun
@@ -191,12 +193,12 @@ mod tests {
 
     fn responses() -> HttpResponses {
         let plan = RunPlan::of_line("http://127.0.0.1:1/ --body x --expect-body ok!").unwrap();
-        let Protocol::Http(request) = plan.load.protocol else { panic!("it is HTTP") };
+        let Protocol::Http(request) = plan.load.protocol else { panic!("expected an HTTP plan") };
         HttpResponses::new(request)
     }
 
     #[test]
-    fn responses_are_checked_however_cut() {
+    fn responses_are_checked_at_every_split_point() {
         let check = |bytes: &[u8], expected: Reply<'static>| {
             for cut in 0..bytes.len() {
                 let mut responses = responses();
@@ -258,11 +260,11 @@ mod tests {
             short.next(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok!"),
             Outcome::Partial { .. }
         ));
-        assert_eq!(short.end(), None, "more was announced");
+        assert_eq!(short.end(), None, "the body is shorter than its Content-Length");
     }
 
     #[test]
-    fn the_last_response_of_a_connection_says_so() {
+    fn the_last_response_of_a_connection_is_recognized() {
         for (head, expected) in [
             ("HTTP/1.1 200 OK\r\nConnection: close\r\n", true),
             ("HTTP/1.0 200 OK\r\n", true),
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_http_is_malformed() {
+    fn non_http_input_is_malformed() {
         for bytes in [
             &b"+OK\r\n"[..],
             b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n",

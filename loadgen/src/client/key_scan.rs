@@ -1,4 +1,4 @@
-//! Goes through all keys of one core once: to write them before the run, or to read them after it.
+//! Iterates once over the keys of a core, to write them before the run or to read them after it.
 
 use std::iter::StepBy;
 use std::ops::Range;
@@ -11,7 +11,7 @@ pub(super) struct KeyScan {
 }
 
 impl KeyScan {
-    /// Every `cores`th key, from the `core`th on.
+    /// Creates a scan of every `cores`th key, starting at key `core`.
     pub(super) fn new(keys: u64, core: u16, cores: u16) -> Self {
         let keys = (u64::from(core)..keys).step_by(usize::from(cores));
         Self { keys, retry: Vec::new(), retry_later: Vec::new() }
@@ -21,7 +21,7 @@ impl KeyScan {
         self.retry.pop().or_else(|| self.keys.next())
     }
 
-    /// The key comes again, after the next call of [`allow_retries`](Self::allow_retries).
+    /// Schedules the key to be returned again after the next call to [`allow_retries`](Self::allow_retries).
     pub(super) fn retry_later(&mut self, key: u64) {
         self.retry_later.push(key);
     }
@@ -30,7 +30,7 @@ impl KeyScan {
         self.retry.append(&mut self.retry_later);
     }
 
-    /// Whether no key is left, now or later.
+    /// Returns whether no keys are left, including retries.
     pub(super) fn is_finished(&self) -> bool {
         self.keys.size_hint().0 == 0 && self.retry.is_empty() && self.retry_later.is_empty()
     }
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_failed_comes_again_later() {
+    fn a_failed_key_is_retried_later() {
         let mut scan = KeyScan::new(7, 1, 3);
         assert_eq!((scan.next(), scan.next(), scan.next()), (Some(1), Some(4), None));
         scan.retry_later(1);

@@ -1,4 +1,4 @@
-//! Requests and replies in the protocol of the target. Their bytes are written and read by the crate `wire`.
+//! Writes requests and reads replies in the target's protocol, using the codecs of the `wire` crate.
 
 use super::http::HttpResponses;
 use super::request::{Malformed, Reply};
@@ -6,10 +6,10 @@ use crate::options::OperationKind::{Del, Get, Set};
 use crate::plan::{Operation, Protocol};
 use wire::{Outcome, frame, resp};
 
-/// Of a reply in framed text: the longest value and the words around it.
+/// The maximum size of a framed-text reply: the largest value plus the text around it.
 const FRAME_BYTES_MAX: usize = (16 << 20) + 1024;
 
-/// `value` is used by writes only.
+/// Appends the request for `operation` to `into`. Only writes use `value`.
 pub(super) fn write_request(
     protocol: &Protocol,
     into: &mut Vec<u8>,
@@ -28,8 +28,8 @@ pub(super) fn write_request(
     }
 }
 
-/// The first request of a connection. Any reply to it shows that the server has accepted the connection. HTTP has none: every
-/// request means something to its server, and the first one can be the last.
+/// Writes the first request of a connection. Any reply to it shows that the server has accepted the connection. HTTP
+/// has no ping, because any request can have an effect on the server, and the server may close the connection after it.
 pub(super) fn write_ping(protocol: &Protocol, into: &mut Vec<u8>) {
     match protocol {
         Protocol::Resp => resp::write_request(into, &[b"PING"]),
@@ -54,7 +54,7 @@ impl ReplyReader {
         }
     }
 
-    /// Reads the first reply. `bytes` are all that arrived and were not consumed.
+    /// Reads the first reply from `bytes`, which holds all unconsumed input.
     #[inline]
     pub(super) fn next<'a>(&mut self, bytes: &'a [u8]) -> Outcome<Reply<'a>, Malformed> {
         match self {
@@ -77,7 +77,7 @@ impl ReplyReader {
         }
     }
 
-    /// Where a connection can end in good order.
+    /// Returns the HTTP reader, if any. Only HTTP lets a server close a connection without that being an error.
     #[inline]
     pub(super) fn http(&mut self) -> Option<&mut HttpResponses> {
         match self {
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_mean_the_same_in_both_protocols_however_cut() {
+    fn both_protocols_give_the_same_replies_at_every_split_point() {
         let check = |protocol: &Protocol, bytes: &[u8], expected: Reply<'_>| {
             for cut in 0..bytes.len() {
                 let mut reader = ReplyReader::new(protocol);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_reply_is_malformed() {
+    fn invalid_replies_are_malformed() {
         let next = |protocol, bytes| ReplyReader::new(protocol).next(bytes);
         assert_eq!(next(&Protocol::Resp, b"?\r\n"), Outcome::Fault(Malformed));
         assert_eq!(next(&Protocol::FramedText, b"\xff\xff\xff\xff"), Outcome::Fault(Malformed));

@@ -1,4 +1,4 @@
-//! A request in flight, what a reply means whatever the protocol, and whether it is right.
+//! Requests in flight, protocol-independent replies, and the check of a reply against its request.
 
 use crate::measurement::ErrorKind;
 use crate::options::OperationKind;
@@ -8,9 +8,9 @@ use machine::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) due: Instant,
-    /// When it was due and a connection free: any delay after that is the generator's.
+    /// When the request was both due and had a free connection. Any later delay is caused by the generator.
     pub(super) ready: Instant,
-    /// When it was first written.
+    /// When the request was first written.
     pub(super) sent: Instant,
     pub(super) operation: Operation,
     pub(super) purpose: Purpose,
@@ -20,9 +20,9 @@ pub(super) struct Request {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Finds out whether the server has accepted the connection.
+    /// Checks that the server has accepted the connection.
     Ping,
-    /// Prepares a node or a connection for what follows: ASKING, AUTH, SELECT.
+    /// A setup command: ASKING, AUTH or SELECT.
     Preparation,
     Operation,
 }
@@ -31,19 +31,19 @@ pub(super) enum Purpose {
 pub(super) enum Reply<'a> {
     Done,
     Value(&'a [u8]),
-    /// There is no such key.
+    /// The key does not exist.
     Missing,
     Error(&'a [u8]),
-    /// An HTTP response as it should be, with its status.
+    /// An HTTP response with the expected status and body.
     Expected(u16),
     UnexpectedStatus(u16),
     UnexpectedBody(u16),
-    /// A well-formed reply that answers none of our requests.
+    /// A well-formed reply of a type that none of our requests expects.
     Unknown,
 }
 
 impl Reply<'_> {
-    /// Of an HTTP response.
+    /// Returns the status if this is an HTTP response.
     pub(super) fn status(&self) -> Option<u16> {
         match self {
             Self::Expected(status) | Self::UnexpectedStatus(status) | Self::UnexpectedBody(status) => {
@@ -54,14 +54,14 @@ impl Reply<'_> {
     }
 }
 
-/// Bytes that cannot be a reply. The connection has to be closed.
+/// The received bytes are not a valid reply. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Success {
     Done,
-    /// There is no such key, which is no error.
+    /// The key does not exist, and the load allows that.
     Miss,
 }
 
@@ -70,7 +70,7 @@ impl Request {
         Self { due, ready: due, sent, operation, purpose: Purpose::Operation, measured, redirects: 0 }
     }
 
-    /// An operation of preload or reading back: due at once, and not measured.
+    /// Creates a request for preloading or reading back. It is due immediately and is not measured.
     pub(super) fn unmeasured(operation: Operation, now: Instant) -> Self {
         Self::new(operation, now, now, false)
     }

@@ -1,7 +1,7 @@
-//! One core's client as a service: this file receives the events.
+//! The client service of one core. This file receives the events and dispatches them.
 //!
-//! Measuring must not change what is measured. So nothing is allocated for a request, one tick serves the whole core and no
-//! request has a timer, and replies that have arrived are read before anything new is sent.
+//! To avoid distorting the measurement, the client allocates nothing per request, uses one tick per core instead of a
+//! timer per request, and reads the replies that have arrived before it sends new requests.
 
 mod cluster;
 #[cfg(test)]
@@ -33,47 +33,47 @@ use std::collections::{BTreeMap, VecDeque};
 use wire::Outcome;
 
 const TICK_TIMER: TimerId = TimerId(0);
-/// The next request is due.
+/// Fires when the next request is due.
 const PACING_TIMER: TimerId = TimerId(1);
-/// The measurement ends.
+/// Fires when the measurement ends.
 const END_TIMER: TimerId = TimerId(2);
-/// The next dial is due.
+/// Fires when the next dial is due.
 const RAMP_TIMER: TimerId = TimerId(3);
 
-/// The status with which Node and HAProxy end a connection that has not asked anything for long.
+/// The status that Node and HAProxy send before they close an idle connection.
 const IDLE_TOO_LONG: u16 = 408;
 
 #[derive(Debug)]
 pub(crate) struct Client {
     shard: ShardInfo,
-    /// The number of this core among all of the run, on all machines.
+    /// The index of this core among all cores of the run, across all machines.
     core: u16,
     cores: u16,
     load: Load,
     stage: Stage,
-    /// Whether core 0 was told that this core has finished its stage.
+    /// Whether this core has reported the end of its stage to core 0.
     is_stage_reported: bool,
-    /// Used on core 0.
+    /// Used only on core 0.
     barrier: StageBarrier,
     connections: Connections,
     dialler: Dialler,
-    /// For a cluster.
+    /// Present only if the target is a cluster.
     routing: Option<ClusterRouting>,
-    /// Requests to be sent before any new one.
+    /// Requests to resend before any new request.
     again: VecDeque<Request>,
-    /// What was sent last for requests that were redirected, by the version of their operation.
+    /// The bytes last sent for each redirected HTTP request, keyed by the version of its operation.
     redirected: BTreeMap<u64, Vec<u8>>,
-    /// Connections that their server has ended in good order, until a request is due.
+    /// Connections that the server closed gracefully. They are reopened when a request is due.
     resting: VecDeque<u32>,
     operations: Operations,
     pacing: Pacing,
     pacing_timer: Option<Instant>,
     window: MeasurementWindow,
-    /// Measured requests that were taken from the pacing.
+    /// The number of measured requests taken from `pacing`.
     taken: u64,
-    /// Measured requests still to be sent, where their number is given.
+    /// The number of measured requests still to be sent, if `--requests` was given.
     requests_left: Option<u64>,
-    /// The keys that preload writes, or that are read back after the run.
+    /// The keys to preload, or to read back after the run.
     keys: KeyScan,
     ticks: u64,
     stalls: StallDetector,
@@ -81,7 +81,7 @@ pub(crate) struct Client {
     /// When to stop waiting for replies.
     give_up_at: Option<Instant>,
     pub(crate) result: Statistics,
-    // Buffers of the request that is being written.
+    // Buffers for the request that is being written.
     message: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -136,7 +136,8 @@ impl Service for Client {
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
-        // Making the connections' state took time, for which no dial is due and nobody stood still.
+        // Allocating the connections took time. Restart the clocks, so that this time neither counts towards the ramp
+        // nor is reported as a stall.
         self.dialler = Dialler::new(&self.load, self.connections.count(), self.core, self.cores, cx.now());
         self.stalls = StallDetector::new(cx.now());
         cx.set_timer(TICK_TIMER, TICK);
@@ -200,7 +201,7 @@ impl Service for Client {
             let http = self.connections.reader(index).http();
             if http.is_some_and(|http| http.is_last || http.location.is_some()) {
                 if self.on_http_response(index, request, reply, received, cx) {
-                    // Not closed: that would block its port for a minute.
+                    // Abort, because a graceful close would leave the port in TIME_WAIT for a minute.
                     cx.abort(conn);
                     break;
                 }
@@ -233,7 +234,7 @@ impl Service for Client {
         match message {
             ArchivedMessage::StageFinished { connections } => {
                 match self.barrier.core_finished(connections.to_native()) {
-                    // Other machines may not be ready: whoever coordinates them answers with a reload.
+                    // Other machines may not be ready yet. The reload completes when the coordinator starts the run.
                     Some(Stage::Running) if self.load.core_range.is_some() => cx.reload_config(),
                     Some(stage) => self.begin_on_all_cores(stage, cx),
                     None => {}
@@ -255,7 +256,7 @@ impl Service for Client {
                 self.advance(cx);
             }
             END_TIMER if self.stage == Stage::Running => {
-                // Sends what was due until now.
+                // Send the requests that are already due.
                 self.advance(cx);
                 if let (Stage::Running, Some(until)) = (self.stage, self.window.until) {
                     self.drain(until, false, cx);
@@ -266,7 +267,7 @@ impl Service for Client {
         }
     }
 
-    /// The agents of all machines are ready.
+    /// Called when the agents on all machines are ready.
     fn on_reload(&mut self, _load: &Load, cx: &mut impl Context<Message = Message>) {
         if self.shard.core == CoreId(0) && matches!(self.stage, Stage::Connecting | Stage::Preloading) {
             self.begin_on_all_cores(Stage::Running, cx);

@@ -1,6 +1,9 @@
-//! Runs on several machines. On each an agent (`loadgen agent`) waits for runs, and `loadgen run --agents` coordinates them.
-//! The cores of all agents are the cores of one larger run: connections, rate and operations of a core follow from its
-//! number among all, as on one machine. The agents connect and write their keys, and start when all are ready.
+//! Distributes a run over several machines. Each machine runs `loadgen agent`, and `loadgen run --agents` coordinates
+//! them.
+//!
+//! The cores of all agents are numbered as if they belonged to one machine, and a core's number determines its
+//! connections, rate and operations. The agents connect and preload their keys, and start the run when all of them are
+//! ready.
 
 mod agent;
 mod coordinator;

@@ -1,4 +1,4 @@
-//! `loadgen check`: whether a history is linearizable.
+//! `loadgen check`: checks whether a history is linearizable.
 
 use crate::measurement::{read_history, violations};
 use crate::options::format_count;
@@ -7,7 +7,7 @@ use reactor::ExitError;
 use std::path::Path;
 
 const STATUS_VIOLATED: u8 = 10;
-/// At most one violation is found for each key.
+/// The maximum number of violations printed. The checker finds at most one per key.
 const SHOWN_MAX: usize = 10;
 
 pub(super) fn check(file: &Path) -> Result<u8, ExitError> {
@@ -16,7 +16,7 @@ pub(super) fn check(file: &Path) -> Result<u8, ExitError> {
     let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
     let entries = decode_text(bytes).and_then(|text| read_history(text.as_bytes())).map_err(wrong)?;
     if entries.is_empty() {
-        return Err(wrong("the history has no operation".to_owned()));
+        return Err(wrong("the history has no operations".to_owned()));
     }
     let keys = entries.chunk_by(|a, b| a.key == b.key).count();
     let unanswered = entries.iter().filter(|entry| entry.returned().is_none()).count();
@@ -45,7 +45,7 @@ mod tests {
         for text in [Vec::new(), without_entries] {
             std::fs::write(&file, text).unwrap();
             let error = check(&file).unwrap_err();
-            let expected = ": the history has no operation";
+            let expected = ": the history has no operations";
             assert!(error.status == 2 && error.sentence.ends_with(expected), "{error}");
         }
         std::fs::remove_file(file).unwrap();

@@ -1,5 +1,5 @@
-//! `loadgen doctor`: whether this machine can generate the load. To the checks of the runtime it adds ports and descriptors
-//! for all connections. Each finding says what to do.
+//! `loadgen doctor`: checks whether this machine can generate the load. Besides the runtime's checks, it verifies that
+//! there are enough ports and file descriptors for all connections. Each failed check suggests a fix.
 
 use crate::options::DoctorArgs;
 use crate::plan::RunPlan;
@@ -7,17 +7,17 @@ use reactor::doctor::{Finding, Needs, examine, raise_locked_memory, raise_open_f
 use reactor::{ExitError, core_count, default_cores};
 use std::fs;
 
-/// Descriptors for rings, eventfds and files: a few for each core.
+/// File descriptors reserved for rings, eventfds and files. Each core needs a few.
 const OTHER_DESCRIPTORS: u64 = 128;
-/// The part of all time that the host may have taken.
+/// The largest acceptable fraction of CPU steal time.
 const STEAL_MAX: f64 = 0.01;
-/// The kernel's default.
+/// The kernel's default range of ephemeral ports.
 const PORTS_DEFAULT: (u64, u64) = (32_768, 60_999);
 
-/// Prints every finding. Returns the exit status: 0 when all are good, else 3.
+/// Prints every finding. Returns the exit status: 0 if all checks pass, otherwise 3.
 pub(super) fn doctor(args: &DoctorArgs) -> u8 {
     let sources = args.source.as_ref().map_or(1, Vec::len) as u64;
-    // As before a run.
+    // A run raises this limit too.
     let _ = raise_locked_memory();
     let mut findings = examine(&needs(args.connections, default_cores().len()));
     findings.extend([ports(args.connections, sources, args.targets), backlog(), governor(), steal()]);
@@ -31,14 +31,14 @@ pub(super) fn doctor(args: &DoctorArgs) -> u8 {
     if findings.iter().all(|finding| finding.ok) { 0 } else { 3 }
 }
 
-/// Whether this machine can run the plan. Raises the limit on descriptors where it can.
+/// Checks that this machine can run the plan. Raises the file descriptor limit if possible.
 pub(super) fn check_machine(plan: &RunPlan) -> Result<(), ExitError> {
     let cores = core_count(&plan.cores);
     let all = plan.load.core_range.map_or(cores as u64, |range| u64::from(range.total).max(1));
     let connections = (u64::from(plan.load.connections) * cores as u64).div_ceil(all);
     let _ = raise_locked_memory();
     require(&needs(connections, cores))?;
-    // When this fails, dials will.
+    // Ignore a failure here, because it shows up as failed dials.
     let _ = raise_open_files();
     let ports = ports(connections, plan.load.sources.len().max(1) as u64, plan.load.targets.len() as u64);
     match ports.mend {
@@ -58,10 +58,11 @@ fn ports(connections: u64, sources: u64, targets: u64) -> Finding {
 
 fn judge_ports(connections: u64, sources: u64, targets: u64, (first, last): (u64, u64)) -> Finding {
     let each = (last + 1).saturating_sub(first);
-    let there = each * sources * targets;
-    let found =
-        format!("{there} local ports ({sources} sources, {targets} targets) for {connections} connections");
-    let mend = (there < connections).then(|| {
+    let available = each * sources * targets;
+    let found = format!(
+        "{available} local ports ({sources} sources, {targets} targets) for {connections} connections"
+    );
+    let mend = (available < connections).then(|| {
         let wanted = connections.div_ceil(each.max(1) * targets).clamp(2, 250);
         format!("connect from more addresses: --source 127.0.0.2-127.0.0.{}", wanted + 1)
     });
@@ -73,37 +74,39 @@ fn port_range(text: &str) -> Option<(u64, u64)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-/// A server on this machine loses connections in a burst when its backlog is short.
+/// Checks the listen backlog. If it is short, a server on this machine drops connections during a burst.
 fn backlog() -> Finding {
     let text = fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
     let most: u64 = text.trim().parse().unwrap_or(u64::MAX);
     let mend = (most < 4096).then(|| "sysctl -w net.core.somaxconn=4096".to_owned());
-    let found = format!("{most} connections may wait for a listener");
+    let found = format!("up to {most} pending connections per listener");
     Finding { name: "backlog", ok: mend.is_none(), found, mend }
 }
 
 fn governor() -> Finding {
     let path = "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor";
-    let governor = fs::read_to_string(path).unwrap_or_else(|_| "none to be seen".to_owned());
+    let governor = fs::read_to_string(path).unwrap_or_else(|_| "unknown".to_owned());
     let governor = governor.trim();
     let mend = (governor == "powersave").then(|| "cpupower frequency-set -g performance".to_owned());
     Finding { name: "governor", ok: mend.is_none(), found: governor.to_owned(), mend }
 }
 
-/// Processor time that the host took since this machine was started.
+/// Checks the CPU steal time since boot.
 fn steal() -> Finding {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let share = stolen(&text);
-    let found =
-        share.map_or_else(|| "unknown".to_owned(), |share| format!("{:.1} % of all time", share * 100.0));
-    // A host can also take time without showing it. A run finds that by its ticks.
-    let mend = share.filter(|share| *share > STEAL_MAX).map(|_| {
-        "measure on a host with cores of your own; here watch the column st of: vmstat 1 10".to_owned()
-    });
+    let found = share.map_or_else(
+        || "unknown".to_owned(),
+        |share| format!("{:.1} % of CPU time since boot", share * 100.0),
+    );
+    // A hypervisor can also take CPU time without reporting it. A run detects that from its late ticks.
+    let mend = share
+        .filter(|share| *share > STEAL_MAX)
+        .map(|_| "measure on a host with dedicated cores, or watch the st column of: vmstat 1 10".to_owned());
     Finding { name: "steal", ok: mend.is_none(), found, mend }
 }
 
-/// The eighth of the ten numbers for all processors, as a part of the first eight.
+/// Returns the steal time (the eighth field of the `cpu` line) as a fraction of the sum of the first eight fields.
 fn stolen(stat: &str) -> Option<f64> {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
     let ticks: Vec<f64> = line.split_whitespace().take(8).map_while(|word| word.parse().ok()).collect();

@@ -10,8 +10,8 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Returns the result of each core, and how busy the busiest was. With `when_prepared`, the run begins only when that
-/// returns, after all cores have connected and written their keys.
+/// Returns the statistics of each core and the utilization of the busiest one. If `when_prepared` is given, it is
+/// called after all cores have connected and preloaded their keys, and the run begins when it returns.
 pub(super) fn run_locally(
     plan: &RunPlan,
     when_prepared: Option<ReloadFn<Load>>,
@@ -37,11 +37,12 @@ pub(super) fn run_locally(
     Ok((clients.into_iter().map(|client| client.result).collect(), busy))
 }
 
-/// The cores to run on, and whether each worker is pinned on its own. There are no more than connections: a core without any
-/// could not write its keys.
+/// Returns the cores to run on, and whether to pin the workers. A local run uses no more cores than connections,
+/// because a core without a connection could not preload its keys.
 ///
-/// Most web servers work on few cores, and a worker that shares one of them takes up to half of the server's rate. So half of
-/// this machine's cores are left to a web server on it, and the kernel sees which it uses.
+/// Most web servers use few cores, and a worker that shares one of them can halve the server's throughput. If the
+/// target is a web server on this machine, loadgen therefore starts workers for only half of the cores and leaves them
+/// unpinned, so that the kernel can move them away from the server.
 fn cores(plan: &RunPlan) -> (Vec<usize>, bool) {
     let is_agent = plan.load.core_range.is_some();
     let (mut cores, mut pinned) = (plan.cores.clone(), true);
@@ -65,12 +66,12 @@ fn has_local_web_server(plan: &RunPlan) -> bool {
 fn check_source(source: IpAddr) -> Result<(), ExitError> {
     let is_foreign = |error: std::io::Error| error.kind() == std::io::ErrorKind::AddrNotAvailable;
     match UdpSocket::bind((source, 0)).is_err_and(is_foreign) {
-        true => Err(ExitError::misuse(format!("--source {source} is no address of this machine"))),
+        true => Err(ExitError::misuse(format!("--source {source} is not an address of this machine"))),
         false => Ok(()),
     }
 }
 
-/// Also after a panic of another thread.
+/// Locks the mutex, ignoring poisoning.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

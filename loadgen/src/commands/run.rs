@@ -1,4 +1,4 @@
-//! `loadgen run`: one measurement from beginning to end. What can be wrong is found before the run if possible.
+//! `loadgen run`: performs one measurement. Wherever possible, errors are detected before the run starts.
 
 use super::agents::run_on_agents;
 use super::local_run::run_locally;
@@ -17,7 +17,7 @@ use std::path::Path;
 
 /// Exit status for an invalid result under `--strict`.
 const STATUS_INVALID: u8 = 6;
-/// For a condition of `--fail-if` that is true.
+/// Exit status when a `--fail-if` condition is true.
 const STATUS_FAILED: u8 = 11;
 
 pub(super) fn run(plan: RunPlan) -> Result<u8, ExitError> {
@@ -30,7 +30,8 @@ pub(super) fn run(plan: RunPlan) -> Result<u8, ExitError> {
     Ok(status(&report))
 }
 
-/// The exit status that the options ask for. A condition that is true is printed on standard error, whatever the verdict.
+/// Returns the exit status according to `--strict` and `--fail-if`. True conditions are printed to standard error, even
+/// if the run is invalid.
 pub(super) fn status(report: &Report) -> u8 {
     let failures = report.failures();
     failures.iter().for_each(|failure| eprintln!("FAILED: {failure}"));
@@ -41,7 +42,7 @@ pub(super) fn status(report: &Report) -> u8 {
     }
 }
 
-/// Runs the plan here or on agents.
+/// Runs the plan on this machine or on agents.
 pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
     check_targets(&plan)?;
     let args = &plan.args;
@@ -49,7 +50,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
         std::fs::create_dir_all(folder).map_err(cannot_write("--out", folder))?;
     }
     if let Some(file) = &args.history {
-        // An earlier history stays until there is a new one.
+        // Do not truncate, so that an existing history is kept until the new one is written.
         File::options().create(true).append(true).open(file).map_err(cannot_write("--history", file))?;
     }
     let listener = match args.events {
@@ -79,7 +80,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
     let target = &report.plan.args.shown_target();
     let sentence = match first_refusal {
         None => no_connection(target, errors),
-        Some(message) => format!("{target} lets nobody in, it said: {message}"),
+        Some(message) => format!("{target} rejected all connections: {message}"),
     };
     Err(ExitError { status: STATUS_UNREACHABLE, sentence })
 }
@@ -98,11 +99,11 @@ pub(super) fn write_files(report: &Report) -> Result<(), ExitError> {
     };
     let started = report.started().unwrap_or_default();
     let events = events.map(|events| events_csv(&relative_to_start(events, started), report));
-    let said = events.as_deref().unwrap_or_default();
+    let event_lines = events.as_deref().unwrap_or_default();
     if args.json {
-        eprint!("{said}")
+        eprint!("{event_lines}")
     } else {
-        print!("{said}")
+        print!("{event_lines}")
     }
     if let Some(file) = &args.history {
         let written = File::create(file).and_then(|into| write_history(&report.history, into));
@@ -122,7 +123,7 @@ fn cannot_write(option: &str, path: &Path) -> impl Fn(std::io::Error) -> ExitErr
 fn no_connection(target: &str, errors: &ErrorCounts) -> String {
     let counted = errors.named().map(|(name, count)| format!("{count} {}", name.replace('_', " ")));
     let counted = counted.collect::<Vec<_>>().join(", ");
-    let colon = if counted.is_empty() { "" } else { ": counted were " };
+    let colon = if counted.is_empty() { "" } else { ": " };
     format!("no connection to {target} could be made{colon}{counted}")
 }
 
@@ -144,7 +145,7 @@ mod tests {
     use super::*;
     use crate::measurement::ErrorKind;
 
-    /// The error of a run against a server that accepts connections and never replies.
+    /// Returns the error of a run against a server that accepts connections and never replies.
     fn error_with(options: &str) -> ExitError {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let line = format!("frame://{} {options}", listener.local_addr().unwrap());
@@ -159,7 +160,7 @@ mod tests {
         let error = error_with("--metric http://127.0.0.1/metrics");
         assert!(error.status == 2 && error.sentence.contains("not of the form"), "{error}");
         let error = error_with("--source 192.0.2.1");
-        assert_eq!(error, ExitError::misuse("--source 192.0.2.1 is no address of this machine"));
+        assert_eq!(error, ExitError::misuse("--source 192.0.2.1 is not an address of this machine"));
     }
 
     #[test]
@@ -177,6 +178,6 @@ mod tests {
         errors.add(ErrorKind::Malformed, 64);
         errors.add(ErrorKind::DialFailed, 2);
         let sentence = no_connection("frame://h:1", &errors);
-        assert!(sentence.ends_with(": counted were 2 dial failed, 64 malformed"));
+        assert!(sentence.ends_with(": 2 dial failed, 64 malformed"));
     }
 }

@@ -1,5 +1,6 @@
-//! `loadgen saturate`: the highest rate at which a server keeps an objective, as an interval. When the generator could not
-//! offer a rate, or read replies late, the server's limit was not seen, and the result is a lower bound.
+//! `loadgen saturate`: finds an interval for the highest rate at which a server meets a latency objective. If the
+//! generator could not offer a rate, or read replies late, the server's limit was not reached and the result is a lower
+//! bound.
 
 mod search;
 
@@ -15,10 +16,10 @@ use search::{Found, Search, Trial};
 use std::path::PathBuf;
 
 /// Exit status when the generator was the limit, or no rate was found.
-const STATUS_UNFOUND: u8 = 9;
-/// A trial that the machine disturbed is repeated so often before it counts.
+const STATUS_NOT_FOUND: u8 = 9;
+/// How many times an inconclusive trial is repeated before its result counts.
 const REPEATS_MAX: usize = 1;
-/// Requests a second.
+/// The first rate to try, in requests per second.
 const START_RATE: f64 = 1_000.0;
 
 /// The longest response time that is allowed at a percentile.
@@ -28,9 +29,9 @@ struct Objective {
     max_us: u64,
 }
 
-/// `p99=1ms`, `p99.9=10ms`, `p50=200us`.
+/// Parses an objective such as `p99=1ms`, `p99.9=10ms` or `p50=200us`.
 fn parse_objective(text: &str) -> Result<Objective, String> {
-    let wrong = || format!("{text:?} is no objective: write p99=1ms");
+    let wrong = || format!("{text:?} is not a valid objective: write p99=1ms");
     let (name, max) = text.split_once('=').ok_or_else(wrong)?;
     let quantile = quantile(name).ok_or_else(wrong)?;
     let max_us = duration(max)?.as_micros() as u64;
@@ -72,18 +73,18 @@ pub(super) fn saturate(args: &SeriesArgs, random_seed: u64) -> Result<u8, ExitEr
             search.record(trial);
         }
         if shutdown_requested() {
-            println!("{}ended early: nothing is said of where the objective fails", series_table(&rows));
-            return Ok(STATUS_UNFOUND);
+            println!("{}interrupted before the maximum rate was found", series_table(&rows));
+            return Ok(STATUS_NOT_FOUND);
         }
     }
     match json {
         true => println!("{:#}", as_json(search.found(), slo, &rows)),
         false => print!("{}\n{}", series_table(&rows), describe(search.found(), slo)),
     }
-    Ok(if matches!(search.found(), Found::Between(..)) { 0 } else { STATUS_UNFOUND })
+    Ok(if matches!(search.found(), Found::Between(..)) { 0 } else { STATUS_NOT_FOUND })
 }
 
-/// The plan of a trial. The keys are written once, by the first one, unless that is not wanted.
+/// Returns the plan of a trial. Only the first trial preloads the keys, and none does with `--no-preload`.
 fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> Result<RunPlan, ExitError> {
     let mut line = [arguments, &["--rate".to_owned(), format!("{rate:.0}")]].concat();
     line.extend(preloaded.then(|| "--no-preload".to_owned()));
@@ -92,8 +93,8 @@ fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> R
     Ok(plan)
 }
 
-/// The generator's own delays make times longer: an objective that is kept with them is kept, and one that is missed without
-/// them is missed.
+/// Classifies a trial. The generator's own delays can only increase the times, so an objective is certainly met if it
+/// is met with those delays, and certainly missed if it is missed without them.
 fn judge(report: &Report, slo: Objective) -> Trial {
     let (latencies, verdict) = (&report.statistics.latencies, &report.verdict);
     let is_late = |times: &Histogram<u64>| times.value_at_quantile(slo.quantile) > slo.max_us;
@@ -109,7 +110,7 @@ fn judge(report: &Report, slo: Objective) -> Trial {
     }
 }
 
-/// The highest rate that kept the objective and the lowest that missed it, where they were found, with all trials.
+/// Returns all trials as JSON, with the highest rate that met the objective and the lowest that missed it, if known.
 fn as_json(found: Found, slo: Objective, trials: &[SeriesRow]) -> serde_json::Value {
     let (kept, missed) = match found {
         Found::Between(kept, missed) => (Some(kept), Some(missed)),
@@ -125,13 +126,17 @@ fn describe(found: Found, slo: Objective) -> String {
     let rate = |rate: f64| format_count(rate as u64);
     match found {
         Found::Between(kept, failed) => {
-            format!("{objective} is kept up to between {} and {} requests/s\n", rate(kept), rate(failed))
+            format!(
+                "the highest rate that meets {objective} is between {} and {} requests/s\n",
+                rate(kept),
+                rate(failed)
+            )
         }
         Found::AtLeast(kept) => format!(
-            "{objective} is kept at {} requests/s and more: beyond, the generator or the machine was the limit\n",
+            "{objective} is met at {} requests/s; above that, the generator or its machine was the limit\n",
             rate(kept)
         ),
-        Found::Nothing => format!("no rate was found that keeps {objective}\n"),
+        Found::Nothing => format!("no rate was found that meets {objective}\n"),
     }
 }
 

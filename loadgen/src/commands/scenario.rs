@@ -1,4 +1,4 @@
-//! `loadgen scenario`: the runs of a scenario file, and whether each ended as the file expects.
+//! `loadgen scenario`: performs the runs of a scenario file and checks each verdict against the expected ones.
 
 use super::run::{self, measure, write_files};
 use crate::options::{Scenario, ScenarioArgs};
@@ -16,15 +16,15 @@ pub(super) fn scenario(args: &ScenarioArgs, random_seed: u64) -> Result<u8, Exit
         return Ok(0);
     }
     let mut rows = Vec::new();
-    // Of the scenario, and the worst that options such as --fail-if ask for.
-    let (mut status, mut asked) = (0, 0);
+    // `status` is the scenario's own exit status. `requested` is the highest status from --strict and --fail-if.
+    let (mut status, mut requested) = (0, 0);
     let count = steps.len();
     for (index, (name, mut run)) in steps.into_iter().enumerate() {
         eprintln!("{}", run.command());
         run.out = run.out.or(args.out.as_ref().map(|folder| folder.join(format!("{:02}", index + 1))));
         let report = measure(RunPlan::new(run, random_seed)?)?;
         write_files(&report)?;
-        asked = asked.max(run::status(&report));
+        requested = requested.max(run::status(&report));
         if !scenario.expects(&report.verdict.to_string()) {
             status = STATUS_UNEXPECTED;
         }
@@ -38,10 +38,10 @@ pub(super) fn scenario(args: &ScenarioArgs, random_seed: u64) -> Result<u8, Exit
     if status != 0 {
         println!("expected: {}", scenario.expect.join(" or "));
     }
-    Ok(status.max(asked))
+    Ok(status.max(requested))
 }
 
-/// Whether a signal has ended the series with this run.
+/// Returns whether a signal has interrupted the series. If so, prints the number of the last run.
 pub(super) fn ends_early(index: usize, count: usize) -> bool {
     let ends = shutdown_requested();
     if ends {

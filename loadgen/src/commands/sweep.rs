@@ -1,4 +1,4 @@
-//! `loadgen sweep`: a curve over rates, connections or pipelines, one run for each point.
+//! `loadgen sweep`: measures a curve over rates, connection counts or pipeline depths, with one run per point.
 
 use super::run::{measure, status, write_files};
 use super::scenario::ends_early;
@@ -51,7 +51,7 @@ pub(super) fn sweep(args: &SeriesArgs, random_seed: u64) -> Result<u8, ExitError
 }
 
 fn as_json(curve: &Curve) -> String {
-    serde_json::to_string_pretty(curve).expect("names and numbers are always JSON") + "\n"
+    serde_json::to_string_pretty(curve).expect("strings and numbers always serialize") + "\n"
 }
 
 fn write(curve: &Curve, folder: &Path) -> std::io::Result<()> {
@@ -59,16 +59,15 @@ fn write(curve: &Curve, folder: &Path) -> std::io::Result<()> {
     write_page(folder).map_err(std::io::Error::other)
 }
 
-/// Every combination of the values, with its name and its options.
+/// Returns the name and the options of every combination of the values.
 fn combinations(axes: &[(&str, Vec<String>)]) -> Result<Vec<(String, Vec<String>)>, ExitError> {
     let count: usize = axes.iter().map(|(_, list)| list.len()).product();
     if count < 2 {
-        let what =
-            "give several of --rates, --connections or --pipeline, with commas: --connections 1,64,1000";
-        return Err(ExitError::misuse(format!("a sweep of one point is a run: {what}")));
+        let hint = "give --rates, --connections or --pipeline a list, such as --connections 1,64,1000";
+        return Err(ExitError::misuse(format!("a sweep needs at least two points: {hint}")));
     }
     if count > POINTS_MAX {
-        return Err(ExitError::misuse(format!("{count} points are over the bound of {POINTS_MAX}")));
+        return Err(ExitError::misuse(format!("{count} points exceed the limit of {POINTS_MAX}")));
     }
     let mut points = vec![(Vec::new(), Vec::new())];
     for (name, list) in axes {

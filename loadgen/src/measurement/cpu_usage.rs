@@ -1,4 +1,4 @@
-//! How busy the busiest worker was.
+//! Measures the utilization of the busiest worker.
 
 use machine::Metrics;
 use std::collections::BTreeMap;
@@ -7,14 +7,14 @@ use std::time::Instant;
 
 /// Clock ticks in /proc (USER_HZ), 100 on every architecture in use.
 pub(super) const TICKS_PER_SECOND: f64 = 100.0;
-/// Seconds between two samples that can be compared.
+/// The minimum time between the first and the last sample for a usable result, in seconds.
 const INTERVAL_MIN: f64 = 0.5;
 
 #[derive(Debug)]
 pub(crate) struct BusyMeter {
     spins: bool,
     start: Instant,
-    /// The first and the last: when it was, and how long each worker was busy until then, all in seconds.
+    /// The first and the last sample. Each has its time and the cumulative busy time of each worker, in seconds.
     samples: Option<[(f64, BTreeMap<String, f64>); 2]>,
 }
 
@@ -23,12 +23,12 @@ impl BusyMeter {
         Self { spins, start: Instant::now(), samples: None }
     }
 
-    /// To be called regularly with the metrics of all cores, during the measurement only.
+    /// Takes a sample. Call this regularly with the metrics of all cores, and only during the measurement.
     pub(crate) fn sample(&mut self, cores: &[Metrics]) {
         let now = self.start.elapsed().as_secs_f64();
         let busy = |core: &Metrics| now - core.number("reactor_idle_us_total") as f64 / 1e6;
         let sample = match self.spins {
-            // A worker that spins uses its processor all the time.
+            // A spinning worker always uses 100 % of its CPU, so use the reactor's idle counter instead.
             true => {
                 (now, cores.iter().enumerate().map(|(index, core)| (index.to_string(), busy(core))).collect())
             }
@@ -40,7 +40,7 @@ impl BusyMeter {
         }
     }
 
-    /// The part of the time in which the busiest worker had something to do.
+    /// Returns the fraction of the time for which the busiest worker was busy.
     pub(crate) fn busiest(&self) -> Option<f64> {
         let [(from, before), (to, now)] = self.samples.as_ref()?;
         let busy = now.iter().map(|(worker, now)| now - before.get(worker).unwrap_or(now));
@@ -58,7 +58,7 @@ fn thread_times() -> BTreeMap<String, f64> {
     times.collect()
 }
 
-/// User and system time: the 14th and 15th field. The name before them can contain spaces.
+/// Returns the sum of user and system time, which are fields 14 and 15. The thread name before them can contain spaces.
 fn thread_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);

@@ -1,5 +1,5 @@
-//! The machine on which a run was measured, from /proc and /sys: what has to be the same before two results are compared,
-//! and what else the machine did. What cannot be read is `unknown`.
+//! Describes the machine of a run, from /proc and /sys: the properties that must match for two results to be
+//! comparable, and the background load. Values that cannot be read are `unknown`.
 
 use super::cpu_usage::TICKS_PER_SECOND;
 use serde::Serialize;
@@ -9,27 +9,27 @@ use std::fs;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Environment {
     cpu: String,
-    /// How many processors this process may use.
+    /// The number of CPUs that this process may use.
     pub(crate) cpus: usize,
     kernel: String,
-    /// What the kernel does against each vulnerability of the processor.
+    /// The kernel's mitigation for each CPU vulnerability.
     mitigations: BTreeMap<String, String>,
     /// The soft limits of this process.
     limits: BTreeMap<String, String>,
-    /// The frequency governor of processor 0.
+    /// The frequency governor of CPU 0.
     governor: String,
     git_commit: String,
     /// The version of this program.
     loadgen: &'static str,
     load_before: String,
     load_after: String,
-    /// Seconds that the host took from all processors since boot.
+    /// The steal time of all CPUs since boot, in seconds.
     steal_before: Option<f64>,
     steal_after: Option<f64>,
 }
 
 impl Environment {
-    /// To be called before the run, and [`after`](Self::after) after it.
+    /// Reads the environment before the run. Call [`after`](Self::after) when the run has ended.
     pub(crate) fn before(git_commit: &str) -> Self {
         let (load, steal) = machine_load();
         Self {
@@ -54,7 +54,7 @@ impl Environment {
     }
 }
 
-/// The load averages, and the seconds that the host has taken.
+/// Returns the load averages, and the steal time in seconds.
 fn machine_load() -> (String, Option<f64>) {
     let load = read("/proc/loadavg").split_whitespace().take(3).collect::<Vec<_>>().join(" ");
     (load, steal_seconds(&read("/proc/stat")))

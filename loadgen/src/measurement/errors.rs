@@ -1,4 +1,4 @@
-//! Every way in which a connection or a request can fail, and how often each happened.
+//! The kinds of connection and request errors, and their counts.
 
 use machine::DisconnectReason::{
     self, Broken, BufferLimit, Closed, Exhausted, Refused, Reset, TimedOut, Unreachable, Untrusted,
@@ -18,37 +18,38 @@ macro_rules! error_kinds {
 }
 
 error_kinds! {
-    /// Connecting: nobody listens.
+    /// The connection was refused.
     DialRefused = "dial_refused",
-    /// Connecting: no answer in time.
+    /// The connection attempt timed out.
     DialTimeout = "dial_timeout",
-    /// Connecting: any other reason.
+    /// The connection attempt failed for another reason.
     DialFailed = "dial_failed",
-    /// This machine lacks ports, descriptors or memory.
+    /// This machine ran out of ports, file descriptors or memory.
     Exhausted = "exhausted",
     Reset = "reset",
     /// The server closed a connection.
     Closed = "closed",
     /// A connection broke in another way.
     Broken = "broken",
-    /// A request was behind another one, which has the reason, on a connection that ended.
+    /// The request was pipelined behind another one on a connection that ended. Only the first request is counted under
+    /// the actual cause.
     Lost = "lost",
-    /// A request was not answered in time, or was behind one that was not, on a connection that was closed for it.
+    /// The request timed out, or was pipelined behind a request that timed out.
     Timeout = "timeout",
     /// The server replied with an error.
     Refused = "refused",
-    /// A reply of another type than the request wants.
+    /// The reply has the wrong type for the request.
     WrongKind = "wrong_kind",
-    /// A value of another length than was written.
+    /// The value's length differs from the length that was written.
     WrongLength = "wrong_length",
     WrongKey = "wrong_key",
     /// A value that was never written.
     WrongValue = "wrong_value",
-    /// No value, where there must be one.
+    /// A key that must exist was not found.
     Missing = "missing",
-    /// Bytes that are no reply, or a reply without a request. The connection is closed.
+    /// The reply could not be parsed, or had no matching request. The connection is closed.
     Malformed = "malformed",
-    /// A request was due, and no connection was free before the end.
+    /// The request was due, but no connection became free before the run ended.
     Unsent = "unsent",
     /// A request was redirected too often, or to an unknown node.
     Redirected = "redirected",
@@ -56,7 +57,7 @@ error_kinds! {
 }
 
 impl ErrorKind {
-    /// For a connection that could not be made.
+    /// Classifies the failure of a connection attempt.
     pub(crate) fn of_dial(reason: DisconnectReason) -> Self {
         match reason {
             Refused => Self::DialRefused,
@@ -66,7 +67,7 @@ impl ErrorKind {
         }
     }
 
-    /// For a connection that was open.
+    /// Classifies the loss of an open connection.
     pub(crate) fn of_connection(reason: DisconnectReason) -> Self {
         match reason {
             Closed => Self::Closed,
@@ -84,10 +85,10 @@ pub(crate) struct ErrorCounts {
     counts: [u64; NAMES.len()],
 }
 
-/// Fails when another version counts other kinds.
+/// Deserializes the counts. Fails if the sender is a version with a different number of error kinds.
 fn counts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u64; NAMES.len()], D::Error> {
     let counts = Vec::<u64>::deserialize(deserializer)?.try_into();
-    counts.map_err(|_| serde::de::Error::custom(format!("{} kinds of failure were expected", NAMES.len())))
+    counts.map_err(|_| serde::de::Error::custom(format!("expected {} error kinds", NAMES.len())))
 }
 
 impl ErrorCounts {
@@ -103,7 +104,7 @@ impl ErrorCounts {
         self.counts.iter().sum()
     }
 
-    /// Those that happened, with their names.
+    /// Returns the name and count of each kind of error that occurred.
     pub(crate) fn named(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         NAMES.iter().copied().zip(self.counts).filter(|(_, count)| *count > 0)
     }

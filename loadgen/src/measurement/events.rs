@@ -1,10 +1,13 @@
-//! What was done to the server during a run (a node was killed, a link was cut), and how long it took to recover. Somebody
-//! notes it in a file or sends it by UDP meanwhile. Each line of a file is a time, a comma and a description:
-//! `12.5,node 2 killed`. The time is in seconds since the start of the run, or since 1970; a datagram is the description.
+//! Events that disturbed the server during a run, such as a killed node or a cut link, and the time to recover from
+//! each.
 //!
-//! A server has recovered in the first of three seconds in which as many requests were answered as in the median second
-//! before the event, less five percent, and none failed. So the result is in whole seconds, and unknown when there are
-//! fewer than three seconds before the event.
+//! The user writes events to a file or sends them by UDP during the run. Each line of the file has a time, a comma and
+//! a description: `12.5,node 2 killed`. The time is in seconds since the start of the run, or is a Unix time. A
+//! datagram contains only the description.
+//!
+//! A second is good if it has no errors and at least 95 % of the median throughput before the event. The server has
+//! recovered at the start of three consecutive good seconds. The result therefore has a resolution of one second, and
+//! is unknown if the event came in the first three seconds.
 
 use reactor::ExitError;
 use std::net::{SocketAddr, UdpSocket};
@@ -13,24 +16,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const EVENTS_MAX: usize = 1_000;
-/// Bytes.
+/// The maximum length of a description received by UDP, in bytes.
 const DESCRIPTION_MAX: usize = 200;
-/// Larger times count from 1970: no run is that long.
+/// Times from this value on are Unix times, because no run lasts that long.
 const EPOCH_MIN: f64 = 1e9;
 /// How often the listener checks whether the run is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Seconds that are needed before an event, and good ones in a row after it.
+/// The number of seconds needed before an event, and of consecutive good seconds after it.
 const STEADY_SECONDS: usize = 3;
 const RECOVERED: f64 = 0.95;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Event {
-    /// Seconds since the start of the run, with its warm-up, or since 1970.
+    /// Seconds since the start of the run (including the warm-up), or a Unix time.
     pub(crate) at: f64,
     pub(crate) description: String,
 }
 
-/// Receives events by UDP, and prints each. The function that it returns stops that, and gives them by the wall clock.
+/// Receives events by UDP and prints each one. The returned function stops the listener and returns the events with
+/// their Unix times.
 pub(crate) fn listen_for_events(
     address: SocketAddr,
     print: fn(&str),
@@ -64,7 +68,7 @@ fn receive(socket: &UdpSocket, stopped: &AtomicBool, print: fn(&str)) -> Vec<Eve
 
 pub(crate) fn parse_events(text: &str) -> Result<Vec<Event>, String> {
     let parse = |line: &str| {
-        let wrong = || format!("{line:?} is no event: write 12.5,node 2 killed");
+        let wrong = || format!("{line:?} is not a valid event: write 12.5,node 2 killed");
         let (at, description) = line.split_once(',').ok_or_else(wrong)?;
         let at = at.trim().parse::<f64>().ok().filter(|at| at.is_finite() && *at >= 0.0).ok_or_else(wrong)?;
         Ok(Event { at, description: description.trim().to_owned() })
@@ -72,12 +76,13 @@ pub(crate) fn parse_events(text: &str) -> Result<Vec<Event>, String> {
     let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'));
     let events: Vec<Event> = lines.take(EVENTS_MAX + 1).map(parse).collect::<Result<_, String>>()?;
     match events.len() > EVENTS_MAX {
-        true => Err(format!("there are over {EVENTS_MAX} events")),
+        true => Err(format!("there are more than {EVENTS_MAX} events")),
         false => Ok(events),
     }
 }
 
-/// Events by the seconds since the start of the run, which was at `started` since 1970. Earlier ones are left out.
+/// Converts Unix times to seconds since `started`, the Unix time at which the run began, and sorts the events. Events
+/// before the run are dropped.
 pub(crate) fn relative_to_start(events: Vec<Event>, started: f64) -> Vec<Event> {
     let moved = |event: Event| match event.at {
         at if at >= EPOCH_MIN => Event { at: ((at - started) * 1e3).round() / 1e3, ..event },
@@ -88,26 +93,27 @@ pub(crate) fn relative_to_start(events: Vec<Event>, started: f64) -> Vec<Event> 
     events
 }
 
-/// How the server recovered, in words. `seconds` are the whole seconds of the run: number, requests answered, errors.
+/// Describes how the server recovered from `event`. `seconds` has the index, the answered requests and the errors of
+/// each complete second of the run.
 pub(crate) fn recovery(event: &Event, seconds: &[(u64, u64, u64)]) -> String {
     let at = event.at.floor() as u64;
     let mut before: Vec<u64> =
         seconds.iter().filter(|(second, ..)| *second < at).map(|(_, answered, _)| *answered).collect();
     if before.len() < STEADY_SECONDS {
-        return "too early to say".to_owned();
+        return "too early in the run to measure recovery".to_owned();
     }
     before.sort_unstable();
     let enough = before[before.len() / 2] as f64 * RECOVERED;
     let after: Vec<_> = seconds.iter().filter(|(second, ..)| *second >= at).collect();
     let good = |(_, answered, errors): &(u64, u64, u64)| *answered as f64 >= enough && *errors == 0;
     let Some(first_bad) = after.iter().position(|second| !good(second)) else {
-        return "not to be seen".to_owned();
+        return "no visible effect".to_owned();
     };
     let recovered =
         after[first_bad..].windows(STEADY_SECONDS).find(|window| window.iter().all(|second| good(second)));
     match recovered {
-        Some(window) => format!("as before after {:.1} s", (window[0].0 as f64 - event.at).max(0.0)),
-        None => "not as before when the run ended".to_owned(),
+        Some(window) => format!("recovered after {:.1} s", (window[0].0 as f64 - event.at).max(0.0)),
+        None => "not recovered by the end of the run".to_owned(),
     }
 }
 
@@ -142,13 +148,13 @@ mod tests {
             assert_eq!(recovery(&Event { at, description: String::new() }, &seconds), expected, "{at}");
         };
         let good = (100, 0);
-        check(3.5, &[good; 9], "not to be seen");
-        check(3.5, &[good, good, good, (10, 5), (90, 0), good, (96, 0), good], "as before after 1.5 s");
+        check(3.5, &[good; 9], "no visible effect");
+        check(3.5, &[good, good, good, (10, 5), (90, 0), good, (96, 0), good], "recovered after 1.5 s");
         check(
             3.5,
             &[good, good, good, (10, 5), good, good, (100, 1), good],
-            "not as before when the run ended",
+            "not recovered by the end of the run",
         );
-        check(2.5, &[good; 9], "too early to say");
+        check(2.5, &[good; 9], "too early in the run to measure recovery");
     }
 }

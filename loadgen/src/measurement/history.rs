@@ -1,24 +1,26 @@
-//! Every read and write of a run with its call and its return, to judge what the server promised.
+//! Records every read and write of a run with its call and return times, so that the server's consistency can be
+//! checked.
 //!
-//! A call is the last reading of the clock before the request was handed to the kernel, and a return the first after its
-//! reply was there, so an operation took effect between the two, whatever delays the generator had. A write whose reply
-//! never came may take effect at any time after its call, or never: it has no return, and no verdict rests on it.
+//! The call time is the last clock reading before the request was passed to the kernel, and the return time is the
+//! first reading after its reply arrived. The operation therefore took effect between the two, regardless of delays in
+//! the generator. An unacknowledged write has no return time. It may take effect at any time after its call, or never,
+//! so the checks assume neither.
 
 use machine::Instant;
 
-/// Entries of a core, of 40 bytes each. A run ends when they are full.
+/// The maximum number of entries per core, at 40 bytes each. The run ends when it is reached.
 const ENTRIES_MAX: usize = 10_000_000;
-/// The version of a read that found nothing.
+/// The version recorded for a read of a missing key.
 pub(crate) const NO_VALUE: u64 = u64::MAX;
-/// The return of a write whose reply never came.
+/// The return time of a write that was not acknowledged.
 pub(super) const NEVER: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryEntry {
     pub(crate) key: u64,
-    /// What was written or read; [`NO_VALUE`] for a read that found nothing.
+    /// The version that was written or read, or [`NO_VALUE`] if the key was missing.
     pub(crate) version: u64,
-    /// In nanoseconds by the core's clock.
+    /// The call time in nanoseconds, on the core's clock.
     pub(crate) called: u64,
     pub(super) returned: u64,
     pub(super) connection: u32,
@@ -30,17 +32,17 @@ pub(crate) struct HistoryEntry {
 pub(crate) enum EntryKind {
     Write,
     Read,
-    /// After the run, when nothing was written any more.
+    /// A read after the run, when no more writes are sent.
     FinalRead,
 }
 
 impl HistoryEntry {
-    /// None when nobody knows whether it took effect.
+    /// Returns the return time, or `None` for an unacknowledged write, which may or may not have taken effect.
     pub(crate) fn returned(&self) -> Option<u64> {
         (self.returned != NEVER).then_some(self.returned)
     }
 
-    /// Whether this was over before `other` began.
+    /// Returns whether this operation returned before `other` was called.
     pub(super) fn precedes(&self, other: &Self) -> bool {
         self.returned < other.called
     }
@@ -61,7 +63,7 @@ impl History {
         self.entries.len() >= ENTRIES_MAX
     }
 
-    /// `returned` is none for a write that was not acknowledged.
+    /// Adds an entry. `returned` is `None` for a write that was not acknowledged.
     pub(crate) fn record(
         &mut self,
         connection: u32,
@@ -74,14 +76,14 @@ impl History {
         self.entries.push(HistoryEntry { key, version, called, returned, connection, core: self.core, kind });
     }
 
-    /// The entries, [sorted](sort).
+    /// Returns the entries, [sorted](sort).
     pub(crate) fn into_entries(mut self) -> Vec<HistoryEntry> {
         sort(&mut self.entries);
         self.entries
     }
 }
 
-/// By key, then by version, each with its write first.
+/// Sorts by key and then by version, with the write of each version before its reads.
 pub(super) fn sort(entries: &mut [HistoryEntry]) {
     entries.sort_unstable_by_key(|entry| (entry.key, entry.version, entry.kind, entry.called));
 }

@@ -1,12 +1,12 @@
-//! A history as text, with a line for each operation.
+//! The text format of a history, with one line per operation.
 
 use super::history::{EntryKind, HistoryEntry, NEVER, NO_VALUE, sort};
 use std::io::{self, BufRead, Write};
 
 const HEAD: &str =
-    "# Each line is an operation on a register: one for each key, all of version 0 at the beginning.";
+    "# Each line is an operation on a register. Each key is one register, which starts at version 0.";
 const COLUMNS: &str = "core,place,operation,key,version,call_ns,return_ns";
-/// In their order.
+/// The name of each kind in the file, in the order of the enum.
 const KINDS: [(EntryKind, &str); 3] =
     [(EntryKind::Write, "set"), (EntryKind::Read, "get"), (EntryKind::FinalRead, "look")];
 
@@ -27,7 +27,7 @@ pub(crate) fn write_history(entries: &[HistoryEntry], into: impl Write) -> io::R
     into.flush()
 }
 
-/// Reads what [`write_history`] wrote, [sorted](sort).
+/// Reads a file written by [`write_history`] and returns its entries, [sorted](sort).
 pub(crate) fn read_history(from: impl BufRead) -> Result<Vec<HistoryEntry>, String> {
     let mut entries = Vec::new();
     for (number, line) in from.lines().enumerate() {
@@ -35,7 +35,7 @@ pub(crate) fn read_history(from: impl BufRead) -> Result<Vec<HistoryEntry>, Stri
         if line.starts_with('#') || line == COLUMNS || line.is_empty() {
             continue;
         }
-        let wrong = || format!("line {}: {line:?} is no operation: {COLUMNS}", number + 1);
+        let wrong = || format!("line {}: {line:?} is not a valid operation: expected {COLUMNS}", number + 1);
         entries.push(parse(&line).ok_or_else(wrong)?);
     }
     sort(&mut entries);

@@ -5,7 +5,7 @@ use hdrhistogram::Histogram;
 use machine::Instant;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The times of a request, in µs. One that failed was `read` when that was found.
+/// The times of a request, in µs. For a failed request, the read time is when the failure was detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestTimes {
     /// From sent to read.
@@ -14,14 +14,15 @@ pub(crate) struct RequestTimes {
     pub(crate) response: u64,
     /// From due to sent.
     pub(crate) send_delay: u64,
-    /// The generator's part of the send delay: from when the request was due and a connection free, to sent.
+    /// The part of the send delay that the generator caused: from when the request was due and had a free connection
+    /// until it was sent.
     pub(crate) generator_delay: u64,
     /// From received by the kernel to read.
     pub(crate) read_delay: u64,
 }
 
 impl RequestTimes {
-    /// What the response time would have been without the generator's own delays.
+    /// Returns the response time without the generator's own delays.
     #[inline]
     fn undelayed(self) -> u64 {
         self.response.saturating_sub(self.generator_delay + self.read_delay)
@@ -49,7 +50,7 @@ pub(crate) struct Latencies {
     pub(crate) read_delay: Histogram<u64>,
     /// From dialled to open.
     pub(crate) connect: Histogram<u64>,
-    /// From sent to the reply that names another node.
+    /// From when a request was sent until its redirect was read.
     pub(crate) redirect: Histogram<u64>,
     /// How late each tick came.
     pub(crate) hiccup: Histogram<u64>,
@@ -92,10 +93,10 @@ impl Latencies {
     }
 }
 
-/// Values, and how often each came: merging them elsewhere gives what merging the histograms here would.
+/// A histogram as pairs of value and count. Merging these on another machine gives the same result as merging locally.
 type Counts = Vec<(u64, u64)>;
 
-/// Where agents of version 1 send the generator's delays. They send no `undelayed`.
+/// The position at which version 1 agents send a histogram of generator delays. Those agents do not send `undelayed`.
 const RELEASED_GENERATOR_DELAY: usize = 3;
 
 impl Serialize for Latencies {
@@ -115,7 +116,7 @@ impl<'de> Deserialize<'de> for Latencies {
         let (mut latencies, mut all) = (Self::default(), Vec::<Counts>::deserialize(deserializer)?);
         let count = latencies.all().len();
         if all.len() < count {
-            return Err(serde::de::Error::invalid_length(all.len(), &"a distribution of each time"));
+            return Err(serde::de::Error::invalid_length(all.len(), &"one histogram per kind of latency"));
         }
         all.remove(RELEASED_GENERATOR_DELAY);
         if all.len() < count {

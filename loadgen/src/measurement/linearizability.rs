@@ -1,16 +1,18 @@
-//! Whether a history is linearizable: each key has one value at a time, and each operation takes effect at one moment
-//! between its call and its return (Herlihy and Wing 1990). Every write writes another value, and then sorting decides it:
-//! Gibbons and Korach, *Testing shared memories* (1997).
+//! Checks whether a history is linearizable: each key has one value at a time, and each operation takes effect at one
+//! instant between its call and its return (Herlihy and Wing 1990). Because every write has a unique value, the check
+//! needs only sorting; see Gibbons and Korach, *Testing shared memories* (1997).
 //!
-//! The operations of a value are its write and the reads that returned it. When one of them returned before another was
-//! called, the value was there between the two: its zone is *forward*, from the first return to the last call. Otherwise
-//! all have a moment in common, somewhere in the *backward* zone from the last call to the first return. A history is
-//! linearizable exactly when no read returned a value that was not yet or never written, no two forward zones overlap, and
-//! no backward zone lies within a forward one.
+//! The operations of a value are its write and the reads that returned it. If one of them returned before another was
+//! called, the key must have held the value in between. The value then has a *forward* zone, from the first return to
+//! the last call. Otherwise, all of its operations overlap, and the key held the value at some instant in the
+//! *backward* zone, from the last call to the first return.
+//!
+//! A history is linearizable if and only if no read returned a value that had not been written yet, no two forward
+//! zones overlap, and no backward zone lies within a forward zone.
 
 use super::history::{EntryKind, HistoryEntry, NO_VALUE};
 
-/// When a value was there, by the operations that wrote or read it. In ns.
+/// The zone of a value, derived from the operations that wrote or read it. Times are in nanoseconds.
 #[derive(Clone, Copy)]
 struct Zone {
     version: u64,
@@ -24,7 +26,7 @@ impl Zone {
     }
 }
 
-/// The first violation of each key, in words. `entries` are [sorted](super::history::sort).
+/// Describes the first violation of each key. `entries` must be [sorted](super::history::sort).
 pub(crate) fn violations(entries: &[HistoryEntry]) -> Vec<String> {
     entries.chunk_by(|a, b| a.key == b.key).filter_map(violation).collect()
 }
@@ -40,7 +42,7 @@ fn violation(of_key: &[HistoryEntry]) -> Option<String> {
     overlap(of_key[0].key, &zones)
 }
 
-/// The zone of one value; none when it may never have been there.
+/// Returns the zone of one value, or `None` if its write may never have taken effect. Fails if a read is impossible.
 fn zone(of_version: &[HistoryEntry]) -> Result<Option<Zone>, String> {
     let wrong = |read: &HistoryEntry, result: &str| {
         Err(format!("key {}: the read called at {:.6} s {result}", read.key, seconds(read.called)))
@@ -50,9 +52,11 @@ fn zone(of_version: &[HistoryEntry]) -> Result<Option<Zone>, String> {
     let reads = &of_version[usize::from(write.is_some())..];
     let (called, returned) = match (version, write) {
         (0, _) => (0, Some(0)),
-        // Every key has a value from the beginning.
+        // Every key is preloaded, so none can be missing.
         (NO_VALUE, _) => return wrong(&of_version[0], "found nothing"),
-        (_, None) => return wrong(&of_version[0], &format!("saw version {version}, which nobody wrote")),
+        (_, None) => {
+            return wrong(&of_version[0], &format!("saw version {version}, which was never written"));
+        }
         (_, Some(write)) => (write.called, write.returned()),
     };
     let returned_at = |read: &HistoryEntry| read.returned().unwrap_or(u64::MAX);
@@ -67,14 +71,14 @@ fn zone(of_version: &[HistoryEntry]) -> Result<Option<Zone>, String> {
     Ok(Some(Zone { version, first_return, last_call }))
 }
 
-/// Two values at the same time: one was there before and after the other.
+/// Describes the first conflict between zones, in which a key held one value both before and after another.
 fn overlap(key: u64, zones: &[Zone]) -> Option<String> {
     let describe = |around: Zone, within: Zone| {
         let (from, to) = (seconds(around.first_return), seconds(around.last_call));
         let at = seconds(within.last_call.max(within.first_return.min(around.last_call)));
         let (outer, inner) = (around.version, within.version);
         format!(
-            "key {key}: version {outer} was there at {from:.6} s and at {to:.6} s, version {inner} at {at:.6} s"
+            "key {key}: version {outer} was current at {from:.6} s and at {to:.6} s, but version {inner} at {at:.6} s"
         )
     };
     let mut forward: Vec<Zone> = zones.iter().copied().filter(Zone::is_forward).collect();
@@ -127,7 +131,7 @@ mod tests {
         check(&[read(NO_VALUE, 1, 5)], false);
     }
 
-    /// Whether the operations can have taken effect in some order, by trying all.
+    /// Returns whether the operations have a valid linear order, by trying all orders.
     fn has_order(all: &[HistoryEntry], done: u32, value: u64) -> bool {
         let left = |at: &usize| done & 1 << at == 0;
         let waiting: Vec<usize> = (0..all.len()).filter(left).collect();
@@ -165,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn sorting_finds_what_trying_every_order_finds() {
+    fn the_checker_agrees_with_an_exhaustive_search() {
         let mut rng = Seed::new(3).stream("histories");
         let mut right = 0;
         for _ in 0..100_000 {
@@ -174,6 +178,9 @@ mod tests {
             right += u32::from(expected);
             assert_eq!(violations(&all).is_empty(), expected, "{all:#?}");
         }
-        assert!((10_000..90_000).contains(&right), "both must come: {right} of 100,000 are right");
+        assert!(
+            (10_000..90_000).contains(&right),
+            "both outcomes must be common: {right} of 100,000 are linearizable"
+        );
     }
 }

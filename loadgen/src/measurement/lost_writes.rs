@@ -1,4 +1,4 @@
-//! Which acknowledged writes were gone when every key was read after the run.
+//! Counts the acknowledged writes that were lost, based on a read of every key after the run.
 
 use super::history::{EntryKind, HistoryEntry, NO_VALUE};
 use serde::{Deserialize, Serialize};
@@ -6,14 +6,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WriteCounts {
     pub(crate) acknowledged: u64,
-    /// Acknowledged, and after the run their key had a value that was written before they were called, or none.
+    /// Acknowledged writes whose key was missing after the run, or held a value written before they were called.
     pub(crate) lost: u64,
-    /// Keys that could not be read after the run: what is lost there is not known.
+    /// Keys that could not be read after the run. Writes lost on these keys are not counted.
     pub(crate) unread_keys: u64,
 }
 
 impl WriteCounts {
-    /// `entries` are [sorted](super::history::sort); all `keys` were to be read at the end.
+    /// Counts the writes in `entries`, which must be [sorted](super::history::sort). `keys` is the number of keys that
+    /// should have been read back.
     pub(crate) fn of(entries: &[HistoryEntry], keys: u64) -> Self {
         let mut writes = Self { acknowledged: 0, lost: 0, unread_keys: keys };
         for of_key in entries.chunk_by(|a, b| a.key == b.key) {
@@ -22,7 +23,7 @@ impl WriteCounts {
             writes.acknowledged += acknowledged().count() as u64;
             let Some(last) = of_key.iter().find(|entry| entry.kind == EntryKind::FinalRead) else { continue };
             writes.unread_keys -= 1;
-            // When the value that is left was surely written: every write called after that had replaced it.
+            // The time by which the final value had certainly been written. Any later write should have replaced it.
             let written = match last.version {
                 NO_VALUE | 0 => Some(0),
                 version => of_key
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_is_lost_when_what_it_replaced_is_back() {
+    fn a_write_is_lost_if_an_older_value_remains() {
         let check = |entries: &[HistoryEntry], lost: u64| {
             let mut entries = entries.to_vec();
             sort(&mut entries);
@@ -59,7 +60,7 @@ mod tests {
         check(&[first, second, last(NO_VALUE)], 2);
         // They overlap, so either may have been the last.
         check(&[first, write(2, 15, 40), last(1)], 0);
-        // Nobody knows when, or whether, the first was written.
+        // The first write was not acknowledged, so it may have taken effect at any time.
         check(&[write(1, 10, NEVER), second, last(1)], 0);
         // The second was never acknowledged.
         check(&[first, write(2, 30, NEVER), last(1)], 0);

@@ -1,22 +1,23 @@
-//! Distributions of times, and their percentiles. Histograms of several cores are merged; percentiles never are.
+//! Latency histograms and their percentiles. The histograms of all cores are merged before percentiles are computed,
+//! because percentiles cannot be merged.
 
 use crate::options::format_micros;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 const TIME_MIN_US: u64 = 1;
-/// 5 minutes. Longer times count as this.
+/// Five minutes. Longer times are clamped to this value.
 pub(super) const TIME_MAX_US: u64 = 300_000_000;
 const SIGNIFICANT_DIGITS: u8 = 3;
 
-/// An empty histogram of times in µs. All have the same bounds, so that they can be added.
+/// Returns an empty histogram of times in µs. All histograms have the same bounds, so that they can be added.
 pub(crate) fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(TIME_MIN_US, TIME_MAX_US, SIGNIFICANT_DIGITS).expect("the bounds are right")
+    Histogram::new_with_bounds(TIME_MIN_US, TIME_MAX_US, SIGNIFICANT_DIGITS).expect("the bounds are valid")
 }
 
-/// In µs; all 0 when nothing was recorded.
+/// The summary of a histogram, in µs. All fields are 0 if it is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)] // files of earlier versions lack some
+#[serde(default)] // files from earlier versions lack some fields
 pub(crate) struct Percentiles {
     pub(crate) p50: u64,
     pub(crate) p90: u64,
@@ -41,7 +42,7 @@ impl Percentiles {
         }
     }
 
-    /// By how much each is more than that of `other`.
+    /// Subtracts `other` field by field, saturating at 0.
     pub(crate) fn more_than(self, other: Self) -> Self {
         Self {
             p50: self.p50.saturating_sub(other.p50),
@@ -54,12 +55,12 @@ impl Percentiles {
         }
     }
 
-    /// For people: p50, p90, p99, p99.9 and the maximum.
+    /// Formats p50, p90, p99, p99.9 and the maximum for display.
     pub(crate) fn formatted(self) -> [String; 5] {
         [self.p50, self.p90, self.p99, self.p99_9, self.max].map(format_micros)
     }
 
-    /// For people, in the order of [`HEADINGS`](Self::HEADINGS).
+    /// Formats all fields for display, in the order of [`HEADINGS`](Self::HEADINGS).
     pub(crate) fn formatted_all(self) -> [String; 7] {
         [self.mean, self.p50, self.p90, self.p95, self.p99, self.p99_9, self.max].map(format_micros)
     }

@@ -1,6 +1,6 @@
-//! The server's own count of requests, read before and after a run. It shows replies that no server sent, and a proxy that
-//! answers for the server. RESP servers are asked by INFO, others for the counter that the command line names; what cannot
-//! be read is unknown, not equal.
+//! Reads the server's own request counter before and after a run. A mismatch with loadgen's count reveals replies that
+//! did not come from the server, such as those from a proxy. RESP servers are queried with INFO, and other servers
+//! through the counter that `--metric` names. If the counter cannot be read, no comparison is reported.
 
 use crate::plan::{Load, Protocol, connect, query_server, request_target};
 use std::io::{self, Read as _, Write as _};
@@ -8,16 +8,16 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use wire::resp::Reply;
 
-/// A greater difference is reported.
+/// The relative difference above which a mismatch is reported.
 const TOLERANCE: f64 = 0.01;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct CounterComparison {
-    /// By the server, from before the run to after it.
+    /// The requests that the server counted between the two readings.
     pub(crate) counted: u64,
-    /// By us, measured or not.
+    /// The requests that loadgen sent, including unmeasured ones.
     pub(crate) written: u64,
 }
 
@@ -30,13 +30,14 @@ impl CounterComparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CounterReading {
     requests: u64,
-    /// Requests of the reading itself, which the next one sees.
+    /// The requests made for this reading, which the next reading will include.
     own: u64,
 }
 
 impl CounterReading {
-    /// The sum over all targets, or of all series of `metric`, `http://host:port/path#name`. None when the server does not
-    /// tell. Without its password every request would fail, and a silent one answers none, so these are errors.
+    /// Reads the sum over all targets, or over all series of `metric` (`http://host:port/path#name`). Returns `None` if
+    /// the server does not provide a counter. A missing password or a timeout is an error, because every request of the
+    /// run would fail too.
     pub(crate) fn read(load: &Load, metric: Option<&str>) -> Result<Option<Self>, String> {
         match (metric, &load.protocol) {
             (Some(metric), _) => scrape(metric).map(|requests| Some(Self { requests, own: 0 })),
@@ -58,7 +59,7 @@ impl CounterReading {
                     None => return Ok(None),
                 },
                 Err(why) if why.kind() == io::ErrorKind::InvalidData && !load.login.commands().is_empty() => {
-                    return Err(format!("{target} does not take this login: {why}"));
+                    return Err(format!("{target} rejected the login: {why}"));
                 }
                 Err(why) if matches!(why.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
                     return Err(format!("{target} has not answered within {:?}", load.timeout));
@@ -69,8 +70,8 @@ impl CounterReading {
         Ok(Some(Self { requests, own: load.targets.len() as u64 }))
     }
 
-    /// `self` was read before the run, `after` after it, and `written` requests were sent. None when the server was
-    /// restarted meanwhile.
+    /// Compares this reading from before the run with the reading `after` it and the number of requests `written`.
+    /// Returns `None` if the counter went backwards because the server restarted.
     pub(crate) fn compare(self, after: Self, written: u64) -> Option<CounterComparison> {
         let counted = after.requests.checked_sub(self.requests)?;
         Some(CounterComparison { counted: counted.saturating_sub(self.own), written })
@@ -79,7 +80,7 @@ impl CounterReading {
 
 fn missing_password(target: SocketAddr, why: &[u8]) -> String {
     let why = String::from_utf8_lossy(why);
-    format!("{target} wants a password: write resp://:PASSWORD@{target} (it said: {why})")
+    format!("{target} requires a password: write resp://:PASSWORD@{target} (the server replied: {why})")
 }
 
 fn commands_processed(reply: Reply<'_>) -> Option<u64> {
@@ -89,7 +90,7 @@ fn commands_processed(reply: Reply<'_>) -> Option<u64> {
     line.trim().parse().ok()
 }
 
-/// The sum of a counter's series on a page of Prometheus text.
+/// Fetches a Prometheus text page and returns the sum of the counter's series.
 fn scrape(metric: &str) -> Result<u64, String> {
     let (host, path, name) =
         parse_metric(metric).ok_or("it is not of the form http://HOST:PORT/PATH#NAME")?;
@@ -97,7 +98,7 @@ fn scrape(metric: &str) -> Result<u64, String> {
     sum(&text, name).ok_or_else(|| format!("the page has no counter {name}"))
 }
 
-/// The host with its port, the path and the name.
+/// Splits a `--metric` value into the host with its port, the path and the counter name.
 fn parse_metric(metric: &str) -> Option<(&str, &str, &str)> {
     let (page, name) = metric.strip_prefix("http://")?.split_once('#')?;
     let (host, path) = page.split_once('/').unwrap_or((page, "metrics"));
@@ -106,7 +107,7 @@ fn parse_metric(metric: &str) -> Option<(&str, &str, &str)> {
     whole.then_some((host, path, name))
 }
 
-/// The whole response, with its head.
+/// Returns the whole HTTP response, including its head.
 fn fetch(host: &str, path: &str) -> io::Result<String> {
     let mut stream = connect(host, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_over_one_in_a_hundred_is_reported() {
+    fn a_difference_above_one_percent_is_reported() {
         assert!(!CounterComparison { counted: 1_009, written: 1_000 }.differ());
         assert!(CounterComparison { counted: 1_011, written: 1_000 }.differ());
         assert!(CounterComparison { counted: 0, written: 1 }.differ());

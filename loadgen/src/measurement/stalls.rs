@@ -1,15 +1,15 @@
-//! Time that the machine takes from a core, found by ticks that come late.
+//! Detects from late ticks when the machine has kept a worker off its CPU.
 
 use machine::Instant;
 use std::time::Duration;
 
-/// How often each core looks after its connections and for stalls.
+/// The interval at which each core checks for timeouts and stalls.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// A timer's precision and the runtime's own work can make a tick this late.
 const LATE_MAX: Duration = Duration::from_millis(1);
-/// What a request or a reply may take, with its system calls: twice what it does take.
+/// The time allowed for one request or reply, including its system calls. This is twice the actual cost.
 const WORK_MAX: Duration = Duration::from_micros(10);
-/// The same for each KiB of replies.
+/// The additional time allowed for each KiB received.
 const WORK_MAX_KIB: Duration = Duration::from_micros(1);
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(crate) struct StallDetector {
     received_before: u64,
 }
 
-/// By how much a tick was late.
+/// The delay of a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TickDelay {
     pub(crate) late: Duration,
@@ -38,7 +38,8 @@ impl StallDetector {
         self.replies += 1;
     }
 
-    /// So many requests has this core `written` so far, and `received` so many bytes.
+    /// Records a tick and returns its delay. `written` and `received` are this core's running totals of requests sent
+    /// and bytes received.
     pub(crate) fn tick(&mut self, now: Instant, written: u64, received: u64) -> TickDelay {
         let late = now.since(self.last_tick + TICK);
         let worked = WORK_MAX * (self.replies + written - self.written_before) as u32
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_own_work_does_not_explain_is_a_stall() {
+    fn a_delay_not_explained_by_work_is_a_stall() {
         let at = |micros: u64| Instant::from_nanos(micros * 1000);
         let mut detector = StallDetector::new(at(0));
         let mut tick = |micros: u64, replies: u64, written: u64, received: u64| {

@@ -1,5 +1,5 @@
-//! What one core measures during a run; merged, what all cores measured. Nothing is allocated for a request. Agents send it as
-//! JSON, without the history and with the names of version 1.
+//! The measurements of one core, which can be merged with those of other cores. Recording a request does not allocate.
+//! Agents send the statistics as JSON, without the history and with the field names of protocol version 1.
 
 use super::errors::{ErrorCounts, ErrorKind};
 use super::history::History;
@@ -10,14 +10,14 @@ use super::timeline::Timeline;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Bytes of an error message that are kept.
+/// The maximum number of bytes kept of a server's error message.
 const REFUSAL_MAX: usize = 200;
-/// Requests that were not sent are recorded in at most so many steps, each a ten-thousandth of the longest wait.
+/// The waits of unsent requests are recorded in at most this many steps, each a ten-thousandth of the longest wait.
 const UNSENT_STEPS: u64 = 10_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Statistics {
-    /// Of measured requests, also those that failed, but for connects, redirects and ticks.
+    /// The latencies of measured requests, including failed ones, and those of connects, redirects and ticks.
     #[serde(rename = "histograms")]
     pub(crate) latencies: Latencies,
     /// Requests written, measured or not.
@@ -25,42 +25,43 @@ pub(crate) struct Statistics {
     /// Bytes received, measured or not.
     #[serde(default)]
     pub(crate) received: u64,
-    /// Bytes that had been received at the first tick of the measurement; none when it ended before.
+    /// The value of `received` at the first tick of the measurement, or `None` if the measurement ended before that
+    /// tick.
     #[serde(default)]
     pub(crate) received_before: Option<u64>,
-    /// Of measured HTTP responses.
+    /// The statuses of measured HTTP responses.
     #[serde(default)]
     pub(crate) statuses: StatusCounts,
-    /// Measured requests that succeeded, with those that found nothing where that is no error.
+    /// Measured requests that succeeded, including misses that are not errors.
     pub(crate) answered: u64,
-    /// Reads among them that found nothing.
+    /// The answered requests whose key did not exist.
     pub(crate) misses: u64,
     #[serde(rename = "loaded")]
     pub(crate) preloaded: u64,
-    /// While connecting and measuring.
+    /// Errors while connecting and measuring.
     pub(crate) errors: ErrorCounts,
-    /// During preload and warm-up.
+    /// Errors during preloading and warm-up.
     pub(crate) errors_before: ErrorCounts,
     /// The server's first error message.
     pub(crate) first_refusal: Option<String>,
     #[serde(rename = "slices")]
     pub(crate) timeline: Timeline,
-    /// Connections that were to be made.
+    /// The number of connections requested.
     #[serde(rename = "places")]
     pub(crate) connections: u64,
     /// Connections that were open when the run began.
     pub(crate) connected: u64,
-    /// How long was measured; none when the run never began.
+    /// The duration of the measurement, or `None` if the run never began.
     pub(crate) measured: Option<Duration>,
-    /// Requests that were due in that time; none in a closed loop.
+    /// Requests that were due during the measurement, or `None` in a closed loop.
     pub(crate) offered: Option<u64>,
-    /// How much of the measured time the machine took from this core; merged, the most that it took from one.
+    /// The time for which this core was stalled during the measurement. Merging keeps the maximum.
     pub(crate) stalled: Duration,
-    /// Whether the run ended early: by a signal, without any connection left, or with a full history.
+    /// Whether the run ended early because of a signal, the loss of all connections, or a full history.
     pub(crate) cut_short: bool,
-    /// When the run began, with its warm-up, since 1970; none when it never did.
+    /// The Unix time at which the run began, including its warm-up, or `None` if it never began.
     pub(crate) started_us: Option<u64>,
-    /// Where it is recorded.
+    /// Present only if the run records a history.
     #[serde(skip)]
     pub(crate) history: Option<History>,
 }
@@ -75,7 +76,7 @@ impl Statistics {
         }
     }
 
-    /// A request that failed has a response time too: somebody waited for it.
+    /// Records a failed request. Its wait counts as a response time, because a real client would have waited too.
     pub(crate) fn record_failure(&mut self, kind: ErrorKind, times: RequestTimes, measured: bool) {
         self.timeline.record_failed(times.response);
         self.record_errors(kind, 1, measured);
@@ -84,8 +85,8 @@ impl Statistics {
         }
     }
 
-    /// The last requests before the end, due at this even rate, that were never sent. They count with the time that they
-    /// had waited by then.
+    /// Records `count` requests that were due at the end of the run but were never sent. They are assumed to be evenly
+    /// spaced at `per_second`, and each counts with the time that it had waited when the run ended.
     pub(crate) fn record_unsent(&mut self, count: u64, per_second: f64) {
         self.record_errors(ErrorKind::Unsent, count, true);
         let steps = count.min(UNSENT_STEPS);
@@ -99,12 +100,13 @@ impl Statistics {
         }
     }
 
-    /// Bytes received since the measurement began; none when it was too short.
+    /// Returns the bytes received during the measurement, or `None` if it was too short.
     pub(crate) fn measured_bytes(&self) -> Option<u64> {
         Some(self.received - self.received_before?)
     }
 
-    /// The measurement began so long ago: what was lost before is not taken from it.
+    /// Records the delay of a tick. The delay is capped at `measured`, the time since the measurement began, so that a
+    /// stall before the measurement does not count.
     pub(crate) fn record_tick(&mut self, delay: TickDelay, measured: Duration) {
         self.received_before.get_or_insert(self.received);
         self.latencies.hiccup.saturating_record(delay.late.min(measured).as_micros() as u64);
@@ -198,13 +200,13 @@ mod tests {
             2,
             "one timed out and one was due half a second ago"
         );
-        // Many take no longer than few.
+        // The cost does not grow with the count, so this returns quickly.
         statistics.record_unsent(1 << 50, 1e12);
         assert_eq!(statistics.latencies.response.len(), 100 + (1 << 50));
     }
 
     #[test]
-    fn no_more_time_is_taken_away_than_was_measured() {
+    fn a_stall_is_capped_at_the_measured_time() {
         let mut statistics = Statistics::default();
         let [late, measured] = [20, 5].map(Duration::from_millis);
         statistics.record_tick(TickDelay { late, stalled: late }, measured);
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_send_it_with_the_names_of_version_1() {
+    fn statistics_serialize_with_the_names_of_version_1() {
         let mut sent = Statistics {
             connections: 5,
             connected: 4,

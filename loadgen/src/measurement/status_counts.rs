@@ -1,4 +1,4 @@
-//! How often each HTTP status came.
+//! Counts HTTP responses by status.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,12 +8,12 @@ const STATUS_MAX: u16 = 999;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct StatusCounts {
-    /// From `STATUS_MIN` on; empty until there is one.
+    /// Indexed by the status minus `STATUS_MIN`. Empty until the first response.
     counts: Vec<u64>,
 }
 
 impl StatusCounts {
-    /// A status that HTTP does not have is left out.
+    /// Counts a response. Statuses outside 100 to 999 are ignored.
     #[inline]
     pub(crate) fn record(&mut self, status: u16) {
         if self.counts.is_empty() {
@@ -24,7 +24,7 @@ impl StatusCounts {
         }
     }
 
-    /// Those that came.
+    /// Returns each status that occurred, with its count.
     pub(crate) fn all(&self) -> impl Iterator<Item = (u16, u64)> + '_ {
         (STATUS_MIN..=STATUS_MAX).zip(self.counts.iter().copied()).filter(|(_, count)| *count > 0)
     }

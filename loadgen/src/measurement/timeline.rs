@@ -1,22 +1,23 @@
-//! Response times and errors by the second in which they were read or found.
+//! Response times and errors per second. A request belongs to the second in which its reply was read or its failure was
+//! detected.
 
 use super::percentiles::histogram;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Four hours. What comes later is only in the totals.
+/// Four hours. Later seconds count only towards the totals.
 const SECONDS_MAX: usize = 14_400;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Second {
-    /// Since the start of the run, with its warm-up.
+    /// Seconds since the start of the run, including the warm-up.
     second: u64,
     errors: u64,
-    /// Requests that failed, of those that have a response time.
+    /// The number of entries in `response` that belong to failed requests.
     #[serde(default)]
     failed: u64,
-    /// Response times in µs and how often each came, ascending.
+    /// Pairs of response time in µs and count, in ascending order.
     response: Vec<(u32, u32)>,
 }
 
@@ -38,14 +39,14 @@ struct CountedSecond {
     response: Histogram<u64>,
 }
 
-/// A second of the run over all cores.
+/// One second of the run, summed over all cores.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TimelineRow {
-    /// Since the start of the run, with its warm-up.
+    /// Seconds since the start of the run, including the warm-up.
     pub(crate) second: u64,
     pub(crate) errors: u64,
     failed: u64,
-    /// Also of requests that failed.
+    /// Includes failed requests.
     pub(crate) response: Histogram<u64>,
 }
 
@@ -76,7 +77,7 @@ impl Timeline {
         self.current.errors += count;
     }
 
-    /// Has to be called before anything of this second is recorded.
+    /// Moves on to `second`. Call this before recording anything for that second.
     #[inline]
     pub(crate) fn advance_to(&mut self, second: u64) {
         if second != self.current.number {
@@ -109,12 +110,12 @@ impl Timeline {
         self.current.number = next;
     }
 
-    /// The last whole second: its number, errors and response times.
+    /// Returns the index, error count and response times of the last complete second.
     pub(crate) fn last_second(&self) -> (u64, u64, &Histogram<u64>) {
         (self.last.number, self.last.errors, &self.last.response)
     }
 
-    /// All seconds, over all cores that were merged.
+    /// Returns one row per second, summed over all merged cores.
     pub(crate) fn rows(&self) -> Vec<TimelineRow> {
         let mut rows = BTreeMap::new();
         for of_core in &self.seconds {

@@ -1,5 +1,5 @@
-//! Arguments that concern a series of runs are taken out of those of `loadgen run`; the rest is parsed by the parser of
-//! `loadgen run`, so a series knows every option that there is.
+//! Helpers for commands that perform a series of runs. Such a command removes its own options and passes the rest to
+//! the parser of `loadgen run`, so it supports every option of `run`.
 
 use super::cli::{Cli, Command, RunArgs};
 use clap::Parser;
@@ -14,7 +14,7 @@ pub(crate) fn take_option(arguments: &mut Vec<String>, names: &[&str]) -> Result
         found = match argument.split_once('=') {
             Some((_, value)) => Some(value.to_owned()),
             None if at < arguments.len() => Some(arguments.remove(at)),
-            None => return Err(ExitError::misuse(format!("{argument} wants a value"))),
+            None => return Err(ExitError::misuse(format!("{argument} requires a value"))),
         };
     }
     Ok(found)
@@ -30,19 +30,19 @@ pub(crate) fn parse_run(arguments: &[String]) -> Result<RunArgs, ExitError> {
 }
 
 impl RunArgs {
-    /// The command line of the run, for reports.
+    /// Returns the command line of the run with secrets redacted, for reports.
     pub(crate) fn command(&self) -> String {
         let arguments: Vec<String> = self.arguments.iter().map(|argument| redacted(argument)).collect();
         format!("loadgen run {}", shell_quoted(&arguments))
     }
 
-    /// The target, for reports.
+    /// Returns the target with its password redacted, for reports.
     pub(crate) fn shown_target(&self) -> String {
         redacted(&self.target)
     }
 }
 
-/// An argument without the password of a URL or the value of an `Authorization` header: reports end up in public logs.
+/// Hides the password of a URL or the value of an `Authorization` header, because reports end up in public logs.
 fn redacted(argument: &str) -> String {
     const HEADER: &str = "authorization:";
     if let Some(at) = argument.to_ascii_lowercase().find(HEADER) {
@@ -51,14 +51,14 @@ fn redacted(argument: &str) -> String {
     let url = || {
         let (scheme, rest) = argument.split_once("://")?;
         let (credentials, _) = rest.split(['/', '?', '#']).next()?.rsplit_once('@')?;
-        // Without a colon it is a password or a token.
+        // Without a colon, the whole text is a password or a token.
         let user = credentials.find(':').map_or("", |colon| &credentials[..=colon]);
         Some(format!("{scheme}://{user}***{}", &rest[credentials.len()..]))
     };
     url().unwrap_or_else(|| argument.to_owned())
 }
 
-/// A line that a shell splits into the same arguments.
+/// Joins the arguments into a line that a shell splits into the same arguments.
 pub(crate) fn shell_quoted(arguments: &[String]) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=+,./:@%".contains(c);
     let quote = |argument: &String| match !argument.is_empty() && argument.chars().all(plain) {

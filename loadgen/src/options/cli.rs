@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The value of one option that is a list. clap takes a `Vec` for an option that is given several times.
+/// A list given as the value of a single option. The alias is needed because clap treats a `Vec` as a repeated option.
 type List<T> = Vec<T>;
 
 /// Measures a server's throughput and latency.
@@ -132,7 +132,7 @@ pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) http: HttpArgs,
 
-    /// The seed of the operations: the same seed gives the same operations. The report shows it [default: a random one]
+    /// Random seed. The same seed gives the same operations, and the report shows it [default: random]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
 
@@ -151,7 +151,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) metric: Option<String>,
 
-    /// A connection whose oldest request waits longer than this is closed and counted.
+    /// Request timeout. A request that waits longer counts as an error, and its connection is closed.
     #[arg(long, default_value = "5s", value_parser = units::duration)]
     pub(crate) timeout: Duration,
 
@@ -163,11 +163,11 @@ pub(crate) struct RunArgs {
     #[arg(long, alias = "no-load")]
     pub(crate) no_preload: bool,
 
-    /// Write run.json, *.hgrm, timeline.csv and reproduce.sh to this folder.
+    /// Write run.json, *.hgrm, timeline.csv and reproduce.sh to this directory.
     #[arg(short = 'o', long)]
     pub(crate) out: Option<PathBuf>,
 
-    /// Run on these agents (HOST:PORT, several with commas; each a `loadgen agent`): connections, rate and keys are
+    /// Run on these agents (comma-separated HOST:PORT addresses of `loadgen agent`). Connections, rate and keys are
     /// divided among all their cores, and the results are merged.
     #[arg(long, value_delimiter = ',')]
     pub(crate) agents: Vec<String>,
@@ -180,7 +180,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) no_check: bool,
 
-    /// Do not ask the kernel when it received each reply: the read delay is then not known.
+    /// Disable kernel receive timestamps. The read delay is then unknown.
     #[arg(long, alias = "no-stamps")]
     pub(crate) no_rx_timestamps: bool,
 
@@ -200,7 +200,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) strict: bool,
 
-    /// Exit with status 11 when this is true of the result: 'p99>20ms', 'mean>5ms', 'max>1s', 'errors>0.1%', 'errors>10',
+    /// Exit with status 11 if this condition is true: 'p99>20ms', 'mean>5ms', 'max>1s', 'errors>0.1%', 'errors>10',
     /// 'rate<1000', 'requests<100'. Times are response times. Can be given several times.
     #[arg(long, value_parser = fail_if::parse)]
     pub(crate) fail_if: Vec<FailIf>,
@@ -209,7 +209,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// The commit that is measured, for the report.
+    /// The commit under test, to be shown in the report.
     #[arg(long, env = "RINGWISE_GIT_COMMIT", default_value = "unknown")]
     pub(crate) git_commit: String,
 
@@ -229,9 +229,9 @@ pub(crate) enum Arrival {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EventSource {
-    /// Read when the run is over.
+    /// A file that is read after the run.
     File(PathBuf),
-    /// Receives datagrams during the run.
+    /// An address that receives datagrams during the run.
     Udp(SocketAddr),
 }
 
@@ -241,14 +241,14 @@ fn event_source(text: &str) -> Result<EventSource, String> {
 
 #[derive(Args, Debug)]
 pub(crate) struct ScenarioArgs {
-    /// The file, like those of loadgen/scenarios.
+    /// The scenario file. See loadgen/scenarios for examples.
     pub(crate) file: PathBuf,
 
-    /// The server, instead of that in the file.
+    /// The server to use instead of the file's target.
     #[arg(short = 't', long)]
     pub(crate) target: Option<String>,
 
-    /// Write the results of each run to a folder of its own in this one.
+    /// Write the results of each run to its own subdirectory of this directory.
     #[arg(short = 'o', long)]
     pub(crate) out: Option<PathBuf>,
 
@@ -280,11 +280,11 @@ pub(crate) struct CompareArgs {
     #[arg(long)]
     pub(crate) allow_env_diff: bool,
 
-    /// Exit with status 8 only when it is at least this many percent slower.
+    /// Exit with status 8 only if B is at least this many percent slower.
     #[arg(long, default_value = "0")]
     pub(crate) at_least: f64,
 
-    /// The seed of the resampling.
+    /// Random seed for the resampling.
     #[arg(long, default_value = "1")]
     pub(crate) seed: u64,
 }
@@ -307,14 +307,14 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_parser = units::cores)]
     pub(crate) cores: Option<List<usize>>,
 
-    /// Serve the one run of the connection that is standard input.
+    /// Serve a single run on the connection that is passed as standard input.
     #[arg(long, hide = true)]
     pub(crate) inherited: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArgs {
-    /// Connections to hold.
+    /// Number of connections to check for.
     #[arg(short = 'c', long, default_value = "10k", value_parser = units::count)]
     pub(crate) connections: u64,
 
@@ -322,7 +322,7 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_parser = units::ip_addresses)]
     pub(crate) source: Option<List<IpAddr>>,
 
-    /// How many addresses to connect to.
+    /// Number of target addresses.
     #[arg(long, default_value = "1", value_parser = units::count)]
     pub(crate) targets: u64,
 }
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn options_have_their_earlier_names_too() {
+    fn old_option_names_are_accepted() {
         let check = |options: &str, no_preload, no_rx_timestamps| {
             let run = run(&format!("loadgen run resp://h:1 {options}"));
             assert_eq!((run.no_preload, run.no_rx_timestamps), (no_preload, no_rx_timestamps), "{options}");

@@ -1,4 +1,4 @@
-//! `--fail-if 'p99>20ms'`: a figure of the result, and the limit beyond which a run fails.
+//! Conditions such as `--fail-if 'p99>20ms'`, which compare a figure of the result with a limit.
 
 use super::units::{self, format_count, format_micros};
 
@@ -8,7 +8,7 @@ const WRITE: &str =
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct FailIf {
     pub(crate) figure: Figure,
-    /// Fails above the limit, or else below it.
+    /// Whether the run fails above the limit rather than below it.
     above: bool,
     /// Whether the limit itself fails too.
     or_equal: bool,
@@ -18,20 +18,20 @@ pub(crate) struct FailIf {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Figure {
-    /// Of the response times in µs, as the two that follow.
+    /// A quantile of the response times. Like `Mean` and `Max`, it is in µs.
     Quantile(f64),
     Mean,
     Max,
     Errors,
-    /// Failed requests, as a part of all.
+    /// The fraction of requests that failed.
     ErrorShare,
-    /// Requests answered a second.
+    /// Requests answered per second.
     Rate,
     Requests,
 }
 
 pub(super) fn parse(text: &str) -> Result<FailIf, String> {
-    let wrong = || format!("{text:?} is no condition: {WRITE}");
+    let wrong = || format!("{text:?} is not a valid condition: {WRITE}");
     let at = text.find(['<', '>']).ok_or_else(wrong)?;
     let (name, rest) = (text[..at].trim(), &text[at + 1..]);
     let (or_equal, limit) = rest.strip_prefix('=').map_or((false, rest), |rest| (true, rest));
@@ -40,7 +40,7 @@ pub(super) fn parse(text: &str) -> Result<FailIf, String> {
     Ok(FailIf { figure, above: text[at..].starts_with('>'), or_equal, limit, typed: text.to_owned() })
 }
 
-/// An error without text when there is no such figure.
+/// Parses a figure and its limit. An empty error message makes the caller show the general usage.
 fn figure(name: &str, limit: &str) -> Result<(Figure, f64), String> {
     let micros = || units::duration(limit).map(|limit| limit.as_secs_f64() * 1e6);
     let count = || units::count(limit).map(|limit| limit as f64);
@@ -60,7 +60,8 @@ fn figure(name: &str, limit: &str) -> Result<(Figure, f64), String> {
 }
 
 impl FailIf {
-    /// A sentence when the run fails with this value of the figure; none was found when nothing was measured.
+    /// Returns a message if the run fails this condition. `found` is the figure's value, or `None` if nothing was
+    /// measured, which always fails.
     pub(crate) fn failure(&self, found: Option<f64>) -> Option<String> {
         let Some(found) = found else { return Some(format!("{}: nothing was measured", self.typed)) };
         let is_beyond = if self.above { found > self.limit } else { found < self.limit };
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_condition_is_refused() {
+    fn invalid_conditions_are_refused() {
         for refused in
             ["p99", "p99>", "p99>20", "p100>1s", "p0>1s", "speed>1", "errors>x%", "errors>101%", ">1s", ""]
         {

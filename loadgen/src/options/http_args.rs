@@ -1,4 +1,4 @@
-//! The options that say what is sent to an HTTP server, and what is a right response.
+//! The options that define HTTP requests and their expected responses.
 
 use super::units;
 use clap::Args;
@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HttpArgs {
-    /// HTTP: the method. GET, or POST with a --body. `{key}` in path, headers and body stands for the request's key.
+    /// HTTP: the method; by default GET, or POST if there is a body. `{key}` in the path, headers and body is replaced
+    /// by the request's key.
     #[arg(long)]
     pub(crate) method: Option<String>,
 
@@ -19,12 +20,12 @@ pub(crate) struct HttpArgs {
     #[arg(long)]
     pub(crate) body: Option<String>,
 
-    /// HTTP: a file with a body on each line. Requests take them in turn.
+    /// HTTP: a file with one body per line. Requests use the bodies in turn.
     #[arg(long, conflicts_with = "body")]
     pub(crate) body_file: Option<PathBuf>,
 
-    /// HTTP: a file with a path or URL of the target's server on each line, in place of the target's path. A number before
-    /// it is its weight: `3 /cart` is asked for three times as often as `/`.
+    /// HTTP: a file with one path or URL on the target server per line, used instead of the target's path. A leading
+    /// number is a weight: `3 /cart` is requested three times as often as `/`.
     #[arg(long)]
     pub(crate) urls: Option<PathBuf>,
 
@@ -42,7 +43,7 @@ pub(crate) struct HttpArgs {
 }
 
 impl HttpArgs {
-    /// Whether files of this machine would be sent.
+    /// Returns whether the requests are read from local files.
     pub(crate) fn reads_files(&self) -> bool {
         let body_is_file = self.body.as_ref().is_some_and(|body| body.starts_with('@'));
         body_is_file || self.body_file.is_some() || self.urls.is_some()

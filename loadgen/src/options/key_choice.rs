@@ -1,29 +1,29 @@
-//! Which keys operations name: all equally often, or some much more often than others.
+//! The key distributions of `--key-choice`.
 
 /// The default of YCSB.
 const THETA: f64 = 0.99;
-/// Beyond it one key gets nearly all operations.
+/// Above this value, one key gets nearly all operations.
 const THETA_MAX: f64 = 5.0;
 
 /// How the key of an operation is chosen.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum KeyChoice {
-    /// All equally often.
+    /// All keys are equally likely.
     Uniform,
-    /// The r-th most frequent key comes in proportion to 1 / r^theta, theta over 0.
+    /// The key of rank r has a probability proportional to 1 / r^theta, where theta is positive.
     Zipfian { theta: f64 },
-    /// This percentage of the keys gets that percentage of the operations.
+    /// `keys` percent of the keys get `operations` percent of the operations.
     HotSpot { keys: u8, operations: u8 },
-    /// Each core writes its keys in turn, and reads those most that it wrote last, with zipfian skew.
+    /// Each core writes its keys in order. Reads favour the most recently written keys, with a zipfian skew.
     Latest { theta: f64 },
-    /// Each core takes its keys in turn.
+    /// Each core cycles through its keys in order.
     Sequential,
 }
 
-/// `uniform`, `zipfian`, `zipfian:1.2`, `hot-spot:20:80`, `latest`, `sequential`.
+/// Parses `uniform`, `zipfian`, `zipfian:1.2`, `hot-spot:20:80`, `latest` or `sequential`.
 pub(crate) fn parse(text: &str) -> Result<KeyChoice, String> {
     let examples = "uniform, zipfian:0.99, hot-spot:20:80, latest or sequential";
-    choice(text).ok_or_else(|| format!("{text:?} is no choice of keys: write {examples}"))
+    choice(text).ok_or_else(|| format!("{text:?} is not a valid key distribution: write {examples}"))
 }
 
 fn choice(text: &str) -> Option<KeyChoice> {

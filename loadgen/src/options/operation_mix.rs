@@ -1,4 +1,4 @@
-//! Which kinds of operations there are, and how often each comes.
+//! The kinds of operations, and their proportions in the load.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum OperationKind {
@@ -7,7 +7,7 @@ pub(crate) enum OperationKind {
     Del,
 }
 
-/// How often each kind of operation comes, relative to the sum.
+/// The relative weight of each kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OperationMix {
     pub(crate) get: u32,
@@ -15,9 +15,9 @@ pub(crate) struct OperationMix {
     pub(crate) del: u32,
 }
 
-/// A mix: `get=90,set=10`, `get=1`, `set=50,del=50`.
+/// Parses a mix such as `get=90,set=10`, `get=1` or `set=50,del=50`.
 pub(crate) fn parse(text: &str) -> Result<OperationMix, String> {
-    let wrong = || format!("{text:?} is no mix: write get=90,set=10 (also del=)");
+    let wrong = || format!("{text:?} is not a valid mix: write get=90,set=10 (also del=)");
     let mut mix = OperationMix { get: 0, set: 0, del: 0 };
     for part in text.split(',') {
         let (name, weight) = part.split_once('=').ok_or_else(wrong)?;

@@ -1,5 +1,6 @@
-//! A question and the runs that answer it, in a file: `loadgen/scenarios/*.toml`. What a file says are options of
-//! `loadgen run`; they become a command line and are parsed as one, so each of the runs can be repeated by hand.
+//! Scenario files, such as `loadgen/scenarios/*.toml`. Each states a question and the runs that answer it. The settings
+//! are options of `loadgen run`. They are converted to a command line and parsed as one, so each run can be repeated by
+//! hand.
 
 use super::arguments::parse_run;
 use super::cli::RunArgs;
@@ -20,12 +21,12 @@ pub(crate) struct Scenario {
     pub(crate) question: String,
     /// The server, unless the command line names another.
     target: String,
-    /// The verdicts that answer the question, each by its beginning: `VALID`, `INVALID: generator-limited`.
+    /// The prefixes of the accepted verdicts, such as `VALID` or `INVALID: generator-limited`.
     pub(crate) expect: Vec<String>,
-    /// Options of all runs.
+    /// Options shared by all runs.
     #[serde(default)]
     load: BTreeMap<String, toml::Value>,
-    /// Without any there is one run, with the options of all.
+    /// If this is empty, there is a single run with the shared options.
     #[serde(default, rename = "run")]
     runs: Vec<ScenarioRun>,
 }
@@ -42,8 +43,8 @@ impl Scenario {
     fn parse(text: &str) -> Result<Self, String> {
         let scenario: Self = toml::from_str(text).map_err(|error| error.to_string())?;
         match (scenario.expect.is_empty(), scenario.runs.len()) {
-            (true, _) => Err("`expect` names no verdict".to_owned()),
-            (_, runs) if runs > RUNS_MAX => Err(format!("{runs} runs are over the bound of {RUNS_MAX}")),
+            (true, _) => Err("`expect` must list at least one verdict".to_owned()),
+            (_, runs) if runs > RUNS_MAX => Err(format!("{runs} runs exceed the limit of {RUNS_MAX}")),
             (false, _) => Ok(scenario),
         }
     }
@@ -54,7 +55,8 @@ impl Scenario {
         Self::parse(&text).map_err(wrong)
     }
 
-    /// The runs with their names, against `target` or else the target of the file, with more options added to each.
+    /// Returns the name and arguments of each run. `target` overrides the file's target, and the options in `more` are
+    /// appended to every run.
     pub(crate) fn steps(
         &self,
         target: Option<&str>,
@@ -179,7 +181,7 @@ mod tests {
             ]
         );
         assert_eq!((steps[1].1.connections, steps[1].1.no_preload), (500, true));
-        // An option that is typed replaces that of the file.
+        // An option on the command line overrides the one in the file.
         let typed = scenario.steps(None, &["-c".into(), "7".into()]).unwrap();
         assert!(typed.iter().all(|(_, args)| args.connections == 7));
         let elsewhere = scenario.steps(Some("frame://127.0.0.1:5050"), &[]).unwrap();
@@ -203,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn options_have_their_earlier_names_too() {
+    fn old_option_names_are_accepted() {
         for name in ["no_preload", "no_load", "no_rx_timestamps", "no_stamps"] {
             let steps = Scenario::parse(&TEXT.replace("no_load", name)).unwrap().steps(None, &[]).unwrap();
             assert!(steps[0].1.no_preload || steps[0].1.no_rx_timestamps, "{name}");
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_command_line_cannot_express_is_refused() {
+    fn invalid_scenarios_are_refused() {
         let refused = |from: &str, to: &str| {
             let text = TEXT.replace(from, to);
             Scenario::parse(&text)
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn every_scenario_of_ours_can_be_run() {
+    fn all_bundled_scenarios_are_valid() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
         let mut count = 0;
         for entry in std::fs::read_dir(folder).unwrap() {

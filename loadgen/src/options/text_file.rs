@@ -7,7 +7,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// Well above the size of all requests together, so that only a wrong file, such as `/dev/zero`, reaches it.
+/// The maximum file size. It is well above the limit on the total size of all requests, so only a wrong file, such as
+/// `/dev/zero`, reaches it.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The byte order mark of UTF-8.

@@ -1,5 +1,5 @@
-//! Numbers, rates, sizes, durations and addresses as people type them, and numbers as people read them. An error says what
-//! would have been right.
+//! Parses numbers, rates, sizes, durations and addresses, and formats numbers for display. Parse errors show examples
+//! of valid input.
 
 use indicatif::HumanCount;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
@@ -8,15 +8,15 @@ use std::time::Duration;
 
 /// A week.
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Requests a second.
+/// The maximum rate, in requests per second.
 const RATE_MAX: u64 = 1_000_000_000;
-/// A /16.
+/// The size of the largest address range, a /16.
 const ADDRESSES_MAX: u32 = 65_536;
 
-/// Requests a second. Never 0.
+/// A rate in requests per second. It is never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rate {
-    /// Thousandths of a request a second, so that nothing is rounded.
+    /// Thousandths of a request per second. An integer avoids rounding errors.
     pub(crate) milli: u64,
 }
 
@@ -26,16 +26,17 @@ impl Rate {
     }
 }
 
-/// A whole number: `250`, `100k`, `1.5M`, `2G`; `_` may stand between digits.
+/// Parses an integer such as `250`, `100k`, `1.5M` or `2G`. Digits may be separated by `_`.
 pub(crate) fn count(text: &str) -> Result<u64, String> {
-    let milli = thousandths(text).ok_or_else(|| format!("{text:?} is no number: write 250, 100k or 1.5M"))?;
-    if milli.is_multiple_of(1000) { Ok(milli / 1000) } else { Err(format!("{text:?} is not whole")) }
+    let milli = thousandths(text)
+        .ok_or_else(|| format!("{text:?} is not a valid number: write 250, 100k or 1.5M"))?;
+    if milli.is_multiple_of(1000) { Ok(milli / 1000) } else { Err(format!("{text:?} is not an integer")) }
 }
 
-/// A size in bytes: `32`, `4KiB`, `64KB`, `1MiB`.
+/// Parses a size in bytes, such as `32`, `4KiB`, `64KB` or `1MiB`.
 pub(crate) fn size(text: &str) -> Result<usize, String> {
     let units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("KB", 1000), ("MB", 1_000_000), ("B", 1), ("", 1)];
-    let wrong = || format!("{text:?} is no size: write 32, 4KiB or 1MiB");
+    let wrong = || format!("{text:?} is not a valid size: write 32, 4KiB or 1MiB");
     let (digits, unit) = units
         .iter()
         .find_map(|(name, unit)| text.strip_suffix(name).map(|digits| (digits, *unit)))
@@ -44,9 +45,9 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
     digits.checked_mul(unit).ok_or_else(wrong)
 }
 
-/// A rate: `200k`, `1.5M`, `0.5`, each also with `/s` or `/m` behind it.
+/// Parses a rate such as `200k`, `1.5M` or `0.5`, with an optional `/s` or `/m` suffix.
 pub(crate) fn rate(text: &str) -> Result<Rate, String> {
-    let wrong = || format!("{text:?} is no rate: write 200k, 1.5M, 0.5 or 1000/s");
+    let wrong = || format!("{text:?} is not a valid rate: write 200k, 1.5M, 0.5 or 1000/s");
     let (number, seconds) = match text.split_once('/') {
         None | Some((_, "s")) => (text.trim_end_matches("/s"), 1),
         Some((number, "m")) => (number, 60),
@@ -54,14 +55,14 @@ pub(crate) fn rate(text: &str) -> Result<Rate, String> {
     };
     let milli = thousandths(number).ok_or_else(wrong)? / seconds;
     if milli == 0 || milli > RATE_MAX * 1000 {
-        return Err(format!("{text:?}: a rate is from 0.001 to {RATE_MAX} a second"));
+        return Err(format!("{text:?}: the rate must be between 0.001 and {RATE_MAX} per second"));
     }
     Ok(Rate { milli })
 }
 
-/// A duration: `30s`, `1.5ms`, `250us`, `2m`, `1h`, `1m30s`.
+/// Parses a duration such as `30s`, `1.5ms`, `250us`, `2m`, `1h` or `1m30s`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is no span of time: write 30s, 1.5ms, 2m or 1m30s");
+    let wrong = || format!("{text:?} is not a valid duration: write 30s, 1.5ms, 2m or 1m30s");
     let mut rest = text;
     let mut nanos: u64 = 0;
     while !rest.is_empty() {
@@ -90,15 +91,15 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A percentile, `p99` or `p99.9`, as a part of 1.
+/// Parses a percentile such as `p99` or `p99.9` into a quantile between 0 and 1.
 pub(crate) fn quantile(text: &str) -> Option<f64> {
     let percent: f64 = text.strip_prefix('p')?.parse().ok()?;
     (percent > 0.0 && percent < 100.0).then(|| (percent * 1e6).round() / 1e8)
 }
 
-/// Core numbers: `1`, `0,2-5`.
+/// Parses a list of core numbers, such as `1` or `0,2-5`.
 pub(crate) fn cores(text: &str) -> Result<Vec<usize>, String> {
-    let wrong = || format!("{text:?} is no list of cores: write 1 or 0,2-5");
+    let wrong = || format!("{text:?} is not a valid list of cores: write 1 or 0,2-5");
     let mut cores = Vec::new();
     for part in text.split(',') {
         let (first, last) = range::<u16>(part).ok_or_else(wrong)?;
@@ -109,15 +110,18 @@ pub(crate) fn cores(text: &str) -> Result<Vec<usize>, String> {
     Ok(cores)
 }
 
-/// An address and a port, `10.0.0.2:7300` or `[::1]:7300`, or the first address of a name, `localhost:7300`.
+/// Parses an address and port, such as `10.0.0.2:7300` or `[::1]:7300`. A host name, as in `localhost:7300`, resolves
+/// to its first address.
 pub(crate) fn socket_address(text: &str) -> Result<SocketAddr, String> {
     let mut all = text.to_socket_addrs().map_err(|error| error.to_string())?;
     all.next().ok_or_else(|| "the host has no address".to_owned())
 }
 
-/// Addresses: `127.0.0.2`, `127.0.0.2-127.0.0.9`, several with commas.
+/// Parses comma-separated addresses and ranges, such as `127.0.0.2` or `127.0.0.2-127.0.0.9`.
 pub(crate) fn ip_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
-    let wrong = || format!("{text:?} are no addresses: write 127.0.0.2-127.0.0.9 or 10.0.0.1,10.0.0.2");
+    let wrong = || {
+        format!("{text:?} is not a valid list of addresses: write 127.0.0.2-127.0.0.9 or 10.0.0.1,10.0.0.2")
+    };
     let mut all = Vec::new();
     for part in text.split(',') {
         if let Ok(address) = part.trim().parse() {
@@ -134,23 +138,23 @@ pub(crate) fn ip_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
     Ok(all)
 }
 
-/// `first-last`, or one that is both.
+/// Parses `first-last`, or a single value that is both first and last.
 fn range<T: FromStr + PartialOrd>(text: &str) -> Option<(T, T)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last): (T, T) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
     (first <= last).then_some((first, last))
 }
 
-/// HTTP statuses, first and last: `200`, `200-299`.
+/// Parses an inclusive range of HTTP statuses, such as `200` or `200-299`.
 pub(crate) fn http_statuses(text: &str) -> Result<(u16, u16), String> {
     let (from, to) = text.split_once('-').unwrap_or((text, text));
     match (from.parse::<u16>(), to.parse::<u16>()) {
         (Ok(from @ 100..), Ok(to @ ..1000)) if from <= to => Ok((from, to)),
-        _ => Err(format!("{text:?} are no statuses: write 200 or 200-299")),
+        _ => Err(format!("{text:?} is not a valid status range: write 200 or 200-299")),
     }
 }
 
-/// A duration with three digits and the unit that suits it: `57 µs`, `1.23 ms`, `12.3 s`.
+/// Formats a duration with up to three digits and a suitable unit: `57 µs`, `1.23 ms`, `12.3 s`.
 pub(crate) fn format_micros(micros: u64) -> String {
     let (value, unit) = match micros {
         0..1_000 => return format!("{micros} µs"),
@@ -164,12 +168,13 @@ pub(crate) fn format_micros(micros: u64) -> String {
     }
 }
 
-/// A count with its thousands separated: `1,234,567`.
+/// Formats a count with thousands separators: `1,234,567`.
 pub(crate) fn format_count(count: u64) -> String {
     HumanCount(count).to_string()
 }
 
-/// A decimal number with at most three places and an optional `k`, `M` or `G`, in thousandths.
+/// Parses a decimal number with an optional `k`, `M` or `G` suffix into thousandths. Returns `None` if the result would
+/// not be exact.
 fn thousandths(text: &str) -> Option<u64> {
     let unit: u64 = match text.as_bytes().last()? {
         b'k' | b'K' => 1_000,

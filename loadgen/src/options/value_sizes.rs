@@ -1,23 +1,23 @@
-//! How long values are: one size, a range, or several by weight.
+//! The value sizes of `--value-size`: a fixed size, a range, or weighted sizes.
 
 use super::units;
 use std::sync::Arc;
 
 const WEIGHTS_MAX: usize = 64;
 
-/// In bytes.
+/// A distribution of value sizes, in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ValueSizes {
     Fixed(usize),
-    /// Any size from the first to the last, equally often.
+    /// A uniform distribution over this inclusive range.
     Range(usize, usize),
     /// Sizes with their weights. Not empty, and the sum of the weights is not 0.
     Weighted(Arc<[(usize, u32)]>),
 }
 
-/// Sizes: `32`, `4KiB`, `16-1024`, `32=90,4KiB=10`.
+/// Parses sizes such as `32`, `4KiB`, `16-1024` or `32=90,4KiB=10`.
 pub(crate) fn parse(text: &str) -> Result<ValueSizes, String> {
-    let wrong = || format!("{text:?} are no sizes: write 32, 4KiB, 16-1024 or 32=90,4KiB=10");
+    let wrong = || format!("{text:?} is not a valid value size: write 32, 4KiB, 16-1024 or 32=90,4KiB=10");
     if text.contains('=') {
         let pair = |part: &str| {
             let (size, weight) = part.split_once('=').ok_or_else(wrong)?;

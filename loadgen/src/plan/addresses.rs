@@ -48,7 +48,7 @@ mod tests {
     fn an_address_that_refuses_is_skipped() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let open = listener.local_addr().unwrap();
-        // The local port of a connection is ours, and nothing listens at it.
+        // A connection's local port is reserved for it, and has no listener.
         let client = TcpStream::connect(open).unwrap();
         let closed = client.local_addr().unwrap();
         assert_eq!(resolve(&[closed, open][..], None, TIMEOUT).unwrap(), open);

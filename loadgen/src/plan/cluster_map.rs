@@ -1,4 +1,4 @@
-//! Which node of a cluster has each slot, as the cluster says before a run. What changes later follows from redirects.
+//! Fetches the owner of each slot from the cluster before a run. Later changes are learned from redirects.
 
 use super::addresses::resolve;
 use super::login::Login;
@@ -16,14 +16,14 @@ pub(crate) const NODES_MAX: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClusterMap {
     pub(super) nodes: Vec<SocketAddr>,
-    /// For each slot the index of its node.
+    /// The index in `nodes` of each slot's owner.
     pub(super) slot_owners: Vec<u16>,
-    /// Of nodes that announce a name: redirects have it too.
+    /// The addresses of nodes that announce a host name. Redirects use these names too.
     pub(super) names: BTreeMap<String, IpAddr>,
 }
 
 impl ClusterMap {
-    /// Asks the first of these nodes that answers.
+    /// Fetches the map from the first of `seeds` that returns a valid one.
     pub(super) fn discover(
         seeds: &[SocketAddr],
         login: &Login,
@@ -39,15 +39,16 @@ impl ClusterMap {
                 Err(error) => why = format!("{seed}: {error}"),
             }
         }
-        Err(ExitError { status: STATUS_UNREACHABLE, sentence: format!("no cluster is to be found at {why}") })
+        Err(ExitError { status: STATUS_UNREACHABLE, sentence: format!("no cluster found at {why}") })
     }
 
-    /// The reply to CLUSTER SLOTS: [first, last, [host, port, …], …] of each range. An empty host is the node asked.
+    /// Parses the reply to CLUSTER SLOTS, which has `[first, last, [host, port, …], …]` for each range. An empty host
+    /// means `asked`, the node that was queried.
     fn parse(reply: Reply<'_>, asked: IpAddr, timeout: Duration) -> Result<Self, String> {
         let ranges = match reply {
             Reply::Array(ranges) => ranges,
             Reply::Error(text) => return Err(String::from_utf8_lossy(text).into_owned()),
-            _ => return Err("CLUSTER SLOTS is answered with no list".to_owned()),
+            _ => return Err("the reply to CLUSTER SLOTS is not an array".to_owned()),
         };
         let mut cluster =
             Self { nodes: Vec::new(), slot_owners: vec![u16::MAX; SLOTS], names: BTreeMap::new() };
@@ -55,7 +56,9 @@ impl ClusterMap {
             let (first, last, node) = parse_range(range, asked, timeout, &mut cluster.names)?;
             let index = match cluster.nodes.iter().position(|known| *known == node) {
                 Some(index) => index,
-                None if cluster.nodes.len() >= NODES_MAX => return Err(format!("over {NODES_MAX} nodes")),
+                None if cluster.nodes.len() >= NODES_MAX => {
+                    return Err(format!("the cluster has more than {NODES_MAX} nodes"));
+                }
                 None => {
                     cluster.nodes.push(node);
                     cluster.nodes.len() - 1
@@ -65,19 +68,19 @@ impl ClusterMap {
         }
         match cluster.slot_owners.iter().position(|owner| *owner == u16::MAX) {
             None => Ok(cluster),
-            Some(slot) => Err(format!("nobody has slot {slot}")),
+            Some(slot) => Err(format!("no node owns slot {slot}")),
         }
     }
 }
 
-/// First and last slot, and their node.
+/// Returns the first and last slot of a range, and the address of its owner.
 fn parse_range(
     range: Reply<'_>,
     asked: IpAddr,
     timeout: Duration,
     names: &mut BTreeMap<String, IpAddr>,
 ) -> Result<(usize, usize, SocketAddr), String> {
-    let (first, last, host, port) = split_range(&range).ok_or("a range of slots cannot be read")?;
+    let (first, last, host, port) = split_range(&range).ok_or("cannot parse a slot range")?;
     let address = match (host, host.parse()) {
         ("" | "?", _) => asked,
         (_, Ok(address)) => address,
@@ -94,7 +97,7 @@ fn parse_range(
     Ok((first, last, SocketAddr::new(address, port)))
 }
 
-/// First and last slot, host and port.
+/// Returns the first slot, last slot, host and port of a range.
 fn split_range<'a>(range: &Reply<'a>) -> Option<(usize, usize, &'a str, u16)> {
     let Reply::Array(parts) = range else { return None };
     let mut parts = parts.iter();
@@ -122,7 +125,7 @@ mod tests {
 
     fn parsed(bytes: &[u8]) -> Result<ClusterMap, String> {
         let mut replies = Replies::new(ReplyLimits::default());
-        let Outcome::Done { value, .. } = replies.next(bytes) else { panic!("a whole reply") };
+        let Outcome::Done { value, .. } = replies.next(bytes) else { panic!("expected a complete reply") };
         ClusterMap::parse(value, "127.0.0.9".parse().unwrap(), Duration::from_secs(1))
     }
 
@@ -146,8 +149,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_whole_cluster_is_refused() {
-        assert_eq!(parsed(b"*0\r\n"), Err("nobody has slot 0".to_owned()));
+    fn incomplete_or_invalid_slot_maps_are_refused() {
+        assert_eq!(parsed(b"*0\r\n"), Err("no node owns slot 0".to_owned()));
         assert_eq!(
             parsed(b"-ERR cluster support disabled\r\n"),
             Err("ERR cluster support disabled".to_owned())

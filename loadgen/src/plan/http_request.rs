@@ -1,5 +1,5 @@
-//! The requests that are sent to an HTTP server, and what their responses must be. A request is a head, one for each URL, and
-//! a body with its length; both are templates, made before the run.
+//! The requests sent to an HTTP server, and the expectations for their responses. A request consists of a head, one per
+//! URL, and a framed body. Both are templates that are built before the run.
 
 use super::http_headers::Headers;
 use super::http_redirect::next_request;
@@ -10,26 +10,26 @@ use super::values::scramble;
 use crate::options::text_file::is_binary;
 use wire::http::{Asked, HeadWriter, Method};
 
-/// Also of all bodies together.
+/// The maximum total size of all heads and bodies.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HttpRequest {
-    /// One for each URL, without its empty line.
+    /// One head per URL, without the final empty line.
     heads: Vec<Template>,
-    /// Of each URL its weight and those before it.
+    /// The cumulative weights of the URLs.
     weights: Vec<u64>,
-    /// The length of each body, the empty line and the body. Requests take them in turn.
+    /// Each body, preceded by its length header and the empty line. Requests use them in turn.
     bodies: Vec<Template>,
     site: Site,
     pub(crate) follows_redirects: bool,
     /// Whether a request whose response was lost may be sent again.
     pub(crate) is_idempotent: bool,
-    /// What the reader of responses has to know of the request.
+    /// The properties of the request that the response parser needs.
     pub(crate) asked: Asked,
     /// The first and the last status that count as success.
     pub(crate) statuses: (u16, u16),
-    /// What a body must contain; anything when empty.
+    /// Bytes that each response body must contain. If this is empty, any body is accepted.
     pub(crate) body_contains: Vec<u8>,
 }
 
@@ -64,7 +64,9 @@ impl HttpRequest {
         };
         let bytes: usize = heads.iter().chain(&bodies).map(|template| template.len(key_size)).sum();
         if bytes > REQUEST_BYTES_MAX {
-            return Err(format!("requests of {bytes} bytes are over the bound of {REQUEST_BYTES_MAX}"));
+            return Err(format!(
+                "the requests total {bytes} bytes, which exceeds the limit of {REQUEST_BYTES_MAX}"
+            ));
         }
         Ok(Self {
             heads,
@@ -79,7 +81,7 @@ impl HttpRequest {
         })
     }
 
-    /// `number` is that of the operation: from it follow URL and body.
+    /// Appends a request to `into`. `number` is the operation's number, which selects the URL and the body.
     #[inline]
     pub(crate) fn write(&self, into: &mut Vec<u8>, key: &[u8], number: u64) {
         self.head(number).write(into, key);
@@ -107,7 +109,7 @@ impl HttpRequest {
         next_request(&self.site, sent, status, location)
     }
 
-    /// The first request, with the first key.
+    /// Returns the request with the first URL, body and key.
     pub(crate) fn example(&self, key_size: usize) -> String {
         let (mut key, mut text) = (Vec::new(), Vec::new());
         write_key(&mut key, 0, key_size);
@@ -116,7 +118,7 @@ impl HttpRequest {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// What tells these requests from others with the same first one.
+    /// Returns the other heads and bodies and the weights, which distinguish loads that have the same first request.
     pub(crate) fn variants(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let others = self.heads.iter().skip(1).chain(self.bodies.iter().skip(1));
@@ -215,7 +217,7 @@ mod tests {
         assert!(!all.iter().any(|one| one.contains("/never")));
     }
 
-    /// Returns what follows the Host header, with `|` for each line end.
+    /// Returns the part of the request after the Host header, with `|` for each line end.
     fn framed(method: &str, header: Option<&str>, body: Option<&str>) -> Result<String, String> {
         let options = HttpOptions {
             method: method.to_owned(),

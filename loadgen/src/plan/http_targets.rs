@@ -1,4 +1,4 @@
-//! The requests behind the schemes that stand for HTTP: `http://`, `jobs://`, `faas://` and `waves://`.
+//! Builds the requests for the HTTP-based schemes: `http://`, `jobs://`, `faas://` and `waves://`.
 
 use super::http_files::{read_bodies, read_urls};
 use super::http_headers::Headers;
@@ -9,7 +9,7 @@ use crate::options::{HttpArgs, RunArgs};
 use data_encoding::BASE64;
 use std::net::SocketAddr;
 
-/// The job that does least.
+/// The default job, which does nothing.
 const JOB: &str = r#"{"program":"true","interpreter":"sh"}"#;
 /// The pickle of `((), {})`.
 const NO_ARGUMENTS: &str = "gAQpfZSGlC4=";
@@ -24,7 +24,8 @@ pub(super) fn http_request(
     let typed = as_typed(target, address, &args.http)?;
     let only = |path: String| vec![(1, path)];
     let options = match target.scheme {
-        // Without an Idempotency-Key: a run repeated with its seed would be answered from what the scheduler remembers.
+        // No Idempotency-Key is sent. With one, the scheduler would answer a repeated run with the same seed from its
+        // stored responses.
         Scheme::Jobs => HttpOptions {
             method: args.http.method.clone().unwrap_or_else(|| "POST".to_owned()),
             paths: only(request_target(&format!("{}/api/v1/jobs", target.path.trim_end_matches('/')))?),
@@ -33,11 +34,11 @@ pub(super) fn http_request(
             statuses: (201, 201),
             ..typed
         },
-        // Calls the function and waits for its result. The arguments are a pickle as base64.
+        // Calls the function and waits for its result. The arguments are a base64-encoded pickle.
         Scheme::Faas => {
             let function = target.path.trim_matches('/');
             if function.is_empty() {
-                let sentence = "name a function that is registered there: faas://host:port/FUNCTION-ID";
+                let sentence = "the target must name a registered function: faas://host:port/FUNCTION-ID";
                 return Err(sentence.to_owned());
             }
             let payload = args.http.body.as_deref().unwrap_or(NO_ARGUMENTS);
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_has_its_usual_port_and_perhaps_a_password() {
+    fn a_target_has_a_default_port_and_optional_credentials() {
         let check = |target: &str, expected: &str| {
             let load = RunPlan::of_line(target).unwrap().load;
             let Protocol::Http(request) = load.protocol else { panic!("{target}") };

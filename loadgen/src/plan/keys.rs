@@ -1,13 +1,13 @@
-//! The names of keys, and which key each operation gets. Choosing needs no preparation, however many keys there are:
-//! skewed choices are drawn by rejection-inversion, not from a table.
+//! Formats key names and picks the key of each operation. Skewed distributions use rejection-inversion sampling instead
+//! of a table, so the setup cost does not depend on the number of keys.
 
 use crate::options::{KeyChoice, OperationKind};
 use machine::Rng;
 
-/// Multiplied with a rank, modulo the number of keys, it scatters neighbours: a prime near 2^63 / golden ratio.
+/// A prime near 2^63 / golden ratio. Multiplying ranks by it, modulo the number of keys, scatters neighbouring ranks.
 const SCATTER: u64 = 5_700_357_409_661_599_241;
 
-/// The name of a key: `k`, zeros and its number, `key_size` bytes or more.
+/// Appends the name of a key: `k` and its number, padded with zeros to at least `key_size` bytes.
 pub(crate) fn write_key(into: &mut Vec<u8>, key: u64, key_size: usize) {
     let mut digits = itoa::Buffer::new();
     let digits = digits.format(key);
@@ -17,7 +17,7 @@ pub(crate) fn write_key(into: &mut Vec<u8>, key: u64, key_size: usize) {
     into.extend_from_slice(digits.as_bytes());
 }
 
-/// The least size at which all names have the same length.
+/// Returns the smallest key size at which all names have the same length.
 pub(crate) fn key_size_min(keys: u64) -> usize {
     1 + itoa::Buffer::new().format(keys.max(1) - 1).len()
 }
@@ -30,7 +30,7 @@ pub(crate) struct KeyPicker {
     own: OwnKeys,
 }
 
-/// The keys that one core takes in turn: every `cores`th, from the `core`th on.
+/// The keys that one core cycles through: every `cores`th key, starting at key `core`.
 #[derive(Clone, Debug)]
 struct OwnKeys {
     core: u64,
@@ -50,7 +50,7 @@ impl OwnKeys {
         self.taken(0)
     }
 
-    /// The key that was taken so many times before the last.
+    /// Returns the key that was taken `ago` steps before the most recent one.
     fn taken(&self, ago: u64) -> u64 {
         self.core + (self.next + 2 * self.count - 1 - ago) % self.count * self.cores
     }
@@ -86,7 +86,7 @@ impl KeyPicker {
     }
 }
 
-/// Gives each rank another key: multiplication by what shares no factor with the modulus is one to one.
+/// Maps each rank to a distinct key. Multiplication by a number that is coprime to the modulus is a bijection.
 fn key_of_rank(rank: u64, keys: u64) -> u64 {
     if keys.is_multiple_of(SCATTER) {
         return rank;
@@ -94,8 +94,9 @@ fn key_of_rank(rank: u64, keys: u64) -> u64 {
     (u128::from(rank) * u128::from(SCATTER) % u128::from(keys)) as u64
 }
 
-/// Ranks from 0 on, rank r in proportion to 1 / (r + 1)^theta: rejection-inversion (Hörmann and Derflinger,
-/// ACM TOMACS 6(3), 1996), which needs no table and rejects less than one draw in ten.
+/// Samples ranks from 0 upwards, where rank r has a probability proportional to 1 / (r + 1)^theta. It uses
+/// rejection-inversion (Hörmann and Derflinger, ACM TOMACS 6(3), 1996), which needs no table and rejects fewer than one
+/// draw in ten.
 #[derive(Clone, Debug)]
 struct Zipf {
     count: f64,
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn scattered_ranks_are_all_keys_once() {
+    fn scattering_maps_ranks_to_keys_one_to_one() {
         for keys in [1, 2, 10, 97, 1000, 4096] {
             let mut all: Vec<u64> = (0..keys).map(|rank| key_of_rank(rank, keys)).collect();
             all.sort_unstable();
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_last_is_read_most() {
+    fn the_latest_key_is_read_most_often() {
         let mut rng = Seed::new(3).stream("keys");
         let mut keys = KeyPicker::new(KeyChoice::Latest { theta: 1.2 }, 100, 0, 1);
         for _ in 0..250 {
@@ -215,12 +216,12 @@ mod tests {
         let mut counts = [0; 100];
         (0..10_000).for_each(|_| counts[keys.draw(OperationKind::Get, &mut rng) as usize] += 1);
         let most_read = (0..100).max_by_key(|key| counts[*key]);
-        assert_eq!(most_read, Some(49), "250 writes round 100 keys end at 49");
+        assert_eq!(most_read, Some(49), "250 sequential writes to 100 keys end at key 49");
         assert!(counts[49] > counts[48] && counts[48] > counts[40]);
     }
 
     #[test]
-    fn names_have_one_length() {
+    fn key_names_have_equal_length() {
         let name = |key, size| {
             let mut text = Vec::new();
             write_key(&mut text, key, size);

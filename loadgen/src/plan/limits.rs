@@ -6,10 +6,10 @@ use crate::options::{Arrival, RunArgs};
 use reactor::ExitError;
 use std::time::Duration;
 
-/// More than any machine has descriptors for by default.
+/// This is above the default file descriptor limit of any machine.
 const CONNECTIONS_MAX: u64 = 10_000_000;
 const PIPELINE_MAX: u64 = 65_536;
-/// Bytes in flight on a connection: half of what the runtime lets wait for one.
+/// The maximum number of bytes in flight on a connection: half of the runtime's limit on buffered output.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 const VALUE_SIZE_MAX: usize = 16 << 20;
 const KEY_SIZE_MAX: usize = 64 << 10;
@@ -29,26 +29,24 @@ pub(super) fn check_limits(args: &RunArgs) -> Result<(), ExitError> {
     ];
     for (name, value, min, max) in limits {
         if value < min || value > max {
-            return Err(ExitError::misuse(format!(
-                "{name} is from {min} to {max}, and {value} was asked for"
-            )));
+            return Err(ExitError::misuse(format!("{name} must be between {min} and {max}, but is {value}")));
         }
     }
     let in_flight = (args.value_size.max() + args.key_size).saturating_mul(args.pipeline as usize);
     if in_flight > IN_FLIGHT_BYTES_MAX {
         return Err(ExitError::misuse(format!(
-            "--pipeline times --value-size is {in_flight} bytes on each connection, over the bound of \
+            "--pipeline times --value-size is {in_flight} bytes on each connection, above the limit of \
              {IN_FLIGHT_BYTES_MAX}"
         )));
     }
     Err(ExitError::misuse(if args.rate.is_none() && args.arrival == Arrival::Poisson {
-        "--arrival poisson spaces the requests of a --rate, and there is none"
+        "--arrival poisson requires --rate"
     } else if args.duration == Some(Duration::ZERO) {
-        "--duration 0s measures nothing"
+        "--duration must be greater than 0s"
     } else if !args.think_time.is_zero() && args.pipeline > 1 {
-        "--think-time is between a response and the next request, so no --pipeline"
+        "--think-time cannot be combined with a --pipeline above 1"
     } else if !args.agents.is_empty() && (args.events.is_some() || args.history.is_some()) {
-        "--agents have clocks of their own: no --history or --events over several"
+        "--history and --events cannot be combined with --agents, because agents do not share a clock"
     } else {
         return Ok(());
     }))

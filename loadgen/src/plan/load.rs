@@ -1,4 +1,4 @@
-//! What is sent to the server, the same on every core.
+//! The description of the load, which is the same on every core.
 
 use super::login::Login;
 use super::target::Protocol;
@@ -11,39 +11,39 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     pub(crate) protocol: Protocol,
-    /// What each connection to a RESP server sends first.
+    /// The commands that each connection to a RESP server sends first.
     pub(crate) login: Login,
-    /// At least one. Connections are distributed over them in turn.
+    /// The server addresses, at least one. Connections are assigned to them round-robin.
     pub(crate) targets: Vec<SocketAddr>,
-    /// Addresses to connect from, in turn; the kernel's choice when empty.
+    /// The source addresses, used round-robin. If this is empty, the kernel chooses.
     pub(crate) sources: Vec<IpAddr>,
-    /// Over all cores.
+    /// The number of connections across all cores.
     pub(crate) connections: u32,
     /// How many requests may be in flight on each connection.
     pub(crate) pipeline: u32,
-    /// Over all cores; without it a closed loop.
+    /// The request rate across all cores, or `None` for a closed loop.
     pub(crate) rate: Option<Rate>,
     pub(crate) arrival: Arrival,
-    /// Connections made a second, over all cores; without it only the number of dials in flight is limited.
+    /// New connections per second across all cores. If `None`, only the number of dials in flight is limited.
     pub(crate) ramp: Option<Rate>,
     pub(crate) warm_up: Duration,
-    /// Without it until `requests` are sent.
+    /// If `None`, the run lasts until `requests` have been sent.
     pub(crate) duration: Option<Duration>,
-    /// Measured requests, over all cores.
+    /// The number of measured requests across all cores.
     pub(crate) requests: Option<u64>,
     pub(crate) keys: u64,
     pub(crate) key_size: usize,
     pub(crate) key_choice: KeyChoice,
     pub(crate) value_sizes: ValueSizes,
     pub(crate) mix: OperationMix,
-    /// In a cluster: the index of each slot's node among the targets.
+    /// For a cluster, the index in `targets` of each slot's owner.
     pub(crate) slot_owners: Option<Arc<[u16]>>,
     /// The addresses of cluster nodes that announce names.
     pub(crate) node_names: Arc<BTreeMap<String, IpAddr>>,
     pub(crate) seed: u64,
-    /// In a closed loop: between a response and the next request of its connection.
+    /// In a closed loop, the pause between a response and the next request on the same connection.
     pub(crate) think_time: Duration,
-    /// A connection whose oldest request is not answered within this is closed.
+    /// A connection is closed if its oldest request is not answered within this time.
     pub(crate) timeout: Duration,
     /// Whether every key is written before the run.
     pub(crate) preload: bool,
@@ -53,15 +53,15 @@ pub(crate) struct Load {
     pub(crate) record_history: bool,
     /// Whether every key is read after the run, to find lost writes.
     pub(crate) read_back: bool,
-    /// Which cores of a run on several machines are ours; none on a single machine.
+    /// This machine's cores in a run on several machines, or `None` for a local run.
     pub(crate) core_range: Option<CoreRange>,
 }
 
-/// The cores of one machine among those of all.
+/// The position of one machine's cores among the cores of all machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CoreRange {
     pub(crate) first: u16,
-    /// How many cores all machines have.
+    /// The number of cores on all machines together.
     pub(crate) total: u16,
 }
 
@@ -101,12 +101,12 @@ impl Default for Load {
 }
 
 impl Load {
-    /// Whether a read that finds nothing is an error: all keys were written and none is deleted.
+    /// Returns whether all keys were preloaded and none is deleted. If so, a missing key is an error.
     pub(crate) fn every_key_exists(&self) -> bool {
         (self.preload || self.preloaded) && self.mix.del == 0
     }
 
-    /// This core's part of `total`. The parts of all cores add up to it.
+    /// Returns this core's share of `total`. The shares of all cores add up to `total`.
     pub(crate) fn share(total: u64, core: u16, cores: u16) -> u64 {
         let (core, cores) = (u64::from(core), u64::from(cores));
         total / cores + u64::from(core < total % cores)

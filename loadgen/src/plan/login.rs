@@ -1,17 +1,17 @@
-//! What a RESP server wants to know of a new connection before anything else: who we are, and which database is meant.
+//! The AUTH and SELECT commands that a new connection sends to a RESP server first.
 
 use std::sync::Arc;
 use wire::resp::write_request;
 
-/// None for a server without passwords.
+/// The login commands. There are none if the target has neither a password nor a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Login {
-    /// As they are sent.
+    /// The encoded commands.
     commands: Arc<[Vec<u8>]>,
 }
 
 impl Login {
-    /// `credentials` are a user, who may be nobody, and a password.
+    /// `credentials` are a user name, which may be empty, and a password.
     pub(super) fn new(credentials: Option<(&[u8], &[u8])>, database: Option<u32>) -> Self {
         let command = |words: &[&[u8]]| {
             let mut bytes = Vec::new();

@@ -1,20 +1,22 @@
-//! When each request is due. At a fixed rate that follows from the start of the run alone: neither a slow server nor a late
-//! generator moves a due time. A request that cannot be sent when it is due keeps its due time, so its wait is counted;
-//! to forget it is called coordinated omission. In a closed loop a request is due when a connection is free.
+//! Computes when each request is due.
 //!
-//! Arrivals at a fixed rate are evenly spaced, or a Poisson process, like the requests of many independent users. Those of
-//! all cores together are a Poisson process of the whole rate.
+//! At a fixed rate, due times depend only on the start of the run, so neither a slow server nor a late generator shifts
+//! them. A request that cannot be sent on time keeps its due time, and its wait is counted. This avoids coordinated
+//! omission. In a closed loop, a request is due whenever a connection is free.
+//!
+//! Arrivals at a fixed rate are either evenly spaced or a Poisson process, which models many independent users. The
+//! Poisson processes of all cores add up to one with the total rate.
 
 use super::load::Load;
 use crate::options::{Arrival, Rate};
 use machine::{Instant, Rng, Seed};
 
-/// Thousandths of a nanosecond in a second: what a rate in thousandths divides.
+/// Nanoseconds per second, times 1000. Dividing it by [`Rate::milli`] gives the interval in nanoseconds.
 const MILLI_NANOS: u128 = 1_000_000_000_000;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Pacing {
-    /// When a connection is free.
+    /// A request is due whenever a connection is free.
     Closed,
     Constant(Constant),
     Poisson(Poisson),
@@ -24,7 +26,7 @@ pub(crate) enum Pacing {
 pub(crate) enum NextRequest {
     Due(Instant),
     NotBefore(Instant),
-    /// None is due before the end.
+    /// No more requests are due before the end.
     Never,
 }
 
@@ -39,13 +41,13 @@ impl Pacing {
         }
     }
 
-    /// The requests of all cores are due `1/rate` apart; this core gets every `cores`th, from the `core`th on. Without a
-    /// rate it is a closed loop.
+    /// Creates evenly spaced arrivals, or a closed loop if there is no rate. Across all cores, requests are due
+    /// `1/rate` apart. This core gets every `cores`th request, starting at request `core`.
     pub(crate) fn new(rate: Option<Rate>, core: u16, cores: u16, start: Instant) -> Self {
         rate.map_or(Self::Closed, |rate| Self::Constant(Constant::new(rate, core, cores, start)))
     }
 
-    /// Takes the next request if it is due. To be called only when a connection is free.
+    /// Takes the next request if it is due. Call this only when a connection is free.
     pub(crate) fn next(&mut self, now: Instant, until: Option<Instant>) -> NextRequest {
         let due = match self {
             Self::Closed => now,
@@ -63,7 +65,7 @@ impl Pacing {
         }
     }
 
-    /// How many requests due in `[from, until)` were not taken.
+    /// Returns how many requests that are due in `[from, until)` have not been taken.
     pub(crate) fn untaken(&self, from: Instant, until: Instant) -> u64 {
         match self {
             Self::Closed => 0,
@@ -74,7 +76,7 @@ impl Pacing {
         }
     }
 
-    /// Whether requests are due whatever the server does.
+    /// Returns whether requests become due independently of the server's responses.
     pub(crate) fn is_open_loop(&self) -> bool {
         !matches!(self, Self::Closed)
     }
@@ -85,7 +87,7 @@ impl Pacing {
 pub(crate) struct Poisson {
     /// When the next request is due.
     at: Instant,
-    /// The same in nanoseconds since the start, with its fraction, so that nothing drifts.
+    /// `at` in nanoseconds since the start, including the fraction, so that rounding causes no drift.
     since_start: f64,
     gap_nanos: f64,
     start: Instant,
@@ -93,7 +95,8 @@ pub(crate) struct Poisson {
 }
 
 impl Poisson {
-    /// Independent arrivals at this rate over all cores, from random numbers of this core's own.
+    /// Creates this core's share of the arrivals. `rate` is the total of all cores, and each core must have its own
+    /// `rng`.
     fn new(rate: Rate, cores: u16, start: Instant, rng: Rng) -> Self {
         let gap_nanos = 1e9 * f64::from(cores) / rate.per_second();
         let mut poisson = Self { at: start, since_start: 0.0, gap_nanos, start, rng };
@@ -108,7 +111,8 @@ impl Poisson {
         due
     }
 
-    /// Counted by going through them, some 20 ns each: there are many only when a server has fallen far behind.
+    /// Counts the untaken requests by generating them, at about 20 ns each. There are many only if the server has
+    /// fallen far behind.
     fn untaken(&self, from: Instant, until: Instant) -> u64 {
         let mut ahead = self.clone();
         let mut count = 0;
@@ -124,9 +128,9 @@ impl Poisson {
 pub(crate) struct Constant {
     /// When the next request is due.
     at: Instant,
-    /// The fraction of a nanosecond after `at`, in parts of `milli`.
+    /// The fraction of a nanosecond after `at`, in units of 1 / `milli`.
     remainder: u64,
-    /// From one request of this core to the next.
+    /// The interval between two requests of this core.
     step_nanos: u64,
     step_remainder: u64,
     milli: u64,
@@ -157,7 +161,7 @@ impl Constant {
         due
     }
 
-    /// How many requests of this core are due before `then`.
+    /// Returns how many requests of this core are due before `then`.
     fn before(&self, then: Instant) -> u64 {
         // The i-th request of all is due at floor(i * 10^12 / milli); it is before `then` when i is under
         // ceil(span * milli / 10^12).
@@ -189,8 +193,8 @@ mod tests {
     }
 
     #[test]
-    fn due_times_are_exact_however_late_we_ask() {
-        // Three a second: thirds of a second, floored, for ever, without drift.
+    fn due_times_are_exact_when_polled_late() {
+        // At three requests per second, the due times are thirds of a second, rounded down, and never drift.
         let mut pacing = Pacing::new(rate(3_000), 0, 1, at(100));
         let expected: Vec<u64> = (0..3_000_u64).map(|i| 100 + i * 1_000_000_000 / 3).collect();
         assert_eq!(due_times(&mut pacing, 1_000_000_000_100), expected);
@@ -249,12 +253,15 @@ mod tests {
         let left = pacing.untaken(at(7 + 10 * second), at(7 + 20 * second));
         let all = due_times(&mut pacing, 7 + 20 * second);
         assert_eq!(left as usize, all.iter().filter(|due| **due >= 7 + 10 * second).count());
-        // 200,000 expected, with a deviation of its root.
+        // The expected count is 200,000, and its standard deviation is the square root of that.
         assert!(all.len().abs_diff(200_000) < 2_000, "{}", all.len());
         let gaps: Vec<f64> = all.windows(2).map(|pair| (pair[1] - pair[0]) as f64).collect();
         let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
         let deviation = (gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>() / gaps.len() as f64).sqrt();
-        assert!((deviation / mean - 1.0).abs() < 0.02, "exponential gaps deviate by their mean");
+        assert!(
+            (deviation / mean - 1.0).abs() < 0.02,
+            "the standard deviation of exponential gaps equals their mean"
+        );
         assert_eq!(
             due_times(&mut poisson(), 7 + second),
             all[..all.partition_point(|due| *due < 7 + second)]

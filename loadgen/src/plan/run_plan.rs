@@ -1,4 +1,4 @@
-//! A whole run: what is sent, on which cores, and what becomes of the results.
+//! The plan of a run: the load, the cores that generate it, and the output options.
 
 use super::addresses::resolve;
 use super::cluster_map::ClusterMap;
@@ -15,24 +15,25 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an idle worker on a core of its own spins: longer than the time between requests at any rate at which the
-/// time to wake matters.
+/// How long an idle worker on a dedicated core spins. It exceeds the interval between requests at any rate at which
+/// wake-up latency matters.
 const SPIN: Duration = Duration::from_millis(1);
-/// Of a run for which neither a duration nor a number of requests is given.
+/// The duration of a run for which neither a duration nor a number of requests is given.
 const DURATION: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub(crate) struct RunPlan {
     pub(crate) load: Load,
-    /// The kernel's numbers; every core allowed when empty.
+    /// The kernel's CPU numbers. If this is empty, the default cores are used.
     pub(crate) cores: Vec<usize>,
     pub(crate) spin: Duration,
-    /// As they were typed: for all that is not sent to the server.
+    /// The parsed arguments, for the settings that are not part of `load`.
     pub(crate) args: RunArgs,
 }
 
 impl RunPlan {
-    /// `random_seed` is used when none was typed. A cluster is asked for its nodes here.
+    /// Validates the arguments, resolves the target and, for a cluster, fetches the slot map. `random_seed` is used if
+    /// `--seed` is not given.
     pub(crate) fn new(args: RunArgs, random_seed: u64) -> Result<Self, ExitError> {
         let target = Target::parse(&args.target)?;
         let scheme = target.scheme;
@@ -63,7 +64,9 @@ impl RunPlan {
         };
         let matches = |source: &IpAddr| targets.iter().all(|target| target.is_ipv4() == source.is_ipv4());
         if let Some(source) = sources.iter().find(|source| !matches(source)) {
-            return Err(ExitError::misuse(format!("--source {source} and the target are not of one family")));
+            return Err(ExitError::misuse(format!(
+                "--source {source} and the target have different address families"
+            )));
         }
         let load = Load {
             protocol,
@@ -107,7 +110,7 @@ impl RunPlan {
         })
     }
 
-    /// The plan of a line without quotes, with seed 77 unless it says another.
+    /// Builds a plan from a command line without quotes. The seed defaults to 77.
     #[cfg(test)]
     pub(crate) fn of_line(line: &str) -> Result<Self, ExitError> {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -118,19 +121,23 @@ impl RunPlan {
 fn login(target: &Target<'_>) -> Result<Login, ExitError> {
     let credentials = target.credentials.as_ref().map(|(user, password)| (&user[..], &password[..]));
     match (target.scheme, credentials) {
-        (Scheme::Frame, Some(_)) => Err(ExitError::misuse("frame:// knows no passwords")),
+        (Scheme::Frame, Some(_)) => Err(ExitError::misuse("frame:// does not support passwords")),
         _ => Ok(Login::new(credentials, target.database()?)),
     }
 }
 
-/// Why linearizability cannot be checked under this load; none when it can.
+/// Returns the reason why linearizability cannot be checked under this load, or `None` if it can.
 fn why_no_history(load: &Load) -> Option<&'static str> {
     let named = load.value_sizes.min() >= NAMED_VALUE_MIN;
     match (&load.protocol, load.preload, named, load.mix.del) {
-        (Protocol::Http(_), ..) => Some("keeps reads and writes of keys, and HTTP has none"),
+        (Protocol::Http(_), ..) => {
+            Some("records reads and writes of keys, so it does not support HTTP targets")
+        }
         (_, false, ..) => Some("needs every key written before the run: leave out --no-preload"),
-        (_, _, false, _) => Some("needs values that name their version: a --value-size of 16 and more"),
-        (.., 1..) => Some("knows reads and writes only: leave del out of the --mix"),
+        (_, _, false, _) => {
+            Some("needs values that contain their version: use a --value-size of at least 16")
+        }
+        (.., 1..) => Some("supports only reads and writes: leave del out of the --mix"),
         (.., 0) => None,
     }
 }
@@ -151,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_run_is_refused() {
+    fn invalid_plans_are_refused() {
         let status = |line: &str| RunPlan::of_line(line).unwrap_err().status;
         for line in [
             "127.0.0.1:6379",
@@ -178,7 +185,7 @@ mod tests {
     fn a_scheme_is_written_once() {
         for line in ["resp://127.0.0.1:1,resp://127.0.0.1:2", "http://127.0.0.1:1,http://127.0.0.1:2/a"] {
             let error = RunPlan::of_line(line).unwrap_err();
-            assert!(error.status == 2 && error.sentence.contains("the scheme is written once"), "{error}");
+            assert!(error.status == 2 && error.sentence.contains("write the scheme only once"), "{error}");
         }
         assert!(RunPlan::of_line("http://127.0.0.1:1,127.0.0.1:2/a?from=b,http://c").is_ok());
     }

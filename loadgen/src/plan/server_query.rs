@@ -1,4 +1,4 @@
-//! One question to a RESP server, on a blocking connection of its own, before or after a run.
+//! Sends a single command to a RESP server on a separate blocking connection, before or after a run.
 
 use super::login::Login;
 use std::io::{self, Read as _, Write as _};
@@ -9,7 +9,8 @@ use wire::resp::{Replies, Reply, ReplyLimits, write_request};
 
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// Sends a command and returns what `read` makes of the reply. A login that is refused is an error with the server's words.
+/// Logs in, sends `command`, and returns the result of calling `read` on the reply. If the login is refused, the error
+/// contains the server's message.
 pub(crate) fn query_server<T>(
     server: SocketAddr,
     login: &Login,
@@ -39,13 +40,13 @@ pub(crate) fn query_server<T>(
             }
             Outcome::Done { value, .. } => return Ok(read(value)),
             Outcome::Partial { .. } => {}
-            Outcome::Fault(_) => return Err(invalid("what it said is not RESP")),
+            Outcome::Fault(_) => return Err(invalid("the reply is not valid RESP")),
         }
         let count = stream.read(&mut chunk)?;
         if count == 0 {
-            return Err(invalid("it closed the connection"));
+            return Err(invalid("the server closed the connection"));
         }
         received.extend_from_slice(&chunk[..count]);
     }
-    Err(invalid("its answer has no end"))
+    Err(invalid("the reply is too large"))
 }

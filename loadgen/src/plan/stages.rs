@@ -1,4 +1,4 @@
-//! The stages of a run. All cores begin a stage together, when every core has finished the one before.
+//! The stages of a run. All cores begin a stage together, once every core has finished the previous one.
 
 use machine::Instant;
 
@@ -9,7 +9,7 @@ pub(crate) enum Stage {
     Preloading,
     /// Warm-up and measurement.
     Running,
-    /// Waiting for the replies to what is in flight.
+    /// Waiting for the replies to the requests in flight.
     Draining,
     /// Reading every key, to find lost writes.
     ReadingBack,
@@ -43,8 +43,8 @@ impl StageBarrier {
         Self { cores, finished: 0, connections: 0, stage: Stage::Connecting, preload }
     }
 
-    /// One more core has finished, with so many connections open. Returns the next stage when it was the last core; without
-    /// any connection the run is over.
+    /// Records that a core has finished with `connections` open. If it was the last core, returns the next stage. The
+    /// run finishes if no core has an open connection.
     pub(crate) fn core_finished(&mut self, connections: u64) -> Option<Stage> {
         self.finished += 1;
         self.connections += connections;
@@ -63,13 +63,13 @@ impl StageBarrier {
     }
 }
 
-/// Which requests are sent, and which of them are measured, by when they are due.
+/// The time ranges that decide, from a request's due time, whether it is sent and whether it is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MeasurementWindow {
-    /// Of the run, with its warm-up.
+    /// The start of the run, including the warm-up.
     pub(crate) start: Instant,
     pub(crate) from: Instant,
-    /// Excluded.
+    /// The exclusive end of the measurement.
     pub(crate) until: Option<Instant>,
 }
 
@@ -78,7 +78,7 @@ impl MeasurementWindow {
         due >= self.from && self.until.is_none_or(|until| due < until)
     }
 
-    /// The number of the second since the start.
+    /// Returns the number of whole seconds since the start.
     pub(crate) fn second(&self, now: Instant) -> u64 {
         now.nanos_since(self.start) / 1_000_000_000
     }

@@ -1,4 +1,4 @@
-//! The server as people type it: a scheme, perhaps a user and a password, one address or several, and a path.
+//! Parses the target: a scheme, an optional user and password, one or more addresses, and a path.
 
 use super::http_request::HttpRequest;
 use super::http_url::parse_authority;
@@ -49,7 +49,7 @@ impl Scheme {
         !matches!(self, Self::Resp | Self::Cluster | Self::Frame)
     }
 
-    /// Where everybody expects such a server.
+    /// Returns the scheme's well-known port, if it has one.
     fn default_port(self) -> Option<u16> {
         match self {
             Self::Http => Some(80),
@@ -62,23 +62,23 @@ impl Scheme {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target<'a> {
     pub(super) scheme: Scheme,
-    /// The user, who may be nobody, and the password.
+    /// The user name, which may be empty, and the password.
     pub(super) credentials: Option<(Cow<'a, [u8]>, Cow<'a, [u8]>)>,
-    /// Each with its port.
+    /// The addresses, each as `host:port`.
     pub(super) addresses: Vec<String>,
-    /// With its slash and the query; empty when there is none.
+    /// The path with its leading slash and query. It is empty if the target has neither.
     pub(super) path: &'a str,
 }
 
 impl<'a> Target<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self, ExitError> {
-        let wrong = |why: &str| Err(ExitError::misuse(format!("{text:?} is no target: {why}")));
+        let wrong = |why: &str| Err(ExitError::misuse(format!("{text:?} is not a valid target: {why}")));
         let Some((name, rest)) = text.split_once("://") else { return wrong(EXAMPLES) };
         let name = name.to_ascii_lowercase();
         let Some(scheme) = Scheme::parse(&name) else {
             return wrong(if matches!(&*name, "https" | "rediss") { NO_TLS } else { EXAMPLES });
         };
-        // What follows a # is for browsers.
+        // The fragment is never sent to the server.
         let rest = rest.split('#').next().unwrap_or_default();
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (user, hosts) = match authority.rsplit_once('@') {
@@ -86,7 +86,7 @@ impl<'a> Target<'a> {
             None => (None, authority),
         };
         if hosts.split(',').skip(1).any(has_scheme) {
-            return wrong("the scheme is written once, before the first address, as in resp://a:1,b:2");
+            return wrong("write the scheme only once, before the first address, as in resp://a:1,b:2");
         }
         let credentials = match user.map(|user| user.split_once(':').unwrap_or((user, ""))) {
             None => None,
@@ -101,13 +101,13 @@ impl<'a> Target<'a> {
         Ok(Self { scheme, credentials, addresses, path })
     }
 
-    /// The number of a database behind the address of a RESP server.
+    /// Returns the database number in the path of a RESP target.
     pub(super) fn database(&self) -> Result<Option<u32>, ExitError> {
         match (self.path.trim_matches('/'), self.scheme) {
             ("", _) => Ok(None),
             (number, Scheme::Resp) if number.parse::<u32>().is_ok() => Ok(number.parse().ok()),
             (other, _) => Err(ExitError::misuse(format!(
-                "{other:?} is no database: redis://host/2 has the number of one, and other schemes have none"
+                "{other:?} is not a valid database: only redis:// and resp:// take a number, as in redis://host/2"
             ))),
         }
     }
@@ -115,9 +115,11 @@ impl<'a> Target<'a> {
 
 const EXAMPLES: &str = "write http://host/path, redis://:password@host/2, resp://host:port, resp-cluster://host:port, \
                         frame://host:port, jobs://host:port, waves://host:port or faas://host:port/FUNCTION-ID";
-const NO_TLS: &str = "TLS is not spoken here: measure the server behind it, as http://host:port/path";
+const NO_TLS: &str =
+    "TLS is not supported: measure the server behind the TLS proxy, as in http://host:port/path";
 
-/// None without a host, or without a port where none can be expected.
+/// Adds the default port if `host` has none. Returns `None` if the host is empty, or if a port is needed and there is
+/// no default.
 fn with_port(host: &str, default: Option<u16>) -> Option<String> {
     let default = || default.map(|port| port.to_string());
     match host.rsplit_once(':') {
@@ -139,7 +141,7 @@ fn to_ascii(address: String) -> String {
     converted().unwrap_or(address)
 }
 
-/// What follows the scheme may have been cut off with the path.
+/// Returns whether `address` starts with a scheme. Its `//` may already have been split off as the path.
 fn has_scheme(address: &str) -> bool {
     let cut = address.strip_suffix(':');
     address.contains("://") || cut.is_some_and(|name| Scheme::parse(name).is_some())

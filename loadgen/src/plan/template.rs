@@ -1,11 +1,12 @@
-//! Bytes with a key in some places. All keys have the same length, so the length of what is written is known.
+//! Byte templates with placeholders for the key. All keys have the same length, so the output length is known in
+//! advance.
 
 /// Stands for the key in a path, a header or a body.
 pub(super) const KEY: &str = "{key}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Template {
-    /// The key stands between each two.
+    /// The literal parts. The key is written between each adjacent pair.
     pieces: Vec<Box<[u8]>>,
 }
 
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_takes_its_places_among_any_bytes() {
+    fn placeholders_are_replaced_in_arbitrary_bytes() {
         for (text, expected) in [
             (&b"<{key}>{key}"[..], &b"<k1>k1"[..]),
             (b"{{key}}{ke", b"{k1}{ke"),

@@ -1,20 +1,22 @@
-//! Values that can be checked without remembering what was written: a value contains its key and version, and all its other
-//! bytes follow from them. So a changed byte, a cut value and the reply to another request are told apart. The characters
-//! are lower case, digits and signs, so that no value reads like a word of a protocol.
+//! Generates values that can be verified without storing what was written.
+//!
+//! A value contains its key and version, and its other bytes are derived from those. The check can therefore
+//! distinguish a corrupted byte, a truncated value and the reply to another request. Values use only lower-case
+//! letters, digits and punctuation, so that none looks like a protocol keyword.
 
 use crate::options::ValueSizes;
 
-/// From this size on a value contains its key and version; a shorter one depends on its key alone.
+/// Values of at least this size contain their key and version. Shorter values depend only on the key.
 pub(crate) const NAMED_VALUE_MIN: usize = 16;
-/// Characters of a number in a value, six bits each.
+/// The number of characters that encode a key or version, at six bits each.
 const NUMBER_CHARS: usize = 6;
-/// As many as six characters can express.
+/// The number of keys that six characters can encode.
 pub(crate) const KEYS_MAX: u64 = 1 << (6 * NUMBER_CHARS);
 
 const CHARS: &[u8; 64] = b"0123456789abcdefghijklmnopqrstuvwxyz-_.,:;!?()[]{}<>*+/=%&#@~^|$";
 
-/// How long this version of a value is. It follows from key and version, so that a reply can be checked without
-/// remembering what was written.
+/// Returns the size of a value. It is derived from the key and version, so that a reply can be checked without storing
+/// what was written.
 #[inline]
 pub(crate) fn value_size(sizes: &ValueSizes, key: u64, version: u64) -> usize {
     let random = |bound: u64| scramble(scramble(key ^ 0x73_697a65).wrapping_add(version)) % bound;
@@ -30,7 +32,7 @@ pub(crate) fn value_size(sizes: &ValueSizes, key: u64, version: u64) -> usize {
                     None => return *size,
                 }
             }
-            unreachable!("the number is under the sum of all weights")
+            unreachable!("the random number is below the sum of all weights")
         }
     }
 }
@@ -52,14 +54,14 @@ pub(crate) fn write_value(into: &mut Vec<u8>, key: u64, version: u64, value_size
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueCheck {
     Right,
-    /// Another length than was written.
+    /// The length differs from the one that was written.
     WrongLength,
-    /// An intact value of another key: the reply to another request.
+    /// An intact value of another key, which means that the reply belongs to another request.
     WrongKey,
     WrongBytes,
 }
 
-/// Whether this is a value that was written to `key`.
+/// Checks that `value` could have been written to `key`.
 pub(crate) fn check_value(value: &[u8], key: u64, sizes: &ValueSizes) -> ValueCheck {
     if !sizes.contains(value.len()) {
         return ValueCheck::WrongLength;
@@ -79,18 +81,18 @@ pub(crate) fn check_value(value: &[u8], key: u64, sizes: &ValueSizes) -> ValueCh
     }
 }
 
-/// The version in a value; none when it is too short to contain one.
+/// Returns the version in a value, or `None` if the value does not contain one.
 pub(crate) fn value_version(value: &[u8]) -> Option<u64> {
     if value.len() < NAMED_VALUE_MIN { None } else { decode(&value[NUMBER_CHARS..2 * NUMBER_CHARS]) }
 }
 
-/// Whether the bytes from `from` on are those of this key and version.
+/// Returns whether `value[from..]` matches the filler for this key and version.
 fn matches(value: &[u8], from: usize, key: u64, version: u64) -> bool {
     let mut filler = filler(key, version, value.len());
     value[from..].chunks(8).all(|bytes| filler()[..bytes.len()] == *bytes)
 }
 
-/// Gives the characters that fill a value, eight at a time.
+/// Returns a generator of the filler characters of a value, eight at a time.
 fn filler(key: u64, version: u64, value_size: usize) -> impl FnMut() -> [u8; 8] {
     let version = if value_size < NAMED_VALUE_MIN { 0 } else { version };
     let mut state = scramble(scramble(key).wrapping_add(version));
@@ -100,7 +102,7 @@ fn filler(key: u64, version: u64, value_size: usize) -> impl FnMut() -> [u8; 8] 
     }
 }
 
-/// Six bits a character, the lowest first; 48 of the 64 bits.
+/// Encodes the low 48 bits of `word` at six bits per character, lowest first.
 fn encode(word: u64) -> [u8; 8] {
     core::array::from_fn(|at| CHARS[(word >> (6 * at)) as usize & 63])
 }
@@ -109,7 +111,7 @@ fn decode(text: &[u8]) -> Option<u64> {
     text.iter().rev().try_fold(0, |sum, byte| Some(sum << 6 | u64::from(NUMBERS[*byte as usize]?)))
 }
 
-/// The number of each character.
+/// The inverse of `CHARS`.
 const NUMBERS: [Option<u8>; 256] = {
     let mut values = [None; 256];
     let mut at = 0;
@@ -120,7 +122,7 @@ const NUMBERS: [Option<u8>; 256] = {
     values
 };
 
-/// Spreads every bit of a number over all: the finalizer of SplitMix64 (Steele, Lea, Flood 2014).
+/// Mixes the bits of `z` with the finalizer of SplitMix64 (Steele, Lea, Flood 2014).
 pub(super) fn scramble(mut z: u64) -> u64 {
     z = z.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_shows_whose_it_is() {
+    fn a_value_identifies_its_key() {
         for value_size in [1, 3, 8, 15, 16, 17, 32, 100, 4096] {
             let sizes = ValueSizes::Fixed(value_size);
             for key in [0, 1, 99_999, KEYS_MAX - 1] {
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_follow_from_key_and_version_in_their_proportion() {
+    fn value_sizes_match_their_distribution() {
         let weighted = ValueSizes::Weighted([(32, 90), (4096, 10), (7, 0)].into());
         let long = (0..10_000).filter(|key| value_size(&weighted, *key, 1) == 4096).count();
         assert!((900..1100).contains(&long), "{long}");

@@ -1,4 +1,4 @@
-//! The operations of each core: they follow from the seed alone.
+//! Generates the operations of each core deterministically from the seed.
 
 use super::keys::KeyPicker;
 use super::load::Load;
@@ -7,14 +7,14 @@ use super::values::{KEYS_MAX, scramble, value_size};
 use crate::options::{OperationKind, OperationMix, ValueSizes};
 use machine::{Rng, Seed};
 
-/// Operations of each core that are hashed: enough to tell any two runs apart.
+/// The number of operations per core that are hashed, which is enough to distinguish runs.
 const HASHED_OPERATIONS: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Operation {
     pub(crate) kind: OperationKind,
     pub(crate) key: u64,
-    /// What a write writes. Unique in a run, never 0.
+    /// The version that a write stores. It is unique within a run and never 0.
     pub(crate) version: u64,
 }
 
@@ -52,7 +52,7 @@ impl Operations {
     }
 }
 
-/// In hexadecimal: runs with the same hash send the same bytes.
+/// Returns a hexadecimal hash of the operations. Runs with the same hash send the same bytes.
 pub(crate) fn operations_hash(load: &Load, cores: u16) -> String {
     let mut hash = scramble(0x7269_6e67);
     let mut add = |word: u64| hash = scramble(hash ^ word).rotate_left(5);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_follow_from_the_seed_and_the_hash_tells_them_apart() {
+    fn operations_are_deterministic_and_the_hash_distinguishes_loads() {
         let load = Load { seed: 7, ..Load::default() };
         assert_eq!(operations(&load, 0, 1000), operations(&load.clone(), 0, 1000));
         assert_ne!(operations(&load, 0, 1000), operations(&load, 1, 1000));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mix_is_kept() {
+    fn operations_match_the_mix() {
         let load = Load { mix: OperationMix { get: 70, set: 20, del: 10 }, ..Load::default() };
         let all = operations(&load, 0, 10_000);
         let count = |kind| all.iter().filter(|operation| operation.kind == kind).count();

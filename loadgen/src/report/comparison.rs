@@ -1,5 +1,6 @@
-//! Compares two results, each of one run or of several: a table for people, an exit status for a pipeline. Results from different environments are refused
-//! unless they are asked for, since a difference of kernels looks like a difference of programs.
+//! Compares two results, each from one or more runs. It prints a table and returns an exit status for CI. Results from
+//! different environments are refused unless `--allow-env-diff` is given, because a difference between kernels would
+//! look like a difference between programs.
 
 mod bootstrap;
 
@@ -13,7 +14,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 const STATUS_SLOWER: u8 = 8;
-/// With so many more of its requests failed, a side is worse whatever its times: they are those of other requests.
+/// If B's fraction of failed requests exceeds A's by more than this, B counts as slower regardless of its latencies,
+/// because the two sides then measured different work.
 const FAILED_MORE: f64 = 0.01;
 const EQUAL_FIELDS: [&str; 6] = ["cpu", "cpus", "kernel", "mitigations", "limits", "governor"];
 
@@ -30,13 +32,13 @@ pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
     let differs =
         |run: &serde_json::Value| environment_difference(&first["environment"], &run["environment"]);
     if let (Some(why), false) = (others().find_map(differs), args.allow_env_diff) {
-        return Err(ExitError::misuse(format!("{why}; --allow-env-diff compares all the same")));
+        return Err(ExitError::misuse(format!("{why}; pass --allow-env-diff to compare anyway")));
     }
     for (side, folder) in [(&a, &args.a), (&b, &args.b)] {
         let (count, folder) = (side.seconds.iter().map(Vec::len).sum::<usize>(), folder.display());
         if count < SECONDS_MIN {
             return Err(ExitError::misuse(format!(
-                "{folder} has {count} whole seconds, and a comparison needs {SECONDS_MIN} of each side"
+                "{folder} has {count} whole seconds, and a comparison needs {SECONDS_MIN} on each side"
             )));
         }
         for run in side.runs.iter().filter(|run| run["verdict"] != "VALID") {
@@ -44,7 +46,7 @@ pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
         }
     }
     if others().any(|run| run["operations_hash"] != first["operations_hash"]) {
-        println!("the streams of operations are not the same");
+        println!("the runs did not send the same operations");
     }
     let mut rng = Seed::new(args.seed).stream("redraws");
     let found = differences(&a.seconds, &b.seconds, RESAMPLES, &mut rng);
@@ -57,7 +59,7 @@ pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
     Ok(if fails_more || found.iter().any(|found| found.from > allowed) { STATUS_SLOWER } else { 0 })
 }
 
-/// The part of all requests.
+/// Returns the fraction of requests that failed.
 fn failed(side: &Side) -> f64 {
     let errors = |run: &serde_json::Value| {
         let kinds = run["errors"].as_object().into_iter().flat_map(serde_json::Map::values);
@@ -68,7 +70,7 @@ fn failed(side: &Side) -> f64 {
     errors / (errors + answered).max(1.0)
 }
 
-/// The mean of all runs.
+/// Returns the mean rate of the side's runs.
 fn rate(side: &Side) -> f64 {
     let rates = side.runs.iter().map(|run| run["rate"].as_f64().unwrap_or(0.0));
     rates.sum::<f64>() / side.runs.len() as f64
@@ -80,7 +82,8 @@ fn open(side: &Path) -> Result<Side, ExitError> {
     Ok(Side { runs, seconds })
 }
 
-/// The folders of all runs of a side, at least one: the folders themselves, or those in them.
+/// Returns the run directories of a side, at least one. Each comma-separated path is either a run directory or contains
+/// run directories.
 fn run_folders(side: &Path) -> Vec<PathBuf> {
     let has_run = |folder: &PathBuf| folder.join("run.json").exists();
     let named = match (side.exists(), side.to_str()) {
@@ -112,13 +115,14 @@ fn environment_difference(a: &serde_json::Value, b: &serde_json::Value) -> Optio
 }
 
 fn table(found: &[Difference], rate_a: f64, rate_b: f64) -> String {
-    let mut text = "| response | A | B | B / A | 95 % together | |\n|---|--:|--:|--:|--:|---|\n".to_owned();
+    let mut text =
+        "| response | A | B | B / A | joint 95 % interval | |\n|---|--:|--:|--:|--:|---|\n".to_owned();
     for difference in found {
         let Difference { quantile, a, b, ratio, from, to } = *difference;
         let result = match (from > 1.0, to < 1.0) {
             (true, _) => "slower",
             (_, true) => "faster",
-            (false, false) => "no difference to be seen",
+            (false, false) => "no significant difference",
         };
         let (a, b) = (format_micros(a as u64), format_micros(b as u64));
         let name = quantile * 100.0;
@@ -139,12 +143,12 @@ mod tests {
     const REQUESTS: usize = 400;
     const PAIRS: u64 = 1_000;
 
-    /// About normal, from twelve uniform numbers.
+    /// Returns an approximately normal sample, from the sum of twelve uniform ones.
     fn gauss(rng: &mut Rng) -> f64 {
         (0..12).map(|_| rng.unit()).sum::<f64>() - 6.0
     }
 
-    /// A run whose seconds differ by some percent, slow ones next to slow ones, each with a tail of its own.
+    /// Generates a run whose seconds vary by a few percent and are autocorrelated. Each second has its own tail.
     fn random_run(rng: &mut Rng, factor: f64) -> Vec<Histogram<u64>> {
         let mut slowness = gauss(rng);
         let second = |_| {
@@ -161,13 +165,13 @@ mod tests {
         (0..SECONDS).map(second).collect()
     }
 
-    /// In how many of these pairs a difference is found.
+    /// Returns the number of generated pairs in which a difference is detected.
     fn alarms(pairs: u64, factor: f64) -> u64 {
         let seed = Seed::new(11);
         let alarm = |pair: &u64| {
             let mut rng = seed.derive("pair", *pair).stream("made");
             let (a, b) = (random_run(&mut rng, 1.0), random_run(&mut rng, factor));
-            // Digits do not matter here, and a coarser scale saves most of the time.
+            // Precision does not matter here, and a coarser scale makes the test much faster.
             let [a, b] = [a, b].map(|side| side.iter().map(rounded).collect::<Vec<_>>());
             let found = differences(&[a], &[b], 200, &mut rng);
             found.iter().any(|found| found.from > 1.0 || found.to < 1.0)
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn false_alarms_come_as_often_as_promised_and_five_percent_is_found() {
+    fn the_false_alarm_rate_matches_the_confidence_and_a_five_percent_change_is_detected() {
         let false_alarms = alarms(PAIRS, 1.0);
         let found = alarms(PAIRS, 1.05);
         println!("{false_alarms} false alarms and {found} found in {PAIRS} pairs");
@@ -193,9 +197,9 @@ mod tests {
         assert!(found >= 900, "{found} of {PAIRS}");
     }
 
-    /// Each run is slower or faster than the others by some percent, whatever is compared.
+    /// Each run is randomly a few percent faster or slower, on both sides alike.
     #[test]
-    fn runs_that_differ_from_each_other_are_no_difference_of_their_sides() {
+    fn variation_between_runs_is_not_reported_as_a_difference() {
         let seed = Seed::new(12);
         let alarm = |pair: &u64| {
             let mut rng = seed.derive("pair", *pair).stream("made");
@@ -214,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_side_that_fails_more_is_slower_whatever_its_times() {
+    fn a_side_with_more_failures_counts_as_slower() {
         let root = std::env::temp_dir().join(format!("loadgen-failed-{}", std::process::id()));
         let side = |name: &str, factor: f64, failed: u64| {
             let folder = root.join(name);

@@ -12,12 +12,14 @@ use std::time::Duration;
 const INTERVALS_MAX: usize = 100_000;
 /// Logs are in nanoseconds, as HdrHistogram's own tools expect.
 const NANOS: u64 = 1_000;
-/// 5 minutes, and a digit more than our histograms have, so that each value is read back into the same place.
+/// The maximum (five minutes) and precision of a log. It has one more digit than our histograms, so that each value is
+/// read back into the same bucket.
 const LOG_BOUNDS: (u64, u8) = (300_000_000 * NANOS, 4);
-/// Stands in logs of earlier versions.
+/// The end of the first line in logs from earlier versions, which are in microseconds.
 const RELEASED_UNIT: &[u8] = b"in microseconds";
 
-/// The text that percentile plotters read: milliseconds, with five steps for each halving of the rest.
+/// Formats a percentile distribution for HdrHistogram plotters, in milliseconds, with five steps per halving of the
+/// remaining tail.
 pub(super) fn hgrm(histogram: &Histogram<u64>) -> String {
     let mut text =
         format!("{:>12} {:>14} {:>10} {:>14}\n\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)");
@@ -42,7 +44,8 @@ pub(super) fn hgrm(histogram: &Histogram<u64>) -> String {
     text
 }
 
-/// A log with a histogram for each second since the start of the run. It can be merged and compared exactly.
+/// Returns an interval log with one histogram per second since the start of the run. Such logs can be merged and
+/// compared exactly.
 pub(super) fn hlog(seconds: &[(u64, Histogram<u64>)]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
@@ -50,7 +53,7 @@ pub(super) fn hlog(seconds: &[(u64, Histogram<u64>)]) -> io::Result<Vec<u8>> {
     builder.add_comment("one histogram of response times a second, in nanoseconds; maxima in milliseconds");
     let mut writer = builder.with_max_value_divisor(1e6).begin_log_with(&mut bytes, &mut serializer)?;
     let (max, digits) = LOG_BOUNDS;
-    let mut in_nanos = Histogram::<u64>::new_with_max(max, digits).expect("the bounds are right");
+    let mut in_nanos = Histogram::<u64>::new_with_max(max, digits).expect("the bounds are valid");
     for (second, histogram) in seconds {
         in_nanos.reset();
         for at in histogram.iter_recorded() {
@@ -71,17 +74,17 @@ pub(super) fn read_hlog(bytes: &[u8]) -> Result<Vec<Histogram<u64>>, String> {
     let head = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let unit = if head.ends_with(RELEASED_UNIT) { 1 } else { NANOS };
     for entry in IntervalLogIterator::new(bytes) {
-        let entry = entry.map_err(|_| "it is no log of histograms".to_owned())?;
+        let entry = entry.map_err(|_| "the file is not a histogram log".to_owned())?;
         let LogEntry::Interval(interval) = entry else { continue };
         if all.len() >= INTERVALS_MAX {
-            return Err(format!("it has over {INTERVALS_MAX} intervals"));
+            return Err(format!("the file has more than {INTERVALS_MAX} intervals"));
         }
         all.push(read_encoded(&mut deserializer, interval.encoded_histogram(), unit)?);
     }
     Ok(all)
 }
 
-/// `unit` is how many of the log's make a microsecond.
+/// Decodes one histogram. `unit` is the number of the log's time units in a microsecond.
 fn read_encoded(deserializer: &mut Deserializer, text: &str, unit: u64) -> Result<Histogram<u64>, String> {
     let packed = decode_base64(text).ok_or("a histogram is not base64")?;
     let read: Histogram<u64> = deserializer
@@ -126,7 +129,7 @@ mod tests {
         let bytes = hlog(&[(3, one.clone()), (4, two.clone())]).unwrap();
         let text = String::from_utf8(bytes.clone()).unwrap();
         assert!(text.contains("a second, in nanoseconds"), "{text}");
-        // The longest of them is 299.7 s, or in milliseconds:
+        // The maximum is 299.7 s, and the log gives it in milliseconds.
         assert!(text.contains("\n3.000,1.000,2997"), "{text}");
         assert_eq!(read_hlog(&bytes).unwrap(), [one, two]);
         assert!(read_hlog(b"nonsense\n").is_err());

@@ -1,5 +1,6 @@
-//! `report.html`: the results of a folder on one page, without network, script or font, that is readable on a telephone. It is
-//! made from the files alone, so it can be made again later, also from those of earlier versions.
+//! Generates `report.html`, a self-contained page that uses no network, scripts or web fonts and is readable on a
+//! phone. It is built only from the files in the result directory, so it can be regenerated later, even from the files
+//! of earlier versions.
 
 use super::run_report::released_name;
 use super::series_table::Curve;
@@ -23,7 +24,7 @@ fn page(folder: &Path) -> Result<String, String> {
     let title;
     if let Ok(text) = fs::read_to_string(folder.join("sweep.json")) {
         let curve: Curve = serde_json::from_str(&text).map_err(|error| format!("sweep.json: {error}"))?;
-        title = format!("over {}", curve.over);
+        title = format!("Sweep over {}", curve.over);
         sweep(&curve, &mut body);
     } else {
         let run: Value =
@@ -48,7 +49,7 @@ fn read(folder: &Path, name: &str) -> Result<String, String> {
     fs::read_to_string(folder.join(name)).map_err(|error| format!("{name}: {error}"))
 }
 
-/// Without the quotes of JSON.
+/// Formats a JSON value, without quotes if it is a string.
 fn unquoted(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -85,7 +86,7 @@ fn summary(run: &Value, body: &mut String) {
     for (name, meaning) in [
         ("service", "sent → read"),
         ("response", "due → read"),
-        ("own_delay", "the generator's part of it"),
+        ("own_delay", "added by the generator"),
         ("send_delay", "due → sent"),
         ("read_delay", "received → read"),
     ] {
@@ -99,7 +100,7 @@ fn summary(run: &Value, body: &mut String) {
     *body += "</table></div>\n";
     let _ = writeln!(body, "<h2>Command</h2>\n<pre>{}</pre>", escaped(&unquoted(&run["command"])));
     let (seed, hash) = (unquoted(&run["seed"]), unquoted(&run["operations_hash"]));
-    let _ = writeln!(body, "<p>seed {}, hash of the operations {}</p>", escaped(&seed), escaped(&hash));
+    let _ = writeln!(body, "<p>seed {}, operations hash {}</p>", escaped(&seed), escaped(&hash));
 }
 
 fn errors(errors: &Value) -> String {
@@ -112,7 +113,7 @@ fn micros(value: f64) -> String {
     if value < 1.0 { value.to_string() } else { format_micros(value as u64).replace(".00", "") }
 }
 
-/// 1 / (1 - quantile) as a percentage.
+/// Formats the percentile for `inverse`, which is 1 / (1 - quantile).
 fn quantile(inverse: f64) -> String {
     let digits = (inverse.log10().round() as usize).saturating_sub(2);
     if inverse < 2.0 { "0".to_owned() } else { format!("{:.digits$}", 100.0 * (1.0 - 1.0 / inverse)) }
@@ -130,7 +131,8 @@ fn spectrum(folder: &Path) -> Result<Chart, String> {
     Ok(Chart { x, y, lines, marks: Vec::new() })
 }
 
-/// The rows of a `.hgrm`: 1 / (1 - quantile), and µs (at least 1, for a logarithmic axis).
+/// Parses the rows of a `.hgrm` into pairs of 1 / (1 - quantile) and µs. Times are at least 1, to fit a logarithmic
+/// axis.
 fn percentiles(text: &str) -> Vec<(f64, f64)> {
     let row = |line: &str| {
         let numbers: Vec<f64> = line.split_whitespace().map_while(|word| word.parse().ok()).collect();
@@ -160,7 +162,7 @@ fn seconds(text: &str) -> Vec<Second> {
     text.lines().filter_map(row).collect()
 }
 
-/// From `events.csv`, if there is one.
+/// Reads the event marks from `events.csv`, if it exists.
 fn events(folder: &Path) -> Vec<Mark> {
     let text = fs::read_to_string(folder.join("events.csv")).unwrap_or_default();
     let row = |line: &str| {
@@ -188,7 +190,7 @@ fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
     let times = seconds.iter().flat_map(|second| second.times).map(|time| time.max(1.0));
     let y = Axis::fitting("time", times, true, micros);
     *body += &Chart { x: across(), y, lines: lines.collect(), marks: marks() }.draw();
-    *body += "<h2>Requests answered a second</h2>\n";
+    *body += "<h2>Requests answered per second</h2>\n";
     let count = |value: f64| format_count(value as u64);
     let y = Axis::fitting("requests/s", seconds.iter().map(|second| second.requests), false, count);
     let lines =
@@ -216,11 +218,11 @@ fn sweep(curve: &Curve, body: &mut String) {
         }
     }
     let rates = points.iter().map(|point| point.rate);
-    let x = Axis::fitting("requests answered a second", rates, true, |rate| format_count(rate as u64));
+    let x = Axis::fitting("requests answered per second", rates, true, |rate| format_count(rate as u64));
     let times = lines.iter().flat_map(|line| &line.points).map(|point| point.1);
     let y = Axis::fitting("response", times, true, micros);
     *body += &Chart { x, y, lines, marks }.draw();
-    *body += "<p class=\"names\">A hollow point is not valid.</p>\n";
+    *body += "<p class=\"names\">Hollow points are invalid runs.</p>\n";
     *body += "<div class=\"wide\"><table><tr><th>run</th><th>requests/s</th><th>p50</th><th>p99</th><th>max</th></tr>\n";
     for point in points {
         let [p50, _, p99, _, max] = point.response_us.formatted();

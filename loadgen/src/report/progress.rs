@@ -1,4 +1,4 @@
-//! What is shown during a run: a line each second on standard error, or a bar on a terminal.
+//! Shows the progress of a run: one line per second on standard error, or a progress bar on a terminal.
 
 use crate::measurement::{BusyMeter, Percentiles, histogram};
 use crate::options::format_count;
@@ -37,7 +37,7 @@ pub(crate) struct Progress {
     busy: BusyMeter,
 }
 
-/// What the metrics of all cores say.
+/// The combined metrics of all cores.
 struct Snapshot {
     stage: Stage,
     connections: u64,
@@ -48,7 +48,7 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    /// None when a core did not answer. The slowest core decides the stage.
+    /// Returns `None` if a core has not reported its metrics. The stage is that of the slowest core.
     fn new(cores: &[Metrics]) -> Option<Self> {
         if cores.is_empty() || cores.iter().any(|core| core.entries().is_empty()) {
             return None;
@@ -75,16 +75,16 @@ impl Progress {
         let load = plan.load.clone();
         let seconds = load.duration.map(|duration| (load.warm_up + duration).as_secs());
         let bar = std::io::stderr().is_terminal().then(|| {
-            // A number of requests has no known end.
+            // A run with a fixed number of requests has no known duration, so it gets no bar.
             let style = if seconds.is_some() { BAR_STYLE } else { "{wide_msg}" };
-            let style = ProgressStyle::with_template(style).expect("it is a template");
+            let style = ProgressStyle::with_template(style).expect("the template is valid");
             ProgressBar::new(seconds.unwrap_or(0)).with_style(style)
         });
         show(bar.clone());
         Self { load, bar, shown_second: None, busy: BusyMeter::new(!plan.spin.is_zero()) }
     }
 
-    /// To be called every [`UPDATE_INTERVAL`] with the metrics of all cores.
+    /// Updates the display. Call this every [`UPDATE_INTERVAL`] with the metrics of all cores.
     pub(crate) fn update(&mut self, cores: &[Metrics]) {
         let Some(now) = Snapshot::new(cores) else { return };
         let is_measuring = Duration::from_secs(now.second.max(0) as u64) >= self.load.warm_up;
@@ -102,7 +102,7 @@ impl Progress {
         }
     }
 
-    /// The part of the measured time in which the busiest worker had something to do.
+    /// Returns the fraction of the measured time for which the busiest worker was busy.
     pub(crate) fn busiest(&self) -> Option<f64> {
         self.busy.busiest()
     }
@@ -131,14 +131,14 @@ impl Progress {
                     None => format!("{line}  p50 {p50}  p99 {p99}  p99.9 {p99_9}  max {max}"),
                 })
             }
-            Stage::ReadingBack => Some("looking back: reading every key".to_owned()),
+            Stage::ReadingBack => Some("reading back every key".to_owned()),
             Stage::Finished => None,
         }
     }
 }
 
 impl Drop for Progress {
-    /// Also when the run has failed: what is printed next must not begin behind the bar.
+    /// Clears the bar, even after a failed run, so that later output starts on a clean line.
     fn drop(&mut self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -147,7 +147,8 @@ impl Drop for Progress {
     }
 }
 
-/// The line with as many of these times as fit beside the bar. A part of a number would be a wrong number.
+/// Appends as many of `times` as fit beside the bar. Times are never truncated, because a truncated number would be
+/// misleading.
 fn with_times(mut line: String, times: &[(&str, String)]) -> String {
     for (name, time) in times {
         let more = format!("  {name} {time}");
@@ -182,7 +183,7 @@ mod tests {
     #[test]
     fn a_second_is_shown_once_and_for_all_cores() {
         let mut progress = Progress::new(&sample_plan());
-        // As there is one where the tests run in a terminal.
+        // Remove the bar, which exists if the tests run in a terminal.
         progress.bar = None;
         let cores = [core(Stage::Running, 3, 100), core(Stage::Running, 3, 200)];
         let expected = "   4 s       2/s  errors 2  p50 100 µs  p99 200 µs  p99.9 200 µs  max 200 µs";
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_core_decides_the_stage_and_one_that_does_not_answer_hides_it() {
+    fn the_slowest_core_decides_the_stage_and_a_missing_core_suppresses_the_line() {
         let mut progress = Progress::new(&sample_plan());
         let cores = [core(Stage::Connecting, 0, 1), core(Stage::Running, 0, 1)];
         assert_eq!(line(&mut progress, &cores).as_deref(), Some("connecting 10 of 50"));

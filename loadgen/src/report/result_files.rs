@@ -1,5 +1,5 @@
-//! The files of a folder of results: `run.json`, a `.hgrm` for each distribution, `response.hlog`, `timeline.csv`,
-//! `reproduce.sh`, `report.html` and, where something was done to the server meanwhile, `events.csv`.
+//! Writes the files of a result directory: `run.json`, a `.hgrm` for each distribution, `response.hlog`,
+//! `timeline.csv`, `reproduce.sh`, `report.html` and, with `--events`, `events.csv`.
 
 use super::histogram_files::{hgrm, hlog};
 use super::html_page::write_page;
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-/// Makes the folder if needed.
+/// Writes the result files, creating the directory if needed.
 pub(crate) fn write_results(report: &Report, folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     fs::write(folder.join("run.json"), run_json(report))?;
@@ -29,7 +29,7 @@ pub(crate) fn write_results(report: &Report, folder: &Path) -> io::Result<()> {
     write_page(folder).map_err(io::Error::other)
 }
 
-/// The response times of each second that was measured from its beginning to its end.
+/// Returns the response times of each second that lies entirely within the measurement.
 fn measured_seconds(report: &Report) -> Vec<(u64, Histogram<u64>)> {
     let from = report.plan.load.warm_up.as_millis().div_ceil(1000) as u64;
     let until = report.whole_seconds_until();
@@ -38,7 +38,8 @@ fn measured_seconds(report: &Report) -> Vec<(u64, Histogram<u64>)> {
     whole.map(|row| (row.second, row.response)).collect()
 }
 
-/// A line for each second since the start, with the warm-up, by when replies were read.
+/// Returns one line per second of the run, including the warm-up. A request belongs to the second in which its reply
+/// was read.
 fn timeline_csv(report: &Report) -> String {
     let warm_up = report.plan.load.warm_up;
     let end = (warm_up.as_secs_f64() + report.seconds()).ceil();
@@ -56,9 +57,9 @@ fn timeline_csv(report: &Report) -> String {
     text
 }
 
-/// When something was done to the server, what, and how it recovered.
+/// Returns one line per event, with its time, its description and how the server recovered.
 pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
-    // Each second of the run, with its warm-up: requests answered, and errors.
+    // The index, answered requests and errors of each second, including the warm-up.
     let mut seconds: Vec<(u64, u64, u64)> = Vec::new();
     let end = report.whole_seconds_until();
     let rows = report.statistics.timeline.rows().into_iter().filter(|row| row.second < end);
@@ -76,10 +77,10 @@ pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
     text
 }
 
-/// The same command with the same seed, without the files that this run wrote.
+/// Returns a script that repeats the run with the same seed. It omits the output options, so it overwrites no results.
 fn reproduce_sh(report: &Report) -> String {
     let mut arguments = report.plan.args.arguments.clone();
-    // They were parsed before, so no value is missing.
+    // The arguments have already been parsed, so this cannot fail.
     let _ = take_option(&mut arguments, &["--out", "-o", "--history"]);
     arguments.retain(|argument| !argument.starts_with("-o"));
     if !arguments.iter().any(|argument| argument == "--seed" || argument.starts_with("--seed=")) {
@@ -87,8 +88,8 @@ fn reproduce_sh(report: &Report) -> String {
     }
     let arguments = shell_quoted(&arguments);
     format!(
-        "#!/bin/sh\n# The same stream of operations: {} on {} cores. Add --out or --history for files \
-         of its own.\nexec loadgen run {arguments} \"$@\"\n",
+        "#!/bin/sh\n# Repeats the operations with hash {} on {} cores. Add --out or --history to save \
+         the results.\nexec loadgen run {arguments} \"$@\"\n",
         report.operations_hash, report.environment.cpus
     )
 }

@@ -1,5 +1,5 @@
-//! `run.json`, on which other programs rely: a field keeps its name and meaning, or the schema has a new number. New fields
-//! are added beside the old ones.
+//! Generates `run.json`. Other programs depend on it, so changing the name or meaning of a field requires a new schema
+//! number. New fields may be added.
 
 use super::run_report::{Report, released_name};
 use crate::measurement::{CounterComparison, Environment, Percentiles, WriteCounts};
@@ -19,12 +19,12 @@ struct RunJson<'a> {
     why: String,
     requests: u64,
     errors: BTreeMap<&'static str, u64>,
-    /// Of HTTP responses.
+    /// The number of HTTP responses with each status.
     statuses: BTreeMap<u16, u64>,
     seconds: f64,
     rate: f64,
     bytes_per_second: Option<f64>,
-    /// The conditions of --fail-if that are true, as sentences.
+    /// A message for each --fail-if condition that is true.
     failures: Vec<String>,
     latency_us: BTreeMap<&'a str, Percentiles>,
     connect_us: Percentiles,
@@ -74,7 +74,7 @@ pub(crate) fn run_json(report: &Report) -> String {
         server: report.server,
         environment: &report.environment,
     };
-    serde_json::to_string_pretty(&json).expect("names and numbers are always JSON") + "\n"
+    serde_json::to_string_pretty(&json).expect("strings and numbers always serialize") + "\n"
 }
 
 #[cfg(test)]

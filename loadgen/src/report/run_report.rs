@@ -1,4 +1,4 @@
-//! The results of all cores together.
+//! The merged results of all cores.
 
 use super::verdict::Verdict;
 use crate::measurement::{
@@ -13,17 +13,17 @@ pub(crate) struct Report {
     pub(crate) plan: RunPlan,
     pub(crate) operations_hash: String,
     pub(crate) statistics: Statistics,
-    /// The part of the time in which the busiest worker had something to do; none when not known.
+    /// The fraction of the time for which the busiest worker was busy, if known.
     pub(crate) busy: Option<f64>,
     pub(crate) verdict: Verdict,
-    /// None when the server could not be asked.
+    /// `None` if the server's request counter could not be read.
     pub(crate) server: Option<CounterComparison>,
     pub(crate) environment: Environment,
-    /// Empty unless it was recorded.
+    /// Empty unless the run recorded a history.
     pub(crate) history: Vec<HistoryEntry>,
-    /// Where every key was read after the run.
+    /// Present if every key was read back after the run.
     pub(crate) writes: Option<WriteCounts>,
-    /// Those received by UDP.
+    /// The events received by UDP.
     pub(crate) events: Vec<Event>,
 }
 
@@ -55,7 +55,7 @@ impl Report {
         }
     }
 
-    /// When the run began, in seconds since 1970; none when it never did.
+    /// Returns the Unix time at which the run began, in seconds, or `None` if it never began.
     pub(crate) fn started(&self) -> Option<f64> {
         self.statistics.started_us.map(|micros| micros as f64 / 1e6)
     }
@@ -64,25 +64,25 @@ impl Report {
         self.statistics.measured.unwrap_or_default().as_secs_f64()
     }
 
-    /// Measured requests that succeeded, a second.
+    /// Returns the successful measured requests per second.
     pub(crate) fn rate(&self) -> f64 {
         let seconds = self.seconds();
         if seconds > 0.0 { self.statistics.answered as f64 / seconds } else { 0.0 }
     }
 
-    /// How much of each figure of the response times is the generator's and not the server's.
+    /// Returns how much the generator's own delays added to each figure of the response times.
     pub(super) fn own_delay(&self) -> Percentiles {
         let latencies = &self.statistics.latencies;
         Percentiles::of(&latencies.response).more_than(Percentiles::of(&latencies.undelayed))
     }
 
-    /// Bytes received a second; none when it was too short to say.
+    /// Returns the bytes received per second, or `None` if the measurement was too short.
     pub(super) fn bytes_per_second(&self) -> Option<f64> {
         let seconds = self.seconds();
         self.statistics.measured_bytes().filter(|_| seconds > 0.0).map(|bytes| bytes as f64 / seconds)
     }
 
-    /// A sentence for each condition of --fail-if that is true.
+    /// Returns a message for each --fail-if condition that is true.
     pub(crate) fn failures(&self) -> Vec<String> {
         let response = &self.statistics.latencies.response;
         let time = |micros: f64| (!response.is_empty()).then_some(micros);
@@ -101,7 +101,7 @@ impl Report {
         self.plan.args.fail_if.iter().filter_map(failure).collect()
     }
 
-    /// When the measurement ended, in whole seconds since the start of the run.
+    /// Returns the end of the measurement, in whole seconds since the start of the run.
     pub(super) fn whole_seconds_until(&self) -> u64 {
         (self.plan.load.warm_up.as_secs_f64() + self.seconds() + 0.001) as u64
     }
@@ -118,7 +118,7 @@ impl Report {
     }
 }
 
-/// The name of a distribution in files since the first release.
+/// Returns the name that result files have used for a distribution since the first release.
 pub(super) fn released_name(distribution: &str) -> &str {
     match distribution {
         "send_delay" => "slip",

@@ -1,5 +1,5 @@
-//! The table of several runs, one after another, and `sweep.json`, which has the same rows. An invalid run is shown with its
-//! verdict, never left out.
+//! The table for a series of runs, and `sweep.json`, which has the same rows. Invalid runs are always included, with
+//! their verdict.
 
 use super::run_report::Report;
 use crate::measurement::Percentiles;
@@ -17,15 +17,15 @@ pub(crate) struct Curve {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SeriesRow {
-    /// In a curve the options of this point, as they were typed.
+    /// The name of the run. In a sweep, it lists the options of this point as they were typed.
     #[serde(rename = "at")]
     pub(super) name: String,
-    /// Requests answered a second.
+    /// Requests answered per second.
     pub(super) rate: f64,
     pub(super) response_us: Percentiles,
     #[serde(skip)]
     pub(super) errors: u64,
-    /// With its reasons.
+    /// The verdict, including its reasons.
     pub(super) verdict: String,
     pub(super) command: String,
 }
@@ -43,7 +43,7 @@ impl SeriesRow {
     }
 }
 
-/// In Markdown.
+/// Formats the rows as a Markdown table.
 pub(crate) fn series_table(rows: &[SeriesRow]) -> String {
     let mut text = "| run | requests/s | p50 | p99 | p99.9 | max | errors | verdict |\n".to_owned();
     text += "|---|--:|--:|--:|--:|--:|--:|---|\n";

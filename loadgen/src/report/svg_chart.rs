@@ -1,5 +1,5 @@
-//! Charts as SVG, without script, font or network. They are narrow, with few and large labels, to be readable on a telephone,
-//! and are scaled up elsewhere.
+//! Draws self-contained SVG charts. They are narrow and have a few large labels, so that they are readable on a phone.
+//! Larger screens scale them up.
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ const TICKS_MAX: usize = 6;
 
 pub(super) struct Axis {
     title: String,
-    /// Over 0 on a logarithmic axis.
+    /// Must be positive on a logarithmic axis.
     min: f64,
     max: f64,
     is_log: bool,
@@ -21,7 +21,7 @@ pub(super) struct Axis {
 }
 
 impl Axis {
-    /// An axis on which these values fit. Those that cannot be shown are ignored.
+    /// Returns an axis that covers `values`. Values that cannot be plotted are ignored.
     pub(super) fn fitting(
         title: &str,
         values: impl Iterator<Item = f64>,
@@ -74,7 +74,7 @@ impl Axis {
 pub(super) struct Line {
     pub(super) name: String,
     pub(super) points: Vec<(f64, f64)>,
-    /// 0 to 5.
+    /// The index of the colour, from 0 to 5.
     pub(super) colour: usize,
 }
 
@@ -82,7 +82,7 @@ pub(super) enum Mark {
     /// A vertical line with a label.
     Event(f64, String),
     Shade(f64, f64),
-    /// Filled when it is valid, else hollow; then its colour.
+    /// A point with its x, y, validity and colour. It is filled if valid, and hollow otherwise.
     Point(f64, f64, bool, usize),
 }
 
@@ -94,7 +94,7 @@ pub(super) struct Chart {
 }
 
 impl Chart {
-    /// The chart as an `svg` element, and its legend below as HTML.
+    /// Returns the chart as an `svg` element, followed by an HTML legend.
     pub(super) fn draw(&self) -> String {
         let (x, y) = (escaped(&self.x.title), escaped(&self.y.title));
         let mut text =
@@ -130,7 +130,7 @@ impl Chart {
         }
         for value in self.x.ticks() {
             let (x, y) = (self.x(value), floor + 15.0);
-            // A label at the right end would be cut.
+            // A centred label at the right edge would be clipped.
             let anchor = if x > right - 20.0 { "end" } else { "middle" };
             let label = escaped(&(self.x.label)(value));
             *text += &format!(r#"<line class="grid" x1="{x:.1}" x2="{x:.1}" y1="{TOP}" y2="{floor}"/>"#);
@@ -172,7 +172,7 @@ impl Chart {
     }
 }
 
-/// Text for HTML, also within quotes.
+/// Escapes text for use in HTML content or a double-quoted attribute.
 pub(super) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

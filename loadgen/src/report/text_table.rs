@@ -1,4 +1,4 @@
-//! The table of one run: a single screen, with the verdict last.
+//! Formats the results of one run as a table that fits on one screen and ends with the verdict.
 
 use super::run_report::Report;
 use crate::measurement::{ErrorCounts, Percentiles, Statistics};
@@ -41,15 +41,15 @@ pub(crate) fn text_table(report: &Report) -> String {
     if !redirect.is_empty() {
         let (p50, max) = (format_micros(redirect.value_at_quantile(0.5)), format_micros(redirect.max()));
         let count = format_count(redirect.len());
-        line("redirects", format!("{count}, each found out in p50 {p50}, max {max}"));
+        line("redirects", format!("{count}, received after p50 {p50}, max {max}"));
     }
     if let Some(busy) = report.busy {
-        line("busy", format!("{:.0} % of the busiest worker's processor", busy * 100.0));
+        line("busy", format!("{:.0} % CPU on the busiest worker", busy * 100.0));
     }
     if let Some(server) = report.server {
         let (counted, written) = (format_count(server.counted), format_count(server.written));
-        let differ = if server.differ() { ": THEY DIFFER" } else { "" };
-        line("server", format!("counted {counted} requests, of {written} that were written{differ}"));
+        let differ = if server.differ() { ": MISMATCH" } else { "" };
+        line("server", format!("counted {counted} requests, loadgen sent {written}{differ}"));
     }
     if let Some(writes) = report.writes {
         let (acknowledged, lost) = (format_count(writes.acknowledged), format_count(writes.lost));
@@ -64,7 +64,7 @@ pub(crate) fn text_table(report: &Report) -> String {
     }
     let [_, _, p99, _, max] = Percentiles::of(&statistics.latencies.hiccup).formatted();
     let stalled = format_micros(statistics.stalled.as_micros() as u64);
-    line("hiccups", format!("p99 {p99}, max {max} behind a tick of 1 ms; {stalled} taken by the machine"));
+    line("hiccups", format!("1 ms tick late by p99 {p99}, max {max}; stalled for {stalled} in total"));
     text.push('\n');
     latencies(report, &mut text);
     let _ = write!(text, "\n{}", report.verdict.lines());
@@ -76,7 +76,7 @@ fn describe_load(report: &Report) -> String {
     let rate = load.rate.map(|rate| format_count(rate.per_second() as u64));
     let pacing = match (rate, load.arrival) {
         (Some(rate), Arrival::Constant) => format!("{rate}/s"),
-        (Some(rate), Arrival::Poisson) => format!("{rate}/s as they come (poisson)"),
+        (Some(rate), Arrival::Poisson) => format!("{rate}/s (Poisson arrivals)"),
         (None, _) => "closed loop".to_owned(),
     };
     let choice = match load.key_choice {
@@ -129,7 +129,7 @@ fn latencies(report: &Report, text: &mut String) {
         _ => "received→read",
     };
     let [service, response, sent, read] = report.distributions().map(|(_, times)| Percentiles::of(times));
-    // 80 columns.
+    // Each row fits in 80 columns.
     let mut row = |name: &str, values: [String; 7], meaning: &str| {
         let _ = write!(text, "{name:<10}");
         values.iter().for_each(|value| _ = write!(text, "{value:>8}"));
@@ -138,7 +138,7 @@ fn latencies(report: &Report, text: &mut String) {
     row("time", Percentiles::HEADINGS.map(str::to_owned), "");
     row("service", service.formatted_all(), "sent→read");
     row("response", response.formatted_all(), "due→read");
-    row("own delay", report.own_delay().formatted_all(), "part of it");
+    row("own delay", report.own_delay().formatted_all(), "from loadgen");
     row("send delay", sent.formatted_all(), "due→sent");
     row("read delay", read.formatted_all(), read_delay);
 }
@@ -159,7 +159,7 @@ mod tests {
             "errors       missing 2\n",
             "time          mean     p50     p90     p95     p99   p99.9     max\n",
             "service     200 µs  200 µs  300 µs  300 µs  300 µs  300 µs  300 µs sent→read\n",
-            "own delay     6 µs    6 µs    6 µs    6 µs    6 µs    6 µs    6 µs part of it\n",
+            "own delay     6 µs    6 µs    6 µs    6 µs    6 µs    6 µs    6 µs from loadgen\n",
             "read delay    1 µs    1 µs    1 µs    1 µs    1 µs    1 µs    1 µs received→read\n",
         ] {
             assert!(text.contains(part), "{part} is not in\n{text}");

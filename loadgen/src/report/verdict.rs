@@ -1,37 +1,42 @@
-//! Whether a result is valid. A generator that cannot keep up measures itself, and one that is stalled measures its machine.
-//! Both get plausible numbers. But each request's own delays are known, so a run is doubted only when they changed a figure of
-//! its table, and the reason says which and by how much.
+//! Decides whether a result is valid.
+//!
+//! A generator that cannot keep up measures itself, and a stalled generator measures its machine, yet both produce
+//! plausible numbers. Because the generator's own delay is known for each request, delays invalidate a run only if they
+//! changed a reported figure. The reason then names the figure and the size of the error.
 
 use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
 use crate::plan::Load;
 use hdrhistogram::Histogram;
 
-/// The figures of a table that can be doubted, and µs by which they may always be too high: a median by the time to wake up,
-/// a tail by the precision of a sleep and the length of a turn.
+/// The name and quantile of each checked percentile, and the error in µs that is always tolerated. The tolerance covers
+/// the wake-up latency for the median, and the timer precision and the length of an event loop turn for the tail.
 const FIGURES: [(&str, f64, u64); 3] = [("p50", 0.5, 200), ("p90", 0.9, 500), ("p99", 0.99, 1_000)];
-/// Beyond that they may be too high by this part.
+/// An error above that tolerance is still accepted up to this fraction of the percentile.
 const CHANGE_MAX: f64 = 0.10;
-/// With fewer slower requests a percentile is a matter of chance, so one late request is no reason for doubt.
+/// A percentile is checked only if at least this many requests lie above it. With fewer it is too noisy, and a single
+/// late request would invalidate the run.
 const SLOWER_MIN: f64 = 5.0;
-/// How busy a worker may be at a fixed rate when the read delay is not known or requests were not sent: it may be the reason.
+/// The maximum utilization of a worker at a fixed rate. It applies only if the read delay is unknown or requests were
+/// not sent, because the worker may then be the bottleneck.
 const BUSY_MAX: f64 = 0.85;
-/// How busy a worker may be in a closed loop when the read delay is not known: a worker that never sleeps lets replies wait.
+/// The maximum utilization of a worker in a closed loop, if the read delay is unknown. Replies have to wait for a
+/// worker that is never idle.
 const BUSY_MAX_CLOSED: f64 = 0.95;
-/// The part of the offered requests that must have been sent.
+/// The minimum fraction of the offered requests that must have been sent.
 const SENT_MIN: f64 = 0.99;
-/// When the machine took more than this part of the time, that is why requests were late.
+/// If the stalls exceed this fraction of the time, late requests are attributed to the machine.
 const STALLED_MAX: f64 = 0.01;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// Times are too high. An objective that was kept all the same was kept.
+    /// The measured times are too high. An objective that they meet is still met.
     Delayed,
-    /// The generator may not have offered what it should.
+    /// A worker was so busy that it may not have offered the requested load.
     Overloaded,
     /// Requests found no free connection, or none was answered. At a fixed rate that happens when the server is too slow.
     Unanswered,
-    /// Something of the run is missing.
+    /// The run lacked connections or preloaded keys, or ended early.
     Incomplete,
 }
 
@@ -58,13 +63,13 @@ impl Verdict {
         self.reasons.iter().map(|(_, reason)| &reason[..]).collect::<Vec<_>>().join("; ")
     }
 
-    /// The same as its text, but with a line for each reason.
+    /// Formats the verdict with one line per reason.
     pub(super) fn lines(&self) -> String {
         let line = |(_, reason): &(Doubt, String)| format!("{}: {reason}\n", self.word());
         if self.is_valid() { format!("{}\n", self.word()) } else { self.reasons.iter().map(line).collect() }
     }
 
-    /// `busy` is the part of the time in which the busiest worker had something to do; none when not known.
+    /// Judges a run. `busy` is the fraction of the time for which the busiest worker was busy, if known.
     pub(crate) fn of(load: &Load, found: &Statistics, busy: Option<f64>) -> Self {
         let Some(measured) = found.measured.filter(|_| found.answered > 0) else {
             let why = "nothing was measured: no request succeeded".to_owned();
@@ -75,7 +80,10 @@ impl Verdict {
         let changed = changed_figures(load, found, stalled).join(", ");
         if !changed.is_empty() {
             let cause = match stalled > STALLED_MAX {
-                true => format!("machine stalled: {:.1} % of the time was taken away", stalled * 100.0),
+                true => format!(
+                    "machine stalled: loadgen was off the CPU for {:.1} % of the run",
+                    stalled * 100.0
+                ),
                 false => "generator-limited: requests were sent or replies read late".to_owned(),
             };
             reasons.push((Doubt::Delayed, format!("{cause}, so {changed}")));
@@ -90,13 +98,13 @@ impl Verdict {
         if let Some(busy) = busy.filter(|busy| *busy > busy_max) {
             let busy = busy * 100.0;
             let why =
-                format!("generator-limited: a worker was {busy:.0} % busy, so any time may be too high");
+                format!("generator-limited: a worker was {busy:.0} % busy, so all latencies may be too high");
             reasons.push((Doubt::Overloaded, why));
         }
         if sent < SENT_MIN {
             let why = format!(
-                "generator-limited: {:.1} % of the offered rate was sent, the rest found no free connection: the \
-                 server is too slow or was gone, or --connections too few",
+                "generator-limited: {:.1} % of the offered rate was sent, because no connection was free: the \
+                 server is too slow or was down, or --connections is too low",
                 sent * 100.0
             );
             reasons.push((Doubt::Unanswered, why));
@@ -106,7 +114,7 @@ impl Verdict {
     }
 }
 
-/// What the generator and its machine changed, in words.
+/// Describes each figure that the generator or its machine distorted.
 fn changed_figures(load: &Load, found: &Statistics, stalled: f64) -> Vec<String> {
     let times = &found.latencies;
     let too_high = |name: &str, figure: u64, by: u64, allowed: u64| {
@@ -123,12 +131,12 @@ fn changed_figures(load: &Load, found: &Statistics, stalled: f64) -> Vec<String>
         }
     }
     if changed.is_empty() {
-        // Where requests wait for a connection, the response times hide it.
+        // If requests wait for a connection, their long response times hide the read delay, so check the service time.
         let (service, by) = (at(&times.service, 0.5), at(&times.read_delay, 0.5));
         changed.extend(too_high("p50 of the service time", service, by, FIGURES[0].2));
     }
     if load.rate.is_none() && stalled > CHANGE_MAX {
-        changed.push("the rate is too low by as much".to_owned());
+        changed.push("the rate is too low by the same fraction".to_owned());
     }
     changed
 }
@@ -139,7 +147,7 @@ fn missing(load: &Load, found: &Statistics) -> impl Iterator<Item = String> {
     let connections = (open < asked).then(|| format!("{open} of {asked} connections were open"));
     let preload = (load.preload && written < keys)
         .then(|| format!("{written} of {keys} keys were written before the run"));
-    let end = found.cut_short.then(|| "the run ended before its end".to_owned());
+    let end = found.cut_short.then(|| "the run ended early".to_owned());
     [connections, preload, end].into_iter().flatten()
 }
 
@@ -164,12 +172,12 @@ mod tests {
         load: Load,
         found: Statistics,
         busy: Option<f64>,
-        /// Of every request.
+        /// The times of every request.
         times: RequestTimes,
         requests: u64,
     }
 
-    /// Judges a good run after this change.
+    /// Applies `change` to a valid run, and checks that the reason starts with `expected`.
     fn check(change: impl Fn(&mut Run), expected: &str) {
         let mut run = Run {
             load: Load { rate: Some(Rate { milli: 1_000_000 }), keys: 100, ..Load::default() },
@@ -194,7 +202,7 @@ mod tests {
         assert!(verdict.reasons.len() <= 1, "{}", verdict.why());
     }
 
-    /// Of a request that took so long from sent to read, was read and sent so late.
+    /// Returns the times of a request with this service time, read delay and generator delay.
     fn times(service: u64, read_delay: u64, generator_delay: u64) -> RequestTimes {
         let response = service + generator_delay;
         RequestTimes { service, response, send_delay: generator_delay, generator_delay, read_delay }
@@ -214,13 +222,13 @@ mod tests {
         check(|run| run.times = times(250, 100, 101), &format!("{late}p50 is 201 µs too high, at 351 µs"));
         check(|run| run.times = times(20_000, 1_000, 900), "");
         check(|run| run.times = times(20_000, 2_100, 0), &format!("{late}p50 is 2.1"));
-        // One late request of a few is chance.
+        // A single late request does not invalidate the run.
         check(|run| run.found.latencies.record(times(100, 0, 50_000)), "");
         check(
             |run| (0..40).for_each(|_| run.found.latencies.record(times(100, 0, 50_000))),
             &format!("{late}p99 is 50.0 ms too high, at 50.1 ms"),
         );
-        // Those that wait long for a connection do not hide that replies are read late.
+        // Long waits for a connection must not hide that replies are read late.
         let waited = |run: &mut Run| {
             run.times = RequestTimes { response: 5_000_000, send_delay: 4_999_000, ..times(1_000, 300, 0) };
         };
@@ -235,7 +243,7 @@ mod tests {
                 run.found.stalled = Duration::from_secs(2);
                 run.times = times(100, 0, 30_000);
             },
-            "machine stalled: 20.0 % of the time was taken away, so p50 is 30.0 ms too high, at 30.1 ms, p90",
+            "machine stalled: loadgen was off the CPU for 20.0 % of the run, so p50 is 30.0 ms too high, at 30.1 ms, p90",
         );
         let stalled = |run: &mut Run, millis| {
             closed_loop(run, 0.5, 0);
@@ -244,7 +252,7 @@ mod tests {
         check(|run| stalled(run, 999), "");
         check(
             |run| stalled(run, 99_000),
-            "machine stalled: 100.0 % of the time was taken away, so the rate is too low",
+            "machine stalled: loadgen was off the CPU for 100.0 % of the run, so the rate is too low",
         );
     }
 

@@ -1,6 +1,6 @@
-//! A RESP server whose replies a test decides, and the program to be tested.
+//! Test helpers that run loadgen and a RESP server with scripted replies.
 
-#![allow(dead_code, reason = "each test uses a part")]
+#![allow(dead_code, reason = "each test file uses only some of the helpers")]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use wire::Outcome;
 use wire::resp::{Limits, Reader};
 
-/// The program with the arguments of this line.
+/// Returns a loadgen command with the whitespace-separated arguments in `line`.
 pub(crate) fn loadgen(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
     command.args(line.split_whitespace());
@@ -21,7 +21,7 @@ pub(crate) fn temporary_path(name: &str) -> PathBuf {
     std::env::temp_dir().join(format!("loadgen-{name}-{}", std::process::id()))
 }
 
-/// Serves each connection in a thread of its own.
+/// Starts a server that handles each connection in its own thread.
 pub(crate) fn serve(serve_one: impl Fn(TcpStream) + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -36,7 +36,7 @@ pub(crate) fn serve(serve_one: impl Fn(TcpStream) + Send + Sync + 'static) -> So
     address
 }
 
-/// Serves `reply(command)`, but for PING.
+/// Starts a server that answers PING itself and every other command with `reply(command)`.
 pub(crate) fn serve_replies(reply: impl Fn(&[String]) -> String + Send + Sync + 'static) -> SocketAddr {
     serve(move |mut stream| {
         let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
@@ -61,7 +61,7 @@ pub(crate) fn take_command(received: &mut Vec<u8>) -> Option<Vec<String>> {
     Some(words)
 }
 
-/// `run.json` of a folder of results.
+/// Reads `run.json` from a result directory.
 pub(crate) fn run_json(folder: &Path) -> serde_json::Value {
     serde_json::from_slice(&std::fs::read(folder.join("run.json")).unwrap()).unwrap()
 }

@@ -1,5 +1,5 @@
-//! Sends each request to the node of a cluster that has its key, and again when that node names another. Requests that wait
-//! for room at their node count as in flight, so a slow node holds up a closed loop as it would hold up real clients.
+//! Sends each request to the cluster node that owns its key, and resends it after a redirect. Requests that are queued
+//! for a node count as in flight, so a slow node throttles a closed loop as it would throttle real clients.
 
 use super::Client;
 use crate::client::cluster_routing::{QueuedRequest, REDIRECTS_MAX, Redirect};
@@ -11,7 +11,7 @@ use machine::{Context, Instant};
 use wire::resp;
 
 impl Client {
-    /// On connections, and waiting for one.
+    /// Returns the number of requests that have been sent or are waiting for a connection.
     #[inline]
     pub(super) fn in_flight(&self) -> usize {
         let queued = self.routing.as_ref().map_or(0, |routing| routing.queued);
@@ -26,7 +26,7 @@ impl Client {
                 let Some(routing) = &mut self.routing else { return };
                 let Some(QueuedRequest { request, asking }) = routing.pop_front(node) else { break };
                 if asking {
-                    // Has the node accept the next request although its slot is still being moved there.
+                    // ASKING makes the node accept the next request although its slot is still being migrated.
                     self.message.clear();
                     resp::write_request(&mut self.message, &[b"ASKING"]);
                     cx.write(conn, &self.message);
@@ -39,14 +39,14 @@ impl Client {
         }
     }
 
-    /// What a node's error message says of another node, if it does.
+    /// Parses an error reply on connection `index` as a redirect, if it is one.
     pub(super) fn redirect(&self, index: u32, message: &[u8]) -> Option<Redirect> {
         let node = self.connections.node(index);
         let node = *self.routing.as_ref()?.nodes.get(usize::from(node))?;
         Redirect::parse(message, &self.load.node_names, node)
     }
 
-    /// Queues the request for the node that the redirect names, before all others.
+    /// Puts the request at the front of the queue of the node that the redirect names.
     pub(super) fn on_redirect(
         &mut self,
         request: Request,
@@ -77,7 +77,7 @@ impl Client {
         }
     }
 
-    /// Counts requests that have waited for a connection since before `then` as overdue.
+    /// Fails with a timeout the requests that have been waiting for a connection since before `then`.
     pub(super) fn expire_queued(&mut self, then: Instant, now: Instant) {
         let mut expired = self.routing.as_mut().map(|routing| routing.expire(then)).unwrap_or_default();
         self.again.retain(|request| {

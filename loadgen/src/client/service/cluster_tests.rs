@@ -1,4 +1,4 @@
-//! A cluster in simulated time: its nodes redirect requests for slots that they do not have.
+//! Tests against a simulated cluster whose nodes redirect requests for slots that they do not own.
 
 use super::Client;
 use super::tests::take_commands;
@@ -20,7 +20,7 @@ const NODE: NodeId = NodeId(0);
 
 struct ClusterState {
     owners: Vec<usize>,
-    /// Slots that are being moved, and to which node: it accepts requests after ASKING.
+    /// The destination of each migrating slot. That node accepts requests for the slot after ASKING.
     moving: BTreeMap<u16, usize>,
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     redirects: u64,
@@ -75,7 +75,7 @@ fn serve(cluster: Rc<RefCell<ClusterState>>, node: usize) -> impl FnMut(sim::Cli
     }
 }
 
-/// Runs against three nodes. The client knows two, and takes the first for the owner of all slots.
+/// Runs against three nodes. The client knows two of them, and assumes that the first owns all slots.
 fn run(load: Load, owners: Vec<usize>, moving: BTreeMap<u16, usize>) -> (Statistics, u64) {
     let load = Load {
         targets: vec![address(0), address(1)],
@@ -101,12 +101,12 @@ fn requests(count: u64) -> Load {
 }
 
 #[test]
-fn a_wrong_map_costs_one_redirect_for_each_slot_and_no_request() {
+fn a_stale_slot_map_costs_one_redirect_per_slot_and_loses_no_request() {
     let owners = (0..SLOTS).map(|slot| slot % 2).collect();
     let (result, redirects) = run(requests(2_000), owners, BTreeMap::new());
     assert_eq!((result.answered, result.errors.sum()), (2_000, 0));
     assert_eq!(result.preloaded, 300);
-    // Keys of one slot in flight can be redirected twice.
+    // Requests for the same slot that are in flight together are each redirected.
     assert!(redirects > 100 && redirects < 320, "{redirects}");
 }
 
@@ -143,8 +143,8 @@ fn a_fixed_rate_is_kept_through_redirects() {
 }
 
 #[test]
-fn redirects_without_end_are_counted_as_failures() {
-    // Every slot is being moved to its own node.
+fn endless_redirects_are_counted_as_failures() {
+    // Every slot is migrating to the node that already owns it, so redirects never end.
     let moving = (0..SLOTS as u16).map(|slot| (slot, 0)).collect();
     let load = Load { preload: false, ..requests(50) };
     let (result, _) = run(load, vec![0; SLOTS], moving);

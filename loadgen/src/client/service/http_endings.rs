@@ -1,6 +1,9 @@
-//! HTTP connections end in good order: after a response that says so, with a body that has no other end, or when they were idle
-//! for long. None of that is an error. Such a connection rests until a request is due, as in a browser: one that was open
-//! already could hold up a server that serves one connection at a time. What had no response is sent again.
+//! Handles HTTP redirects and graceful closes.
+//!
+//! A server may close a connection after a response that announces the close, to mark the end of a body, or after an
+//! idle timeout. None of these is an error, and unanswered requests are resent. As in a browser, the connection is
+//! reopened only when a request is due, because an idle connection could block a server that serves one connection at a
+//! time.
 
 use super::Client;
 use crate::client::message::Message;
@@ -9,13 +12,14 @@ use crate::measurement::ErrorKind;
 use crate::plan::{NextRequest, Protocol, Stage, write_key};
 use machine::{Context, Instant};
 
-/// Of due requests, those that are counted at once: as many as dials can be in flight.
+/// The maximum number of due requests that connections are opened for at once. It equals the limit on dials in flight.
 const DUE_MAX: usize = 128;
-/// The number of redirects that one request follows, as in browsers.
+/// The maximum number of redirects that one request follows, as in browsers.
 const REDIRECTS_MAX: u8 = 20;
 
 impl Client {
-    /// The last response of a connection, or a redirection that is followed. Returns whether the connection has ended.
+    /// Handles the last response of a connection, or a redirect that is followed. Returns whether the connection has
+    /// ended.
     #[cold]
     pub(super) fn on_http_response(
         &mut self,
@@ -32,12 +36,12 @@ impl Client {
             _ => self.on_reply(index, request, reply, received, cx.now()),
         }
         if is_last {
-            self.on_ended_in_order(index);
+            self.on_graceful_close(index);
         }
         is_last
     }
 
-    /// Sends what a redirection wants, on the same connection if there can be another request.
+    /// Sends the request that follows a redirect, on the same connection unless the server is closing it.
     fn follow(
         &mut self,
         index: u32,
@@ -84,7 +88,7 @@ impl Client {
         self.redirected.insert(number, bytes);
     }
 
-    /// Of a request that is answered or has failed.
+    /// Drops the redirect state of a request that has been answered or has failed.
     #[inline]
     pub(super) fn forget_redirection(&mut self, request: &Request) {
         if request.redirects > 0 {
@@ -92,7 +96,7 @@ impl Client {
         }
     }
 
-    /// The server has ended a connection.
+    /// Handles a connection that the server has closed or reset.
     pub(super) fn on_server_end(
         &mut self,
         index: u32,
@@ -111,16 +115,17 @@ impl Client {
         {
             self.on_http_response(index, request, reply, cx.now(), cx);
         } else if is_idle || may_repeat {
-            self.on_ended_in_order(index);
+            self.on_graceful_close(index);
         } else {
             self.on_connection_lost(index, kind, cx.now());
         }
     }
 
-    /// It had answered at least one request, so those that are sent again come to an end.
-    fn on_ended_in_order(&mut self, index: u32) {
+    /// Handles a graceful close by queueing the unanswered requests to be resent. The connection has answered at least
+    /// one request, so resending cannot go on forever.
+    fn on_graceful_close(&mut self, index: u32) {
         let unanswered = self.connections.on_close(index).1;
-        // Not 0, so that it keeps the time when it was first sent.
+        // A non-zero redirect count makes the request keep its original send time.
         let again = |request: Request| Request { redirects: request.redirects.max(1), ..request };
         self.again.extend(unanswered.map(again));
         if !self.again.is_empty() || !self.connections.opens_after_thinking(index) {
@@ -149,9 +154,9 @@ impl Client {
         if self.resting.is_empty() {
             return;
         }
-        let coming = self.dialler.coming();
+        let pending = self.dialler.pending();
         let left = self.requests_left.map_or(usize::MAX, |left| usize::try_from(left).unwrap_or(usize::MAX));
-        let wanted = (self.resting.len() + coming).min(DUE_MAX).min(self.again.len().saturating_add(left));
+        let wanted = (self.resting.len() + pending).min(DUE_MAX).min(self.again.len().saturating_add(left));
         let (mut due, mut pacing) = (self.again.len(), self.pacing.clone());
         while self.stage == Stage::Running && due < wanted {
             match pacing.next(cx.now(), self.window.until) {
@@ -163,12 +168,12 @@ impl Client {
                 NextRequest::Never => break,
             }
         }
-        let count = due.saturating_sub(coming).min(self.resting.len());
+        let count = due.saturating_sub(pending).min(self.resting.len());
         self.resting.drain(..count).for_each(|index| self.dialler.want(index));
         self.dial(cx);
     }
 
-    /// Lets connections go on whose time to think is over.
+    /// Frees the connections whose think time is over.
     pub(super) fn end_thinking(&mut self, cx: &mut impl Context<Message = Message>) {
         while let Some((index, opens)) = self.connections.end_thinking(cx.now()) {
             if opens {

@@ -1,4 +1,4 @@
-//! HTTP servers that end connections, in simulated time.
+//! Tests against simulated HTTP servers that close connections.
 
 use super::Client;
 use crate::measurement::{ErrorKind, Statistics};
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
 
-/// A run against a server that ends each connection after so many responses, of which the last has this head. Requests behind it
-/// are not answered. Returns also how many connections it saw.
+/// Runs against a server that closes each connection after `each` responses, the last of which has the head `last`.
+/// Later requests on that connection are not answered. Returns the statistics and the number of connections made.
 fn run(options: &str, each: usize, last: &'static str) -> (Statistics, u64) {
     let load = RunPlan::of_line(&format!("http://10.9.0.1:80/x --seed 1 {options}")).unwrap().load;
     let target = load.targets[0];
@@ -54,14 +54,14 @@ fn run(options: &str, each: usize, last: &'static str) -> (Statistics, u64) {
 
 const CLOSE: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2";
 const UNTIL_CLOSE: &str = "HTTP/1.0 200 OK";
-/// Followed by two bytes.
+/// Announces ten bytes, but the server sends only two.
 const CUT: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 10";
-/// A whole response, and what Node and HAProxy say to a connection that was idle for long.
+/// A complete response, followed by the 408 that Node and HAProxy send on an idle connection.
 const IDLE: &str =
     "HTTP/1.1 204 No Content\r\n\r\nHTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Length: 2";
 
 #[test]
-fn a_connection_that_ends_in_good_order_is_made_again_and_no_error() {
+fn a_gracefully_closed_connection_is_reopened_without_an_error() {
     for last in [CLOSE, UNTIL_CLOSE] {
         for (options, each) in [("-c 4 -n 200", 1), ("-c 4 -n 200", 50), ("-c 4 -P 3 -n 200", 5)] {
             let (result, connections) = run(options, each, last);
@@ -77,7 +77,7 @@ fn a_connection_that_ends_in_good_order_is_made_again_and_no_error() {
 }
 
 #[test]
-fn each_redirection_follows_from_the_one_before() {
+fn each_redirect_is_resolved_against_the_previous_request() {
     for (options, each) in [("-c 1 -n 20", 1_000), ("-c 4 -P 3 -n 200", 7)] {
         let (result, _) = run(&format!("{options} --follow-redirects --method POST"), each, CLOSE);
         assert_eq!(result.errors.sum(), 0, "{options} {:?}", result.errors);
@@ -86,7 +86,7 @@ fn each_redirection_follows_from_the_one_before() {
 }
 
 #[test]
-fn a_response_that_is_cut_is_an_error_and_not_asked_for_again() {
+fn a_truncated_response_is_an_error_and_is_not_retried() {
     for options in ["-c 1 -n 10", "-c 1 -n 10 --method PATCH"] {
         let (result, connections) = run(options, 5, CUT);
         let closed = result.errors.of(ErrorKind::Closed);
@@ -111,7 +111,7 @@ fn at_a_fixed_rate_a_connection_is_made_when_a_request_is_due() {
 }
 
 #[test]
-fn connections_wait_for_the_time_to_think() {
+fn connections_wait_for_the_think_time() {
     for each in [1, 1_000] {
         let (result, _) = run("-c 5 -d 2s --think-time 100ms", each, CLOSE);
         assert_eq!(result.errors.sum(), 0);

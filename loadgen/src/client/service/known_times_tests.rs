@@ -1,4 +1,4 @@
-//! Percentiles, in simulated time, of a server whose answers take a known time and of which one in a hundred never comes.
+//! Checks percentiles against a simulated server with known response times that drops one request in a hundred.
 
 use super::Client;
 use super::tests::take_commands;
@@ -10,10 +10,10 @@ use sim::{Say, Setup, Simulation};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_millis(100);
-/// Milliseconds until an answer comes, and how many of a hundred requests wait so long. The last of them waits in vain.
+/// Each delay in milliseconds, and how many of every hundred requests get it. The hundredth request is never answered.
 const DELAYS_MS: [(u64, usize); 3] = [(10, 80), (20, 13), (40, 6)];
 
-/// Percentiles at this rate must be within 2 %.
+/// Checks that the percentiles measured at this rate are within 2 % of the true ones.
 fn check(rate: u64, connections: u32, seconds: u64) {
     let target = "10.9.0.1:6379".parse().unwrap();
     let load = Load {

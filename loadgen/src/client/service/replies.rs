@@ -1,4 +1,4 @@
-//! What becomes of requests: their replies are checked and counted, and those on lost connections are counted as lost.
+//! Checks and counts replies, and accounts for the requests on lost connections.
 
 use super::Client;
 use crate::client::request::{Purpose, Reply, Request, Success};
@@ -49,7 +49,8 @@ impl Client {
         }
     }
 
-    /// A read that returned no right value is left out: it is counted as an error and has no version.
+    /// Adds the operation to the history. A read that returned an invalid value has no version, so it is left out and
+    /// counted only as an error.
     #[inline]
     fn record_history(&mut self, index: u32, request: Request, reply: Reply<'_>, now: Instant) {
         let Some(history) = &mut self.result.history else { return };
@@ -58,8 +59,8 @@ impl Client {
         }
         let Operation { kind, key, version } = request.operation;
         let (kind, version, returned) = match kind {
-            // A server that replies with an error may have written all the same, for example when its copies did not
-            // answer.
+            // A write may have taken effect even if the server replied with an error, for example when its replicas did
+            // not answer.
             OperationKind::Set => (EntryKind::Write, version, (reply == Reply::Done).then_some(now)),
             OperationKind::Get => match version_in(reply, key, &self.load.value_sizes) {
                 Some(version) => (EntryKind::Read, version, Some(now)),
@@ -80,7 +81,8 @@ impl Client {
         }
     }
 
-    /// Somebody waited for the request until now. Overdue ones are found a little late.
+    /// Records a failed request with the time that it waited. Timeouts are detected slightly late, so their wait is
+    /// capped at the configured timeout.
     pub(super) fn record_failure(&mut self, kind: ErrorKind, request: &Request, now: Instant) {
         self.forget_redirection(request);
         let given_up =
@@ -89,8 +91,11 @@ impl Client {
         self.result.record_failure(kind, times, request.measured);
     }
 
-    /// Counts the requests that were in flight, the first with the reason, and where there was none the connection. One that had
-    /// been open is replaced. At a fixed rate requests without a connection count by themselves, so a failed dial does not.
+    /// Counts the errors of a lost connection, and reopens it if it had been open.
+    ///
+    /// The first request in flight fails with `kind`, and the others count as lost (or as timeouts, after a timeout).
+    /// If no request was in flight, the connection itself counts as one error. The exception is a failed dial at a
+    /// fixed rate, because the requests that it could not send are already counted.
     pub(super) fn on_connection_lost(&mut self, index: u32, kind: ErrorKind, now: Instant) {
         let stage = self.stage;
         let reads_back = stage == Stage::ReadingBack;
@@ -127,17 +132,17 @@ impl Client {
             true if matches!(stage, Stage::Preloading | Stage::Running | Stage::ReadingBack) => {
                 self.dialler.want(index);
             }
-            // While connecting, the dial of a connection ends with the reply to its ping.
+            // In the connecting stage, a dial stays in flight until its ping is answered.
             true if stage == Stage::Connecting && !was_idle => self.dialler.on_dial_ended(),
             true => {}
             false => {
                 self.dialler.on_dial_ended();
                 if stage == Stage::Connecting && kind == ErrorKind::DialTimeout && self.connections.open == 0
                 {
-                    // Nobody is there: the others would take as long, some at a time.
+                    // The server is unreachable. The remaining dials would only time out too, one batch after another.
                     self.dialler.want_only(core::iter::empty());
                 }
-                // A run without an end would never end if it waited for a server that is gone.
+                // A run without a duration does not retry, because it would wait forever for a server that is gone.
                 if reads_back || stage == Stage::Running && self.load.duration.is_some() {
                     self.dialler.retry(index, now);
                 }
@@ -146,7 +151,7 @@ impl Client {
     }
 }
 
-/// The version of this key in a reply.
+/// Returns the version of `key` that a reply contains, or `None` if the reply is invalid.
 fn version_in(reply: Reply<'_>, key: u64, sizes: &ValueSizes) -> Option<u64> {
     match reply {
         Reply::Value(value) if check_value(value, key, sizes) == ValueCheck::Right => value_version(value),

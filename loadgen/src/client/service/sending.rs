@@ -10,13 +10,13 @@ use crate::options::OperationKind;
 use crate::plan::{NextRequest, Operation, Stage, value_size, write_key, write_value};
 use machine::{ConnId, Context, Instant};
 
-/// Requests that one event may send. The rest follows in the next turn, after the replies that have arrived by then.
+/// The maximum number of requests sent per event. The rest are sent in the next turn, after pending replies are read.
 const BURST_MAX: usize = 1024;
-/// Bytes of values that preload keeps in flight.
+/// The maximum number of value bytes in flight during preloading.
 const PRELOAD_BYTES: usize = 8 << 20;
 
 impl Client {
-    /// Writes the next keys, or reads them back. That ends with the last key, or without any connection.
+    /// Preloads or reads back the next keys. The stage ends after the last key, or when no connection is left.
     pub(super) fn send_keys(&mut self, cx: &mut impl Context<Message = Message>) {
         self.send_queued(cx);
         let in_flight_max = (PRELOAD_BYTES / self.load.value_sizes.max().max(1)).max(1);
@@ -33,7 +33,7 @@ impl Client {
         }
     }
 
-    /// Whether no connection is open or will be.
+    /// Returns whether no connection is open and none will be opened.
     fn is_disconnected(&self) -> bool {
         self.connections.open == 0
             && self.dialler.is_idle()
@@ -41,7 +41,7 @@ impl Client {
             && self.connections.thinking_until().is_none()
     }
 
-    /// Whether another request can be sent, or in a cluster wait for its node.
+    /// Returns whether another request can be sent or, in a cluster, queued for its node.
     #[inline]
     fn has_room(&mut self) -> bool {
         match self.routing {
@@ -76,8 +76,8 @@ impl Client {
         self.set_pacing_timer(cx.now(), cx);
     }
 
-    /// Takes the next request if one is due: since when, and whether it is measured. To be called only when a connection is
-    /// free.
+    /// Takes the next request if one is due. Returns its due time and whether it is measured. Call this only when a
+    /// connection is free.
     #[inline]
     fn take_due(&mut self, cx: &mut impl Context<Message = Message>) -> Option<(Instant, bool)> {
         let due = match self.pacing.next(cx.now(), self.window.until) {
@@ -103,7 +103,7 @@ impl Client {
         }
     }
 
-    /// Sends what has to come first on a connection; before the run also a ping, if the protocol has one.
+    /// Sends the login commands on a new connection. Before the run, it also sends a ping if the protocol has one.
     pub(super) fn greet(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) -> Vec<Request> {
         let mut first = Vec::new();
         for command in self.load.login.commands() {
@@ -122,7 +122,7 @@ impl Client {
         first
     }
 
-    /// Sends the request to the node that has its key, where it waits when no connection has room.
+    /// Sends the request to the node that owns its key, or queues it if that node has no free connection.
     fn send(&mut self, request: Request, cx: &mut impl Context<Message = Message>) {
         let node = self.routing.as_ref().map_or(0, |routing| {
             self.key.clear();
@@ -130,13 +130,14 @@ impl Client {
             self.connections.open_node(routing.node_of(&self.key))
         });
         let Some(free) = self.connections.longest_free(node) else {
-            let routing = self.routing.as_mut().expect("without a cluster there was room");
+            let routing =
+                self.routing.as_mut().expect("outside a cluster, has_room guarantees a free connection");
             return routing.push_back(node, QueuedRequest { request, asking: false });
         };
         self.send_on(free, request, cx);
     }
 
-    /// Sends the request on a connection that has been free for so long.
+    /// Sends the request on a connection that has been free since `free_since`.
     pub(super) fn send_on(
         &mut self,
         (index, conn, free_since): (u32, ConnId, Instant),

@@ -1,4 +1,5 @@
-//! The stages of a run on one core. Every event ends in [`Client::advance`], which does whatever the stage allows now.
+//! Moves one core through the stages of a run. Events end with a call to [`Client::advance`], which does the work that
+//! the current stage allows.
 
 use super::{Client, END_TIMER, PACING_TIMER, RAMP_TIMER, TICK_TIMER};
 use crate::client::dialler::{NextDial, dial};
@@ -9,14 +10,14 @@ use crate::plan::{MeasurementWindow, Pacing, Stage};
 use machine::{Context, CoreId, Instant};
 use std::time::Duration;
 
-/// How often each connection is searched for overdue requests. Every tick takes its part of them: to replace fifty at once would
-/// make other requests late by milliseconds.
+/// Each connection is checked for timeouts once in this many ticks. Every tick checks a share of the connections,
+/// because replacing fifty at once would delay other requests by milliseconds.
 const OVERDUE_TICKS: u64 = 100;
-/// A stage begins so much later than it is announced, so that every core knows of it.
+/// A stage is announced this long before it begins, so that every core receives the message in time.
 const START_AHEAD: Duration = Duration::from_millis(10);
-/// Requests that preload keeps in flight, over all connections of a core.
+/// The number of requests that preloading keeps in flight, across all connections of a core.
 const PRELOAD_IN_FLIGHT: usize = 64;
-/// How long reading back may take: a node that was killed is usually up again by then.
+/// The time limit for reading back. A killed node has usually restarted by then.
 const READ_BACK_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
@@ -56,7 +57,7 @@ impl Client {
         }
     }
 
-    /// Tells core 0, once for each stage, that this core has finished it.
+    /// Reports to core 0, once per stage, that this core has finished the stage.
     pub(super) fn report_stage(&mut self, cx: &mut impl Context<Message = Message>) {
         if !self.is_stage_reported {
             self.is_stage_reported = true;
@@ -98,13 +99,13 @@ impl Client {
         }
     }
 
-    /// Lets as many requests be in flight as writing or reading every key needs.
+    /// Raises the pipeline depth for preloading or reading back.
     fn deepen_pipelines(&mut self) {
         let open = self.connections.open.max(1);
         self.connections.set_depth((self.load.pipeline as usize).max(PRELOAD_IN_FLIGHT / open));
     }
 
-    /// Sends nothing more. What was due before `until` and not sent is counted as such.
+    /// Stops sending new requests. Requests that were due before `until` but were not sent are counted as unsent.
     pub(super) fn drain(&mut self, until: Instant, early: bool, cx: &mut impl Context<Message = Message>) {
         let from = self.window.from;
         let unsent = if self.requests_left == Some(0) { 0 } else { self.pacing.untaken(from, until) };
@@ -115,13 +116,14 @@ impl Client {
         self.result.cut_short = early;
         self.window.until = Some(until);
         self.stage = Stage::Draining;
-        // The last requests get their whole timeout, and a tick finds those that exceed it.
-        let patience = self.load.timeout + TICK * (2 * OVERDUE_TICKS as u32);
-        self.give_up_at = Some(self.give_up_at.unwrap_or(cx.now() + patience));
+        // Allow the last requests their full timeout, plus the ticks needed to detect it.
+        let grace_period = self.load.timeout + TICK * (2 * OVERDUE_TICKS as u32);
+        self.give_up_at = Some(self.give_up_at.unwrap_or(cx.now() + grace_period));
         self.advance(cx);
     }
 
-    /// Everything was answered: reads every key if that is wanted, and finishes otherwise.
+    /// Called when no request is left in flight. Starts reading back every key if the load requires it, or else
+    /// finishes.
     fn read_back(&mut self, cx: &mut impl Context<Message = Message>) {
         if !self.load.read_back || self.result.cut_short {
             return self.finish(cx);
@@ -145,7 +147,7 @@ impl Client {
             cx.cancel_timer(timer);
         }
         if let (Some(0), Some(measured)) = (self.requests_left, &mut self.result.measured) {
-            // A number of requests takes until the last reply.
+            // A run with a fixed number of requests lasts until the last reply.
             *measured = (*measured).max(self.last_reply.since(self.window.from));
         }
         self.result.timeline.finish();
@@ -183,7 +185,7 @@ impl Client {
         }
     }
 
-    /// Counts everything that is still in flight as overdue.
+    /// Fails all requests that are still in flight with a timeout.
     fn give_up(&mut self, cx: &mut impl Context<Message = Message>) {
         for index in 0..self.connections.count() {
             if let Some(conn) = self.connections.conn(index) {
@@ -194,7 +196,7 @@ impl Client {
         self.expire_queued(cx.now() + TICK, cx.now());
     }
 
-    /// Of this tick's connections, those with a request from before `then`.
+    /// Closes the connections in this tick's share that have a request sent before `then`.
     fn close_overdue(&mut self, then: Instant, cx: &mut impl Context<Message = Message>) {
         let (count, part) = (u64::from(self.connections.count()), self.ticks % OVERDUE_TICKS);
         let [mut from, until] = [part, part + 1].map(|part| (count * part).div_ceil(OVERDUE_TICKS) as u32);
@@ -212,7 +214,7 @@ impl Client {
         }
     }
 
-    /// Nobody has ever replied, and a time-out is over: there is nothing to wait for.
+    /// Stops early, because a request has timed out and the server has never replied.
     fn on_silent_server(&mut self, cx: &mut impl Context<Message = Message>) {
         match self.stage {
             Stage::Connecting => self.dialler.want_only(core::iter::empty()),

@@ -1,4 +1,5 @@
-//! What the client measures, checked in simulated time against a small server that can stall, reply wrongly or be silent.
+//! Checks the client's measurements in simulated time, against a small server that can stall, send wrong replies or not
+//! reply.
 
 use super::Client;
 use crate::measurement::{ErrorKind, Statistics};
@@ -21,16 +22,16 @@ const MINUTES: Duration = Duration::from_secs(600);
 
 type WrongValue = fn(&BTreeMap<Vec<u8>, Vec<u8>>, &[u8]) -> Option<Vec<u8>>;
 
-/// How the server behaves, and what it has received.
+/// The behaviour of the test server, and the requests that it has received.
 #[derive(Default)]
 struct Server {
     now: Instant,
-    /// The server is silent at the beginning of each period: the period, and how long it is silent.
+    /// A period and a stall length. The server stalls at the start of each period.
     stalls: Option<(Duration, Duration)>,
     delay: Duration,
-    /// The requests of this connection are not answered, but for its ping.
+    /// The index of a connection on which only the ping is answered.
     silent: Option<usize>,
-    /// The reply to a read in place of the right one.
+    /// Computes a wrong reply to a read.
     wrong_value: Option<WrongValue>,
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     received: Vec<(OperationKind, Vec<u8>)>,
@@ -70,7 +71,7 @@ impl Server {
     }
 }
 
-/// Removes the whole commands from what a connection has received.
+/// Removes and returns the complete commands in `received`.
 pub(super) fn take_commands(received: &mut Vec<u8>) -> Vec<Vec<Vec<u8>>> {
     let mut commands = Vec::new();
     while let Outcome::Done { value, used } = Reader::new(Limits::default()).next(received) {
@@ -130,11 +131,11 @@ impl Test {
         Self { simulation, server, cores }
     }
 
-    /// Steps until it holds, and sets the server's clock.
+    /// Steps the simulation until `holds` returns true, and keeps the server's clock up to date.
     fn until(&mut self, mut holds: impl FnMut(&Simulation<Client>) -> bool) {
         let end = self.simulation.now() + MINUTES;
         while !holds(&self.simulation) {
-            assert!(self.simulation.step() && self.simulation.now() < end, "it never held");
+            assert!(self.simulation.step() && self.simulation.now() < end, "the condition never became true");
             self.server.borrow_mut().now = self.simulation.now();
         }
     }
@@ -175,8 +176,8 @@ fn a_fixed_rate_sends_each_request_when_it_is_due() {
     }
 }
 
-/// The server is silent for 200 ms of every 2 s, and one request in ten is due in such a time. A generator that forgets
-/// what it could not send would see one in two hundred.
+/// The server stalls for 200 ms of every 2 s, so one request in ten is due during a stall. A generator with coordinated
+/// omission would see only one slow request in two hundred.
 #[test]
 fn a_stall_of_the_server_counts_for_every_request_that_was_due_in_it() {
     let load = Load { rate: per_second(1_000), duration: Some(seconds(20)), ..load() };
@@ -195,18 +196,21 @@ fn a_stall_of_the_server_counts_for_every_request_that_was_due_in_it() {
 }
 
 #[test]
-fn what_could_not_be_sent_before_the_end_is_counted() {
+fn requests_unsent_at_the_end_are_counted() {
     let load = Load { rate: per_second(1_000), duration: Some(seconds(2)), ..load() };
     let delay = Duration::from_millis(20);
     let (result, _) = run(load, Server { delay, ..Server::default() });
     let (answered, unsent) = (result.answered, result.errors.of(ErrorKind::Unsent));
     assert_eq!(answered + unsent, 2_000);
-    assert!((900..1_010).contains(&answered), "ten connections at 20 ms are 500 a second: {answered}");
+    assert!(
+        (900..1_010).contains(&answered),
+        "ten connections at 20 ms give 500 requests per second: {answered}"
+    );
 }
 
-/// The server is gone after half of the time: each request counts once, however often connections are tried.
+/// The server disappears halfway through the run. Each request must count once, however many dials fail.
 #[test]
-fn at_a_fixed_rate_failed_dials_are_no_requests() {
+fn failed_dials_do_not_count_as_requests_at_a_fixed_rate() {
     let load = Load { rate: per_second(100), connections: 5, duration: Some(seconds(10)), ..load() };
     let mut test = Test::new(load, 1, Server::default(), Faults::none());
     test.until(|simulation| simulation.shard(NODE, CoreId(0)).result.answered == 500);
@@ -238,7 +242,7 @@ fn a_closed_loop_keeps_all_pipelines_full() {
 }
 
 #[test]
-fn operations_follow_from_the_seed() {
+fn the_seed_determines_the_operations() {
     let mix = OperationMix { get: 5, set: 3, del: 2 };
     let load = Load { connections: 1, requests: Some(500), duration: None, preload: false, mix, ..load() };
     let (result, server) = run(load.clone(), Server::default());
@@ -254,7 +258,7 @@ fn operations_follow_from_the_seed() {
 }
 
 #[test]
-fn a_number_of_requests_takes_until_the_last_reply() {
+fn a_run_with_a_request_count_lasts_until_the_last_reply() {
     let load = Load { requests: Some(200), duration: None, ..load() };
     let delay = Duration::from_millis(10);
     let (result, _) = run(load, Server { delay, ..Server::default() });
@@ -285,7 +289,7 @@ fn the_end_does_not_wait_for_a_server_that_never_answers() {
 }
 
 #[test]
-fn wrong_replies_are_counted_by_what_is_wrong() {
+fn wrong_replies_are_counted_by_error_kind() {
     let check = |wrong: WrongValue, kind: ErrorKind| {
         let mix = OperationMix { get: 1, set: 0, del: 0 };
         let load = Load { requests: Some(200), duration: None, mix, ..load() };
@@ -303,7 +307,7 @@ fn wrong_replies_are_counted_by_what_is_wrong() {
 }
 
 #[test]
-fn a_run_ends_when_nobody_listens() {
+fn a_run_ends_when_all_connections_are_refused() {
     let mut simulation: Simulation<Client> = Simulation::new(1, Setup::new(load()).cores(2));
     assert!(simulation.run_within(MINUTES, |simulation| simulation.drained(NODE)));
     for core in [CoreId(0), CoreId(1)] {
@@ -340,7 +344,7 @@ fn a_ramp_spaces_connections_and_connect_times_are_recorded() {
 }
 
 #[test]
-fn a_shutdown_ends_a_run_early_with_what_was_measured() {
+fn a_shutdown_ends_a_run_early_and_keeps_its_measurements() {
     let mut test =
         Test::new(Load { duration: Some(seconds(100)), ..load() }, 2, Server::default(), Faults::none());
     test.until(|simulation| simulation.now() > Instant::ZERO + seconds(2));
@@ -374,7 +378,7 @@ fn lost_connections_are_counted_and_replaced_and_the_run_goes_on() {
 }
 
 #[test]
-fn responses_are_counted_by_what_is_wrong_with_them() {
+fn wrong_http_responses_are_counted_by_error_kind() {
     let options = "-c 4 -P 3 -n 600 --seed 1 --body {key} --expect-status 200 --expect-body fine";
     let load = RunPlan::of_line(&format!("http://10.9.0.1:80/echo/{{key}} {options}")).unwrap().load;
     let target = load.targets[0];

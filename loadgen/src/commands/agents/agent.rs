@@ -1,7 +1,7 @@
-//! `loadgen agent`: serves one run at a time, each in a process of its own, so that none affects the next.
+//! `loadgen agent`: serves one run at a time. Each run gets its own process, so that it cannot affect the next one.
 //!
-//! An agent sends load for whoever can reach it. So it listens on this machine only unless it has a key, and reads and writes
-//! no file for a run.
+//! An agent generates load for anyone who can reach it. It therefore listens only on loopback unless it has a key or
+//! `--insecure-open` is given, and it refuses runs that read or write files.
 
 use super::greeting::{greet, read_key};
 use super::messages::{FromAgent, PREPARE_TIMEOUT, REPLY_TIMEOUT, ToAgent, receive, send};
@@ -28,12 +28,12 @@ pub(crate) fn serve(args: &AgentArgs) -> Result<u8, ExitError> {
     }
     if !args.listen.ip().to_canonical().is_loopback() && key.is_none() && !args.insecure_open {
         return Err(ExitError::misuse(format!(
-            "{} lets strangers send load from here: give --key-file, or --insecure-open if that is meant",
+            "listening on {} lets anyone send load from this machine: pass --key-file, or --insecure-open to allow it",
             args.listen
         )));
     }
     let listener = TcpListener::bind(args.listen)
-        .map_err(|error| ExitError::taken(format!("{} cannot be listened at: {error}", args.listen)))?;
+        .map_err(|error| ExitError::taken(format!("cannot listen on {}: {error}", args.listen)))?;
     let address = listener.local_addr().map_err(|error| ExitError::misuse(error.to_string()))?;
     let program = std::env::current_exe().map_err(|error| ExitError::machine(error.to_string()))?;
     let current = Arc::new(Mutex::new(CurrentRun::default()));
@@ -49,14 +49,14 @@ pub(crate) fn serve(args: &AgentArgs) -> Result<u8, ExitError> {
 #[derive(Debug, Default)]
 struct CurrentRun {
     process: Option<RunProcess>,
-    /// Whether the agent is ending and starts no more runs.
+    /// Whether the agent is shutting down and must not start another run.
     is_stopped: bool,
 }
 
 fn accept_runs(listener: &TcpListener, program: &Path, current: &Mutex<CurrentRun>) {
     for stream in listener.incoming().filter_map(Result::ok) {
         if let Err(error) = run_process(program, stream, current) {
-            eprintln!("an order could not be served: {error}");
+            eprintln!("cannot serve a run: {error}");
         }
     }
 }
@@ -85,17 +85,17 @@ fn stop(current: &Mutex<CurrentRun>) {
     if let Some(mut process) = current.process.take()
         && let Err(error) = process.stop()
     {
-        eprintln!("an order could not be ended: {error}");
+        eprintln!("cannot stop the current run: {error}");
     }
 }
 
-/// In the process of a run: from greeting to result.
+/// Serves one run, from the handshake to the result. Called in the run's own process.
 fn serve_run(mut stream: TcpStream, key: Option<&Key>, args: &AgentArgs) -> Result<(), String> {
     let has_begun = Arc::new(AtomicBool::new(false));
     end_with_agent(has_begun.clone()).map_err(|error| error.to_string())?;
     greet(&mut stream, End::Acceptor, key).map_err(|error| error.to_string())?;
     let ToAgent::Run(arguments, seed) = receive(&mut stream, REPLY_TIMEOUT)? else {
-        return Err("an order was expected".to_owned());
+        return Err("expected a run request from the coordinator".to_owned());
     };
     let mut plan = match plan(&arguments, seed, args) {
         Ok(plan) => plan,
@@ -103,7 +103,7 @@ fn serve_run(mut stream: TcpStream, key: Option<&Key>, args: &AgentArgs) -> Resu
     };
     send(&mut stream, &FromAgent::Ready(reactor::core_count(&plan.cores) as u16))?;
     let ToAgent::Prepare(first, total) = receive(&mut stream, REPLY_TIMEOUT)? else {
-        return Err("a beginning was expected".to_owned());
+        return Err("expected a core assignment from the coordinator".to_owned());
     };
     plan.load.core_range = Some(CoreRange { first, total });
     let mut coordinator = stream.try_clone().map_err(|error| error.to_string())?;
@@ -115,8 +115,8 @@ fn serve_run(mut stream: TcpStream, key: Option<&Key>, args: &AgentArgs) -> Resu
                 end_with_coordinator(&coordinator).map_err(|error| ExitError::machine(error.to_string()))?;
                 Ok(load.clone())
             }
-            Ok(_) => Err(ExitError::misuse("a go was expected")),
-            Err(why) => Err(ExitError::misuse(format!("who ordered the run is gone: {why}"))),
+            Ok(_) => Err(ExitError::misuse("expected a start message from the coordinator")),
+            Err(why) => Err(ExitError::misuse(format!("lost the connection to the coordinator: {why}"))),
         }
     };
     has_begun.store(true, Ordering::Relaxed);
@@ -127,7 +127,8 @@ fn serve_run(mut stream: TcpStream, key: Option<&Key>, args: &AgentArgs) -> Resu
     send(&mut stream, &message)
 }
 
-/// Whoever ordered the run says nothing more. When the connection ends, nobody wants the result, and the load ends too.
+/// Stops the load when the coordinator disconnects. The coordinator sends nothing after `Start`, so the thread only
+/// waits for the connection to close.
 fn end_with_coordinator(connection: &TcpStream) -> io::Result<()> {
     let mut connection = connection.try_clone()?;
     connection.set_read_timeout(None)?;
@@ -146,7 +147,9 @@ fn plan(arguments: &[String], seed: u64, agent: &AgentArgs) -> Result<RunPlan, S
         || args.history.is_some()
         || args.metric.is_some()
     {
-        return Err("an agent reads no file and writes none".to_owned());
+        return Err(
+            "an agent does not accept options that read or write files, or --events or --metric".to_owned()
+        );
     }
     args.agents.clear();
     args.cores.clone_from(&agent.cores);

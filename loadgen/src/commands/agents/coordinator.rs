@@ -1,4 +1,4 @@
-//! Has agents run the load, and collects their results.
+//! Runs the load on agents and collects their results.
 
 use super::greeting::{greet, read_key};
 use super::messages::{FromAgent, PREPARE_TIMEOUT, REPLY_TIMEOUT, ToAgent, receive, send};
@@ -12,9 +12,9 @@ use wire::cluster_auth::{End, Key};
 
 /// How much longer than planned a run may take.
 const OVERTIME_MAX: Duration = Duration::from_secs(120);
-/// For a run without a duration.
+/// The time limit for a run without a duration.
 const UNBOUNDED_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Options for the coordinator, which agents do not get.
+/// Options that apply only to the coordinator and are not forwarded to agents.
 const OWN_OPTIONS: [&str; 10] = [
     "--agents",
     "--key-file",
@@ -28,7 +28,7 @@ const OWN_OPTIONS: [&str; 10] = [
     "--fail-if",
 ];
 
-/// Returns the result of each core of all agents, and how busy the busiest was.
+/// Returns the statistics of every core of every agent, and the utilization of the busiest core.
 pub(crate) fn run_on_agents(plan: &RunPlan) -> Result<(Vec<Statistics>, Option<f64>), ExitError> {
     let key = plan.args.key_file.as_deref().map(read_key).transpose()?;
     let arguments = arguments_for_agents(&plan.args.arguments)?;
@@ -44,7 +44,7 @@ pub(crate) fn run_on_agents(plan: &RunPlan) -> Result<(Vec<Statistics>, Option<f
     }
     let total = agents.iter().map(|agent| usize::from(agent.cores)).sum::<usize>();
     let total = u16::try_from(total)
-        .map_err(|_| ExitError::misuse(format!("{total} cores are more than can be numbered")))?;
+        .map_err(|_| ExitError::misuse(format!("the agents have too many cores: {total}")))?;
     let mut first = 0;
     for agent in &mut agents {
         agent.send(&ToAgent::Prepare(first, total))?;
@@ -75,7 +75,7 @@ pub(crate) fn run_on_agents(plan: &RunPlan) -> Result<(Vec<Statistics>, Option<f
     Ok((results, busiest))
 }
 
-/// Options have their earlier names, which agents of earlier versions know.
+/// Returns the arguments to forward. Renamed options get their old names, so that older agents understand them.
 fn arguments_for_agents(arguments: &[String]) -> Result<Vec<String>, ExitError> {
     let mut arguments = arguments.to_vec();
     take_option(&mut arguments, &OWN_OPTIONS)?;
@@ -124,8 +124,10 @@ impl AgentConnection {
     fn unexpected(&self, message: &FromAgent) -> ExitError {
         match message {
             FromAgent::Failed(why) => self.error(why),
-            FromAgent::Finished(..) => self.error("it ended before it began: can it reach the target?"),
-            FromAgent::Ready(_) | FromAgent::Prepared => self.error("it spoke out of turn"),
+            FromAgent::Finished(..) => {
+                self.error("the run ended before it started: check that the agent can reach the target")
+            }
+            FromAgent::Ready(_) | FromAgent::Prepared => self.error("received an unexpected message"),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The greeting of a coordinator and an agent. With a key both prove that they have it before anything else is read. What
-//! follows is not encrypted.
+//! The handshake between a coordinator and an agent. If a key is configured, both sides prove that they have it before
+//! anything else is read. The connection is not encrypted.
 
 use super::messages::REPLY_TIMEOUT;
 use crate::options::text_file::{decode_text, read_bytes};
@@ -16,24 +16,25 @@ const VERSION: u16 = 1;
 pub(super) fn read_key(file: &Path) -> Result<Key, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("--key-file {}: {why}", file.display()));
     let bytes = read_bytes(file).map_err(wrong)?;
-    // A key that is text is the same however it was saved. Any other key is used unchanged.
+    // Normalize a text key, so that its encoding and line endings do not matter. A binary key is used unchanged.
     let bytes = decode_text(bytes.clone()).map_or(bytes, String::into_bytes);
-    Key::new(&bytes).ok_or_else(|| wrong(format!("a key has at least {KEY_MIN} bytes")))
+    Key::new(&bytes).ok_or_else(|| wrong(format!("the key must have at least {KEY_MIN} bytes")))
 }
 
-/// Whoever refuses a greeting closes the connection without an answer, so the error names the likely reason.
+/// Performs the handshake. A peer that rejects it closes the connection without a reply, so the error suggests the
+/// likely cause.
 pub(super) fn greet(stream: &mut TcpStream, own_end: End, key: Option<&Key>) -> io::Result<()> {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof, WouldBlock};
     let likely = match key {
-        None => "it may want a key (--key-file)",
-        Some(_) => "it may have no key or another one (--key-file)",
+        None => "it may require a key (--key-file)",
+        Some(_) => "it may have no key or a different one (--key-file)",
     };
     exchange(stream, own_end, key).map_err(|error| match error.kind() {
         UnexpectedEof | ConnectionReset | BrokenPipe => io::Error::other(format!(
-            "it closed the connection in the greeting: {likely}, or speak another version"
+            "the peer closed the connection during the handshake: {likely}, or use another protocol version"
         )),
         WouldBlock => io::Error::other(format!(
-            "it was silent in the greeting for {} s: it may be busy with another order",
+            "the handshake timed out after {} s: the peer may be busy with another run",
             REPLY_TIMEOUT.as_secs()
         )),
         _ => error,
@@ -55,7 +56,7 @@ fn exchange(stream: &mut TcpStream, own_end: End, key: Option<&Key>) -> io::Resu
         match read_hello(&received, &ours) {
             Outcome::Done { value, .. } => break value,
             Outcome::Fault(refusal) => return Err(io::Error::other(describe(&refusal))),
-            // Byte by byte, to leave what follows in the socket.
+            // Read one byte at a time, so that the data after the hello stays in the socket.
             Outcome::Partial { .. } => stream.read_exact(&mut byte)?,
         }
         received.push(byte[0]);
@@ -73,16 +74,16 @@ fn exchange(stream: &mut TcpStream, own_end: End, key: Option<&Key>) -> io::Resu
     stream.read_exact(&mut proof)?;
     match key.is_proved(their_end, dialler, acceptor, &proof) {
         true => Ok(()),
-        false => Err(io::Error::other("it has another key: give both the same --key-file")),
+        false => Err(io::Error::other("the peer has a different key: give both the same --key-file")),
     }
 }
 
-/// The refusals of a link between nodes, for agents.
+/// Rewords a handshake refusal, which is written for cluster nodes, for agents.
 fn describe(refusal: &Refusal) -> String {
     match refusal {
-        Refusal::Stranger => "what it said is no greeting of loadgen".to_owned(),
-        Refusal::Keyless => "it has no key and we have one: give both the same --key-file".to_owned(),
-        Refusal::Keyed => "it has a key and we have none: give both the same --key-file".to_owned(),
+        Refusal::Stranger => "the peer did not send a loadgen handshake".to_owned(),
+        Refusal::Keyless => "only this side has a key: give both the same --key-file".to_owned(),
+        Refusal::Keyed => "only the peer has a key: give both the same --key-file".to_owned(),
         other => other.to_string(),
     }
 }
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    /// The results of both ends with these keys.
+    /// Runs a handshake with these keys and returns the results of both sides.
     fn greeted(dialler: Option<&Key>, acceptor: Option<&Key>) -> [Result<(), String>; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -113,16 +114,16 @@ mod tests {
     }
 
     #[test]
-    fn a_greeting_that_fails_names_the_key() {
+    fn a_failed_handshake_mentions_the_key() {
         let key = Key::new(b"a key of more than sixteen bytes").unwrap();
         assert_eq!(greeted(None, None), [Ok(()), Ok(())]);
         assert_eq!(greeted(Some(&key), Some(&key)), [Ok(()), Ok(())]);
         let [dials, accepts] = greeted(None, Some(&key));
-        let expected = "closed the connection in the greeting: it may want a key";
+        let expected = "closed the connection during the handshake: it may require a key";
         assert!(dials.is_err_and(|why| why.contains(expected)));
-        assert!(accepts.is_err_and(|why| why.starts_with("it has no key and we have one")));
+        assert!(accepts.is_err_and(|why| why.starts_with("only this side has a key")));
         let [dials, accepts] = greeted(Some(&key), None);
-        assert!(dials.is_err_and(|why| why.contains("it may have no key or another one (--key-file)")));
-        assert!(accepts.is_err_and(|why| why.starts_with("it has a key and we have none")));
+        assert!(dials.is_err_and(|why| why.contains("it may have no key or a different one (--key-file)")));
+        assert!(accepts.is_err_and(|why| why.starts_with("only the peer has a key")));
     }
 }

@@ -1,4 +1,5 @@
-//! What a coordinator and an agent send to each other: JSON after its length. The names on the wire are those of version 1.
+//! The messages between a coordinator and an agent, sent as length-prefixed JSON. The serialized names are those of
+//! protocol version 1.
 
 use crate::measurement::Statistics;
 use serde::de::DeserializeOwned;
@@ -7,11 +8,11 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// For a greeting, and for answers that need no work.
+/// The timeout for the handshake, and for replies that need no work.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// For connecting and writing every key.
+/// The timeout for connecting and preloading every key.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(900);
-/// Four hours of seconds, each with a distribution.
+/// Large enough for a four-hour timeline with one histogram per second.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -19,7 +20,7 @@ pub(super) enum ToAgent {
     /// The arguments of `loadgen run`, and the seed.
     #[serde(rename = "Order")]
     Run(Vec<String>, u64),
-    /// The number of the agent's first core, and how many cores all agents have.
+    /// The index of the agent's first core, and the total number of cores of all agents.
     #[serde(rename = "Begin")]
     Prepare(u16, u16),
     #[serde(rename = "Go")]
@@ -28,13 +29,13 @@ pub(super) enum ToAgent {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromAgent {
-    /// With so many cores.
+    /// The agent accepts the run and has this many cores.
     Ready(u16),
     #[serde(rename = "No")]
     Failed(String),
     /// All cores have connected and written their keys.
     Prepared,
-    /// The result of each core, and how busy the busiest was.
+    /// The statistics of each core, and the utilization of the busiest core.
     #[serde(rename = "Found")]
     Finished(Vec<Statistics>, Option<f64>),
 }
@@ -42,16 +43,17 @@ pub(super) enum FromAgent {
 pub(super) fn send(stream: &mut TcpStream, message: &impl Serialize) -> Result<(), String> {
     let text = serde_json::to_vec(message).map_err(|error| error.to_string())?;
     let length = u32::try_from(text.len()).ok().filter(|_| text.len() <= MESSAGE_BYTES_MAX);
-    let length = length.ok_or_else(|| format!("{} bytes are too many for a message", text.len()))?;
+    let length = length.ok_or_else(|| format!("a message of {} bytes is too large to send", text.len()))?;
     let sent = stream.write_all(&length.to_be_bytes()).and_then(|()| stream.write_all(&text));
     sent.map_err(|error| error.to_string())
 }
 
-/// Waits so long for a message to begin. Memory is taken as bytes arrive, not as they are announced.
+/// Receives a message, waiting up to `timeout` for it to begin. The buffer grows as bytes arrive, and is not allocated
+/// from the announced length.
 pub(super) fn receive<T: DeserializeOwned>(stream: &mut TcpStream, timeout: Duration) -> Result<T, String> {
     let wrong = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
-        io::ErrorKind::WouldBlock => format!("it was silent for {} s", timeout.as_secs()),
+        io::ErrorKind::UnexpectedEof => "the peer closed the connection".to_owned(),
+        io::ErrorKind::WouldBlock => format!("no message was received for {} s", timeout.as_secs()),
         _ => error.to_string(),
     };
     stream.set_read_timeout(Some(timeout)).map_err(wrong)?;
@@ -59,12 +61,12 @@ pub(super) fn receive<T: DeserializeOwned>(stream: &mut TcpStream, timeout: Dura
     stream.read_exact(&mut length).map_err(wrong)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > MESSAGE_BYTES_MAX {
-        return Err(format!("a message of {length} bytes is over the bound of {MESSAGE_BYTES_MAX}"));
+        return Err(format!("a message of {length} bytes exceeds the limit of {MESSAGE_BYTES_MAX}"));
     }
     stream.set_read_timeout(Some(REPLY_TIMEOUT)).map_err(wrong)?;
     let mut text = Vec::new();
     stream.take(length as u64).read_to_end(&mut text).map_err(wrong)?;
-    serde_json::from_slice(&text).map_err(|error| format!("it said what is no message: {error}"))
+    serde_json::from_slice(&text).map_err(|error| format!("received an invalid message: {error}"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The process that an agent starts for each run. A socket pair connects the two, as the standard output of the process: each
-//! learns by it that the other has ended, for whatever reason.
+//! The child process that an agent starts for each run. The child's standard output is one end of a socket pair, so
+//! each process sees end of file when the other exits for any reason.
 
 use std::io::{self, Read};
 use std::net::{Shutdown, TcpStream};
@@ -22,8 +22,8 @@ pub(super) struct RunProcess {
 }
 
 impl RunProcess {
-    /// `stream` is the connection to the coordinator. The process gets a group of its own, so that a terminal's signals go to
-    /// the agent alone, which then stops it.
+    /// Starts the process. `stream` is the connection to the coordinator. The child gets its own process group, so that
+    /// signals from the terminal reach only the agent, which then stops the child.
     pub(super) fn start(program: &Path, stream: TcpStream) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
         let child = Command::new(program)
@@ -46,7 +46,7 @@ impl RunProcess {
         self.child.wait().map(drop)
     }
 
-    /// Of a process that has ended.
+    /// Reaps a process that has exited.
     pub(super) fn reap(mut self) -> io::Result<()> {
         self.child.wait().map(drop)
     }
@@ -56,11 +56,12 @@ pub(super) fn wait_for_end(mut socket: &UnixStream) -> io::Result<()> {
     io::copy(&mut socket, &mut io::sink()).map(drop)
 }
 
-/// In the process of a run: ends it when the agent stops it or is gone. A run that `has_begun` still sends its result.
+/// Called in the child to make it exit when the agent stops it or dies. If `has_begun` is set, the run first gets time
+/// to send its result.
 pub(super) fn end_with_agent(has_begun: Arc<AtomicBool>) -> io::Result<()> {
     let mut socket = io::stdout().as_fd().try_clone_to_owned().map(UnixStream::from)?;
     std::thread::spawn(move || {
-        // Without an agent, standard output is no socket.
+        // If no agent started this process, standard output is not a socket and the read fails.
         if !matches!(socket.read(&mut [0]), Ok(0)) {
             return;
         }

@@ -1,10 +1,11 @@
-//! Searches the highest rate at which a trial succeeds. Rates are doubled until one fails, then the interval is halved, and the
-//! best rate is tried several times: near the limit a single trial succeeds or fails by chance.
+//! Searches for the highest rate at which a trial succeeds. The rate is doubled until a trial fails, and then the
+//! interval is bisected. The best rate is tried several times, because the outcome of a single trial near the limit is
+//! random.
 
 const TRIALS_MAX: usize = 64;
 /// Two rates with a smaller ratio count as equal.
 const PRECISION: f64 = 1.03;
-/// Successful trials that confirm a rate.
+/// The number of successful trials needed to confirm a rate.
 const CONFIRMATIONS: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,13 +17,13 @@ pub(super) enum Trial {
     Unsure,
 }
 
-/// [`next`](Self::next) is the rate to try, [`record`](Self::record) takes the result.
+/// The state of a search. [`next`](Self::next) returns the rate to try, and [`record`](Self::record) takes the result.
 #[derive(Clone, Debug)]
 pub(super) struct Search {
     rate: f64,
     highest_kept: Option<f64>,
     lowest_failed: Option<f64>,
-    /// Whether the lowest failure was not the server's.
+    /// Whether the failure at `lowest_failed` was caused by the generator rather than the server.
     is_unsure: bool,
     confirmations: usize,
     trials: usize,
@@ -30,7 +31,7 @@ pub(super) struct Search {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Found {
-    /// All trials at the first rate kept the objective, and one at the second missed it.
+    /// All trials at the first rate met the objective, and a trial at the second rate missed it.
     Between(f64, f64),
     /// Beyond this rate the generator was the limit.
     AtLeast(f64),
@@ -42,7 +43,7 @@ impl Search {
         Self { rate, highest_kept: None, lowest_failed: None, is_unsure: false, confirmations: 0, trials: 0 }
     }
 
-    /// None when the search is over.
+    /// Returns the next rate to try, or `None` when the search is over.
     pub(super) fn next(&self) -> Option<f64> {
         let is_over = self.is_confirmed() || self.rate < 1.0 || self.trials >= TRIALS_MAX;
         (!is_over).then_some(self.rate)
@@ -60,7 +61,7 @@ impl Search {
         self.choose_rate();
     }
 
-    /// One more trial at the best rate. When it fails, the search goes on below that rate.
+    /// Records a confirmation trial at the best rate. If it failed, the search continues below that rate.
     fn confirm(&mut self, trial: Trial) {
         if trial == Trial::Kept {
             self.confirmations += 1;
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_of_the_generator_is_not_the_servers() {
+    fn a_generator_limit_gives_only_a_lower_bound() {
         let (found, _) = search(1_000.0, |rate, _| if rate < 50_000.0 { Trial::Kept } else { Trial::Unsure });
         assert!(matches!(found, Found::AtLeast(rate) if rate > 45_000.0), "{found:?}");
         assert_eq!(search(1_000.0, |_, _| Trial::Missed).0, Found::Nothing);

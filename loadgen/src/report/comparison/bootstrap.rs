@@ -1,31 +1,34 @@
-//! Whether two distributions differ, and by how much, from their seconds: requests of one second depend on each other, so
-//! their number says nothing about certainty. Seconds are resampled in blocks (Künsch 1989), since a slow second is often
-//! followed by another. The spread of the resampled percentiles is the error.
+//! Estimates whether two latency distributions differ, and by how much, with a block bootstrap.
 //!
-//! Runs differ by more than their seconds do (memory lies elsewhere, the machine is warmer). So with several runs of a side the
-//! error is at least what follows from the spread of their percentiles.
+//! Requests within a second are correlated, so the unit of sampling is the second, not the request. Seconds are
+//! resampled in blocks (Künsch 1989), because a slow second is often followed by another. The spread of the resampled
+//! percentiles estimates the error.
 //!
-//! With few seconds that spread is too small, so it is widened by the degrees of freedom that the blocks leave and by
-//! Student's quantile. A test on generated pairs checks that false alarms come as often as promised.
+//! Runs vary more than the seconds within a run do, for example because of memory layout or temperature. If a side has
+//! several runs, its error is therefore at least the standard error of their percentiles.
+//!
+//! With few seconds, the bootstrap underestimates the spread. The interval is therefore widened with Student's t
+//! quantile for the degrees of freedom that the blocks leave. A test on generated pairs checks that the false alarm
+//! rate matches the confidence level.
 
 use hdrhistogram::Histogram;
 use machine::Rng;
 
-/// Fewer seconds do not show how much seconds differ.
+/// The minimum number of seconds needed to estimate the variation between seconds.
 pub(super) const SECONDS_MIN: usize = 8;
 pub(super) const RESAMPLES: usize = 1_000;
-/// Of all intervals together.
+/// The joint confidence level of all intervals.
 const CONFIDENCE: f64 = 0.95;
-/// Beyond these a run of the usual length has too few requests in each second.
+/// The quantiles that are compared. A typical run has too few requests per second for higher ones.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
-/// The seconds of a run: how often each value of the scale came.
+/// One row per second of a run, with the count of each value of the [`Scale`].
 #[derive(Clone, Debug)]
 struct Seconds {
     rows: Vec<Vec<u32>>,
 }
 
-/// Every value of either side, ascending, in µs.
+/// All distinct values of both sides, in µs and in ascending order.
 #[derive(Clone, Debug)]
 struct Scale {
     values: Vec<u64>,
@@ -44,7 +47,10 @@ impl Scale {
         let row = |second: &Histogram<u64>| {
             let mut row = vec![0_u32; self.values.len()];
             for at in second.iter_recorded() {
-                let index = self.values.binary_search(&at.value_iterated_to()).expect("the scale has it");
+                let index = self
+                    .values
+                    .binary_search(&at.value_iterated_to())
+                    .expect("the scale contains every recorded value");
                 row[index] += at.count_since_last_iteration() as u32;
             }
             row
@@ -52,7 +58,7 @@ impl Scale {
         Seconds { rows: side.iter().map(row).collect() }
     }
 
-    /// 0 when there are no values.
+    /// Returns a quantile of the counts in `sum`, or 0 if there are no values.
     fn quantile(&self, sum: &[u64], quantile: f64) -> f64 {
         let all: u64 = sum.iter().sum();
         let wanted = ((all as f64 * quantile).ceil() as u64).max(1);
@@ -74,7 +80,7 @@ impl Seconds {
         sum
     }
 
-    /// Adds up as many seconds as there are, drawn at random in blocks that wrap around the end.
+    /// Draws as many seconds as there are, in random blocks that wrap around the end, and stores their total in `sum`.
     fn resample(&self, block: usize, rng: &mut Rng, sum: &mut [u64]) {
         sum.fill(0);
         let count = self.rows.len();
@@ -88,7 +94,8 @@ impl Seconds {
         }
     }
 
-    /// Long enough to contain a whole disturbance, and short enough that there are several.
+    /// Returns a block length that is long enough to contain a whole disturbance, and short enough to give several
+    /// blocks.
     fn block_size(&self) -> usize {
         (2.0 * (self.rows.len() as f64).cbrt()).ceil() as usize
     }
@@ -103,7 +110,7 @@ fn add(sum: &mut [u64], row: &[u32]) {
 /// All runs of one side.
 struct Side {
     seconds: Seconds,
-    /// Of each run: how often each value of the scale came.
+    /// For each run, the count of each value of the scale.
     runs: Vec<Vec<u64>>,
 }
 
@@ -116,11 +123,11 @@ impl Side {
         }
     }
 
-    /// The variance of a percentile's logarithm, from that of the resampled seconds, and what it adds to the inverse of the
-    /// degrees of freedom (Welch and Satterthwaite).
+    /// Returns the variance of a percentile's logarithm, given its bootstrap variance `resampled`, and this side's term
+    /// in the denominator of the Welch-Satterthwaite degrees of freedom.
     fn error(&self, scale: &Scale, quantile: f64, resampled: f64) -> (f64, f64) {
         let blocks = self.seconds.rows.len() as f64 / self.seconds.block_size() as f64;
-        // The variance of a bootstrap is too small by the part of one block.
+        // Correct the bias of the bootstrap variance, which is too small by a factor of (blocks - 1) / blocks.
         let of_seconds = resampled * blocks / (blocks - 1.0).max(1.0);
         let logs: Vec<f64> =
             self.runs.iter().map(|run| scale.quantile(run, quantile).max(1.0).ln()).collect();
@@ -137,7 +144,7 @@ impl Side {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Difference {
     pub(super) quantile: f64,
-    /// In µs.
+    /// The percentile of A, in µs.
     pub(super) a: f64,
     pub(super) b: f64,
     /// B as a multiple of A, with its confidence interval.
@@ -146,7 +153,7 @@ pub(super) struct Difference {
     pub(super) to: f64,
 }
 
-/// The differences at all quantiles, from the seconds of each run of each side.
+/// Returns the difference at each quantile. `a` and `b` hold the per-second histograms of each run.
 pub(super) fn differences(
     a: &[Vec<Histogram<u64>>],
     b: &[Vec<Histogram<u64>>],
@@ -168,26 +175,26 @@ pub(super) fn differences(
     };
     let (spread_a, spread_b) = (spread(a, rng), spread(b, rng));
     let (sum_a, sum_b) = (a.seconds.sum(), b.seconds.sum());
-    // Each interval is widened for their number (Bonferroni).
+    // Apply the Bonferroni correction for the number of intervals.
     let tail = (1.0 - CONFIDENCE) / 2.0 / QUANTILES.len() as f64;
     let difference = |(index, quantile): (usize, f64)| {
         let [at_a, at_b] = [&sum_a, &sum_b].map(|sum| scale.quantile(sum, quantile).max(1.0));
-        // A histogram does not distinguish values that are nearer than its digits.
+        // A histogram cannot distinguish values that are closer than its resolution.
         let digits = (1.0 / 2048.0_f64).max(0.5 / at_a.min(at_b));
         let (error_a, freedom_a) = a.error(&scale, quantile, spread_a[index]);
         let (error_b, freedom_b) = b.error(&scale, quantile, spread_b[index]);
         let error = (error_a + error_b + digits * digits).sqrt();
         let freedom = freedom_a + freedom_b;
         let freedom = if freedom > 0.0 { (error_a + error_b).powi(2) / freedom } else { f64::INFINITY };
-        let reach = student(tail, freedom) * error;
+        let margin = student(tail, freedom) * error;
         let log = (at_b / at_a).ln();
         Difference {
             quantile,
             a: at_a,
             b: at_b,
             ratio: log.exp(),
-            from: (log - reach).exp(),
-            to: (log + reach).exp(),
+            from: (log - margin).exp(),
+            to: (log + margin).exp(),
         }
     };
     QUANTILES.into_iter().enumerate().map(difference).collect()
@@ -221,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_of_student_are_those_of_tables() {
+    fn student_quantiles_match_published_tables() {
         for (tail, freedom, expected) in
             [(0.025, 10.0, 2.228), (0.025, 1e9, 1.960), (0.005, 20.0, 2.845), (0.025, 5.0, 2.571)]
         {
