@@ -1,5 +1,5 @@
-//! Any body of `/add` and `/rm`: it is read or refused, nothing panics, an error is one line of JSON, and the names that come of
-//! it are host names.
+//! Fuzzes the request bodies of `/add` and `/rm`. Each must be accepted or refused without a panic. An error must be
+//! one line of JSON, and added names must be valid host names.
 #![no_main]
 
 use balancer::control::{self, ControlError, replica_names};
@@ -17,12 +17,12 @@ fuzz_target!(|data: &[u8]| {
         let count = selection.count;
         let added = control::add(selection.clone(), &PRESENT, slots_left, wall, &mut rng);
         if let Ok(added) = &added {
-            assert_eq!(added.len() as i64, count, "as many as were asked for");
+            assert_eq!(added.len() as i64, count, "the count matches the request");
             assert!(added.iter().all(|name| replica_names::is_hostname(name) && !PRESENT.contains(&&**name)));
         }
         let removed = control::remove(selection, &PRESENT, &mut rng);
         if let Ok(removed) = &removed {
-            assert_eq!(removed.len() as i64, count, "as many as were asked for");
+            assert_eq!(removed.len() as i64, count, "the count matches the request");
             assert!(removed.iter().all(|name| PRESENT.contains(&&**name)));
         }
         added.and(removed)
@@ -30,7 +30,7 @@ fuzz_target!(|data: &[u8]| {
     if let Err(ControlError(sentence)) = outcome {
         let body = control::error_body(&sentence);
         assert_eq!(body.find('\n'), Some(body.len() - 1), "one line: {body:?}");
-        let body: serde_json::Value = serde_json::from_str(&body).expect("it is JSON");
+        let body: serde_json::Value = serde_json::from_str(&body).expect("the error body is JSON");
         assert_eq!(body["status"], "failure");
     }
 });

@@ -1,5 +1,5 @@
-//! Any Docker Engine: whatever it answers, in whatever pieces and order, nothing panics, and every start and removal of a
-//! container has one result.
+//! Fuzzes the responses of the Docker Engine, in arbitrary pieces and order. Nothing may panic, and every start and
+//! removal of a container must have exactly one result.
 #![no_main]
 
 #[path = "../../systems/balancer/tests/partial_input/test_context.rs"]
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use test_context::TestContext;
 
-/// Responses that lead further than random bytes would.
+/// Valid response bodies, which reach more code than random bytes would.
 const ANSWERS: [&str; 8] = [
     "{}",
     r#"{"ApiVersion":"1.52","MinAPIVersion":"1.44"}"#,

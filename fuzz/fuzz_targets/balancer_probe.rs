@@ -1,4 +1,5 @@
-//! Any replica: whatever it answers to a health check, in whatever pieces, nothing panics and there is one result.
+//! Fuzzes a replica's response to a health check, in arbitrary pieces. Nothing may panic, and the check must have
+//! exactly one result.
 #![no_main]
 
 #[path = "../../systems/balancer/tests/partial_input/test_context.rs"]
@@ -17,7 +18,7 @@ fuzz_target!(|data: &[u8]| {
     let replica = ReplicaInstance::new(1, 1);
     let (at, check) = (Address::Ip(([127, 0, 0, 1], 1).into()), HealthCheck::heartbeat());
     probes.check_health(replica, at, &check, Instant::ZERO, &mut cx);
-    let conn = cx.nth(0).expect("it is dialled");
+    let conn = cx.nth(0).expect("the probe has opened a connection");
     let (mut left, mut results) = (Vec::new(), 0);
     for piece in bytes.chunks(usize::from(*size).max(1)) {
         left.extend_from_slice(piece);
@@ -27,6 +28,6 @@ fuzz_target!(|data: &[u8]| {
         left.drain(..left.len() - rest);
     }
     results += usize::from(probes.on_close(conn, &mut cx).is_some());
-    assert_eq!(results, 1, "one result of one check");
+    assert_eq!(results, 1, "a check has exactly one result");
     assert!(!probes.has(conn) && cx.open.is_empty());
 });

@@ -1,6 +1,6 @@
-//! What another node of a group may say: three groups that talk, and whose messages are changed, repeated, lost and put
-//! out of order on their way, or made up. Whatever comes is taken or refused, and nobody's process ends over it. That all
-//! agree is not asked: who lies with the cluster's key can make two truths.
+//! Fuzzes the messages between three members of a consensus group. Messages are corrupted, duplicated, dropped,
+//! reordered and forged. Each must be accepted or refused without a panic. Agreement is not checked, because a node
+//! that has the cluster's key and forges messages can break it.
 #![no_main]
 
 use consensus::{Config, Effect, Group, Message, ParseError};
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 const NODES: u16 = 3;
 
-/// Messages on their way; over it the oldest are lost.
+/// The maximum number of messages in flight. Beyond it, the oldest are dropped.
 const IN_FLIGHT_MAX: usize = 64;
 
 struct Node {
     group: Group,
     logged: u64,
-    /// It found that two truths had been promised, and stands still, as its system has it do.
-    is_over: bool,
+    /// Whether the node has detected a contradiction. It then halts, as a real system would.
+    is_halted: bool,
 }
 
 struct Cluster {
@@ -39,7 +39,7 @@ impl Cluster {
                 false => Group::new(*me, &all, &[], config, seed),
             };
             group.on_start(Instant::ZERO);
-            Node { group, logged: 0, is_over: false }
+            Node { group, logged: 0, is_halted: false }
         };
         let mut cluster =
             Self { now: Instant::ZERO, nodes: all.iter().map(group).collect(), in_flight: VecDeque::new() };
@@ -48,10 +48,10 @@ impl Cluster {
         cluster
     }
 
-    /// Takes what a group wants done; its disk is as fast as it is asked to be.
+    /// Carries out a group's pending effects. Log writes become durable only when the fuzz input chooses.
     fn work(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if node.is_over {
+        if node.is_halted {
             return;
         }
         let logged = &mut node.logged;
@@ -64,7 +64,8 @@ impl Cluster {
                 Effect::Send { to, message } => {
                     let mut batch = Batch::new();
                     message.write(&mut batch, false);
-                    let archive = batch.envelopes().next().expect("one was written").archive.to_vec();
+                    let archive =
+                        batch.envelopes().next().expect("the batch contains one message").archive.to_vec();
                     self.in_flight.push_back((NodeId(at as u16), to, archive));
                 }
                 Effect::SnapshotWanted => {
@@ -81,27 +82,28 @@ impl Cluster {
     fn receive(&mut self, from: NodeId, to: NodeId, archive: &[u8]) {
         let at = usize::from(to.0 % NODES);
         let node = &mut self.nodes[at];
-        if node.is_over {
+        if node.is_halted {
             return;
         }
         let mut batch = Batch::new();
         batch.carry(archive, false);
         for (message, _) in batch.heard::<Message>().flatten() {
-            node.is_over |= node.group.on_message(self.now, from, message) == Err(ParseError::Contradiction);
+            node.is_halted |=
+                node.group.on_message(self.now, from, message) == Err(ParseError::Contradiction);
         }
         self.work(at);
     }
 
-    /// Has a group do something, unless it stands still.
+    /// Calls `act` on a group, unless its node has halted.
     fn with(&mut self, at: usize, act: impl FnOnce(&mut Group, Instant)) {
-        if !self.nodes[at].is_over {
+        if !self.nodes[at].is_halted {
             act(&mut self.nodes[at].group, self.now);
             self.work(at);
         }
     }
 }
 
-/// Bytes one by one; none when they are over.
+/// The remaining fuzz input, which is read one byte at a time.
 struct Bytes<'a>(&'a [u8]);
 
 impl Bytes<'_> {
@@ -113,9 +115,9 @@ impl Bytes<'_> {
 }
 
 fn step(cluster: &mut Cluster, bytes: &mut Bytes<'_>) -> Option<()> {
-    let what = bytes.one()?;
-    let at = usize::from(what >> 4) % usize::from(NODES);
-    match what & 15 {
+    let action = bytes.one()?;
+    let at = usize::from(action >> 4) % usize::from(NODES);
+    match action & 15 {
         0..=3 => {
             let (from, to, archive) = cluster.in_flight.pop_front()?;
             cluster.receive(from, to, &archive);
@@ -143,7 +145,7 @@ fn step(cluster: &mut Cluster, bytes: &mut Bytes<'_>) -> Option<()> {
             cluster.now += Duration::from_millis(u64::from(bytes.one()?) * 4);
             cluster.with(at, Group::on_timer);
         }
-        12 if cluster.nodes[at].is_over => {}
+        12 if cluster.nodes[at].is_halted => {}
         12 => {
             let entry = vec![bytes.one()?; 3];
             cluster.with(at, |group, now| {
@@ -156,7 +158,7 @@ fn step(cluster: &mut Cluster, bytes: &mut Bytes<'_>) -> Option<()> {
         }),
         14 => cluster.with(at, Group::campaign),
         _ => {
-            // From anybody, a stranger too.
+            // Forge a message from any node, including nodes outside the group.
             let from = NodeId(u16::from(bytes.one()?) % (NODES + 2));
             let length = usize::from(bytes.one()?).min(bytes.0.len());
             let (archive, rest) = bytes.0.split_at(length);

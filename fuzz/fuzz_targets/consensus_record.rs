@@ -1,5 +1,5 @@
-//! A record of a group as it may lie on a disk that lost or changed some of it: read, or refused. What is read here is
-//! behind the log's own checksum, so that it is only asked to end nobody's process as it is read.
+//! Fuzzes the replay of a consensus record that was truncated or corrupted on disk. The log's checksum normally detects
+//! such damage first, so the only requirement is that the record is accepted or refused without a panic.
 #![no_main]
 
 use consensus::{Config, Group};

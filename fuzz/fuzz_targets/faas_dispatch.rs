@@ -1,4 +1,5 @@
-//! Frames between service and worker, in two pieces and whole, must be the same, and what was read can be written.
+//! Fuzzes the frames between the faas service and a worker. Parsing must give the same result whether the input arrives
+//! whole or in two pieces, and parsed frames must round-trip.
 #![no_main]
 
 #[path = "../../runtime/wire/tests/wire/pieces.rs"]
@@ -11,15 +12,15 @@ use wire::Outcome;
 fn read(bytes: &[u8]) -> Outcome<String, String> {
     let read = protocol::read_frame(bytes);
     match &read {
-        Outcome::Done { value, used } => again(value, &bytes[..*used]),
+        Outcome::Done { value, used } => check_round_trip(value, &bytes[..*used]),
         Outcome::Partial { need } => assert!(*need <= HEADER + protocol::BODY_MAX),
         Outcome::Fault(_) => {}
     }
     pieces::text(read)
 }
 
-/// There is one way to write a list of tasks or reports, so that what is read and written again is the same.
-fn again(message: &Frame<'_>, bytes: &[u8]) {
+/// Checks that a list of tasks or reports encodes back to the same bytes. Each list has only one encoding.
+fn check_round_trip(message: &Frame<'_>, bytes: &[u8]) {
     assert!(bytes.len() >= HEADER);
     let mut written = Vec::new();
     match message {
@@ -28,7 +29,7 @@ fn again(message: &Frame<'_>, bytes: &[u8]) {
             tasks.clone().for_each(|task| frame.push(&task));
             frame.end();
         }
-        // A longer sentence than is written is read all the same.
+        // The reader accepts longer text than the writer produces, so only short frames must round-trip.
         Frame::ResultReady { session, reports } if bytes.len() <= protocol::TEXT_MAX => {
             let mut frame = ReportFrame::begin(&mut written, *session);
             reports.clone().for_each(|report| frame.push(&report));

@@ -1,4 +1,5 @@
-//! Any bytes as a pickle: a walk never panics, never reads what is not there, and every cut of what is whole is a cut.
+//! Fuzzes the pickle scanner. It must not panic or read out of bounds, and it must report a prefix of a valid pickle as
+//! truncated.
 #![no_main]
 
 use faas::pickle::{PickleError, inspect, inspect_function};

@@ -1,4 +1,5 @@
-//! Any bytes as the body of a request: it is read or refused with JSON that says what is wrong; and any text as base64.
+//! Fuzzes the request bodies of faas, which must be accepted or refused with a JSON error. Also checks that base64 and
+//! task IDs round-trip.
 #![no_main]
 
 use faas::api::validation::{self, ValidationError};

@@ -1,4 +1,4 @@
-//! Frames in two pieces and whole must be the same.
+//! Checks that a frame parses the same whether it arrives whole or in two pieces.
 #![no_main]
 
 #[path = "../../runtime/wire/tests/wire/pieces.rs"]

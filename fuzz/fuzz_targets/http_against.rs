@@ -1,5 +1,5 @@
-//! The same bytes, read by this crate and by hyper's server: where both take a request, it must be the same request with
-//! the same body; where they differ, the difference must be one of those that are explained here.
+//! Differential fuzzing of our HTTP request parser against hyper's server. If both accept a request, they must agree on
+//! its head and body. Any other difference must be one of those explained in this file.
 #![no_main]
 
 use http_body_util::{BodyExt, Empty};
@@ -17,20 +17,21 @@ use std::task::{Context, Poll, Waker};
 use wire::Outcome;
 use wire::http::{Body, Fault, Limits, RequestReader};
 
-/// Polls in which hyper must have come to an end: its input never makes it wait.
+/// The number of polls within which hyper must finish. Its input never blocks.
 const POLLS_MAX: usize = 10_000;
 
-/// A request as both can tell it. Field names in small letters, sorted, since hyper keeps them in a map.
+/// A request in a form that both parsers can produce. Field names are in lower case and sorted, because hyper keeps
+/// them in a map.
 #[derive(Debug, PartialEq, Eq)]
-struct Told {
+struct ParsedRequest {
     method: String,
     target: String,
     fields: Vec<(String, Vec<u8>)>,
-    /// None if it did not come whole.
+    /// `None` if the body is incomplete.
     payload: Option<Vec<u8>>,
 }
 
-/// A connection whose bytes are all there, and whose answers nobody reads.
+/// An in-memory connection whose input is all available and whose output is discarded.
 struct Memory<'b>(&'b [u8]);
 
 impl Read for Memory<'_> {
@@ -60,18 +61,22 @@ impl Write for Memory<'_> {
     }
 }
 
-/// What hyper makes of it.
-fn theirs(bytes: &[u8]) -> Vec<Told> {
+/// Returns the requests that hyper parses.
+fn theirs(bytes: &[u8]) -> Vec<ParsedRequest> {
     let all = RefCell::new(Vec::new());
     let service = service_fn(|request: hyper::Request<Incoming>| async {
         let (head, body) = request.into_parts();
         let target = head.uri.to_string();
         let fields = head.headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec()));
-        let mut told =
-            Told { method: head.method.to_string(), target, fields: fields.collect(), payload: None };
-        told.fields.sort();
+        let mut parsed = ParsedRequest {
+            method: head.method.to_string(),
+            target,
+            fields: fields.collect(),
+            payload: None,
+        };
+        parsed.fields.sort();
         let index = all.borrow().len();
-        all.borrow_mut().push(told);
+        all.borrow_mut().push(parsed);
         if let Ok(body) = body.collect().await {
             all.borrow_mut()[index].payload = Some(body.to_bytes().to_vec());
         }
@@ -87,14 +92,14 @@ fn theirs(bytes: &[u8]) -> Vec<Told> {
         let mut polls = 0;
         while connection.as_mut().poll(&mut context).is_pending() {
             polls += 1;
-            assert!(polls < POLLS_MAX, "hyper waits for nothing");
+            assert!(polls < POLLS_MAX, "hyper did not finish although all input is available");
         }
     }
     all.into_inner()
 }
 
-/// What we make of it: whole requests, and how it ended.
-fn ours(bytes: &[u8]) -> (Vec<Told>, Option<Fault>, bool) {
+/// Returns the requests that our parser finds, its error if any, and whether the connection is persistent.
+fn ours(bytes: &[u8]) -> (Vec<ParsedRequest>, Option<Fault>, bool) {
     let limits = Limits::default();
     let (mut reader, mut at, mut all) = (RequestReader::new(limits), 0, Vec::new());
     while at < bytes.len() {
@@ -107,8 +112,8 @@ fn ours(bytes: &[u8]) -> (Vec<Told>, Option<Fault>, bool) {
             (String::from_utf8_lossy(field.name()).to_ascii_lowercase(), field.value().to_vec())
         });
         let (method, target) = (head.method.as_str().to_owned(), head.target.to_owned());
-        let mut told = Told { method, target, fields: fields.collect(), payload: None };
-        told.fields.sort();
+        let mut parsed = ParsedRequest { method, target, fields: fields.collect(), payload: None };
+        parsed.fields.sort();
         let (persistent, mut body, mut payload) =
             (head.persistent, Body::new(head.framing, limits), Vec::new());
         at += used;
@@ -122,8 +127,8 @@ fn ours(bytes: &[u8]) -> (Vec<Told>, Option<Fault>, bool) {
                 Err(broken) => fault = Some(broken),
             }
         }
-        told.payload = body.is_done().then_some(payload);
-        all.push(told);
+        parsed.payload = body.is_done().then_some(payload);
+        all.push(parsed);
         if fault.is_some() || !persistent {
             return (all, fault, persistent);
         }
@@ -131,35 +136,35 @@ fn ours(bytes: &[u8]) -> (Vec<Told>, Option<Fault>, bool) {
     (all, None, true)
 }
 
-/// Whether hyper may take what we refuse for this reason. Each is a choice of ours:
+/// Returns whether hyper may accept a request that we refuse with this fault. Each case is deliberate.
 fn is_stricter(fault: Fault) -> bool {
     matches!(
         fault,
-        // A repair that RFC 9112 section 2.2 allows and that differs between programs.
+        // RFC 9112 section 2.2 allows accepting a bare LF, but implementations disagree on how.
         Fault::BareLineFeed
-        // hyper leaves Host and the target's form to the application (RFC 9112 section 3.2 wants a 400).
+        // hyper leaves Host and the target's form to the application (RFC 9112 section 3.2 requires a 400).
         | Fault::HostMissing | Fault::HostRepeated | Fault::HostInvalid | Fault::TargetForm
-        // `#` and what follows is cut off by hyper, bytes over 0x7f are taken as UTF-8.
+        // hyper strips the fragment, and accepts bytes above 0x7f as UTF-8.
         | Fault::TargetByte
-        // Equal lengths, repeated, are one for hyper (allowed by RFC 9112 section 6.3).
+        // hyper merges repeated equal lengths (allowed by RFC 9112 section 6.3).
         | Fault::LengthRepeated
         // hyper lets Transfer-Encoding win and drops Content-Length (allowed by section 6.3, with a warning).
         | Fault::LengthAndCoding
-        // hyper looks at the last coding alone, and hands on what the others made.
+        // hyper checks only the last coding, and passes the body on with the other codings still applied.
         | Fault::CodingUnknown | Fault::CodingRepeated
         // hyper answers 100-continue and leaves other expectations to the application.
         | Fault::Expectation
-        // hyper takes white space behind a chunk's size, up to the line's end.
+        // hyper accepts whitespace between a chunk's size and the end of the line.
         | Fault::ChunkSize
-        // hyper does not look into chunk extensions, and bounds them by 16 KiB together.
+        // hyper does not validate chunk extensions, and only limits their total size to 16 KiB.
         | Fault::ChunkExtension | Fault::ChunkLineTooLong
-        // hyper's bounds are others.
+        // hyper has different limits.
         | Fault::MethodTooLong
     )
 }
 
-/// A target as hyper shows it: its Uri adds the slash that an absolute target may lack and makes the scheme small. None
-/// where it takes no such target at all.
+/// Normalizes a target as hyper does: its `Uri` adds a missing slash to an absolute target and lowercases the scheme.
+/// Returns `None` if hyper rejects the target.
 fn as_uri(target: &str) -> Option<String> {
     target.parse::<Uri>().ok().map(|uri| uri.to_string())
 }
@@ -167,7 +172,7 @@ fn as_uri(target: &str) -> Option<String> {
 fuzz_target!(|bytes: &[u8]| {
     let theirs = theirs(bytes);
     let (ours, fault, persistent) = ours(bytes);
-    let whole = |all: &[Told]| all.iter().take_while(|told| told.payload.is_some()).count();
+    let whole = |all: &[ParsedRequest]| all.iter().take_while(|parsed| parsed.payload.is_some()).count();
     for (index, our) in ours.iter().enumerate() {
         let Some(uri) = as_uri(&our.target) else { return };
         let Some(their) = theirs.get(index) else {
@@ -175,16 +180,17 @@ fuzz_target!(|bytes: &[u8]| {
         };
         assert_eq!((&their.method, &their.target), (&our.method, &uri), "{}", bytes.escape_ascii());
         assert_eq!(their.fields, our.fields, "{}", bytes.escape_ascii());
-        // A Connection with a byte over 0x7f says nothing to hyper; to us its other words count (RFC 9110 section 7.6.1).
+        // hyper ignores a Connection header that has a byte above 0x7f, whereas we still honour its other tokens (RFC
+        // 9110 section 7.6.1).
         let unread = |(name, value): &(String, Vec<u8>)| name == "connection" && !value.is_ascii();
         let ends_comparison = our.fields.iter().any(unread);
         match (&their.payload, &our.payload) {
             (Some(their), Some(our)) => assert_eq!(their, our, "{}", bytes.escape_ascii()),
             (None, None) => return,
-            (None, Some(_)) => panic!("hyper finds no whole body in {}", bytes.escape_ascii()),
+            (None, Some(_)) => panic!("hyper finds no complete body in {}", bytes.escape_ascii()),
             (Some(_), None) => {
                 let explained = fault.is_some_and(is_stricter);
-                assert!(explained, "{fault:?}, and hyper takes {}", bytes.escape_ascii());
+                assert!(explained, "{fault:?}, but hyper accepts {}", bytes.escape_ascii());
                 return;
             }
         }
@@ -194,6 +200,6 @@ fuzz_target!(|bytes: &[u8]| {
     }
     if whole(&theirs) > ours.len() {
         let explained = fault.is_some_and(is_stricter);
-        assert!(explained, "{fault:?} {persistent}, and hyper takes more of {}", bytes.escape_ascii());
+        assert!(explained, "{fault:?} {persistent}, but hyper accepts more of {}", bytes.escape_ascii());
     }
 });

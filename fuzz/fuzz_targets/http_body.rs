@@ -1,43 +1,42 @@
-//! A chunked body cut at every place must be what it is whole; and what is found in it, written again, must be found
-//! again.
+//! Checks that a chunked body parses the same at every split point, and that its payload and trailers round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use wire::http::{Body, Fault, Framing, Limits, chunk};
 
-/// What a body came to.
+/// The result of parsing a body.
 #[derive(Debug, PartialEq, Eq)]
-struct Told {
+struct ParsedBody {
     payload: Vec<u8>,
     trailers: Vec<u8>,
     used: usize,
     end: Result<(), Fault>,
 }
 
-fn read(bytes: &[u8], ends: &[usize]) -> Told {
+fn read(bytes: &[u8], ends: &[usize]) -> ParsedBody {
     let mut body =
         Body::new(Framing::Chunked, Limits { chunk_line_max: 40, body_max: 1 << 40, ..Limits::default() });
-    let mut told = Told { payload: Vec::new(), trailers: Vec::new(), used: 0, end: Ok(()) };
+    let mut parsed = ParsedBody { payload: Vec::new(), trailers: Vec::new(), used: 0, end: Ok(()) };
     for end in ends.iter().copied().chain([bytes.len()]) {
-        while told.used < end && !body.is_done() {
-            let there = &bytes[told.used..end];
-            match body.next(there) {
+        while parsed.used < end && !body.is_done() {
+            let available = &bytes[parsed.used..end];
+            match body.next(available) {
                 Ok(piece) => {
                     assert!(piece.used > 0);
-                    told.payload.extend_from_slice(&there[piece.payload]);
-                    told.trailers.extend_from_slice(&there[piece.trailers]);
-                    told.used += piece.used;
+                    parsed.payload.extend_from_slice(&available[piece.payload]);
+                    parsed.trailers.extend_from_slice(&available[piece.trailers]);
+                    parsed.used += piece.used;
                 }
-                // What a piece held before its fault is not told, so it is not compared.
+                // The parser does not return the part of a piece before an error, so only the error is compared.
                 Err(fault) => {
                     let (payload, trailers) = Default::default();
-                    return Told { payload, trailers, used: 0, end: Err(fault) };
+                    return ParsedBody { payload, trailers, used: 0, end: Err(fault) };
                 }
             }
         }
     }
-    told.end = body.end();
-    told
+    parsed.end = body.end();
+    parsed
 }
 
 fuzz_target!(|bytes: &[u8]| {

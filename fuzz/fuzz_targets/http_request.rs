@@ -1,5 +1,5 @@
-//! HTTP requests with their bodies, in two pieces and whole, must be the same. A head that comes whole and one that was
-//! cut go through two readers, so this compares them too.
+//! Checks that HTTP requests and their bodies parse the same whether they arrive whole or in two pieces. Whole and
+//! split heads take different code paths, so this also compares those.
 #![no_main]
 
 #[path = "../src/limits.rs"]
@@ -18,7 +18,7 @@ fn open() -> pieces::Reader {
     session::session(LIMITS, move |bytes| reader.next(bytes).map(|head| (shown(&head), head.framing)))
 }
 
-/// All that a reader found, and what the small readers make of it.
+/// Formats the parsed head, together with the results of the field, query and path helpers.
 fn shown(head: &RequestHead<'_>) -> String {
     let passed: Vec<_> = head.fields.end_to_end().collect();
     let queried: Vec<_> = pairs(head.query().unwrap_or("")).collect();

@@ -1,4 +1,5 @@
-//! HTTP responses with their bodies, in two pieces and whole, must be the same, whatever was asked.
+//! Checks that HTTP responses and their bodies parse the same whether they arrive whole or in two pieces, for every
+//! kind of request.
 #![no_main]
 
 #[path = "../src/limits.rs"]

@@ -1,5 +1,5 @@
-//! Any bytes in any cuts to an HTTP server: it never panics, responds in the order of the requests, and keeps nothing of a
-//! connection that has ended.
+//! Feeds arbitrary bytes in arbitrary pieces to the HTTP server. It must not panic, must respond in request order, and
+//! must keep no state for a closed connection.
 #![no_main]
 
 #[path = "../../runtime/web/tests/http/test_context.rs"]
@@ -13,7 +13,7 @@ use web::{BodyRule, HttpConfig, HttpEvent, HttpServer, Message, Method, RequestI
 
 const CONN: ConnId = ConnId(Key { index: 0, generation: 1 });
 const ROOM: usize = 256 * 1024;
-/// Requests that wait for their response before the oldest but one is given.
+/// The maximum number of deferred requests. Beyond it, the second oldest is answered.
 const LATER_MAX: usize = 3;
 
 #[derive(Clone, Copy)]
@@ -24,18 +24,18 @@ enum To {
     Socket,
 }
 
-struct Talk {
+struct Session {
     server: HttpServer<To>,
     cx: TestContext,
     left: Vec<u8>,
     asked: u64,
     /// Requests to be answered later, with their number.
     later: Vec<(RequestId, u64)>,
-    /// The body in parts at hand.
+    /// The request whose body is being streamed.
     parts: Option<(RequestId, u64)>,
 }
 
-impl Talk {
+impl Session {
     fn new() -> Self {
         let routes = [
             Route::get("/", To::Whole),
@@ -47,7 +47,7 @@ impl Talk {
         let limits = web::Limits { places_max: 6, message_max: 200, ..web::Limits::default() };
         let host_names = vec!["x".into()];
         let config = HttpConfig { limits, host_names, ..HttpConfig::default() };
-        let mut talk = Self {
+        let mut session = Self {
             server: HttpServer::new(config, routes),
             cx: TestContext { room: ROOM, ..TestContext::default() },
             left: Vec::new(),
@@ -55,8 +55,8 @@ impl Talk {
             later: Vec::new(),
             parts: None,
         };
-        talk.server.on_open(CONN, &mut talk.cx);
-        talk
+        session.server.on_open(CONN, &mut session.cx);
+        session
     }
 
     fn answer(&mut self, (id, number): (RequestId, u64)) {
@@ -88,7 +88,7 @@ impl Talk {
                     assert!(!bytes.is_empty());
                 }
                 HttpEvent::BodyEnd(id) => {
-                    let (known, number) = self.parts.take().expect("a body is whole once");
+                    let (known, number) = self.parts.take().expect("a body ends only once");
                     assert_eq!(known, id);
                     self.answer((id, number));
                 }
@@ -100,7 +100,7 @@ impl Talk {
                 }
             }
             if self.later.len() > LATER_MAX {
-                // Not the oldest: it must wait for it all the same.
+                // Answer out of order. The server must hold this response back until the oldest one has been sent.
                 let chosen = self.later.remove(1);
                 self.answer(chosen);
             }
@@ -110,8 +110,8 @@ impl Talk {
         self.server.publish(1, "", "event", &mut self.cx);
     }
 
-    /// Responses what waits, and reads what could not be read meanwhile.
-    fn settle(&mut self) {
+    /// Answers the deferred requests, and processes the input that was held back in the meantime.
+    fn answer_deferred(&mut self) {
         while !self.later.is_empty() {
             let last = self.later.len() - 1;
             let chosen = self.later.remove(last);
@@ -123,31 +123,34 @@ impl Talk {
     }
 
     fn check(mut self) {
-        self.settle();
+        self.answer_deferred();
         let written = String::from_utf8_lossy(&self.cx.written);
         let numbers: Vec<u64> =
             written.split("<ask ").skip(1).filter_map(|rest| rest.split('>').next()?.parse().ok()).collect();
-        assert!(numbers.is_sorted_by(|one, next| one < next), "answers keep order: {numbers:?}");
+        assert!(numbers.is_sorted_by(|one, next| one < next), "responses are in request order: {numbers:?}");
         self.server.on_close(CONN, DisconnectReason::Reset, &mut self.cx);
-        assert!(self.server.is_empty() && !self.server.has_listeners(1), "nothing is left of the connection");
+        assert!(
+            self.server.is_empty() && !self.server.has_listeners(1),
+            "no state remains for the connection"
+        );
     }
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut whole = Talk::new();
+    let mut whole = Session::new();
     whole.receive(bytes);
     whole.check();
-    // The bytes themselves say where to cut, so that the corpus stays what was sent.
-    let mut talk = Talk::new();
+    // Derive the split points from the bytes themselves, so that corpus entries remain plain HTTP.
+    let mut session = Session::new();
     let mut rest = bytes;
     while let Some(first) = rest.first() {
         let (piece, behind) = rest.split_at(usize::from(first % 23 + 1).min(rest.len()));
-        talk.receive(piece);
+        session.receive(piece);
         rest = behind;
     }
-    let half = talk.cx.ended.is_none() && bytes.len() % 2 == 1;
+    let half = session.cx.ended.is_none() && bytes.len() % 2 == 1;
     if half {
-        talk.server.on_read_closed(CONN, &mut talk.cx);
+        session.server.on_read_closed(CONN, &mut session.cx);
     }
-    talk.check();
+    session.check();
 });

@@ -1,4 +1,4 @@
-//! What another node may send: hellos, link messages, envelopes, and archives that pretend to be messages.
+//! Fuzzes the input from other nodes: hellos, link messages, envelopes and message archives.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -6,7 +6,7 @@ use machine::message::{self, Batch, Message};
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::{Outcome, link};
 
-/// One of each: numbers, text, bytes, lists, options, lists of lists.
+/// A message type that covers numbers, text, bytes, lists, options and nested lists.
 #[derive(Debug, Archive, Serialize, Deserialize)]
 enum Probe {
     Nothing,
@@ -16,15 +16,16 @@ enum Probe {
     Lists(Vec<Vec<u16>>),
 }
 
-/// Reads all of an archive that was found to be a message; it must go out and come in again.
+/// Deserializes an archive that passes validation, and checks that it can be written and validated again.
 fn read(archive: &[u8], blob: bool) {
     let mut batch = Batch::new();
     batch.carry(archive, blob);
-    for (said, heard_blob) in batch.heard::<Probe>().flatten() {
-        assert_eq!(blob, heard_blob);
-        let said: Probe = rkyv::deserialize::<Probe, rkyv::rancor::Failure>(said).expect("a checked archive");
+    for (probe, received_blob) in batch.heard::<Probe>().flatten() {
+        assert_eq!(blob, received_blob);
+        let probe: Probe =
+            rkyv::deserialize::<Probe, rkyv::rancor::Failure>(probe).expect("a checked archive");
         let mut again = Batch::new();
-        said.write(&mut again, blob);
+        probe.write(&mut again, blob);
         assert!(again.heard::<Probe>().all(|heard| heard.is_ok()));
     }
 }

@@ -1,4 +1,4 @@
-//! Replies in two pieces and whole must be the same.
+//! Checks that a RESP reply parses the same whether it arrives whole or in two pieces.
 #![no_main]
 
 #[path = "../../runtime/wire/tests/wire/pieces.rs"]
@@ -18,7 +18,7 @@ fn open() -> pieces::Reader {
     })
 }
 
-/// Every list must hold as many elements as it says. As deep as `depth_max` at most.
+/// Checks that every aggregate has its declared number of elements. The recursion is bounded by `depth_max`.
 fn walk(reply: &Reply<'_>) {
     if let Reply::Array(many) | Reply::Set(many) | Reply::Map(many) | Reply::Push(many) = reply {
         assert_eq!(many.iter().inspect(walk).count(), many.len());

@@ -1,4 +1,4 @@
-//! Requests in two pieces and whole must be the same.
+//! Checks that a RESP request parses the same whether it arrives whole or in two pieces.
 #![no_main]
 
 #[path = "../../runtime/wire/tests/wire/pieces.rs"]

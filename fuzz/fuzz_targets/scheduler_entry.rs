@@ -1,5 +1,5 @@
-//! An entry of the log as it may lie on a disk or come from another node: read, or a fault. One that is read can be
-//! applied by a store, whatever it says.
+//! Fuzzes the scheduler's log entries and snapshots, as read from disk or received from another node. Any entry that
+//! parses must round-trip, and a store must be able to apply it without a panic.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

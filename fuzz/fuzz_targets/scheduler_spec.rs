@@ -1,4 +1,5 @@
-//! A job as strangers send it: refused with a sentence, or a command that can be said.
+//! Fuzzes job specifications from untrusted clients. Each must be refused, or give a command of bounded size without
+//! NUL bytes.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! What the targets of both roles of HTTP have in common.
+//! The parser limits shared by the HTTP request and response targets.
 
 use wire::http::Limits;
 
