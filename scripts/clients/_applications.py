@@ -1,11 +1,11 @@
-"""Web applications as people write them, none of which knows of a balancer, and the commands that people start them with.
+"""Ordinary web applications that are unaware of the balancer, and the usual commands to start them.
 
-`with applications() as folder:` writes them into a folder, and `with Replica("Flask", folder) as replica:` runs one there on
-a free port, as somebody else would. Those that compute have the same pages:
+`with applications() as folder:` writes them to a directory, and `with Replica("Flask", folder) as replica:` runs
+one of them on a free port, independently of the balancer. The dynamic applications all have the same routes:
 
-- `/` greets; `/login` sets a cookie, Secure where the application believes that it is asked by TLS, and redirects to
-  `/who`, which tells what the application knows of the client;
-- `/upload` tells the hash of what it is sent, `/events` never ends, and `/echo` is a WebSocket where there is one.
+- `/` returns a greeting. `/login` sets a cookie (Secure if the application sees an HTTPS request) and redirects to
+  `/who`, which returns the URL, client address, cookie and headers that the application sees.
+- `/upload` returns the hash of the body, `/events` streams events, and `/echo` is a WebSocket where supported.
 """
 
 import contextlib
@@ -187,7 +187,7 @@ async def echo(receive, send):
         await send({"type": "websocket.send", "text": message.get("text"), "bytes": message.get("bytes")})
 """
 
-# `absolute_redirect off`, as behind any proxy: nginx would name the port at which it listens itself.
+# Behind any proxy, nginx needs `absolute_redirect off`. Otherwise its redirects contain its own port.
 NGINX = """
 daemon off;
 pid PORT.pid;
@@ -201,7 +201,7 @@ http {
 }
 """
 
-# As typed into a configuration file.
+# The commands as they would appear in the balancer's configuration file.
 GUNICORN = "gunicorn --log-level warning --bind {host}:{port}"
 COMMANDS = {
     "Flask": f"{GUNICORN} with_flask:app",
@@ -227,14 +227,14 @@ FILES = {
 
 @contextlib.contextmanager
 def applications():
-    """A folder with all of them, from which their commands work."""
+    """Yields a directory that contains all applications. Their commands must be run from it."""
     assert (NODE_MODULES / "ws").exists(), f"{NODE_MODULES} lacks ws: copy scripts/clients/node/ there, and `npm ci`"
-    # As after `source bin/activate`; Debian has nginx where only root looks.
+    # Set PATH as `source bin/activate` would. Debian installs nginx in /usr/sbin.
     os.environ["PATH"] = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"
     os.environ["NODE_PATH"] = str(NODE_MODULES)
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         folder = pathlib.Path(name)
-        folder.chmod(0o755)  # nginx's workers are nobody
+        folder.chmod(0o755)  # nginx's workers run as the user `nobody`
         for name, text in FILES.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text)
@@ -243,7 +243,7 @@ def applications():
 
 
 class Replica(WebServer):
-    """An application by its name in COMMANDS."""
+    """Runs the application that has this name in COMMANDS."""
 
     def __init__(self, name, folder):
         super().__init__(name)

@@ -1,6 +1,6 @@
-"""A browser of one's own: Chromium without a window, spoken to by its own protocol.
+"""Runs a headless Chromium and controls it through the DevTools protocol.
 
-`with Browser() as browser:` has one page. What goes wrong on its console is in `browser.wrong`.
+`with Browser() as browser:` opens one page. Its exceptions and log entries are collected in `browser.wrong`.
 """
 
 import base64
@@ -20,13 +20,13 @@ WAIT_SECONDS_MAX = 60
 
 
 class Browser:
-    """One headless Chromium with one page, spoken to by its own protocol; given more options if need be."""
+    """A headless Chromium with one page. `options` are added to its command line."""
 
     def __init__(self, *options):
         self.options = options
 
     def __enter__(self):
-        # Processes that the browser leaves behind may still write there when it is emptied.
+        # Chromium's child processes may still be writing to the directory when it is removed.
         self.folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         command = [
             "chromium",
@@ -69,12 +69,12 @@ class Browser:
         number = next(self.numbers)
         self.wire.send(json.dumps({"id": number, "method": method, "params": parameters}))
         while True:
-            told = json.loads(self.wire.recv(timeout=WAIT_SECONDS_MAX))
-            if told.get("id") == number:
-                assert "error" not in told, f"{method}: {told}"
-                return told["result"]
-            if told.get("method") in ("Runtime.exceptionThrown", "Log.entryAdded"):
-                self.wrong.append(told["params"])
+            message = json.loads(self.wire.recv(timeout=WAIT_SECONDS_MAX))
+            if message.get("id") == number:
+                assert "error" not in message, f"{method}: {message}"
+                return message["result"]
+            if message.get("method") in ("Runtime.exceptionThrown", "Log.entryAdded"):
+                self.wrong.append(message["params"])
 
     def value(self, script):
         found = self.ask("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)

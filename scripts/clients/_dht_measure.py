@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Measures the requests per CPU-second of dht beside Redis or Valkey, with redis-benchmark and 50 connections.
+"""Measures the requests per CPU-second of dht, Redis and Valkey, with redis-benchmark and 50 connections.
 
     _dht_measure.py target/release/dht PEER [PEER ...]
 
-Each PEER is the path of a redis-server or valkey-server. The servers take turns for each cell, which has the median of the rounds
-divided by that of the better peer, and then both in thousands. On one core, the server and the client have a CPU each. On all
-cores, nothing is pinned but dht's own threads, so the client shares the CPUs with the server. The machine must be otherwise idle.
+Each PEER is the path of a redis-server or valkey-server. The servers are measured in turn. Each cell of the table shows
+the ratio of dht's median to the best peer's median, followed by both medians in thousands. In the one-core set-ups, the
+server and the client have a CPU each. On all cores, only dht's own threads are pinned, so the client shares the CPUs
+with the server. The machine must be otherwise idle.
 """
 
 import argparse

@@ -1,8 +1,8 @@
-"""What a page in markdown has people type, and what it shows them below.
+"""Extracts the commands and their expected output from a Markdown page.
 
-Commands are the lines of a block marked `sh`, and those behind `$ ` in any other. A block whose first line is a comment with a
-file name is that file, and so is what `$ cat FILE` shows. `<!-- not run: REASON -->` before a block says why it cannot be run,
-and `<!-- copy of PATH -->` that it shows that file of the tree.
+Commands are the lines of an `sh` block, and the lines that start with `$ ` in any other block. A block whose first line
+is a comment with a file name defines that file, as does the output shown for `$ cat FILE`. `<!-- not run: REASON -->`
+before a block skips it, and `<!-- copy of PATH -->` declares it to be a copy of that file in the repository.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ import subprocess
 BLOCK = re.compile(r"^(?:<!-- not run:(?P<reason>.*)-->\n)?```(?P<kind>\w*).*\n(?P<text>(?s:.*?))^```$", re.MULTILINE)
 FILE = re.compile(r"(?:#|//) ([\w-][\w./-]*\.\w+)$")
 COPY = re.compile(r"^<!-- copy of (\S+) -->\n```.*\n((?s:.*?))^```$", re.MULTILINE)
-# Two spaces set a comment off from its command.
+# A comment is separated from its command by at least two spaces.
 COMMENT = re.compile(r" {2,}# .*$")
 SHOWN_FILE = re.compile(r"cat ([\w-][\w./-]*)$")
-# A number as such has to be as it is shown; the digits of anything else, a time or a name, may be others.
+# A plain number must match exactly. Other words with digits, such as times or names, may differ.
 NUMBER = re.compile(r"\W*\d+\W*$")
 WITH_DIGIT = re.compile(r"\w*\d\w*")
 
@@ -45,7 +45,7 @@ def read(text: str) -> Page:
         first = text.count("\n", 0, block.start("text")) + 1
         lines = block["text"].splitlines()
         if block["reason"] is not None:
-            assert block["reason"].strip(), f"line {first}: `not run` wants a reason"
+            assert block["reason"].strip(), f"line {first}: `not run` requires a reason"
             page.not_run.append((first, block["reason"].strip()))
         elif lines and (file := FILE.match(lines[0])):
             page.files[file[1]] = block["text"]
@@ -69,7 +69,7 @@ def commands(first: int, lines: list[str], all_are: bool) -> list[Command]:
 
 
 def is_open(text: str) -> bool:
-    """Whether a shell would wait for another line: it says so of quotes, loops and what follows `<<`."""
+    """Returns whether the shell would wait for another line, as it does in an open quote, loop or here-document."""
     if text.endswith("\\"):
         return True
     checked = subprocess.run(["bash", "-n", "-c", text], check=False, capture_output=True, text=True, timeout=10)
@@ -86,7 +86,7 @@ def shown_files(found: list[Command]) -> dict[str, str]:
 
 
 def matches(shown: str, printed: str) -> bool:
-    """Whether a line is what the page shows; where it ends without a new one, a program's log may go on behind it."""
+    """Returns whether `printed` starts with `shown`. Log output may follow if the line has no trailing newline."""
     return re.match(r"\s+".join(map(pattern, shown.split())) + r"(?:(?<!\w)|(?!\w))", printed.strip()) is not None
 
 

@@ -1,9 +1,12 @@
-"""The same work by the package `ringwise`, `concurrent.futures`, Dask and Celery: how many lines it takes, tasks a second, and how
-long a lone task takes. Each in turn with two workers, medians of some rounds.
+"""Compares the `ringwise` package with `concurrent.futures`, Dask and Celery on the same work.
+
+It reports lines of code, tasks per second and the latency of a single task. The systems run in turn with two workers
+each, and the figures are medians of several rounds.
 
     python _faas_peers.py FAAS_PROGRAM
 
-Python needs the package of systems/faas/client, `distributed`, `celery`, `redis` and `packaging`; Celery's Redis is started here.
+It needs the package in systems/faas/client, `distributed`, `celery`, `redis` and `packaging`. The script starts
+Celery's Redis server itself.
 """
 
 import contextlib
@@ -22,7 +25,7 @@ LONE = 100
 ROUNDS = 3
 WAIT_SECONDS_MAX = 300
 
-# What somebody writes: the function, where it runs, and `results`. What stands in {braces} is this measurement's.
+# The program that a user would write for each system. This script fills in the {placeholders}.
 PROGRAMS = {
     "ringwise": """
 from ringwise import Client
@@ -57,7 +60,7 @@ if __name__ == "__main__":
     results = [task.get() for task in [square.delay(number) for number in range({tasks})]]
 """,
 }
-# Behind the program: the same once more with all workers awake, and tasks one at a time.
+# Appended to each program. It times the same work again with warm workers, and then times single tasks.
 MEASURED = """
 if __name__ == "__main__":
     import statistics, time
@@ -77,7 +80,7 @@ SINGLE = {"Celery": "square.delay(number).get(interval=0.0005)"}
 
 @contextlib.contextmanager
 def celery_worker(folder, redis):
-    """A worker as Celery's documents start it."""
+    """Starts a worker as Celery's documentation recommends."""
     command = [sys.executable, "-m", "celery", "-A", "program", "worker", "-c", "2", "-l", "ERROR"]
     environment = {**os.environ, "C_FORCE_ROOT": "1"}
     with subprocess.Popen(
@@ -88,7 +91,7 @@ def celery_worker(folder, redis):
 
 
 def measure(name, places):
-    """Tasks a second, and milliseconds for a lone one."""
+    """Returns the tasks per second, and the latency of a single task in milliseconds."""
     program = PROGRAMS[name].strip() + "\n"
     again = program.splitlines()[-1].strip()
     single = SINGLE.get(name, "client.submit(square, number).result()")

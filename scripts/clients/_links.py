@@ -1,4 +1,4 @@
-"""Links of pages in markdown: to a file, to a heading of one, or to a heading of the page itself."""
+"""Checks the links in Markdown pages to files and to headings."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 
 
 def broken(page: pathlib.Path) -> Iterator[str]:
-    """The links that lead nowhere."""
+    """Yields a message for each broken link."""
     for file, heading in LINK.findall(BLOCK.sub("", page.read_text())):
         target = page.parent / file if file else page
         if not target.exists():
-            yield f"links {file}, which is not there"
+            yield f"links {file}, which does not exist"
         elif heading and heading not in headings(target):
-            yield f"links {file}#{heading}, a heading that is not there"
+            yield f"links {file}#{heading}, a heading that does not exist"
 
 
 def headings(page: pathlib.Path) -> set[str]:
-    """As GitHub names them: small letters, hyphens for spaces, and no other signs."""
+    """Returns the anchors of a page as GitHub forms them: lower case, hyphens for spaces, and no punctuation."""
     found = HEADING.findall(BLOCK.sub("", page.read_text()))
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in found}

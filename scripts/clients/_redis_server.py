@@ -1,4 +1,4 @@
-"""A redis-server of one's own: the measure of a dht's answers, and where its users come from."""
+"""Runs a private redis-server, as the reference for dht's replies and as a source of data to import."""
 
 import contextlib
 import os
@@ -15,12 +15,12 @@ START_SECONDS_MAX = 20
 
 
 def installed():
-    """The redis-server 7 of this machine."""
+    """Returns the path of this machine's redis-server 7."""
     return shutil.which("redis-server") or sys.exit("  redis-server 7 is missing here: apt-get install redis-server")
 
 
 class Redis:
-    """One that saves nothing by itself, in a folder of its own; `options` are those of redis.conf, with _ for -."""
+    """A server in a temporary directory, with persistence off. `options` are redis.conf settings, with _ for -."""
 
     def __init__(self, program=None, **options):
         self.program = program or installed()

@@ -1,6 +1,6 @@
-"""Somebody who looks at every page of a site that is one of _applications.py, by libraries that people have.
+"""Checks every route of an application from _applications.py, using common client libraries.
 
-Each function takes the site's address without a slash at its end. By `https` it is asked with the session's certificate.
+Each function takes the site's URL without a trailing slash. HTTPS requests trust the session's certificate.
 """
 
 import hashlib
@@ -18,7 +18,7 @@ EVENTS = 3
 
 
 class FromAddress(HTTPAdapter):
-    """Connects from an address that can be told from others of this machine."""
+    """Connects from a given source address, so that the server can identify this client."""
 
     def __init__(self, address):
         self.address = address
@@ -29,7 +29,7 @@ class FromAddress(HTTPAdapter):
 
 
 class Visitor(requests.Session):
-    """A browser's part of HTTP: cookies, connections that are kept, a certificate that is trusted."""
+    """A session that behaves like a browser: it keeps cookies and connections, and trusts `certificate`."""
 
     def __init__(self, address="127.0.0.1", certificate=None):
         super().__init__()
@@ -51,7 +51,7 @@ def greets(visitor, site):
 
 
 def logs_in(visitor, site):
-    """A cookie and a redirect; what the application knows afterwards."""
+    """Checks the login cookie and redirect, and returns the application's view of the client."""
     visitor.cookies.clear()
     answer = visitor.get(f"{site}/login", allow_redirects=False)
     assert answer.headers["Location"] == f"{site}/who", (site, answer.status_code, answer.headers)
@@ -67,8 +67,8 @@ def uploads(visitor, site):
     assert answer.text == BIG_HASH, (answer.status_code, answer.text[:200])
 
 
-def hears_events(visitor, site):
-    """They come although the answer never ends; how many milliseconds lie between them."""
+def receives_events(visitor, site):
+    """Checks that events arrive while the response is still open. Returns the milliseconds between them."""
     times = []
     with visitor.get(f"{site}/events", stream=True) as answer:
         assert answer.headers["Content-Type"].startswith("text/event-stream"), answer.headers
@@ -80,8 +80,8 @@ def hears_events(visitor, site):
     return [round((after - before) * 1000) for before, after in itertools.pairwise(times)]
 
 
-def talks(site, context=None):
-    """A WebSocket that gives back what it is sent."""
+def echoes_over_websocket(site, context=None):
+    """Checks that the WebSocket echoes its messages."""
     address = site.replace("http", "ws", 1) + "/echo"
     with connect(address, ssl=context, proxy=None, max_size=None, open_timeout=WAIT_SECONDS_MAX) as socket:
         for message in ("a word", b"\0bytes", "x" * 100_000):
@@ -90,7 +90,7 @@ def talks(site, context=None):
 
 
 def reads_files(visitor, site):
-    """Redirect to a folder, and what has not changed is not sent again."""
+    """Checks directory redirects, conditional requests and a large download."""
     moved = visitor.get(f"{site}/folder", allow_redirects=False)
     assert (moved.status_code, moved.headers["Location"]) == (301, "/folder/"), moved.headers
     assert "from a folder" in visitor.get(f"{site}/folder").text
@@ -111,8 +111,8 @@ def reads_ranges(visitor, site):
     assert visitor.get(f"{site}/big", headers={"Range": f"bytes={len(BIG)}-"}).status_code == 416
 
 
-def looks_at(visitor, site, name):
-    """Everything that the application of this name has; what there is to say of it."""
+def check_application(visitor, site, name):
+    """Checks every feature of the application `name`, and returns a short summary."""
     greets(visitor, site)
     if name in STATIC_SITES:
         reads_files(visitor, site)
@@ -121,7 +121,7 @@ def looks_at(visitor, site, name):
         return "files"
     logs_in(visitor, site)
     uploads(visitor, site)
-    between = hears_events(visitor, site)
+    between = receives_events(visitor, site)
     if name in WITH_WEBSOCKETS:
-        talks(site)
+        echoes_over_websocket(site)
     return f"events after {between} ms"

@@ -1,7 +1,8 @@
-"""Servers that people have, each a process of its own on a free port, with the requests that it has answered by its own log.
+"""Runs common web servers on free ports, and counts the requests in their access logs.
 
-`with WebServer("gunicorn sync") as server:` gives `server.url` and, when the load is over, `server.answered()`. They differ
-in what a load generator must bear: some close after each answer, nginx after a thousand, one ends a body by closing.
+`with WebServer("gunicorn sync") as server:` provides `server.url` and, after the load, `server.answered()`. The servers
+handle connections differently: some close after each response, nginx closes after a thousand, and one closes to mark
+the end of the body.
 """
 
 import contextlib
@@ -34,7 +35,7 @@ require("http").createServer((request, response) => {
 }).listen(Number(process.argv[2]), "127.0.0.1");
 """
 
-# The oldest way to end a body: the answer says no length, and the connection ends.
+# An HTTP/1.0 server that sends no Content-Length and ends the body by closing the connection.
 UNTIL_CLOSE = """
 import os, socketserver, sys
 class Handler(socketserver.StreamRequestHandler):
@@ -50,7 +51,7 @@ class Server(socketserver.ThreadingTCPServer):
 Server(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
 
-# What Debian's nginx.conf says of connections and requests is what nginx does without it.
+# nginx's defaults for connections and requests match those in Debian's nginx.conf.
 NGINX = """
 daemon off;
 pid nginx.pid;
@@ -76,7 +77,7 @@ COMMANDS = {
 
 
 class WebServer:
-    """One running server, by its name in COMMANDS."""
+    """Runs the server that has this name in COMMANDS."""
 
     def __init__(self, name):
         self.name = name
@@ -84,7 +85,7 @@ class WebServer:
     def __enter__(self):
         with contextlib.ExitStack() as started:
             self.folder = pathlib.Path(started.enter_context(tempfile.TemporaryDirectory()))
-            self.folder.chmod(0o755)  # nginx's workers are nobody
+            self.folder.chmod(0o755)  # nginx's workers run as the user `nobody`
             self.port = free_ports(1)[0]
             files = {"hello.py": HELLO, "hello.js": NODE, "until_close.py": UNTIL_CLOSE, "nginx.conf": NGINX}
             for name, text in {**files, "index.html": "hello\n"}.items():
@@ -119,6 +120,6 @@ class WebServer:
             self.process.wait()
 
     def answered(self):
-        """The requests in its log that it answered well."""
+        """Returns the number of successful requests in the access log."""
         lines = (self.folder / "access.log").read_text().splitlines()
         return sum('"GET /' in line and '" 200' in line for line in lines)

@@ -1,6 +1,7 @@
-"""The access log as its readers need it: a line for each request whatever became of it, in a file that may be rotated.
+"""Tests that the access log has one line per request, whatever its outcome, and survives rotation.
 
-`balancer_access_log.py BALANCER cost` measures with wrk what the log costs instead, which takes two quiet minutes.
+`balancer_access_log.py BALANCER cost` instead measures the cost of logging with wrk. That takes two minutes and needs
+an idle machine.
 """
 
 import contextlib
@@ -20,10 +21,10 @@ from _balancer import Balancer, say, until
 
 GET = b"GET /home HTTP/1.1\r\nHost: a\r\n\r\n"
 AT_ONCE = 20
-# Lines of this length fill a pipe that nobody reads (64 KiB) many times over.
+# Lines of this length overflow an unread pipe (64 KiB) many times over.
 LONG_PATH = "/" + "a" * 4000
 UNREAD = 100
-# The combined format as log tools read it, and what is behind it.
+# The standard combined log format, followed by the balancer's own fields.
 COMBINED = re.compile(
     r'\S+ - - \[\d\d/[A-Z][a-z]{2}/\d{4}:\d\d:\d\d:\d\d \+0000\] "([^"]*)" (\d{3}|-) (\d+) "([^"]*)" "([^"]*)"'
     r" replica=\S+ retries=\d+ wait_ms=\S+ response_ms=\S+ total_ms=\d+\.\d( cut)?"
@@ -36,11 +37,11 @@ CONNECTIONS = 50
 
 @contextlib.contextmanager
 def logging(*options):
-    """A balancer with an access log of JSON lines, and the path of that."""
+    """Yields a balancer that writes a JSON access log, and the path of the log."""
     with tempfile.TemporaryDirectory() as folder:
         path = pathlib.Path(folder, "access.log")
         log = ["--access-log", str(path), "--access-log-format", "json"]
-        # A replica that is stopped for a moment is not to be replaced.
+        # A long heartbeat interval keeps a briefly stopped replica from being replaced.
         with Balancer(*log, "--heartbeat-interval", "30s", *options) as balancer:
             yield balancer, path
 
@@ -50,7 +51,7 @@ def lines(path):
 
 
 def entries(path, count):
-    """All lines of the file, when there are as many."""
+    """Waits until the log has exactly `count` lines, and returns them parsed."""
     until(lambda: len(lines(path)) >= count, lambda: f"{count} lines, not {lines(path)}")
     found = [json.loads(line) for line in lines(path)]
     assert len(found) == count, found
@@ -63,7 +64,7 @@ def stop_one_replica(balancer):
     # A thread that runs on another core may still answer.
     until(
         lambda: all(state_of(stat) == "T" for stat in pathlib.Path(f"/proc/{pid}/task").glob("*/stat")),
-        "it stands still",
+        "the replica has stopped",
     )
     return pid
 
@@ -72,7 +73,7 @@ def state_of(stat):
     return stat.read_text().rsplit(")", 1)[1].split()[0]
 
 
-def test_a_line_says_what_was_asked_and_answered():
+def test_a_line_records_the_request_and_response():
     with logging("--replicas", "1") as (balancer, path):
         balancer.settled(1)
         headers = {"User-Agent": 'a "quoted" \\ one', "Referer": "http://a/"}
@@ -99,14 +100,14 @@ def test_a_line_says_what_was_asked_and_answered():
         assert found[404]["target"] == "/nothing" and found[400]["method"] is None, found
 
 
-def test_a_request_that_was_tried_again_has_one_line():
+def test_a_retried_request_has_one_line():
     with logging("--replicas", "2") as (balancer, path), contextlib.ExitStack() as stack:
         balancer.settled(2)
         stopped = stop_one_replica(balancer)
         conns = [stack.enter_context(socket.create_connection(balancer.http, timeout=30)) for _ in range(AT_ONCE)]
         for conn in conns:
             conn.sendall(GET)
-        until(lambda: len(lines(path)) + balancer.metric("balancer_in_flight") == AT_ONCE, "all are on their way")
+        until(lambda: len(lines(path)) + balancer.metric("balancer_in_flight") == AT_ONCE, "all are forwarded")
         os.kill(stopped, signal.SIGKILL)
         for conn in conns:
             assert conn.recv(65536).startswith(b"HTTP/1.1 200 ")
@@ -121,13 +122,13 @@ def test_a_client_that_hung_up_has_a_line_too():
         stopped = stop_one_replica(balancer)
         with socket.create_connection(balancer.http) as conn:
             conn.sendall(GET)
-            until(lambda: balancer.metric("balancer_in_flight") == 1, "the replica has it")
+            until(lambda: balancer.metric("balancer_in_flight") == 1, "the replica has the request")
         [entry] = entries(path, 1)
         os.kill(stopped, signal.SIGCONT)
         assert entry["cut"] and entry["target"] == "/home" and entry["response_ms"] is None, entry
 
 
-def test_a_rotated_file_goes_on_and_no_line_is_lost():
+def test_rotation_loses_no_line():
     with logging("--replicas", "2") as (balancer, path):
         balancer.settled(2)
         moved = path.with_name("access.log.1")
@@ -151,26 +152,26 @@ def test_the_last_lines_are_written_before_the_program_ends():
     assert len(written) == 50 and all(COMBINED.fullmatch(line) for line in written), written
 
 
-def test_a_reader_that_has_stopped_holds_up_nobody():
+def test_a_stalled_log_reader_does_not_block_requests():
     with Balancer("--access-log", "-", "--replicas", "1") as balancer:
         balancer.settled(1)
         for _ in range(UNREAD):
             assert balancer.ask("GET", LONG_PATH)[0] == 404
 
 
-def processor_seconds(pid):
-    """What a process has used, all threads together."""
+def cpu_seconds(pid):
+    """Returns the CPU time of a process, summed over its threads."""
     fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def measure(balancer):
-    """Requests a second, and processor time of the balancer for each in microseconds."""
+    """Returns the requests per second, and the balancer's CPU time per request in microseconds."""
     host, port = balancer.http
     command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{SECONDS}s", f"http://{host}:{port}/home"]
-    before = processor_seconds(balancer.process.pid)
+    before = cpu_seconds(balancer.process.pid)
     done = subprocess.run(command, capture_output=True, text=True, check=True)
-    used = processor_seconds(balancer.process.pid) - before
+    used = cpu_seconds(balancer.process.pid) - before
     assert "Non-2xx" not in done.stdout and "Socket errors" not in done.stdout, done.stdout
     requests = int(re.search(r"(\d+) requests in ", done.stdout)[1])
     return float(re.search(r"Requests/sec: +([\d.]+)", done.stdout)[1]), used / requests * 1e6
@@ -191,7 +192,7 @@ def compare_cost():
         rate_without, time_without = medians["no log"]
         for kind, (rate, time) in medians.items():
             print(f"  {kind}: {rate:.0f} requests/s ({rate / rate_without - 1:+.1%}), ", end="")
-            print(f"{time:.1f} µs of processor time each ({time / time_without - 1:+.1%})")
+            print(f"{time:.1f} µs of CPU time per request ({time / time_without - 1:+.1%})")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Applications that know nothing of a balancer, behind one that is told of them in one line or two.
+"""Tests unmodified web applications behind a balancer with a one- or two-line configuration.
 
-Each is asked for all its pages twice: as two replicas that somebody else runs, and as two that the balancer starts.
+Every route of each application is checked twice: with two static replicas, and with two that the balancer starts.
 """
 
 import sys
@@ -9,24 +9,24 @@ import time
 from _applications import COMMANDS, Replica, applications
 from _balancer import Balancer
 from _server import run
-from _visitor import Visitor, looks_at
+from _visitor import Visitor, check_application
 from balancer_bodies import MEMORY_MAX, watched
 
 REPLICAS = 2
-FOLDER = []  # in which all of them are
+FOLDER = []  # holds the directory of the applications
 
 
 def check(name, how, *lines):
-    """Looks at everything through a balancer with these lines as its configuration."""
+    """Checks the application through a balancer that has `lines` as its configuration."""
     config = FOLDER[0] / "balancer.toml"
     config.write_text("\n".join(lines) + "\n")
-    began, said = time.monotonic(), []
+    began, summaries = time.monotonic(), []
     with Balancer("--config", str(config), folder=FOLDER[0]) as balancer, Visitor() as visitor:
         balancer.settled(REPLICAS)
         ready = time.monotonic()
-        grown = watched(balancer, lambda: said.append(looks_at(visitor, balancer.site, name)))
+        grown = watched(balancer, lambda: summaries.append(check_application(visitor, balancer.site, name)))
     seconds = f"ready after {ready - began:.1f} s, all seen {time.monotonic() - ready:.1f} s later"
-    print(f"    {name}, {how}: {seconds}, {said[0]}, memory grew by {grown >> 20} MiB")
+    print(f"    {name}, {how}: {seconds}, {summaries[0]}, memory grew by {grown >> 20} MiB")
     assert grown < MEMORY_MAX, grown
 
 

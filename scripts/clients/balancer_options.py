@@ -1,4 +1,4 @@
-"""Options mean what their help says, with a real application: gunicorn and its default worker."""
+"""Tests that the balancer's options behave as documented, with a real application on gunicorn's default worker."""
 
 import concurrent.futures
 import contextlib
@@ -36,7 +36,9 @@ def gunicorn(version):
 
 @contextlib.contextmanager
 def configured(*lines):
-    """Runs a balancer with these lines as its file, in a directory with the application. Its log is the file `log`."""
+    """Runs a balancer with `lines` as its configuration, in a directory with the application. It logs to the file
+    `log`.
+    """
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)
         (folder / "app.py").write_text(APPLICATION)

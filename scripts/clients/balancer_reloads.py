@@ -1,6 +1,6 @@
-"""Replicas that come and go while clients ask, and clients that go: addresses in a file, a name's addresses, hang-ups.
+"""Tests replica changes under load, through reloads and DNS, and clients that disconnect.
 
-Times are printed, and only what is far off fails: other programs run on the same cores.
+Timings are printed, but only large delays fail a test, because other programs share the cores.
 """
 
 import contextlib
@@ -29,7 +29,7 @@ ASKED = 20
 
 
 class Answers(http.server.BaseHTTPRequestHandler):
-    """Says by which address it was asked, and what it was sent."""
+    """Responds with its own address, followed by the request body."""
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
@@ -51,7 +51,7 @@ class Answers(http.server.BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def answering(addresses):
-    """Servers at these addresses, all in one process that is not ours: the clients are busy enough."""
+    """Runs servers at these addresses in a separate process, because the clients keep this process busy."""
     servers = [http.server.ThreadingHTTPServer(address, Answers) for address in addresses]
 
     def serve():
@@ -73,7 +73,7 @@ def answering(addresses):
 
 
 class Clients:
-    """Threads that each ask on one connection, GET and POST in turn; `seen` counts answers by the address that gave them."""
+    """Threads that alternate GET and POST, each on one connection. `seen` counts the responses per replica."""
 
     def __init__(self, at):
         self.at, self.seen, self.failed = at, Counter(), []
@@ -109,7 +109,7 @@ class Clients:
         connection.close()
 
     def reach_only(self, addresses):
-        """Waits until each of these answers anew, and until no other does while they do."""
+        """Waits until all of `addresses` have answered again, and no other replica has answered in the meantime."""
 
         def settled():
             before = self.seen.copy()
@@ -120,7 +120,7 @@ class Clients:
 
 
 def test_reloads_that_add_and_remove_addresses_lose_no_request():
-    chance = random.Random(25)
+    rng = random.Random(25)
     ports = free_ports(ADDRESSES)
     everything = [f"127.0.0.1:{port}" for port in ports]
     with answering([("127.0.0.1", port) for port in ports]), tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
@@ -137,7 +137,7 @@ def test_reloads_that_add_and_remove_addresses_lose_no_request():
             began = time.monotonic()
             with Clients(balancer.http) as clients:
                 for _ in range(RELOADS):
-                    present = chance.sample(everything, chance.randint(1, ADDRESSES))
+                    present = rng.sample(everything, rng.randint(1, ADDRESSES))
                     write(present)
                     status, body = balancer.json("POST", "/reload", port=balancer.admin)
                     assert status == 200 and not body["message"]["held_back"], body
@@ -149,9 +149,9 @@ def test_reloads_that_add_and_remove_addresses_lose_no_request():
             assert not failed, failed[:5]
 
 
-def test_a_name_whose_addresses_change_leads_to_those_that_it_has():
+def test_replicas_follow_the_addresses_of_a_host_name():
     if os.geteuid() != 0:
-        print("    SKIPPED: it gives the balancer a hosts file of its own, which takes root")
+        print("    SKIPPED: mounting a private hosts file requires root")
         return
     port = free_ports(1)[0]
     hosts = [f"127.0.0.{number}" for number in range(2, 5)]
@@ -160,12 +160,13 @@ def test_a_name_whose_addresses_change_leads_to_those_that_it_has():
 
         def name(addresses):
             lines = "".join(f"{address} shop.test\n" for address in addresses)
-            # As many bytes each time, in one piece: whoever reads meanwhile finds the old or the new.
+            # Overwrite the file with a single write of constant length, so that a reader sees either the old or the new
+            # contents.
             with table.open("r+b" if table.exists() else "wb", buffering=0) as file:
                 file.write(lines.ljust(200, "\n").encode())
 
         name(hosts[:1])
-        order.write_text("hosts: files\n")  # nobody outside is asked
+        order.write_text("hosts: files\n")  # do not query DNS
         mounts = f'mount --bind {table} /etc/hosts && mount --bind {order} /etc/nsswitch.conf && exec "$@"'
         options = ["--replica-address", f"shop.test:{port}", "--resolve-interval", "200ms"]
         with Balancer(*options, under=["unshare", "--mount", "sh", "-c", mounts, "sh"]) as balancer:
@@ -176,7 +177,7 @@ def test_a_name_whose_addresses_change_leads_to_those_that_it_has():
                     name(present)
                     clients.reach_only([f"{host}:{port}" for host in present])
                     print(f"    {len(present)} addresses, reached after {time.monotonic() - began:.1f} s")
-                name([])  # an error of who keeps the names is no reason to stop
+                name([])  # after a failed lookup, the last known addresses stay in use
                 time.sleep(1)
                 clients.reach_only([f"{host}:{port}" for host in present])
             assert not clients.failed, clients.failed[:5]
@@ -207,7 +208,7 @@ def test_a_client_that_hangs_up_frees_its_replica():
                 freed.clear()
                 with socket.create_connection(balancer.http) as conn:
                     conn.sendall(request)
-                    assert arrived.acquire(timeout=30), "the replica is asked"
+                    assert arrived.acquire(timeout=30), "the replica receives the request"
                     if b"/stream" in request:
                         assert conn.recv(65536).startswith(b"HTTP/1.1 200 ")
                 hung_up = time.monotonic()
@@ -233,7 +234,7 @@ def test_without_replicas_the_answer_is_503_at_once():
         assert min(times) < SECONDS_FAR_OFF, times
 
     with Balancer("--replica-address", nobody) as balancer:
-        check(balancer, "an address where nobody listens")
+        check(balancer, "an address without a listener")
     with Balancer("--replicas", "1") as balancer:
         balancer.settled(1)
         status, body = balancer.json("DELETE", "/rm", {"n": 1})

@@ -1,6 +1,7 @@
-"""Applications behind a balancer behind an nginx that ends TLS: they see what the client sees, if the nginx is trusted.
+"""Tests applications behind a balancer behind a TLS-terminating nginx.
 
-Client, nginx and balancer have addresses that can be told apart, all of this machine.
+If nginx is a trusted proxy, the application must see the client's address, scheme and host. The client and nginx use
+different loopback addresses, so that the application can distinguish them.
 """
 
 import os
@@ -21,9 +22,9 @@ from _web_servers import WebServer
 
 CLIENT = "127.0.0.9"
 PROXY = "127.0.0.1"
-FOLDER = []  # in which all applications are
+FOLDER = []  # holds the directory of the applications
 
-# As it stands in many places.
+# A typical reverse proxy configuration.
 NGINX = """
 daemon off;
 pid nginx.pid;
@@ -55,7 +56,7 @@ http {
 
 
 class TlsProxy(WebServer):
-    """nginx with a certificate made on the spot, in front of an address."""
+    """An nginx with a new self-signed certificate that proxies to `balancer`."""
 
     def __init__(self, balancer):
         super().__init__("nginx that ends TLS")
@@ -89,7 +90,7 @@ class TlsProxy(WebServer):
 
 @contextmanager
 def behind_tls(name, *options):
-    """A site of one application: the nginx, the balancer, and a client who comes from an address of its own."""
+    """Yields the balancer's URL, the nginx in front of it, and a client with its own source address."""
     command = ["--replica-command", COMMANDS[name], "--replicas", "1"]
     with (
         Balancer(*command, *options, folder=FOLDER[0]) as balancer,
@@ -110,9 +111,9 @@ def check_trusted(name):
         outer = proxy.site.removeprefix("https://")
         assert (headers["x-forwarded-proto"], headers["x-forwarded-host"]) == ("https", outer), headers
         _visitor.uploads(visitor, proxy.site)
-        between = _visitor.hears_events(visitor, proxy.site)
+        between = _visitor.receives_events(visitor, proxy.site)
         if name in _visitor.WITH_WEBSOCKETS:
-            _visitor.talks(proxy.site, ssl.create_default_context(cafile=proxy.certificate))
+            _visitor.echoes_over_websocket(proxy.site, ssl.create_default_context(cafile=proxy.certificate))
         seconds = time.monotonic() - began
         print(f"    {name}: {known['url']} for {known['client']}, {seconds:.1f} s, events after {between} ms")
 
@@ -122,7 +123,7 @@ def test_flask_sees_https_and_the_client():
 
 
 def test_django_that_wants_https_does_not_redirect_for_ever():
-    os.environ["ONLY_TLS"] = "1"  # a setting that an application finds in its environment
+    os.environ["ONLY_TLS"] = "1"  # makes the Django application redirect HTTP to HTTPS
     check_trusted("Django")
 
 
@@ -134,9 +135,9 @@ def test_uvicorn_sees_https_and_the_client():
     check_trusted("uvicorn")
 
 
-def test_what_a_stranger_claims_is_replaced():
+def test_forwarding_headers_from_an_untrusted_client_are_replaced():
     claims = {"X-Forwarded-Proto": "https", "X-Forwarded-Host": "bank.example", "X-Forwarded-For": "203.0.113.9"}
-    # A stranger is who is in no list, and who comes from another address than those that are.
+    # A client is untrusted if no proxy is trusted, or if its address is not among the trusted ones.
     for options in ([], ["--trusted-proxy", PROXY]):
         with behind_tls("uvicorn", *options) as (site, proxy, visitor):
             known = visitor.get(f"{site}/who", headers={**claims, "Forwarded": "for=203.0.113.9;proto=https"}).json()
@@ -144,7 +145,7 @@ def test_what_a_stranger_claims_is_replaced():
             assert "203.0.113.9" not in str(known) and "bank.example" not in str(known), known
             through_proxy = visitor.get(f"{proxy.site}/who").json()["headers"]["x-forwarded-proto"]
             assert through_proxy == ("https" if options else "http"), through_proxy
-    print("    neither protocol, host nor address of a stranger reaches the application")
+    print("    the scheme, host and address claimed by an untrusted client do not reach the application")
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
-"""The commands of README.md and docs/, as somebody types them who reads a page from top to bottom.
+"""Runs the commands in README.md and docs/, as a reader would type them from top to bottom.
 
-    documents.py PROGRAM [PAGE...]     PROGRAM is one of the folder where all of them are
+    documents.py PROGRAM [PAGE...]     PROGRAM is any program in the directory that has all of them
 
-Each page has a shell, a folder and a network of its own: so every port is free, nothing outside is reached, and all that was
-started ends with the page. A command has to print the lines that are shown below it, in their order, or end with status 0 where
-there are none. `_document.py` says which lines of a page are commands. Links have to lead somewhere, too, and
-a copy of a file has to equal it.
+Each page gets its own shell, directory and network namespace, so every port is free, nothing outside is reachable, and
+all processes end with the page. A command must print the lines shown below it, in order, or exit with status 0 if none
+are shown. `_document.py` defines which lines are commands. Links must also resolve, and a copy of a file must match the
+file.
 """
 
 from __future__ import annotations
@@ -33,24 +33,24 @@ if TYPE_CHECKING:
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve().parent
-# A busy machine and debug programs: a cluster of the scheduler takes some seconds to start.
+# A debug build of the scheduler needs several seconds to start a cluster on a busy machine.
 SECONDS_MAX = 40
-# For what a command makes another program print.
+# How long to wait, after a command has exited, for output that it causes in another program.
 LATE_SECONDS_MAX = 10
 # A command within a sentence.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
 DONE = re.compile(r"(.*)<done (\d+)>$")
 UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
-# The addresses are those of the machines in examples with several.
+# The addresses of the machines in multi-machine examples.
 NETWORK = "ip link set lo up; for n in 1 2 3 4; do ip address add 10.0.0.$n/24 dev lo; done"
 
 
 class Shell:
-    """A bash in `folder` that reads commands from a pipe of its own, so that none of them finds the next in its input."""
+    """A bash in `folder`. It reads commands from a separate pipe, so a command cannot consume the next one as input."""
 
     def __init__(self, folder: pathlib.Path) -> None:
         reads, self.commands = os.pipe()
-        # curl and redis-cli print something else where no terminal is.
+        # Use a terminal, because curl and redis-cli format their output differently without one.
         self.terminal, prints = pty.openpty()
         self.process = subprocess.Popen(
             [*UNSHARE, "bash", f"/dev/fd/{reads}"],
@@ -72,16 +72,16 @@ class Shell:
             with os.fdopen(self.terminal, errors="replace", newline="\n") as lines:
                 for line in lines:
                     self.lines.put(line.rstrip("\r\n").rpartition("\r")[2])
-        except OSError:  # nobody has the terminal any more
+        except OSError:  # all processes have closed the terminal
             self.lines.put(None)
 
     def run(self, command: _document.Command) -> str:
-        """Nothing, or what is wrong."""
-        # Who types waits until a program in the background says that it serves.
+        """Runs a command. Returns a description of the failure, or an empty string on success."""
+        # Like a user, wait for a background program's READY line.
         typed = command.without_comment()
         background = typed.endswith("&")
         missing = list(command.shown or (["READY …"] if background else []))
-        # Whoever ends a job sees its end, after which the next job has its number.
+        # Wait for a killed job to exit, so that the next job reuses its number.
         then = typed.replace("kill", "wait") if re.fullmatch(r"kill( %\d)+", typed) else ":"
         os.write(self.commands, f'{command.text}\necho "<done $?>"\n{then}; jobs > /dev/null\n'.encode())
         printed, status = [], None
@@ -112,7 +112,7 @@ class Shell:
         return "\n".join([why, *printed])
 
     def end(self) -> None:
-        """Bash ends where its commands do, and with it all that it started."""
+        """Closes the command pipe. Bash then exits, which ends all processes that it started."""
         os.close(self.commands)
         try:
             self.process.wait(SECONDS_MAX)
@@ -120,21 +120,21 @@ class Shell:
             self.kill()
 
     def kill(self) -> None:
-        """Kills bash, not `unshare`, which then waits until nothing is left of what bash started."""
+        """Kills bash rather than `unshare`, so that `unshare` waits until all of bash's processes are gone."""
         subprocess.run(["pkill", "-KILL", "--parent", str(self.process.pid)], check=False)
         self.process.wait()
 
 
 def environment(folder: pathlib.Path) -> dict[str, str]:
-    """Ours, with the programs in the path, and the Python client as pip installs it."""
+    """Returns our environment, with the programs in PATH and the Python client in PYTHONPATH."""
     path = [str(PROGRAMS), str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]
     client = str(ROOT / "systems/faas/client/src")
     return {**os.environ, "PATH": ":".join(path), "HOME": str(folder), "PYTHONPATH": client, "TERM": "dumb"}
 
 
-def furnish(folder: pathlib.Path, files: dict[str, str]) -> None:
-    """What is in the folder where people type: the files that the page shows, and the tree."""
-    # First, because later they would be written through the links, into the tree itself.
+def populate(folder: pathlib.Path, files: dict[str, str]) -> None:
+    """Fills the working directory with the files that the page shows, and with symlinks to the repository."""
+    # Write the files first. Otherwise they would be written through the symlinks, into the repository.
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
@@ -147,13 +147,13 @@ def furnish(folder: pathlib.Path, files: dict[str, str]) -> None:
 
 @functools.cache
 def manual(command: str) -> str:
-    """What `--help` says of a command; nothing where there is none."""
+    """Returns the `--help` output of a command, or an empty string if the command does not exist."""
     words = [PROGRAMS / command.split()[0], *command.split()[1:], "--help"]
     return subprocess.run(words, check=False, capture_output=True, text=True, timeout=SECONDS_MAX).stdout
 
 
 def mentions(text: str) -> Iterator[str]:
-    """What is wrong with commands within sentences, which are not run: they and their options have to exist."""
+    """Yields errors in inline commands. These are not run, but the commands and their options must exist."""
     for command, options in MENTIONED.findall(text):
         missing = [each for each in re.findall(r" (--[a-z-]+)", options) if each not in manual(command)]
         if missing or not manual(command):
@@ -161,14 +161,14 @@ def mentions(text: str) -> Iterator[str]:
 
 
 def stale_copies(text: str) -> Iterator[str]:
-    """Blocks that differ from the file they show. Code gets into a page this way, because the file is what tests compile."""
+    """Yields an error for each block that differs from its file. Pages copy code from files that tests compile."""
     for file, shown in _document.COPY.findall(text):
         if not (ROOT / file).is_file() or (ROOT / file).read_text() != shown:
             yield f"its copy of {file} differs from that file: paste the file in again"
 
 
 def run(path: pathlib.Path) -> list[str]:
-    """What the page says that does not hold."""
+    """Checks a page and returns its failures."""
     name, began = path.relative_to(ROOT), time.monotonic()
     text = path.read_text()
     page = _document.read(text)
@@ -176,7 +176,7 @@ def run(path: pathlib.Path) -> list[str]:
     with tempfile.TemporaryDirectory(prefix="ringwise-page-", ignore_cleanup_errors=True) as place:
         folder = pathlib.Path(place)
         folder.chmod(0o755)  # Functions and jobs run as users of their own.
-        furnish(folder, page.files)
+        populate(folder, page.files)
         shell = Shell(folder)
         try:
             for command in page.commands:

@@ -103,12 +103,13 @@ def connect(server):
 
 
 class History:
-    """What the writers have sent and received since the server started."""
+    """The requests that the writers have sent and had acknowledged since the server started."""
 
     def __init__(self, steps):
         self.initial = steps
         self.acknowledged = list(steps)
-        # For each writer and number of steps: what all writers had acknowledged when the last of those steps was sent.
+        # For each writer and step count: the steps of all writers that were acknowledged when that writer sent the last
+        # of those steps.
         self.preceding = [{count: steps} for count in steps]
         self.is_killed = threading.Event()
 

@@ -1,7 +1,11 @@
-"""The Python package `ringwise`, as somebody gets it who installs it: built, put into an empty environment with numpy and
-pandas, and used in a script, in an interpreter, in a terminal and in a notebook.
+"""Tests the `ringwise` Python package as a user would install it.
 
-    faas_client.py PROGRAM [--notebook]     a notebook is run where jupyter is there, or is installed by that argument
+The wheel is built and installed in a fresh environment with numpy and pandas. It is then used in a script, an
+interactive interpreter, a terminal and a notebook.
+
+    faas_client.py PROGRAM [--notebook]
+
+The notebook test runs only if Jupyter is available. `--notebook` installs it.
 """
 
 import contextlib
@@ -26,7 +30,7 @@ PACKAGE = pathlib.Path(__file__).resolve().parents[2] / "systems/faas/client"
 PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check")
 SECONDS_MAX = 120
 
-# What the issue's author types; `math` and `helper` are brought along.
+# A typical user script. The client must send `math` and `helper` along with the functions.
 SCRIPT = """
 import math
 import sys
@@ -50,9 +54,9 @@ def table(rows):
 
 @functools.cache
 def environment():
-    """A folder with the environment `user`, in which the built wheel is installed, and `dist`."""
+    """Returns a directory with the built packages in `dist`, and a virtual environment `user` that has the wheel."""
     folder = pathlib.Path(tempfile.mkdtemp(prefix="ringwise-client-"))
-    folder.chmod(0o755)  # Slots have users of their own, and read its Python.
+    folder.chmod(0o755)  # Slots run as other users, and must be able to read this Python.
     check(sys.executable, *PIP, "install", "--target", folder / "build", "hatchling")
     words = (sys.executable, "-m", "hatchling", "build", "-d", folder / "dist")
     check(*words, cwd=PACKAGE, env={**os.environ, "PYTHONPATH": str(folder / "build")})
@@ -74,7 +78,7 @@ def check(*words, **how):
 
 @contextlib.contextmanager
 def served():
-    """A service whose workers run the environment's Python: what a client's process has in its environment."""
+    """Runs a service whose workers use the virtual environment. Yields the environment variables for a client."""
     words = [sys.argv[1], "serve", "--port", "0", "--store", "memory", "--workers", "2", "--python", python()]
     process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
     try:
@@ -129,7 +133,7 @@ def test_a_line_of_progress_fits_the_terminal():
         process = subprocess.Popen(script(text), env=env, stderr=theirs, stdout=subprocess.DEVNULL)
         os.close(theirs)
         shown = b""
-        with contextlib.suppress(OSError):  # That is how a terminal ends.
+        with contextlib.suppress(OSError):  # Reading a closed terminal raises OSError.
             while select.select([ours], [], [], SECONDS_MAX)[0] and (more := os.read(ours, 4096)):
                 shown += more
         os.close(ours)
@@ -146,7 +150,7 @@ def test_an_exception_has_its_remote_traceback():
         assert "The above exception was the direct cause" in error and "in helper" in error, error
 
 
-def test_an_interrupt_cancels_what_runs():
+def test_an_interrupt_cancels_running_tasks():
     with served() as env:
         for wait in (
             "list(client.map(time.sleep, [100] * 50))",
@@ -163,7 +167,7 @@ def test_an_interrupt_cancels_what_runs():
             assert tasks(env)["running"] == tasks(env)["queued"] == 0, tasks(env)
 
 
-def test_an_array_travels_once_and_one_that_is_too_long_does_not():
+def test_an_array_is_uploaded_once_and_an_oversized_one_is_refused():
     with served() as env:
         host, _, port = env["RINGWISE_URL"].removeprefix("http://").partition(":")
         with Relay((host, int(port))) as relay:
@@ -196,7 +200,7 @@ def eventually(holds):
 def test_a_notebook():
     jupyter = shutil.which("jupyter", path=os.path.dirname(python())) or shutil.which("jupyter")
     if not jupyter:
-        print("    no jupyter here: left out")
+        print("    skipped: jupyter is not installed")
         return
     cells = [
         SCRIPT,

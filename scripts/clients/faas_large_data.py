@@ -1,7 +1,7 @@
-"""Large arguments and results: over a slow link a task runs once, data travels once to each worker, and what is too
-long is refused before it is sent.
+"""Tests large arguments and results.
 
-Between the service and a real worker stands a relay that counts bytes and passes on no more than it is told to.
+A task must run only once over a slow link, data must be sent only once to each worker, and oversized data must be
+refused before it is sent. A relay between the service and a real worker counts the bytes and can limit the bandwidth.
 """
 
 import base64
@@ -25,10 +25,10 @@ WAIT_SECONDS = 60
 
 
 class Relay:
-    """Passes connections on to an address. `sent` and `returned` count the bytes of each direction."""
+    """Forwards connections to `address`. `sent` counts the bytes from that address, and `returned` those to it."""
 
-    def __init__(self, address, bytes_a_second=None):
-        self.address, self.rate = address, bytes_a_second
+    def __init__(self, address, bytes_per_second=None):
+        self.address, self.rate = address, bytes_per_second
         self.sent = self.returned = 0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"tcp://127.0.0.1:{self.listener.getsockname()[1]}"
@@ -57,15 +57,15 @@ class Relay:
         for each in (source, target):
             with contextlib.suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
-            each.close()  # Or who still sends would wait for room.
+            each.close()  # Otherwise a peer that is still sending would block.
 
 
 @contextlib.contextmanager
-def served(*options, bytes_a_second=None, slots=1):
-    """A service, a worker of it, and the relay between them."""
+def served(*options, bytes_per_second=None, slots=1):
+    """Yields a service, and the relay that connects a worker to it."""
     with (
         Faas(*options, mode="pull") as faas,
-        Relay(faas.dispatch, bytes_a_second) as relay,
+        Relay(faas.dispatch, bytes_per_second) as relay,
         Worker(relay.url, slots=slots),
     ):
         yield faas, relay
@@ -87,12 +87,12 @@ def pickled_bytes(data):
 
 
 def test_a_long_task_over_a_slow_link_runs_once():
-    with served(bytes_a_second=5 * MB) as (faas, relay):
+    with served(bytes_per_second=5 * MB) as (faas, relay):
         for called, argument, expected in ((len, bytes(16 * MB), 16 * MB), (bytes, 16 * MB, bytes(16 * MB))):
             task = faas.execute(faas.register(called), argument)
             assert faas.result(task) == ("COMPLETED", expected)
             attempts = faas.get(f"/status/{task}").json()["attempts"]
-            assert attempts == 1, f"{called.__name__} was begun {attempts} times"
+            assert attempts == 1, f"{called.__name__} was started {attempts} times"
         print(f"    {relay.sent / MB:.1f} MB to the worker, {relay.returned / MB:.1f} MB back")
 
 
@@ -133,7 +133,7 @@ def test_data_is_stored_once_by_its_hash():
         assert faas.http.head(url).status_code == 200
         assert faas.http.get(url).content == data
         assert put(faas, b"other", "0" * 64)[1] == 422, "the hash is wrong"
-        assert put(faas, b"other", "name")[1] == 422, "that is no hash"
+        assert put(faas, b"other", "name")[1] == 422, "the name is not a hash"
         unknown = "1" * 64
         answer = execute(faas, faas.register(len), pickle.dumps(((b"",), {})), [name, unknown])
         assert (answer.status_code, answer.json().get("missing")) == (409, [unknown]), answer.text
@@ -155,16 +155,16 @@ def test_large_results_go_to_disk_and_outlive_a_kill():
             tasks.append(faas.execute(function, number))
             eventually(lambda: len(list(pathlib.Path(data).glob("blobs/" + "?" * 64))) == len(tasks))
         grown = resident_mb(faas) - before
-        print(f"    320 MB of results that nobody has fetched: {grown} MB more are resident")
+        print(f"    320 MB of unfetched results: {grown} MB more are resident")
         assert grown < 200
         faas.kill()
         faas.start()
-        # The first is in a snapshot by now, the last in the log.
+        # By now, the first result is in a snapshot and the last one is in the log.
         for number in (0, 20, 39):
             assert faas.result(tasks[number]) == ("COMPLETED", filled(number))
 
 
-def test_what_is_too_long_is_refused_before_it_is_sent():
+def test_oversized_data_is_refused_before_it_is_sent():
     with Faas(mode="pull") as faas:
         host = faas.base.removeprefix("http://")
         connection = http.client.HTTPConnection(host, timeout=WAIT_SECONDS)

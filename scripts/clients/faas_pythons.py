@@ -1,6 +1,6 @@
-"""Real workers and `faas doctor` with each Python from 3.8 on that this machine has.
+"""Tests real workers and `faas doctor` with every Python from 3.8 on that is installed.
 
-faas_pythons.py PROGRAM [PYTHON...]     further interpreters, such as conda's, can be named
+    faas_pythons.py PROGRAM [PYTHON...]     PYTHON adds other interpreters, such as conda's
 """
 
 import base64
@@ -30,7 +30,7 @@ sys.stdout.buffer.write(cloudpickle.dumps(task))
 
 
 def pythons():
-    """The named interpreters, this one, and those on the PATH."""
+    """Returns the current interpreter, those in PATH, and those given as arguments."""
     found = {os.path.realpath(sys.executable)}
     for minor in range(8, 15):
         program = shutil.which(f"python3.{minor}")
@@ -43,7 +43,7 @@ def pythons():
 
 
 def doctor(*words):
-    """The line about functions."""
+    """Runs `faas doctor` and returns its line about functions."""
     done = subprocess.run([sys.argv[1], "doctor", *words], capture_output=True, text=True, timeout=180, check=False)
     line = next(line for line in done.stdout.splitlines() if " functions: " in line)
     assert done.returncode != 0 or line.startswith("ok"), done
@@ -78,7 +78,7 @@ def test_doctor_runs_a_task():
             pathlib.Path(home, "change.py").write_text(source)
             return doctor("--python", sys.executable, "--pythonpath", home, "--preload", "change")
 
-        # Like conda's Python.
+        # conda's Python lacks these attributes.
         line = with_module("import os\nvars(os).pop('memfd_create', None)\nvars(os).pop('MFD_CLOEXEC', None)\n")
         assert line.startswith("ok") and "ran a trial task" in line and "cloudpickle" not in line, line
         assert "pip install cloudpickle" in with_module("import sys\nsys.modules.pop('cloudpickle', None)\n")

@@ -1,8 +1,10 @@
-"""Chromium with a page of another site, whose name resolves to this machine: it tries every route that changes
-something, of every program that has pages, under its own name and by address, and nothing changes. Then the programs'
-own pages: they load without a word on the console, and what they ask for is done.
+"""Tests in Chromium that cross-site requests and DNS rebinding cannot change the state of any program.
 
-The routes are read from the tables in the programs' sources, so a new one is tried, too.
+A page from another site, whose name resolves to this machine, tries every state-changing route of every program that
+has pages, both under its own host name and by address. Nothing may change. The programs' own pages must load without
+console errors, and their requests must succeed.
+
+The routes are read from the tables in the programs' sources, so new routes are covered automatically.
 """
 
 import base64
@@ -25,7 +27,8 @@ PROGRAMS = pathlib.Path(sys.argv[1]).parent
 
 ROUTE = re.compile(r'Route::(?:new\()?(?:Method::)?(\w+)[(,]\s*"([^"]+)"[^)]*\)(\.read_only\(\))?')
 
-# Asks for all of [method, address, body]: by fetch, as an image, as a socket. Gives the statuses that it may see.
+# Sends each [method, address, body] with fetch, as an image or as a WebSocket. Returns the statuses that the page can
+# see.
 ATTACK = """(async (asked) => {
   const ended = (thing, ...names) => new Promise((done) => names.forEach((name) => (thing[name] = () => done(name))));
   const ask = async ([method, address, body]) => {
@@ -45,11 +48,11 @@ ATTACK = """(async (asked) => {
 
 
 def changing(source):
-    """Method and path of every route in that file that does not say that it only reads."""
+    """Returns the method and path of every route in `source` that is not marked read-only."""
     found = []
     for method, path, is_read_only in ROUTE.findall((ROOT / "systems" / source).read_text()):
         if not is_read_only:
-            # A table may name the method elsewhere: then both that browsers send without asking are tried.
+            # If the table takes the method from a variable, try the two that browsers send without a preflight.
             found += [(each, path) for each in (["GET", "POST"] if method == "method" else [method.upper()])]
     assert found, f"no routes in {source}"
     return found
@@ -65,7 +68,9 @@ def program(name, *words):
 
 
 def ask(at, path, method="GET", value=None):
-    """The answer of a program that is no browser: JSON where it is, else the status."""
+    """Sends a request from outside the browser. Returns the JSON body of a success if it has one, or else the
+    status.
+    """
     body = None if value is None else json.dumps(value).encode()
     fields = {"Content-Type": "application/json"}
     request = urllib.request.Request(f"http://{at}{path}", body, fields, method=method)
@@ -85,7 +90,7 @@ def pickled(value):
 
 
 def withstands(browser, at, routes, state, own, body="{}"):
-    """Nothing that a page of another site asks of `at` changes `state`; what its own page asks, `own`, does."""
+    """Checks that no cross-site request to `at` changes `state()`, and that the same-origin request `own` does."""
     before = state()
     port = at.rsplit(":", 1)[1]
     theirs = f"http://evil.test:{port}"
@@ -97,22 +102,22 @@ def withstands(browser, at, routes, state, own, body="{}"):
     assert "onopen" not in seen, list(zip(tried, seen, strict=True))
     assert state() == before, f"{before} became {state()}"
     shows(browser, f"http://{at}/")
-    # Once, for some routes undo what they did before.
+    # Send it only once, because some routes toggle their state.
     options = {"method": own[0]} if own[0] == "GET" else {"method": own[0], "body": body}
     browser.value(f"fetch({json.dumps(own[1])}, {json.dumps(options)}).then((answer) => answer.status)")
     end = time.monotonic() + WAIT_SECONDS_MAX
     while state() == before:
-        assert time.monotonic() < end, f"its own page may ask {own}"
+        assert time.monotonic() < end, f"the same-origin request {own} had no effect"
         time.sleep(0.05)
 
 
 def shows(browser, page):
-    """A page of ours loads, and nothing is wrong with it."""
+    """Checks that one of our pages loads without errors."""
     browser.wrong.clear()
     browser.ask("Page.navigate", url=page)
     browser.until(f"location.href === '{page}' && document.readyState === 'complete'", page)
     assert browser.value("document.styleSheets.length") != 0 or not browser.value("document.title"), page
-    # What is no page names no icon, and browsers look for one all the same.
+    # Browsers request /favicon.ico even for responses that are not HTML pages and so declare no icon.
     wrong = [each for each in browser.wrong if "/favicon.ico" not in json.dumps(each)]
     assert wrong == [], (page, wrong)
 
@@ -124,7 +129,7 @@ def test_no_other_site_changes_anything():
         faas(browser)
         waves(browser)
         balancer(browser)
-        # The same name is ours where the operator says so.
+        # With --host-name, the same name is accepted.
         with program("dht", "serve", "--port", "0", "--host-name", "evil.test") as keys:
             shows(browser, f"http://{keys['metrics']}/")
             shows(browser, f"http://evil.test:{keys['metrics'].rsplit(':', 1)[1]}/")

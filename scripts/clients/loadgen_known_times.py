@@ -1,8 +1,11 @@
-"""loadgen against a server whose answers take a known time and of which one in a hundred never comes.
+"""Tests loadgen against a server with known response times that drops one request in a hundred.
 
-Other programs use the machine meanwhile, and what they take is in every figure: no percentile may be below the known time.
-`loadgen_known_times.py LOADGEN quiet` is for a machine of one's own, a core for each side: there all runs must be VALID and right to 2 %, at 50,000
-requests a second, too. That takes `cargo build --release --bin loadgen --example known_times`, which is the server.
+Other programs on the machine can inflate every figure, so by default the test only checks that no percentile is below
+the known time.
+
+`loadgen_known_times.py LOADGEN quiet` is for an idle machine with one core each for loadgen and the server. All runs
+must then be VALID and accurate to 2 %, at up to 50,000 requests per second. Build both programs for it with
+`cargo build --release --bin loadgen --example known_times`.
 """
 
 import json
@@ -16,16 +19,16 @@ from _server import ready, run, stop
 
 QUIET = "quiet" in sys.argv[2:]
 TIMEOUT_MS = 100
-# p99 is the longest of the answered requests, or the first of those that were lost.
+# p99 is not checked, because it lies on the boundary between answered and dropped requests.
 PERCENTILES = {"p50": 10, "p90": 20, "p95": 40, "p99_9": TIMEOUT_MS}
 TOLERANCE = 0.02
-# Requests a second, connections and seconds: more of each is in flight than the delays need.
+# Requests per second, connections and seconds. There are more connections than the delays require.
 RATES = [(10, 10, 30), (1000, 100, 8), (50_000, 2000, 8)]
 WAIT_SECONDS_MAX = 120
 
 
 def measured(address, rate, connections, seconds):
-    """What run.json says."""
+    """Runs loadgen and returns its run.json."""
     with tempfile.TemporaryDirectory() as out:
         command = [sys.argv[1], "run", f"http://{address}/", "-r", str(rate), "-c", str(connections)]
         command += ["-d", f"{seconds}s", "--timeout", f"{TIMEOUT_MS}ms", "--out", out]
@@ -43,13 +46,13 @@ def test_percentiles_have_the_known_times():
     try:
         address = ready(server, "known_times")["http"]
         for rate, connections, seconds in RATES if QUIET else RATES[1:2]:
-            told = measured(address, rate, connections, seconds)
-            response = told["latency_us"]["response"]
-            print(f"  {rate}/s: {told['verdict']} {told['why']} {response} {told['errors']}")
-            assert told["verdict"] == "VALID" or not QUIET, told["why"]
+            result = measured(address, rate, connections, seconds)
+            response = result["latency_us"]["response"]
+            print(f"  {rate}/s: {result['verdict']} {result['why']} {response} {result['errors']}")
+            assert result["verdict"] == "VALID" or not QUIET, result["why"]
             for name, ms in PERCENTILES.items():
-                apart = response[name] / 1000 / ms - 1
-                assert apart > -TOLERANCE and (apart < TOLERANCE or not QUIET), (
+                deviation = response[name] / 1000 / ms - 1
+                assert deviation > -TOLERANCE and (deviation < TOLERANCE or not QUIET), (
                     f"{name} of {rate}/s: {response[name]} µs"
                 )
     finally:

@@ -1,7 +1,7 @@
-"""loadgen against servers as people run them: each request that the server's log has is one request, and none is an error.
+"""Tests loadgen against common web servers. Its request count must match the access log, with no errors.
 
-`loadgen_servers.py LOADGEN rates` also has wrk and hey ask the same servers, in turn: a generator that is slow to connect
-again would show it there.
+`loadgen_servers.py LOADGEN rates` also compares loadgen's throughput with that of wrk and hey on the same servers,
+which would reveal slow reconnects.
 """
 
 import json
@@ -14,7 +14,7 @@ from _server import run
 from _web_servers import COMMANDS, WebServer
 
 CONNECTIONS = 8
-REQUESTS = 2500  # over two connections: nginx closes each after its thousandth
+REQUESTS = 2500  # on two connections, each of which nginx closes after 1,000 requests
 SECONDS = 2
 ROUNDS = 3
 WAIT_SECONDS_MAX = 120
@@ -30,7 +30,7 @@ def output(command):
 
 
 def loadgen(url, *options):
-    """What run.json says."""
+    """Runs loadgen and returns its run.json."""
     with tempfile.TemporaryDirectory() as out:
         output([sys.argv[1], "run", url, "-c", str(CONNECTIONS), "--out", out, *options])
         with open(f"{out}/run.json") as file:
@@ -38,23 +38,23 @@ def loadgen(url, *options):
 
 
 def peer(*command):
-    """Requests a second, as wrk and hey both say it."""
+    """Runs wrk or hey and returns the requests per second, which both print in the same format."""
     return float(re.search(r"Requests/sec:\s+([\d.]+)", output(command))[1])
 
 
 def test_every_request_counts_once_and_none_is_an_error():
     for name in COMMANDS:
         with WebServer(name) as server:
-            told = loadgen(server.url, "-c", "2", "-n", str(REQUESTS))
-            assert (told["requests"], told["errors"]) == (REQUESTS, {}), (name, told["requests"], told["errors"])
-            server.stop()  # its log is complete then
+            result = loadgen(server.url, "-c", "2", "-n", str(REQUESTS))
+            assert (result["requests"], result["errors"]) == (REQUESTS, {}), (name, result)
+            server.stop()  # this flushes its log
             assert server.answered() == REQUESTS, f"{name} answered {server.answered()}"
 
 
 def test_a_rate_is_kept_where_idle_connections_hold_workers():
     with WebServer("gunicorn sync") as server:
-        told = loadgen(server.url, "-r", "50", "-d", "4s")
-    assert (told["requests"], told["errors"]) == (200, {}), (told["requests"], told["errors"])
+        result = loadgen(server.url, "-r", "50", "-d", "4s")
+    assert (result["requests"], result["errors"]) == (200, {}), (result["requests"], result["errors"])
 
 
 def compare_rates():

@@ -1,7 +1,6 @@
-"""The Debian package of dht as a user has it: installed, served by systemd as its own user, removed, installed again with its data,
-and purged.
+"""Tests the life cycle of dht's Debian package: install, run under systemd, remove, reinstall with its data, and purge.
 
-systemd starts in a container on top of this machine's own root; what is written there is in memory, and gone at the end.
+systemd boots in a container on an overlay of this machine's root. All writes go to memory and are discarded at the end.
 """
 
 import os
@@ -29,7 +28,7 @@ LIFE = """
 exec >/said 2>&1
 trap 'systemctl poweroff --force' EXIT
 set -ex
-rm -f /usr/sbin/policy-rc.d # which keeps services of images from starting
+rm -f /usr/sbin/policy-rc.d # container images use this file to keep services from starting
 dpkg --no-triggers --install /package.deb
 test "$(stat --format %U "/proc/$(systemctl show -P MainPID ringwise-dht)")" = ringwise-dht
 test "$(systemctl show -P OOMPolicy ringwise-dht)" = continue
@@ -42,7 +41,7 @@ test "$(redis-cli get apples)" = 5
 dpkg --no-triggers --purge ringwise-dht
 test ! -e /var/lib/ringwise-dht -a ! -e /etc/ringwise/dht.toml
 test -z "$(getent passwd ringwise-dht)"
-# Where systemd does not start it, its command line works all the same.
+# The data directory must be created even if the service is not started.
 printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
 dpkg --no-triggers --install /package.deb
 test "$(systemctl is-active ringwise-dht)" != active
@@ -79,9 +78,9 @@ def test_a_package_is_installed_removed_and_purged() -> None:
 
 
 if __name__ == "__main__":
-    # All that a test started ends with it, a container that hangs too.
+    # The PID namespace ends every process that the test started, including a container that hangs.
     _server.unshared("--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
-    # What is thrown away at once need not be small.
+    # The package is discarded right away, so use the fastest compression.
     os.environ.update(DPKG_DEB_COMPRESSOR_TYPE="gzip", DPKG_DEB_COMPRESSOR_LEVEL="1")
     with tempfile.TemporaryDirectory() as scratch:
         command("mount", "-t", "tmpfs", "none", scratch)

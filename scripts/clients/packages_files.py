@@ -1,4 +1,4 @@
-"""The packages contain what their users need besides the programs: the wheel its licences, and `faas` its AppArmor profile."""
+"""Tests that the wheel contains its licences, and that the `faas` package contains its AppArmor profile."""
 
 import pathlib
 import subprocess

@@ -1,6 +1,7 @@
-"""The seccomp profile of the images lets ordinary programs and io_uring work, and denies what Docker's default profile denies.
+"""Tests the seccomp profile of the container images.
 
-The profile is loaded with libseccomp, as a container runtime loads it for a container without extra capabilities.
+It must allow ordinary programs and io_uring, and deny the calls that Docker's default profile denies. The profile is
+loaded with libseccomp, as a container runtime would load it for a container without extra capabilities.
 """
 
 import ctypes

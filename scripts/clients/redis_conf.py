@@ -1,4 +1,4 @@
-"""A redis.conf, the Unix socket, CONFIG and SAVE: what dht accepts takes effect, and what it reports is true."""
+"""Tests redis.conf, the Unix socket, CONFIG and SAVE. Accepted settings must take effect and be reported correctly."""
 
 import contextlib
 import json

@@ -182,7 +182,7 @@ def place(server):
 
 
 def check_import(path, loaded, data=b""):
-    """Imports `path` into a new dht, and compares that with the contents that a real server `loaded`."""
+    """Imports `path` into a new dht, and compares the result with `loaded`, the contents that a real server loaded."""
     values, others = loaded
     counts = collections.Counter(type(value) for value, _ in values.values())
     assert others and min(counts[kind] for kind in (bytes, list, dict)) > GROUPS // 4, "every type must have keys"
@@ -202,7 +202,7 @@ def check_import(path, loaded, data=b""):
     for kind in KINDS.values():
         certain, uncertain = left_out[kind], left_out[f"{kind} that may be empty"]
         assert others[kind] <= certain + uncertain, f"seed {SEED}: {others}; {summary}"
-        # Of the keys that are reported as certain, only one whose expiry is in doubt can be gone.
+        # A key that is reported as certain can be missing only if its expiry is in doubt.
         assert certain <= others[kind] + GROUPS // 50, f"seed {SEED}: {others}; {summary}"
 
 

@@ -1,5 +1,7 @@
-"""A pipeline of a million requests by redis-py, which writes all of them before it reads an answer, and beside it a client
-that asks one thing at a time: how long that one waits is printed, since it is the machine's as much as the server's.
+"""Tests a redis-py pipeline of a million requests, which are all written before any reply is read.
+
+A second client sends single requests at the same time. Its latency is printed but not checked, because it depends on
+the machine as much as on the server.
 """
 
 import multiprocessing
@@ -16,7 +18,7 @@ PAUSE_SECONDS = 0.001
 
 
 def ask_until(over, address, times):
-    """One request after the other, in a process of its own: a thread would wait for the pipeline's Python."""
+    """Sends one request at a time. It runs in its own process, because a thread would contend for the GIL."""
     waited = []
     with Wire(address) as wire:
         while not over.is_set():

@@ -1,9 +1,10 @@
 """Generates docs/options.md, docs/metrics.md and docs/dht-commands.md from `manual`, `/metrics` and `COMMAND`.
 
-    reference.py PROGRAM             whether the pages are right; PROGRAM is one of the folder where all of them are
-    reference.py PROGRAM --write     writes what has changed
+    reference.py PROGRAM             checks that the pages are up to date
+    reference.py PROGRAM --write     regenerates the pages
 
-What stands above MADE in a page is written by hand, and so is the last column of metrics, which each of them keeps.
+PROGRAM is any program in the directory that has all of them. The text above the MADE marker and the last column of the
+metrics tables are written by hand, and are preserved.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ FOLDER = pathlib.Path(sys.argv[1]).resolve().parent
 MADE = "<!-- made by scripts/clients/reference.py -->\n"
 AGAIN = "target/python/bin/python3 scripts/clients/reference.py target/debug/dht --write"
 PROGRAMS = ["dht", "balancer", "faas", "scheduler", "waves", "loadgen"]
-# Their options are those that all programs that serve have in common.
+# The options that these commands have in common are listed once, for all servers.
 SERVING = ["dht serve", "balancer serve", "faas serve", "scheduler up", "waves up"]
 OPTIONS = "| option | default | meaning |\n|---|---|---|\n"
 METRICS = "| metric | type | meaning | when to worry |\n|---|---|---|---|\n"
@@ -49,7 +50,7 @@ SECONDS_MAX = 30
 
 @dataclasses.dataclass
 class Serving:
-    """How a program is started on free ports, what READY calls the ports with metrics, and the metric that comes last."""
+    """A program's arguments for free ports, the READY keys of its metrics ports, and the metric that appears last."""
 
     program: str
     words: str
@@ -67,8 +68,8 @@ STARTED = [
 
 
 def options() -> str:
-    said = [subprocess.check_output([FOLDER / program, "manual"], text=True) for program in PROGRAMS]
-    sections = re.split(r"^(?=##)", "\n".join(said), flags=re.MULTILINE)[1:]
+    manuals = [subprocess.check_output([FOLDER / program, "manual"], text=True) for program in PROGRAMS]
+    sections = re.split(r"^(?=##)", "\n".join(manuals), flags=re.MULTILINE)[1:]
     tables = [rows(section) for section in sections if title(section) in SERVING]
     shared = [row for row in tables[0] if all(row in table for table in tables)]
     text = "## Programs that serve\n\nThese are options of all programs that serve:\n\n" + OPTIONS + "".join(shared)
@@ -89,7 +90,7 @@ def rows(section: str) -> list[str]:
 
 
 def metrics() -> str:
-    """A table for each choice of programs that have the same metrics."""
+    """Returns one table for each set of programs that share metrics."""
     worries = dict(re.findall(r"^\| (`.*?`) \|.*\| (.*?) ?\|$", page("metrics").read_text(), re.MULTILINE))
     owners: dict[str, list[str]] = {}
     for serving in STARTED:
@@ -108,7 +109,7 @@ def heading(programs: tuple[str, ...]) -> str:
 
 
 def exported(serving: Serving) -> str:
-    """What the program answers at `/metrics` when it has all of them."""
+    """Starts the program and returns its `/metrics` page, once all metrics have appeared."""
     command = [FOLDER / serving.program, *serving.words.split(), "--log-level", "error"]
     with tempfile.TemporaryDirectory() as folder:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=folder)
@@ -125,7 +126,7 @@ def exported(serving: Serving) -> str:
 
 
 def answer(address: str) -> str:
-    """Of several ports the first one."""
+    """Fetches `/metrics`. If `address` has several ports, the first one is used."""
     first = re.match(r".*:\d+", address)
     assert first, address
     with urllib.request.urlopen(f"http://{first[0]}/metrics", timeout=SECONDS_MAX) as response:
@@ -133,7 +134,7 @@ def answer(address: str) -> str:
 
 
 def described(text: str) -> list[str]:
-    """The first cells of each metric's row, once."""
+    """Returns the name, type and description cells of each metric, without duplicates."""
     found = []
     for name, meaning, kind in re.findall(r"^# HELP (\S+) (.*)\n# TYPE \S+ (\w+)$", text, re.MULTILINE):
         sample = re.search(rf"^{name}{{(.*?)}} ", text, re.MULTILINE)
@@ -174,7 +175,7 @@ def remade(name: str, made: str) -> str:
 def check(name: str, made: str) -> None:
     found, expected = page(name).read_text().splitlines(), remade(name, made).splitlines()
     changed = list(difflib.unified_diff(found, expected, "the page", "the programs", lineterm="", n=0))
-    assert not changed, "\n".join([f"docs/{name}.md is not what the programs say; {AGAIN} mends it:", *changed])
+    assert not changed, "\n".join([f"docs/{name}.md is out of date; regenerate it with {AGAIN}", *changed])
 
 
 def test_options_are_those_of_the_programs() -> None:

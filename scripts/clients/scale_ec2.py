@@ -1,8 +1,8 @@
-"""Machines rented for a scaling run: the real `aws` command line against moto's server, what goes wrong there, and that
-nothing is ever left running.
+"""Tests scaling runs on EC2, with the real `aws` command against moto's mock server.
 
-It runs in a network namespace that has nothing but loopback, and every address in moto's answers is made one of
-loopback's: nothing can ask or reach a real cloud. In place of ssh a stand-in runs commands on this machine.
+It covers API failures, and checks that no instance is ever left running. The script runs in a network namespace that
+has only loopback, and rewrites every address in moto's responses to a loopback address, so it cannot reach a real
+cloud. A fake ssh runs the commands on this machine.
 """
 
 import concurrent.futures
@@ -34,7 +34,8 @@ load = { by = "client", count = 50 }
 step = [{ nodes = 1 }]
 """
 
-# What it is given before the command are options of ssh, then where to; RINGWISE_SSH says what it plays.
+# A fake ssh. It skips the options and the destination, and runs the command locally. The file $HOME/ssh can make it
+# fail or hang.
 SSH = """#!/bin/bash
 echo "$*" >> "$HOME/ssh.log"
 case $(cat "$HOME/ssh") in never) exit 255;; hangs) exec sleep 60;; esac
@@ -45,7 +46,7 @@ exec sh -c "$*"
 
 
 class Cloud:
-    """moto's server behind errors and delays of ours."""
+    """moto's server, with injected errors and delays."""
 
     def __init__(self):
         from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
@@ -56,10 +57,10 @@ class Cloud:
                 pass
 
         self.moto = DomainDispatcherApplication(create_backend_app)
-        self.errors = {}  # by action: codes that it answers first
-        self.silent = set()  # actions that are done once without an answer
+        self.errors = {}  # for each action, the error codes to return before it succeeds
+        self.silent = set()  # actions that take effect but whose first response is withheld
         self.has_prices = True
-        self.ids = set()  # of machines that were started by it: moto has one cloud for all of ours
+        self.ids = set()  # the instances started through this object; all objects share moto's state
         self.asked = []
         self.server = make_server("127.0.0.1", 0, self.answer, threaded=True, request_handler=Silent)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
@@ -99,7 +100,7 @@ class Cloud:
 
 @contextlib.contextmanager
 def cloud(ssh="works"):
-    """A cloud without machines, the environment to ask it, and at the end a look that none runs."""
+    """Yields an empty cloud with the environment to reach it. Afterwards, checks that no instance is running."""
     with tempfile.TemporaryDirectory() as folder:
         one, home = Cloud(), Path(folder)
         (home / "ssh").write_text(ssh)
@@ -131,7 +132,7 @@ def until(holds, what):
 
 
 def start(one, *words, yes=True):
-    """A run of one node and one client in this cloud."""
+    """Starts a run with one node and one client in this cloud."""
     (one.home / "small.toml").write_text(SCENARIO)
     words = [
         "run",
@@ -153,40 +154,40 @@ def scale(one, *words):
     return subprocess.Popen([XTASK, "scale", *words], env=one.environment, text=True, start_new_session=True, **pipes)
 
 
-def said(process, status=1):
+def output_of(process, status=1):
     text = process.communicate(timeout=SECONDS_MAX)[0]
     assert process.returncode == status, (process.returncode, text)
     return text
 
 
-def test_the_plan_says_what_it_costs():
-    def says(expected, status, *options, yes=True, has_prices=True):
+def test_the_plan_shows_its_cost():
+    def check(expected, status, *options, yes=True, has_prices=True):
         with cloud() as one:
             one.has_prices = has_prices
-            text = said(start(one, *options, yes=yes), status)
+            text = output_of(start(one, *options, yes=yes), status)
             assert all(words in text for words in expected), text
             assert "RunInstances" not in one.asked
 
     listed = ["2 × c7i.large", "$0.80 an hour", "aws pricing", "aws ec2 run-instances", "aws ec2 terminate-instances"]
     together(
-        lambda: says(listed, 0, "--dry-run"),
-        lambda: says(["more than --price-limit 1.5"], 1, "--price", "1", "--price-limit", "1.5", has_prices=False),
-        lambda: says(["$2.00", "by --price", "nothing was done"], 1, "--price", "1", yes=False, has_prices=False),
+        lambda: check(listed, 0, "--dry-run"),
+        lambda: check(["more than --price-limit 1.5"], 1, "--price", "1", "--price-limit", "1.5", has_prices=False),
+        lambda: check(["$2.00", "by --price", "nothing was done"], 1, "--price", "1", yes=False, has_prices=False),
     )
 
 
-def test_a_run_has_machines_and_ends_them_or_says_why_not():
+def test_a_run_starts_and_terminates_instances_or_explains_the_failure():
     def works():
         with cloud() as one:
             one.errors["RunInstances"] = ["RequestLimitExceeded", "RequestLimitExceeded"]
-            text = said(start(one), status=0)
+            text = output_of(start(one), status=0)
             assert one.asked.count("RunInstances") == 3 and len(one.running(["terminated"])) == 2, (one.asked, text)
             assert (one.home / "found/report.html").exists(), text
 
     def fails(words, *options, ssh="works", **errors):
         with cloud(ssh) as one:
             one.errors = {action: [code] * 9 for action, code in errors.items()}
-            text = said(start(one, *options))
+            text = output_of(start(one, *options))
             assert words in text, text
 
     together(
@@ -196,13 +197,13 @@ def test_a_run_has_machines_and_ends_them_or_says_why_not():
     )
 
 
-def test_nothing_is_left_whenever_it_is_ended():
+def test_no_instance_is_left_after_an_interrupt_in_any_phase():
     def ends(end, phase, silent=""):
         with cloud("hangs") as one:
             one.silent = {silent}
             process = start(one)
             until(lambda: phase(one), "the phase is reached")
-            process.stdout.close()  # as when it was read by a program that Ctrl-C has ended, too
+            process.stdout.close()  # as if Ctrl-C had also ended the program that reads the output
             end(process)
             process.wait(timeout=SECONDS_MAX)
 
@@ -217,7 +218,7 @@ def test_nothing_is_left_whenever_it_is_ended():
     )
 
 
-def test_a_sweep_ends_what_is_tagged_and_nothing_else():
+def test_a_sweep_terminates_only_tagged_instances():
     with cloud() as one:
         import boto3
 
@@ -226,7 +227,7 @@ def test_a_sweep_ends_what_is_tagged_and_nothing_else():
         other = start_one()["Instances"][0]["InstanceId"]
         tags = [{"ResourceType": "instance", "Tags": [{"Key": "ringwise-run", "Value": "killed"}]}]
         left = start_one(TagSpecifications=tags)["Instances"][0]["InstanceId"]
-        assert left in said(scale(one, "sweep", "--on", "ec2", "--yes"), status=0)
+        assert left in output_of(scale(one, "sweep", "--on", "ec2", "--yes"), status=0)
         assert one.running() == [other]
         ec2.terminate_instances(InstanceIds=[other])
 

@@ -1,7 +1,7 @@
-"""A scaling run on this machine: two nodes in namespaces of their own, two steps, and the report opened in Chromium.
+"""Tests scaling runs on this machine, with nodes in network namespaces, and opens the report in Chromium.
 
-Nothing is left of it: it runs in process and network namespaces of its own, where whatever goes on is seen. Before that,
-a report of steps that lie on a known curve must find that curve. Given a second word, screenshots are left in that folder.
+The script runs in its own PID and network namespaces, so that it can detect leftover processes. It also checks that the
+report recovers a known scalability curve. An optional second argument names a directory for screenshots.
 """
 
 import json
@@ -36,7 +36,7 @@ event = [{{ second = 0.5, what = "kill", node = 2 }}, {{ second = 1, what = "res
 
 
 def scale(*words):
-    """What `scripts/scale` says, once it is built: xtask lies beside the program that a script is given."""
+    """Runs `xtask scale` and returns its output. xtask must be in the same directory as the program under test."""
     command = [pathlib.Path(sys.argv[1]).with_name("xtask"), "scale", *words]
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX)
     assert done.returncode == 0, (done.returncode, done.stdout, done.stderr)
@@ -44,7 +44,7 @@ def scale(*words):
 
 
 def running():
-    """Processes other than this one, in this namespace."""
+    """Returns the other processes in this PID namespace."""
     found = {}
     for folder in pathlib.Path("/proc").glob("[0-9]*"):
         try:
@@ -52,14 +52,14 @@ def running():
             words = (folder / "cmdline").read_text().replace("\0", " ")
         except OSError:
             continue
-        # The ended ones wait for this process, which is the first here and asks for none.
+        # Skip zombies. This process is PID 1 of the namespace, and does not reap them.
         if state != "Z" and int(folder.name) != os.getpid():
             found[int(folder.name)] = words
     return found
 
 
 def spaces():
-    """Network namespaces by the names that a run gives them; other scripts may make theirs meanwhile."""
+    """Returns the network namespaces that are named like those of a run. Other scripts may be creating their own."""
     listed = subprocess.run(["ip", "netns", "list"], capture_output=True, text=True, check=True).stdout
     return set(re.findall(r"^(?:node|client)-\d+", listed, re.MULTILINE))
 
@@ -71,10 +71,10 @@ def until_gone(before):
         time.sleep(0.1)
 
 
-def look(report):
-    """The page is whole at every width, in light and dark, and asks nobody for anything."""
+def check_report(report):
+    """Checks that the report fits every width in both themes, and loads no external resources."""
     text = report.read_text()
-    assert not re.search(r"<script|<link|<iframe|src=|url\(|@import", text), "it is one file"
+    assert not re.search(r"<script|<link|<iframe|src=|url\(|@import", text), "the report must be self-contained"
     with Browser() as browser:
         for theme in ("light", "dark"):
             browser.ask("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": theme}])
@@ -117,7 +117,7 @@ def test_a_run_leaves_a_report_and_nothing_else():
         assert [step["nodes"] for step in steps] == [1, 2]
         assert all(step["per_second"] > 0 and len(step["events"]) == 2 for step in steps), steps
         assert "2 nodes of 1 core, 1 client" in text, text
-        look(pathlib.Path(folder, "report.html"))
+        check_report(pathlib.Path(folder, "report.html"))
 
 
 def test_every_program_is_started_and_asked():
@@ -142,6 +142,6 @@ if __name__ == "__main__":
         root_or_skip("makes namespaces")
         options = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
         os.execvp("unshare", ["unshare", *options, sys.executable, *sys.argv])
-    # By which this script speaks to its browser.
+    # The script connects to the browser over loopback.
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     run(sys.modules[__name__])

@@ -1,7 +1,9 @@
-"""A scaling run over ssh: four hosts in network namespaces, each with an sshd, one node killed and started again by the
-scenario. The report shows it, and nothing is left: neither of a run that ends nor of one that is killed.
+"""Tests scaling runs over ssh, on four hosts in network namespaces that each run an sshd.
 
-Needs root, `ip` (iproute2), and `sshd` (openssh-server; `RINGWISE_SSHD` names another).
+The scenario kills and restarts a node, which the report must show. No files or processes may be left behind, whether
+the run finishes or is killed.
+
+It needs root, `ip` (iproute2) and `sshd` (openssh-server). `RINGWISE_SSHD` overrides the path of sshd.
 """
 
 import contextlib
@@ -47,12 +49,12 @@ def name(host):
 
 @contextlib.contextmanager
 def hosts():
-    """The folder with `hosts.toml`, while the hosts are there."""
+    """Starts the hosts, and yields the directory that contains their `hosts.toml`."""
     folder = Path(tempfile.mkdtemp(prefix="scale-ssh-"))
     servers = []
     try:
         sh("ssh-keygen -q -t ed25519 -N '' -f $1/key; ssh-keygen -q -t ed25519 -N '' -f $1/host_key", folder)
-        # An account that is not locked, and the one that sshd gives its rights up for.
+        # An unlocked root account, and the account that sshd uses for privilege separation.
         accounts = "root:x:0:0::/root:/bin/sh\nsshd:x:9999:65534::/run/sshd:/usr/sbin/nologin\n"
         (folder / "passwd").write_text(accounts)
         (folder / "shadow").write_text("root:*:19000:0:99999:7:::\n")
@@ -101,7 +103,7 @@ def begin(folder, seconds, nodes=3):
 
 
 def left():
-    """Folders of a run on these hosts, and processes that work in one."""
+    """Returns the run directories left on these hosts, and the processes that are running in them."""
     ours = f"scale-ssh-{os.getpid()}-"
     found = [str(folder) for folder in Path("/tmp").glob(f"ringwise-scale-*-{ours}*")]
     for process in Path("/proc").glob("[0-9]*/cwd"):
@@ -114,8 +116,8 @@ def left():
 def test_a_node_is_killed_and_back_and_nothing_is_left():
     with hosts() as folder:
         running = begin(folder, 5)
-        said, _ = running.communicate(timeout=SECONDS_MAX)
-        assert running.returncode == 0, said + "".join(log.read_text() for log in folder.glob("sshd-*.log"))
+        output, _ = running.communicate(timeout=SECONDS_MAX)
+        assert running.returncode == 0, output + "".join(log.read_text() for log in folder.glob("sshd-*.log"))
         assert not left(), left()
         found = json.loads((folder / "out/findings.json").read_text())
         assert [event["what"] for event in found["steps"][0]["events"]] == ["node 1 killed", "node 1 started again"]
@@ -126,8 +128,8 @@ def test_a_node_is_killed_and_back_and_nothing_is_left():
 def test_eight_nodes_share_three_hosts():
     with hosts() as folder:
         running = begin(folder, 4, nodes=8)
-        said, _ = running.communicate(timeout=SECONDS_MAX)
-        assert running.returncode == 0 and "shared, for hosts are too few" in said, said
+        output, _ = running.communicate(timeout=SECONDS_MAX)
+        assert running.returncode == 0 and "shared, for hosts are too few" in output, output
         assert not left(), left()
         [step] = json.loads((folder / "out/findings.json").read_text())["steps"]
         assert step["per_second"] > 0 and sum(file.endswith(".metrics") for file in step["files"]) == 8, step

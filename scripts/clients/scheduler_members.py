@@ -1,4 +1,4 @@
-"""Real scheduler nodes with changed lists, foreign data and replaced disks, and commands that print truncated output.
+"""Tests scheduler nodes with changed member lists, foreign data and replaced disks, and reports of truncated output.
 
 Usage: scheduler_members.py PATH-OF-SCHEDULER
 """

@@ -1,7 +1,8 @@
-"""A night of `scheduler` in under a minute, for a user who is not root.
+"""Simulates a night of batch jobs on `scheduler` in under a minute, as an unprivileged user.
 
-Twenty jobs in Python (with numpy, if that Python has it), node and bash run while the leader and a worker are stopped by SIGTERM
-and one more worker is killed. Each job has one result, none is lost, and those of the nodes that were stopped ran once.
+Twenty jobs in Python (with numpy if available), Node and bash run while the leader and one worker are stopped with
+SIGTERM and another worker is killed. Each job must have exactly one result, and only jobs on the killed worker may be
+run again.
 """
 
 import os
@@ -18,7 +19,7 @@ from _balancer import until
 from _scheduler import Scheduler, kill, outcome
 
 JOBS = 20
-MEMLOCK_BYTES = 8 << 20  # what most systems let a user lock
+MEMLOCK_BYTES = 8 << 20  # the default limit on most systems
 
 NUMPY = "import numpy, sys, time; time.sleep(4); print(numpy.arange(1, {0} + 1).sum())"
 PYTHON = "import time; time.sleep(4); print(sum(range({0} + 1)))"
@@ -27,19 +28,19 @@ BASH = "#!/bin/bash\nsleep 4; n=0; for ((i = 1; i <= {0}; i++)); do n=$((n + i))
 
 
 def as_user(folder):
-    """The words that start a program for a user whom nobody else is, as the kernel counts locked memory by user."""
+    """Returns a command prefix that runs a program as a new user, because the kernel limits locked memory per user."""
     limit = ["prlimit", f"--memlock={MEMLOCK_BYTES}:{MEMLOCK_BYTES}"]
     if os.geteuid() != 0:
         return limit
     user = random.randint(2_000_000, 3_000_000)
     os.chown(folder, user, user)
-    # Jobs, which may have users of their own, pass through it.
+    # Jobs may run as other users, which must be able to traverse this directory.
     os.chmod(folder, 0o755)
     return [*limit, "setpriv", "--reuid", str(user), "--regid", str(user), "--clear-groups"]
 
 
 def programs(words):
-    """What that user can run, with how many jobs of each."""
+    """Returns the program of each job, using only the languages that are available to the user."""
     numpy = subprocess.run([*words, "python3", "-c", "import numpy"], capture_output=True, cwd="/", check=False)
     has_numpy = numpy.returncode == 0
     found = [NUMPY if has_numpy else PYTHON, BASH]
@@ -83,7 +84,7 @@ def main():
         os.chmod(starter, 0o755)
         sys.argv[1] = starter
         began = time.monotonic()
-        # Seven vote, so that three may be away at once and no worker loses its lease for want of a majority.
+        # With seven voters, three nodes can be down at once without workers losing their leases for lack of a majority.
         with Scheduler(workers=5, data=os.path.join(folder, "data")) as scheduler:
             night(scheduler, programs(words))
         print(f"{JOBS} jobs, each with one result, in {time.monotonic() - began:.0f} s")

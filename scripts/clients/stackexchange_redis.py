@@ -1,9 +1,8 @@
-"""What StackExchange.Redis asks when it connects, and what it concludes from the answers: whether this is one server or a
-cluster, who owns which slots, and how many databases there are.
+"""Tests the handshake of StackExchange.Redis, from which it learns the server type, slot owners and database count.
 
-The library needs .NET, which is not here, so a transcript of its requests stands in for it. It sends all of them at once,
-and a later answer overrules an earlier one: whoever answers CLUSTER NODES is a cluster, whatever INFO said. From a cluster
-it refuses keys of several slots in one command.
+The library needs .NET, so this script replays a transcript of its requests instead. The library pipelines all of them,
+and a later reply overrides an earlier one: a server that answers CLUSTER NODES counts as a cluster, regardless of INFO.
+For a cluster, the library refuses commands with keys in several slots.
 """
 
 import re
@@ -21,7 +20,7 @@ CLIENT SETINFO lib-name SE.Redis
 CLIENT SETINFO lib-ver 2.8.58
 CLIENT ID
 """
-# On the connection for requests, but not on the one for messages.
+# Sent on the command connection, but not on the subscription connection.
 DISCOVERY = """
 CONFIG GET timeout
 CONFIG GET {replica}-read-only
@@ -32,12 +31,14 @@ INFO server
 CLUSTER NODES
 GET __Booksleeve_TieBreak
 """
-# Without `protocol=resp3` it does not ask for a version, and takes the server for an old one.
+# Without `protocol=resp3`, the library does not send HELLO and assumes an old server.
 OPENINGS = [START + DISCOVERY.format(replica="slave"), "HELLO 3" + START + DISCOVERY.format(replica="replica")]
 
 
 def talk(wire, lines):
-    """Each request with its answer; at the end one that must come back as it was sent."""
+    """Pipelines the requests, followed by an ECHO that must come back unchanged. Returns each request with its
+    reply.
+    """
     requests = [line.split() for line in lines.splitlines() if line]
     wire.send(b"".join(encoded([word.encode() for word in words]) for words in requests) + encoded([b"ECHO", IDENTITY]))
     answers = [(" ".join(words), decoded(wire.reply())) for words in requests]
@@ -46,11 +47,11 @@ def talk(wire, lines):
 
 
 def conclusions(answers):
-    """What the library knows of the server afterwards."""
+    """Returns the facts that the library would derive from these replies."""
     known = {"type": "standalone", "nodes": {}}
     for request, answer in answers:
         if isinstance(answer, Error):
-            # Not every server has these, and the library goes on without.
+            # Not every server supports these commands, and the library tolerates that.
             assert request.startswith(("CLIENT SETINFO", "SENTINEL", "CLUSTER")), f"{request}: {answer}"
         elif request == "HELLO 3":
             fields = dict(answer)
@@ -64,7 +65,7 @@ def conclusions(answers):
             pairs = answer if isinstance(answer[0], tuple) else [answer]
             known["databases"] = int(pairs[0][1])
         elif request == "CLUSTER NODES":
-            # Whoever has no slots, as the port that all cores share, is asked for no key.
+            # The library sends no keys to a node without slots, such as the port that all cores share.
             nodes = dict(map(node, answer.decode().splitlines()))
             known |= {"type": "cluster", "nodes": {place: slots for place, slots in nodes.items() if slots}}
     assert known["role"] == b"master" and re.fullmatch(rb"\d+\.\d+\.\d+", known["version"]), known
@@ -72,7 +73,7 @@ def conclusions(answers):
 
 
 def node(line):
-    """Where a node is, and its slots."""
+    """Parses a line of CLUSTER NODES into the node's address and its slots."""
     _, place, flags, _, _, _, _, state, *ranges = line.split(" ")
     # The shared port has no slots. If it were a master, its keys would be counted twice.
     assert ("master" if ranges else "slave") in flags.split(",") and state == "connected", line
@@ -86,7 +87,7 @@ def test_one_server_with_databases():
             with Wire(server.resp) as wire:
                 known = conclusions(talk(wire, opening))
                 assert known["type"] == "standalone" and known["databases"] == 16, known
-                # So these are sent as they are.
+                # The library therefore sends these commands unchanged.
                 assert wire.ask("SELECT", 5) == b"+OK\r\n"
                 assert wire.ask("MSET", "a", 1, "b", 2, "c", 3) == b"+OK\r\n"
                 assert decoded(wire.ask("MGET", "a", "b", "c")) == [b"1", b"2", b"3"]
@@ -106,7 +107,7 @@ def test_a_cluster():
                     assert wire.ask("SET", key, "v") == b"+OK\r\n"
 
 
-def test_a_connection_for_messages_stays_though_there_are_none():
+def test_the_subscription_connection_stays_open():
     with Server() as server, Wire(server.resp) as wire:
         talk(wire, START)
         wire.ask("SUBSCRIBE", "__Booksleeve_MasterChanged")

@@ -1,5 +1,7 @@
-"""What a lone request costs after a silence, in system calls, and an idle server in wake-ups: what a clock cannot judge on
-a busy machine, and what one client feels on a quiet one."""
+"""Counts the system calls of a request to an idle server, and the wake-ups of a server without clients.
+
+These determine the latency that a single client sees, and unlike latency they can be checked on a busy machine.
+"""
 
 import pathlib
 import re
@@ -16,11 +18,11 @@ REQUESTS = 60
 SILENCE_SECONDS = 0.01
 IDLE_SECONDS = 3
 # The kernel may wake a thread for reasons of its own.
-WAKEUPS_A_SECOND_MAX = 5
+WAKEUPS_PER_SECOND_MAX = 5
 
 
 def calls_by_request(lines):
-    """The calls that led to each answer: those begun since the answer before it."""
+    """Groups the system calls by reply. Each group has the calls that started after the previous reply."""
     groups, calls = [], []
     for line in lines:
         begun = re.match(r"\d+ +(\w+)\(", line)
@@ -30,14 +32,14 @@ def calls_by_request(lines):
         if '"$-1\\r\\n"' in line:
             groups.append(calls)
             calls = []
-    # What stands before the first answer is the start.
+    # The first group includes the server's start-up.
     return groups[1:]
 
 
-def test_a_request_after_silence_takes_no_call_too_many():
+def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
     with tempfile.TemporaryDirectory() as folder:
         log = pathlib.Path(folder, "calls")
-        # strace stands aside (-D), so that the server is our own child.
+        # With -D, strace runs as a grandchild, so that the server is our direct child.
         strace = ["strace", "-D", "-f", "-e", "signal=none", "-o", str(log)]
         with Server(under=strace) as server, socket.create_connection(server.resp) as client:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -50,7 +52,7 @@ def test_a_request_after_silence_takes_no_call_too_many():
     # A core wakes another by writing an eventfd.
     alone = [len(calls) for calls in groups if "write" not in calls]
     crossing = [calls for calls in groups if "write" in calls]
-    # Sleep and send.
+    # One call to sleep and one to send.
     assert statistics.median(alone) == 2, alone
     if len(server.cores) > 1:
         # Two cores sleep and wake each other once, and one sends.
@@ -59,7 +61,7 @@ def test_a_request_after_silence_takes_no_call_too_many():
 
 
 def sleeps(process):
-    """How often each thread of a process has gone to sleep."""
+    """Returns the number of voluntary context switches of each thread of a process."""
     statuses = pathlib.Path(f"/proc/{process.pid}/task").glob("*/status")
     return [
         int(re.search(r"^voluntary_ctxt_switches:\s+(\d+)", file.read_text(), re.MULTILINE)[1]) for file in statuses
@@ -72,7 +74,7 @@ def test_an_idle_server_sleeps():
         before = sum(sleeps(server.process))
         time.sleep(IDLE_SECONDS)
         woken = sum(sleeps(server.process)) - before
-        assert woken <= WAKEUPS_A_SECOND_MAX * IDLE_SECONDS * len(server.cores), woken
+        assert woken <= WAKEUPS_PER_SECOND_MAX * IDLE_SECONDS * len(server.cores), woken
 
 
 if __name__ == "__main__":

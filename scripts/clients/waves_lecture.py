@@ -1,8 +1,10 @@
-"""Chromium, as a teacher uses it: an echo on eight units is gone through message by message, with buttons and keys,
-forwards and backwards; its address opens at the same moment; it is saved as a file that plays when the service has ended.
-On a phone, a laptop and a wide screen, in light and dark, nothing overlaps or is cut off.
+"""Tests the waves page in Chromium, as a teacher would use it.
 
-Given a second word, screenshots are left in that folder.
+The test steps forwards and backwards through an echo on eight units, with buttons and keys. The page's URL must reopen
+the same step, and a saved file must play after the service has stopped. No element may overlap another or be clipped on
+a phone, a laptop or a wide screen, in either theme.
+
+An optional second argument names a directory for screenshots.
 """
 
 import json
@@ -17,12 +19,12 @@ from _server import run
 from _waves import Waves, within
 
 UNITS = 8
-"""A tree: two messages for each of its links."""
+# The network is a tree, and each link carries two messages.
 MESSAGES = 2 * (UNITS - 1)
 
 PAGE = pathlib.Path(__file__).parents[2] / "systems/waves/src/page"
 
-# What people read or press must not lie over other such things, nor reach out of its box or the page.
+# Finds text and controls that overlap each other, or that overflow their box or the page.
 FAULTS = """(() => {
   const shown = [...document.querySelectorAll('button, label, select, output, .name, dt, dd, #now, h1, h2, h3, .value, .more, th, td')]
     .filter(each => each.getClientRects().length && each.textContent.trim() && getComputedStyle(each).visibility !== 'hidden');
@@ -55,7 +57,7 @@ def click(browser, name):
 
 
 def press(browser, key):
-    """A key that types nothing."""
+    """Presses a key that does not produce a character."""
     for kind in ["rawKeyDown", "keyUp"]:
         browser.ask("Input.dispatchKeyEvent", type=kind, key=key)
 
@@ -76,34 +78,34 @@ def run_echo(browser, net):
     open_page(browser, net)
     browser.until("document.querySelector('[data-kit=state]').textContent === 'live'", "the page is live")
     click(browser, "echo")
-    browser.until("document.getElementById('which').value !== ''", "the echo can be gone through")
+    browser.until("document.getElementById('which').value !== ''", "the echo can be stepped through")
 
 
 def eight():
     return Waves("--units", str(UNITS), "--balancer", "none")
 
 
-def test_what_the_page_computes():
+def test_the_unit_tests_of_the_page():
     subprocess.run(["node", "--test", *map(str, sorted(PAGE.glob("*.test.js")))], check=True, stdout=sys.stderr)
 
 
-def test_an_echo_is_gone_through_message_by_message():
+def test_an_echo_can_be_stepped_through():
     with eight() as net, Browser() as browser:
         screen(browser, 1280)
         run_echo(browser, net)
         assert int(browser.value("document.getElementById('scrub').max")) == MESSAGES
-        told, trees = [], []
+        narration, trees = [], []
         for step in range(MESSAGES + 1):
             click(browser, "next") if step % 2 else press(browser, "ArrowRight")
             assert text(browser, "when") == f"step {step} of {MESSAGES}", text(browser, "when")
-            told.append(text(browser, "now"))
+            narration.append(text(browser, "now"))
             trees.append(browser.value("document.querySelectorAll('.link.tree').length"))
-        assert "starts the echo" in told[0] and "becomes its parent" in told[1], told
-        assert f"decides: {UNITS} units took part" in told[-1], told
+        assert "starts the echo" in narration[0] and "becomes its parent" in narration[1], narration
+        assert f"decides: {UNITS} units took part" in narration[-1], narration
         assert trees[0] == 0 and trees[-1] == UNITS - 1 and trees == sorted(trees), trees
         for step in reversed(range(MESSAGES)):
             click(browser, "back") if step % 2 else press(browser, "ArrowLeft")
-            assert (text(browser, "when"), text(browser, "now")) == (f"step {step} of {MESSAGES}", told[step])
+            assert (text(browser, "when"), text(browser, "now")) == (f"step {step} of {MESSAGES}", narration[step])
         browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
         assert "has not heard" in text(browser, "unit-knows"), text(browser, "unit-knows")
         browser.value(
@@ -128,7 +130,7 @@ def test_an_echo_is_gone_through_message_by_message():
         browser.until("document.getElementById('when').textContent.startsWith('live')", "a key chooses everything")
         press(browser, "ArrowDown")
         browser.until(
-            f"document.getElementById('when').textContent === 'step 0 of {MESSAGES}'", "the next key the echo"
+            f"document.getElementById('when').textContent === 'step 0 of {MESSAGES}'", "the next key selects the echo"
         )
         press(browser, "Enter")
         press(browser, "ArrowRight")
@@ -141,25 +143,25 @@ def test_finn_shows_both_sets():
         screen(browser, 1280)
         open_page(browser, net)
         click(browser, "finn")
-        browser.until("document.getElementById('which').value !== ''", "the wave can be gone through")
+        browser.until("document.getElementById('which').value !== ''", "the wave can be stepped through")
         press(browser, "ArrowLeft")
         knows = browser.value("[...document.querySelectorAll('#unit-knows dd')].map(each => each.textContent)")
         assert knows[2] == knows[3] and len(knows[2].split(", ")) == UNITS, knows
         assert browser.wrong == [], browser.wrong
 
 
-def test_an_address_opens_at_its_moment_and_a_file_plays_without_the_service():
+def test_a_url_restores_the_step_and_a_saved_file_plays_offline():
     with tempfile.TemporaryDirectory() as folder, Browser() as browser:
         screen(browser, 1280)
         with eight() as net:
             run_echo(browser, net)
             for _ in range(6):
                 click(browser, "next")
-            told = text(browser, "now")
-            browser.until("location.search.includes('at=5')", "the address has the moment")
+            narration = text(browser, "now")
+            browser.until("location.search.includes('at=5')", "the URL contains the step")
             open_page(browser, net, browser.value("location.href"))
-            browser.until(f"document.getElementById('when').textContent === 'step 5 of {MESSAGES}'", "it opens there")
-            assert text(browser, "now") == told
+            browser.until(f"document.getElementById('when').textContent === 'step 5 of {MESSAGES}'", "the step opens")
+            assert text(browser, "now") == narration
             browser.ask("Page.setDownloadBehavior", behavior="allow", downloadPath=folder)
             click(browser, "save")
             within(lambda: any(name.endswith(".html") for name in os.listdir(folder)), "the wave is saved")
@@ -167,7 +169,7 @@ def test_an_address_opens_at_its_moment_and_a_file_plays_without_the_service():
             browser.ask("Page.navigate", url="about:blank")
         [saved] = pathlib.Path(folder).glob("*.html")
         open_page(browser, None, saved.as_uri())
-        assert text(browser, "now") == told
+        assert text(browser, "now") == narration
         click(browser, "back")
         assert text(browser, "when") == f"step 4 of {MESSAGES}"
         browser.key("l")
@@ -181,18 +183,18 @@ def test_a_wave_keeps_its_network_when_that_changes():
     with eight() as net, Browser() as browser:
         run_echo(browser, net)
         click(browser, "back")
-        told = text(browser, "now")
-        browser.until(f"location.search.includes('at={MESSAGES}')", "the address has the moment")
+        narration = text(browser, "now")
+        browser.until(f"location.search.includes('at={MESSAGES}')", "the URL contains the step")
         address = browser.value("location.href")
         browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
         click(browser, "kill")
-        browser.until("document.querySelector('.unit.dead') !== null", "who kills a unit sees that")
+        browser.until("document.querySelector('.unit.dead') !== null", "the killed unit is shown as dead")
         net.ask("POST", "/units")
-        # Without its messages the address gets them from the service.
+        # If the URL has no fragment with the messages, the page fetches them from the service.
         for each in [address, address.partition("#")[0]]:
             open_page(browser, net, each)
-            browser.until("document.getElementById('when').textContent.startsWith('step')", "it opens there")
-            assert text(browser, "now") == told
+            browser.until("document.getElementById('when').textContent.startsWith('step')", "the step opens")
+            assert text(browser, "now") == narration
             units = browser.value("[...document.querySelectorAll('.unit')].map(each => each.getAttribute('class'))")
             assert units == ["unit done"] * UNITS, units
         assert browser.wrong == [], browser.wrong
@@ -207,7 +209,7 @@ def test_a_dropped_file_is_the_network():
         screen(browser, 390)
         open_page(browser, net)
         browser.value(drop % list(tree.encode("latin-1")))
-        browser.until("document.getElementById('trouble').textContent.includes('two.json')", "it says what is wrong")
+        browser.until("document.getElementById('trouble').textContent.includes('two.json')", "the page shows the error")
         browser.value(drop % list(tree.encode("utf-16")))
         browser.until("document.querySelectorAll('#net circle.unit').length === 2", "the network has two units")
         run_echo(browser, net)
@@ -224,7 +226,7 @@ def test_a_large_ring_has_its_units_apart_and_says_when_a_wave_is_too_long():
         run_echo(browser, net)
         assert browser.value(covered) == 0
         click(browser, "finn")
-        browser.until("document.getElementById('now').textContent.includes('too many')", "it says why")
+        browser.until("document.getElementById('now').textContent.includes('too many')", "the page shows the reason")
         assert browser.value("document.getElementById('which').value") == "", "Next would go through the echo"
 
 

@@ -1,8 +1,8 @@
-"""Web frameworks that keep caches and sessions in a Redis: Django, Flask and aiocache, unmodified and set up as their
-documents say, each in a database of its own.
+"""Tests dht as the cache and session store of Django, Flask and aiocache.
 
-What needs transactions or scripts is left out: Django's `set_many`, aiocache's with a time to live, and `incr` of
-django-redis.
+The libraries are unmodified and configured as their documentation recommends, each with its own database. These
+features are not covered: Django's `set_many`, aiocache's `multi_set` with a TTL, and `incr` of django-redis. They use
+transactions or scripts.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ def test_django():
             SESSION_ENGINE="django.contrib.sessions.backends.cache",
         )
         django.setup()
-        # Decorated here, for that needs the settings.
+        # The decorator is applied here, because it needs the settings.
         urlpatterns.append(path("counted", cache_page(100)(counted)))
         use_cache(caches["default"])
         use_cache(caches["package"])
@@ -66,7 +66,7 @@ def test_django():
 
 
 def use_cache(cache):
-    """What every backend of Django can."""
+    """Checks the API that all Django cache backends have."""
     value = {"a": [1, 2.5, None], "grün": b"\0\xff"}
     assert cache.add("k", value, timeout=100) and not cache.add("k", "other")
     assert cache.get("k") == value and "k" in cache and cache.get("missing", "default") == "default"
@@ -80,7 +80,7 @@ def use_cache(cache):
 
 
 def use_additions(cache):
-    """What django-redis adds."""
+    """Checks the extensions of django-redis."""
     cache.set("user:1", "a", timeout=100)
     cache.set("user:2", "b", timeout=None)
     assert 0 < cache.ttl("user:1") <= 100 and cache.ttl("user:2") is None
@@ -133,7 +133,7 @@ def test_flask():
             assert cache.set_many({"a": 1, "b": [2]}, timeout=100) and cache.get_many("a", "b", "c") == [1, [2], None]
             assert cache.add("c", 3) and not cache.add("c", 4) and cache.has("c") and cache.delete("c")
             assert cache.clear() and cache.get("a") is None
-        assert other.get("/visits").text == "2", "sessions lie in another database"
+        assert other.get("/visits").text == "2", "sessions are stored in another database"
 
 
 def test_aiocache():

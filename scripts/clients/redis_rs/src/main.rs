@@ -1,6 +1,6 @@
-//! The Rust library `redis`, plain and in its cluster form, unmodified. RESP and CORES come from _beside.py.
+//! Tests dht with the unmodified `redis` crate, in standalone and cluster mode. _beside.py sets RESP and CORES.
 //!
-//! The cluster form is given the shared port alone and must find the cores' own ports by itself.
+//! The cluster client is given only the shared port, and must discover the port of each core by itself.
 
 #![forbid(unsafe_code)]
 
@@ -29,7 +29,7 @@ fn main() -> ExitCode {
             Ok(()) => println!("  {name}: held"),
             Err(error) => {
                 failed += 1;
-                // A pipeline's error lists every request of it.
+                // A pipeline's error lists all of its requests.
                 println!("  {name}: FAILED: {:.500}", error.to_string());
             }
         }
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The value that holds, or a sentence.
+/// Returns an error message if the value is not the expected one.
 #[track_caller]
 fn check<T: PartialEq + std::fmt::Debug>(found: T, expected: T) -> Result<(), String> {
     let line = std::panic::Location::caller().line();
@@ -111,7 +111,7 @@ fn cluster_keys() -> Result<(), Box<dyn std::error::Error>> {
         check(r.get::<_, usize>(format!("c{number}"))?, number)?;
     }
     let keys: Vec<String> = (0..KEYS).map(|number| format!("c{number}")).collect();
-    // The library asks each owner for its keys and puts the answers together.
+    // The library requests each key from its owner and merges the replies.
     check(r.mget::<_, Vec<usize>>(&keys)?, (0..KEYS).collect())?;
     Ok(check(r.del::<_, usize>(&keys)?, KEYS)?)
 }
