@@ -22,4 +22,4 @@ pub(crate) use run_json::run_json;
 pub(crate) use run_report::Report;
 pub(crate) use series_table::{Curve, SeriesRow, series_table};
 pub(crate) use text_table::text_table;
-pub(crate) use verdict::Doubt;
+pub(crate) use verdict::InvalidReason;

@@ -180,7 +180,7 @@ impl HttpResponses {
     /// Returns whether unanswered requests can be retried after an unannounced close. This assumes that the server
     /// closed an idle keep-alive connection before it saw them, so it requires an earlier response on the connection,
     /// idempotent requests, and no partial response.
-    pub(super) fn may_repeat(&self) -> bool {
+    pub(super) fn can_retry(&self) -> bool {
         let has_begun = self.heads.has_begun() || self.filter.is_some() || self.current.is_some();
         self.has_answered && self.request.is_idempotent && !has_begun
     }
@@ -192,7 +192,7 @@ mod tests {
     use crate::plan::{Protocol, RunPlan};
 
     fn responses() -> HttpResponses {
-        let plan = RunPlan::of_line("http://127.0.0.1:1/ --body x --expect-body ok!").unwrap();
+        let plan = RunPlan::from_command_line("http://127.0.0.1:1/ --body x --expect-body ok!").unwrap();
         let Protocol::Http(request) = plan.load.protocol else { panic!("expected an HTTP plan") };
         HttpResponses::new(request)
     }

@@ -41,7 +41,7 @@ const END_TIMER: TimerId = TimerId(2);
 const RAMP_TIMER: TimerId = TimerId(3);
 
 /// The status that Node and HAProxy send before they close an idle connection.
-const IDLE_TOO_LONG: u16 = 408;
+const REQUEST_TIMEOUT_STATUS: u16 = 408;
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -60,7 +60,7 @@ pub(crate) struct Client {
     /// Present only if the target is a cluster.
     routing: Option<ClusterRouting>,
     /// Requests to resend before any new request.
-    again: VecDeque<Request>,
+    resend_queue: VecDeque<Request>,
     /// The bytes last sent for each redirected HTTP request, keyed by the version of its operation.
     redirected: BTreeMap<u64, Vec<u8>>,
     /// Connections that the server closed gracefully. They are reopened when a request is due.
@@ -110,7 +110,7 @@ impl Service for Client {
             connections: Connections::new(load, connections as usize, load.pipeline as usize, nodes.max(1)),
             dialler: Dialler::new(load, connections as u32, core, cores, now),
             routing: load.slot_owners.as_ref().map(|owners| ClusterRouting::new(&load.targets, owners)),
-            again: VecDeque::new(),
+            resend_queue: VecDeque::new(),
             redirected: BTreeMap::new(),
             resting: VecDeque::new(),
             operations: Operations::new(load, core, cores),
@@ -146,7 +146,7 @@ impl Service for Client {
 
     fn on_open(&mut self, conn: ConnId, _opened: Opened, cx: &mut impl Context<Message = Message>) {
         let Some(index) = self.connections.index_of(conn) else { return };
-        let first = self.greet(conn, cx);
+        let first = self.send_setup(conn, cx);
         let dialled_at = self.connections.on_open(index, &first, cx.now());
         if !first.iter().any(|request| request.purpose == Purpose::Ping) {
             self.dialler.on_dial_ended();
@@ -166,7 +166,7 @@ impl Service for Client {
             let answered = match self.connections.reader(index).next(input.bytes()) {
                 Outcome::Done { value, used } => {
                     let request = self.connections.on_reply(index, received, flushed);
-                    if request.is_none() && value.status() == Some(IDLE_TOO_LONG) {
+                    if request.is_none() && value.status() == Some(REQUEST_TIMEOUT_STATUS) {
                         cx.abort(conn);
                         self.on_server_end(index, ErrorKind::Closed, cx);
                         break;

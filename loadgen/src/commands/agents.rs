@@ -7,7 +7,7 @@
 
 mod agent;
 mod coordinator;
-mod greeting;
+mod handshake;
 mod messages;
 mod run_process;
 

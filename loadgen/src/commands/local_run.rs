@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn each_core_has_a_connection() {
         for (connections, expected) in [(1, 1), (2, 2), (9, 3)] {
-            let plan = RunPlan::of_line(&format!("resp://127.0.0.1:6379 -c {connections} --cores 0,1,2"));
+            let plan =
+                RunPlan::from_command_line(&format!("resp://127.0.0.1:6379 -c {connections} --cores 0,1,2"));
             let (cores, pinned) = cores(&plan.unwrap());
             assert_eq!((cores.len(), pinned), (expected, true), "{connections} connections");
         }
@@ -97,7 +98,7 @@ mod tests {
             ("http://192.0.2.1:1", all),
             ("redis://127.0.0.1:1", all),
         ] {
-            let plan = RunPlan::of_line(&format!("{target} -c 1000")).unwrap();
+            let plan = RunPlan::from_command_line(&format!("{target} -c 1000")).unwrap();
             assert_eq!(cores(&plan).0.len(), expected, "{target}");
         }
     }

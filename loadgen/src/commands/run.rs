@@ -149,7 +149,7 @@ mod tests {
     fn error_with(options: &str) -> ExitError {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let line = format!("frame://{} {options}", listener.local_addr().unwrap());
-        measure(RunPlan::of_line(&line).unwrap()).unwrap_err()
+        measure(RunPlan::from_command_line(&line).unwrap()).unwrap_err()
     }
 
     #[test]
@@ -167,7 +167,7 @@ mod tests {
     fn a_silent_server_is_found_before_the_run() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let line = format!("resp://{} --timeout 100ms", listener.local_addr().unwrap());
-        let error = measure(RunPlan::of_line(&line).unwrap()).unwrap_err();
+        let error = measure(RunPlan::from_command_line(&line).unwrap()).unwrap_err();
         assert!(error.status == 1 && error.sentence.ends_with(" has not answered within 100ms"), "{error}");
     }
 

@@ -9,7 +9,7 @@ use crate::options::{
     SeriesArgs, duration, format_count, format_micros, parse_run, quantile, rate, take_option,
 };
 use crate::plan::RunPlan;
-use crate::report::{Doubt, Report, SeriesRow, series_table};
+use crate::report::{InvalidReason, Report, SeriesRow, series_table};
 use hdrhistogram::Histogram;
 use reactor::{ExitError, shutdown_requested};
 use search::{Found, Search, Trial};
@@ -99,11 +99,11 @@ fn judge(report: &Report, slo: Objective) -> Trial {
     let (latencies, verdict) = (&report.statistics.latencies, &report.verdict);
     let is_late = |times: &Histogram<u64>| times.value_at_quantile(slo.quantile) > slo.max_us;
     let failed = report.statistics.errors.sum() * 100 > report.statistics.answered;
-    if verdict.has(Doubt::Incomplete) {
+    if verdict.has(InvalidReason::Incomplete) {
         Trial::Unsure
     } else if !failed && !is_late(&latencies.response) {
         Trial::Kept
-    } else if !verdict.has(Doubt::Overloaded) && (failed || is_late(&latencies.undelayed)) {
+    } else if !verdict.has(InvalidReason::Overloaded) && (failed || is_late(&latencies.undelayed)) {
         Trial::Missed
     } else {
         Trial::Unsure

@@ -8,16 +8,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The times of a request, in µs. For a failed request, the read time is when the failure was detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestTimes {
-    /// From sent to read.
+    /// From sending the request to reading the reply.
     pub(crate) service: u64,
-    /// From due to read.
+    /// From the request's due time to reading the reply.
     pub(crate) response: u64,
-    /// From due to sent.
+    /// From the request's due time to sending it.
     pub(crate) send_delay: u64,
     /// The part of the send delay that the generator caused: from when the request was due and had a free connection
     /// until it was sent.
     pub(crate) generator_delay: u64,
-    /// From received by the kernel to read.
+    /// From the kernel receiving the reply to loadgen reading it.
     pub(crate) read_delay: u64,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Latencies {
     pub(crate) response: Histogram<u64>,
     pub(crate) send_delay: Histogram<u64>,
     pub(crate) read_delay: Histogram<u64>,
-    /// From dialled to open.
+    /// From the start of a dial until the connection is open.
     pub(crate) connect: Histogram<u64>,
     /// From when a request was sent until its redirect was read.
     pub(crate) redirect: Histogram<u64>,

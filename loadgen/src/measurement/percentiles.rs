@@ -43,7 +43,7 @@ impl Percentiles {
     }
 
     /// Subtracts `other` field by field, saturating at 0.
-    pub(crate) fn more_than(self, other: Self) -> Self {
+    pub(crate) fn saturating_sub(self, other: Self) -> Self {
         Self {
             p50: self.p50.saturating_sub(other.p50),
             p90: self.p90.saturating_sub(other.p90),

@@ -24,7 +24,7 @@ pub(crate) struct StallDetector {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TickDelay {
     pub(crate) late: Duration,
-    /// The part that the core's own work does not explain.
+    /// The part of `late` that the core's own work does not explain.
     pub(crate) stalled: Duration,
 }
 

@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn each_scheme_has_its_request() {
         let check = |target: &str, expected: &str| {
-            let Protocol::Http(request) = RunPlan::of_line(target).unwrap().load.protocol else {
+            let Protocol::Http(request) = RunPlan::from_command_line(target).unwrap().load.protocol else {
                 panic!("{target}")
             };
             assert_eq!(request.example(16), expected.replace('\n', "\r\n"));
@@ -113,7 +113,7 @@ mod tests {
         for target in
             ["http://127.0.0.1:80", "jobs://127.0.0.1:80", "faas://127.0.0.1:80/7c9e", "waves://127.0.0.1:80"]
         {
-            let load = RunPlan::of_line(&format!("{target} --header X-Mine:7")).unwrap().load;
+            let load = RunPlan::from_command_line(&format!("{target} --header X-Mine:7")).unwrap().load;
             let Protocol::Http(request) = load.protocol else { panic!("{target}") };
             assert!(request.example(16).contains("\r\nX-Mine:7\r\n"), "{target}");
         }
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn a_target_has_a_default_port_and_optional_credentials() {
         let check = |target: &str, expected: &str| {
-            let load = RunPlan::of_line(target).unwrap().load;
+            let load = RunPlan::from_command_line(target).unwrap().load;
             let Protocol::Http(request) = load.protocol else { panic!("{target}") };
             assert_eq!((request.example(16), load.targets[0].port()), (expected.replace('\n', "\r\n"), 80));
         };

@@ -7,7 +7,7 @@ use super::limits::check_limits;
 use super::load::Load;
 use super::login::Login;
 use super::target::{Protocol, STATUS_UNREACHABLE, Scheme, Target};
-use super::values::NAMED_VALUE_MIN;
+use super::values::VERSIONED_VALUE_MIN;
 use crate::options::{OperationMix, RunArgs};
 use reactor::ExitError;
 use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ impl RunPlan {
             check_values: !args.no_check,
             ..Load::default()
         };
-        let no_history = why_no_history(&load);
+        let no_history = history_unsupported_reason(&load);
         if let (Some(_), Some(why)) = (&args.history, no_history) {
             return Err(ExitError::misuse(format!("--history {why}")));
         }
@@ -112,7 +112,7 @@ impl RunPlan {
 
     /// Builds a plan from a command line without quotes. The seed defaults to 77.
     #[cfg(test)]
-    pub(crate) fn of_line(line: &str) -> Result<Self, ExitError> {
+    pub(crate) fn from_command_line(line: &str) -> Result<Self, ExitError> {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         Self::new(crate::options::parse_run(&arguments)?, 77)
     }
@@ -127,8 +127,8 @@ fn login(target: &Target<'_>) -> Result<Login, ExitError> {
 }
 
 /// Returns the reason why linearizability cannot be checked under this load, or `None` if it can.
-fn why_no_history(load: &Load) -> Option<&'static str> {
-    let named = load.value_sizes.min() >= NAMED_VALUE_MIN;
+fn history_unsupported_reason(load: &Load) -> Option<&'static str> {
+    let named = load.value_sizes.min() >= VERSIONED_VALUE_MIN;
     match (&load.protocol, load.preload, named, load.mix.del) {
         (Protocol::Http(_), ..) => {
             Some("records reads and writes of keys, so it does not support HTTP targets")
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn options_have_defaults() {
-        let load = |line: &str| RunPlan::of_line(line).unwrap().load;
+        let load = |line: &str| RunPlan::from_command_line(line).unwrap().load;
         let plain = load("resp://127.0.0.1:6379,127.0.0.1:6380");
         assert_eq!((plain.targets.len(), plain.duration), (2, Some(DURATION)));
         assert_eq!((plain.seed, plain.preload, plain.every_key_exists()), (77, true, true));
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn invalid_plans_are_refused() {
-        let status = |line: &str| RunPlan::of_line(line).unwrap_err().status;
+        let status = |line: &str| RunPlan::from_command_line(line).unwrap_err().status;
         for line in [
             "127.0.0.1:6379",
             "https://127.0.0.1:80",
@@ -184,9 +184,9 @@ mod tests {
     #[test]
     fn a_scheme_is_written_once() {
         for line in ["resp://127.0.0.1:1,resp://127.0.0.1:2", "http://127.0.0.1:1,http://127.0.0.1:2/a"] {
-            let error = RunPlan::of_line(line).unwrap_err();
+            let error = RunPlan::from_command_line(line).unwrap_err();
             assert!(error.status == 2 && error.sentence.contains("write the scheme only once"), "{error}");
         }
-        assert!(RunPlan::of_line("http://127.0.0.1:1,127.0.0.1:2/a?from=b,http://c").is_ok());
+        assert!(RunPlan::from_command_line("http://127.0.0.1:1,127.0.0.1:2/a?from=b,http://c").is_ok());
     }
 }

@@ -7,7 +7,7 @@
 use crate::options::ValueSizes;
 
 /// Values of at least this size contain their key and version. Shorter values depend only on the key.
-pub(crate) const NAMED_VALUE_MIN: usize = 16;
+pub(crate) const VERSIONED_VALUE_MIN: usize = 16;
 /// The number of characters that encode a key or version, at six bits each.
 const NUMBER_CHARS: usize = 6;
 /// The number of keys that six characters can encode.
@@ -40,7 +40,7 @@ pub(crate) fn value_size(sizes: &ValueSizes, key: u64, version: u64) -> usize {
 pub(crate) fn write_value(into: &mut Vec<u8>, key: u64, version: u64, value_size: usize) {
     let end = into.len() + value_size;
     let mut filler = filler(key, version, value_size);
-    if value_size >= NAMED_VALUE_MIN {
+    if value_size >= VERSIONED_VALUE_MIN {
         into.extend_from_slice(&encode(key)[..NUMBER_CHARS]);
         into.extend_from_slice(&encode(version)[..NUMBER_CHARS]);
     }
@@ -66,7 +66,7 @@ pub(crate) fn check_value(value: &[u8], key: u64, sizes: &ValueSizes) -> ValueCh
     if !sizes.contains(value.len()) {
         return ValueCheck::WrongLength;
     }
-    if value.len() < NAMED_VALUE_MIN {
+    if value.len() < VERSIONED_VALUE_MIN {
         return if matches(value, 0, key, 0) { ValueCheck::Right } else { ValueCheck::WrongBytes };
     }
     match (decode(&value[..NUMBER_CHARS]), value_version(value)) {
@@ -83,7 +83,7 @@ pub(crate) fn check_value(value: &[u8], key: u64, sizes: &ValueSizes) -> ValueCh
 
 /// Returns the version in a value, or `None` if the value does not contain one.
 pub(crate) fn value_version(value: &[u8]) -> Option<u64> {
-    if value.len() < NAMED_VALUE_MIN { None } else { decode(&value[NUMBER_CHARS..2 * NUMBER_CHARS]) }
+    if value.len() < VERSIONED_VALUE_MIN { None } else { decode(&value[NUMBER_CHARS..2 * NUMBER_CHARS]) }
 }
 
 /// Returns whether `value[from..]` matches the filler for this key and version.
@@ -94,7 +94,7 @@ fn matches(value: &[u8], from: usize, key: u64, version: u64) -> bool {
 
 /// Returns a generator of the filler characters of a value, eight at a time.
 fn filler(key: u64, version: u64, value_size: usize) -> impl FnMut() -> [u8; 8] {
-    let version = if value_size < NAMED_VALUE_MIN { 0 } else { version };
+    let version = if value_size < VERSIONED_VALUE_MIN { 0 } else { version };
     let mut state = scramble(scramble(key).wrapping_add(version));
     move || {
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -148,7 +148,7 @@ mod tests {
                     continue;
                 }
                 let other = check_value(&value, key ^ 1, &sizes);
-                let named = value_size >= NAMED_VALUE_MIN;
+                let named = value_size >= VERSIONED_VALUE_MIN;
                 assert_eq!(other, if named { ValueCheck::WrongKey } else { ValueCheck::WrongBytes });
                 for at in 0..value_size {
                     let mut changed = value.clone();

@@ -64,7 +64,7 @@ pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
     let end = report.whole_seconds_until();
     let rows = report.statistics.timeline.rows().into_iter().filter(|row| row.second < end);
     for row in rows {
-        // A second without any reply and any error has no row.
+        // A second with neither replies nor errors has no row, so fill the gaps with zeros.
         if let Some(&(last, ..)) = seconds.last() {
             seconds.extend((last + 1..row.second).map(|silent| (silent, 0, 0)));
         }

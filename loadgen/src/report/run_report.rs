@@ -73,7 +73,7 @@ impl Report {
     /// Returns how much the generator's own delays added to each figure of the response times.
     pub(super) fn own_delay(&self) -> Percentiles {
         let latencies = &self.statistics.latencies;
-        Percentiles::of(&latencies.response).more_than(Percentiles::of(&latencies.undelayed))
+        Percentiles::of(&latencies.response).saturating_sub(Percentiles::of(&latencies.undelayed))
     }
 
     /// Returns the bytes received per second, or `None` if the measurement was too short.

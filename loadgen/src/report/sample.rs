@@ -6,7 +6,7 @@ use crate::plan::RunPlan;
 use std::time::Duration;
 
 pub(super) fn sample_plan() -> RunPlan {
-    let mut plan = RunPlan::of_line("resp://127.0.0.1:6379 --seed 42 --warm-up 1s").unwrap();
+    let mut plan = RunPlan::from_command_line("resp://127.0.0.1:6379 --seed 42 --warm-up 1s").unwrap();
     plan.args.arguments.truncate(1);
     plan
 }

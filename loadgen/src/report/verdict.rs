@@ -29,7 +29,7 @@ const SENT_MIN: f64 = 0.99;
 const STALLED_MAX: f64 = 0.01;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum InvalidReason {
     /// The measured times are too high. An objective that they meet is still met.
     Delayed,
     /// A worker was so busy that it may not have offered the requested load.
@@ -43,7 +43,7 @@ pub(crate) enum Doubt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     /// Why the result is invalid; empty when it is valid.
-    reasons: Vec<(Doubt, String)>,
+    reasons: Vec<(InvalidReason, String)>,
 }
 
 impl Verdict {
@@ -51,8 +51,8 @@ impl Verdict {
         self.reasons.is_empty()
     }
 
-    pub(crate) fn has(&self, doubt: Doubt) -> bool {
-        self.reasons.iter().any(|(of, _)| *of == doubt)
+    pub(crate) fn has(&self, reason: InvalidReason) -> bool {
+        self.reasons.iter().any(|(of, _)| *of == reason)
     }
 
     pub(crate) fn word(&self) -> &'static str {
@@ -65,19 +65,19 @@ impl Verdict {
 
     /// Formats the verdict with one line per reason.
     pub(super) fn lines(&self) -> String {
-        let line = |(_, reason): &(Doubt, String)| format!("{}: {reason}\n", self.word());
+        let line = |(_, reason): &(InvalidReason, String)| format!("{}: {reason}\n", self.word());
         if self.is_valid() { format!("{}\n", self.word()) } else { self.reasons.iter().map(line).collect() }
     }
 
     /// Judges a run. `busy` is the fraction of the time for which the busiest worker was busy, if known.
-    pub(crate) fn of(load: &Load, found: &Statistics, busy: Option<f64>) -> Self {
-        let Some(measured) = found.measured.filter(|_| found.answered > 0) else {
+    pub(crate) fn of(load: &Load, stats: &Statistics, busy: Option<f64>) -> Self {
+        let Some(measured) = stats.measured.filter(|_| stats.answered > 0) else {
             let why = "nothing was measured: no request succeeded".to_owned();
-            return Self { reasons: vec![(Doubt::Unanswered, why)] };
+            return Self { reasons: vec![(InvalidReason::Unanswered, why)] };
         };
         let mut reasons = Vec::new();
-        let stalled = (found.stalled.as_secs_f64() / measured.as_secs_f64().max(1e-9)).min(1.0);
-        let changed = changed_figures(load, found, stalled).join(", ");
+        let stalled = (stats.stalled.as_secs_f64() / measured.as_secs_f64().max(1e-9)).min(1.0);
+        let changed = changed_figures(load, stats, stalled).join(", ");
         if !changed.is_empty() {
             let cause = match stalled > STALLED_MAX {
                 true => format!(
@@ -86,11 +86,11 @@ impl Verdict {
                 ),
                 false => "generator-limited: requests were sent or replies read late".to_owned(),
             };
-            reasons.push((Doubt::Delayed, format!("{cause}, so {changed}")));
+            reasons.push((InvalidReason::Delayed, format!("{cause}, so {changed}")));
         }
-        let offered = found.offered.unwrap_or(0).max(1) as f64;
-        let sent = (offered - found.errors.of(ErrorKind::Unsent) as f64) / offered;
-        let busy_max = match (load.rate, found.latencies.read_delay.max()) {
+        let offered = stats.offered.unwrap_or(0).max(1) as f64;
+        let sent = (offered - stats.errors.of(ErrorKind::Unsent) as f64) / offered;
+        let busy_max = match (load.rate, stats.latencies.read_delay.max()) {
             (_, 1..) if sent >= SENT_MIN => f64::INFINITY,
             (Some(_), _) => BUSY_MAX,
             (None, _) => BUSY_MAX_CLOSED,
@@ -99,7 +99,7 @@ impl Verdict {
             let busy = busy * 100.0;
             let why =
                 format!("generator-limited: a worker was {busy:.0} % busy, so all latencies may be too high");
-            reasons.push((Doubt::Overloaded, why));
+            reasons.push((InvalidReason::Overloaded, why));
         }
         if sent < SENT_MIN {
             let why = format!(
@@ -107,16 +107,18 @@ impl Verdict {
                  server is too slow or was down, or --connections is too low",
                 sent * 100.0
             );
-            reasons.push((Doubt::Unanswered, why));
+            reasons.push((InvalidReason::Unanswered, why));
         }
-        reasons.extend(missing(load, found).map(|why| (Doubt::Incomplete, format!("incomplete: {why}"))));
+        reasons.extend(
+            missing(load, stats).map(|why| (InvalidReason::Incomplete, format!("incomplete: {why}"))),
+        );
         Self { reasons }
     }
 }
 
 /// Describes each figure that the generator or its machine distorted.
-fn changed_figures(load: &Load, found: &Statistics, stalled: f64) -> Vec<String> {
-    let times = &found.latencies;
+fn changed_figures(load: &Load, stats: &Statistics, stalled: f64) -> Vec<String> {
+    let times = &stats.latencies;
     let too_high = |name: &str, figure: u64, by: u64, allowed: u64| {
         let is_changed = by > allowed && by as f64 > figure as f64 * CHANGE_MAX;
         is_changed.then(|| format!("{name} is {} too high, at {}", format_micros(by), format_micros(figure)))
@@ -141,13 +143,13 @@ fn changed_figures(load: &Load, found: &Statistics, stalled: f64) -> Vec<String>
     changed
 }
 
-fn missing(load: &Load, found: &Statistics) -> impl Iterator<Item = String> {
-    let (open, asked) = (found.connected, found.connections);
-    let (written, keys) = (found.preloaded, load.keys);
+fn missing(load: &Load, stats: &Statistics) -> impl Iterator<Item = String> {
+    let (open, asked) = (stats.connected, stats.connections);
+    let (written, keys) = (stats.preloaded, load.keys);
     let connections = (open < asked).then(|| format!("{open} of {asked} connections were open"));
     let preload = (load.preload && written < keys)
         .then(|| format!("{written} of {keys} keys were written before the run"));
-    let end = found.cut_short.then(|| "the run ended early".to_owned());
+    let end = stats.cut_short.then(|| "the run ended early".to_owned());
     [connections, preload, end].into_iter().flatten()
 }
 
@@ -170,7 +172,7 @@ mod tests {
 
     struct Run {
         load: Load,
-        found: Statistics,
+        stats: Statistics,
         busy: Option<f64>,
         /// The times of every request.
         times: RequestTimes,
@@ -181,7 +183,7 @@ mod tests {
     fn check(change: impl Fn(&mut Run), expected: &str) {
         let mut run = Run {
             load: Load { rate: Some(Rate { milli: 1_000_000 }), keys: 100, ..Load::default() },
-            found: Statistics {
+            stats: Statistics {
                 offered: Some(10_000),
                 answered: 10_000,
                 connections: 50,
@@ -195,8 +197,8 @@ mod tests {
             requests: 1_000,
         };
         change(&mut run);
-        (0..run.requests).for_each(|_| run.found.latencies.record(run.times));
-        let verdict = Verdict::of(&run.load, &run.found, run.busy);
+        (0..run.requests).for_each(|_| run.stats.latencies.record(run.times));
+        let verdict = Verdict::of(&run.load, &run.stats, run.busy);
         assert_eq!(verdict.is_valid(), expected.is_empty(), "{}", verdict.why());
         assert!(verdict.why().starts_with(expected), "{} / {expected}", verdict.why());
         assert!(verdict.reasons.len() <= 1, "{}", verdict.why());
@@ -209,7 +211,7 @@ mod tests {
     }
 
     fn closed_loop(run: &mut Run, busy: f64, read_delay: u64) {
-        (run.load.rate, run.found.offered, run.busy) = (None, None, Some(busy));
+        (run.load.rate, run.stats.offered, run.busy) = (None, None, Some(busy));
         run.times = times(1_000, read_delay, 0);
     }
 
@@ -223,9 +225,9 @@ mod tests {
         check(|run| run.times = times(20_000, 1_000, 900), "");
         check(|run| run.times = times(20_000, 2_100, 0), &format!("{late}p50 is 2.1"));
         // A single late request does not invalidate the run.
-        check(|run| run.found.latencies.record(times(100, 0, 50_000)), "");
+        check(|run| run.stats.latencies.record(times(100, 0, 50_000)), "");
         check(
-            |run| (0..40).for_each(|_| run.found.latencies.record(times(100, 0, 50_000))),
+            |run| (0..40).for_each(|_| run.stats.latencies.record(times(100, 0, 50_000))),
             &format!("{late}p99 is 50.0 ms too high, at 50.1 ms"),
         );
         // Long waits for a connection must not hide that replies are read late.
@@ -237,17 +239,17 @@ mod tests {
 
     #[test]
     fn a_stall_is_a_reason_when_it_changes_a_figure() {
-        check(|run| run.found.stalled = Duration::from_secs(1), "");
+        check(|run| run.stats.stalled = Duration::from_secs(1), "");
         check(
             |run| {
-                run.found.stalled = Duration::from_secs(2);
+                run.stats.stalled = Duration::from_secs(2);
                 run.times = times(100, 0, 30_000);
             },
             "machine stalled: loadgen was off the CPU for 20.0 % of the run, so p50 is 30.0 ms too high, at 30.1 ms, p90",
         );
         let stalled = |run: &mut Run, millis| {
             closed_loop(run, 0.5, 0);
-            run.found.stalled = Duration::from_millis(millis);
+            run.stats.stalled = Duration::from_millis(millis);
         };
         check(|run| stalled(run, 999), "");
         check(
@@ -265,15 +267,15 @@ mod tests {
         check(|run| closed_loop(run, 0.95, 0), "");
         check(|run| closed_loop(run, 0.96, 0), "generator-limited: a worker was 96 % busy");
         check(|run| run.busy = None, "");
-        check(|run| run.found.errors.add(ErrorKind::Unsent, 100), "");
+        check(|run| run.stats.errors.add(ErrorKind::Unsent, 100), "");
         check(
-            |run| run.found.errors.add(ErrorKind::Unsent, 101),
+            |run| run.stats.errors.add(ErrorKind::Unsent, 101),
             "generator-limited: 99.0 % of the offered rate",
         );
-        check(|run| run.found.connected = 49, "incomplete: 49 of 50 connections");
-        check(|run| run.found.preloaded = 99, "incomplete: 99 of 100 keys");
-        check(|run| run.found.cut_short = true, "incomplete");
-        check(|run| run.found.measured = None, "nothing was measured");
-        check(|run| run.found.answered = 0, "nothing was measured");
+        check(|run| run.stats.connected = 49, "incomplete: 49 of 50 connections");
+        check(|run| run.stats.preloaded = 99, "incomplete: 99 of 100 keys");
+        check(|run| run.stats.cut_short = true, "incomplete");
+        check(|run| run.stats.measured = None, "nothing was measured");
+        check(|run| run.stats.answered = 0, "nothing was measured");
     }
 }

@@ -15,11 +15,11 @@ impl Client {
     #[inline]
     pub(super) fn in_flight(&self) -> usize {
         let queued = self.routing.as_ref().map_or(0, |routing| routing.queued);
-        self.connections.in_flight + queued + self.again.len()
+        self.connections.in_flight + queued + self.resend_queue.len()
     }
 
     pub(super) fn send_queued(&mut self, cx: &mut impl Context<Message = Message>) {
-        self.send_again(cx);
+        self.resend_queued(cx);
         let nodes = self.routing.as_ref().map_or(0, |routing| routing.nodes.len() as u16);
         for node in 0..nodes {
             while let Some(free @ (index, conn, _)) = self.connections.longest_free(node) {
@@ -80,7 +80,7 @@ impl Client {
     /// Fails with a timeout the requests that have been waiting for a connection since before `then`.
     pub(super) fn expire_queued(&mut self, then: Instant, now: Instant) {
         let mut expired = self.routing.as_mut().map(|routing| routing.expire(then)).unwrap_or_default();
-        self.again.retain(|request| {
+        self.resend_queue.retain(|request| {
             let is_old = request.sent < then;
             expired.extend(is_old.then_some(*request));
             !is_old

@@ -83,14 +83,14 @@ impl Client {
                 self.result.written += 1;
                 self.connections.on_sent_before(index, request);
             }
-            _ => self.again.push_back(request),
+            _ => self.resend_queue.push_back(request),
         }
         self.redirected.insert(number, bytes);
     }
 
     /// Drops the redirect state of a request that has been answered or has failed.
     #[inline]
-    pub(super) fn forget_redirection(&mut self, request: &Request) {
+    pub(super) fn forget_redirect(&mut self, request: &Request) {
         if request.redirects > 0 {
             self.redirected.remove(&request.operation.version);
         }
@@ -108,13 +108,13 @@ impl Client {
         let Some(http) = self.connections.reader(index).http().filter(|_| is_open) else {
             return self.on_connection_lost(index, kind, cx.now());
         };
-        let may_repeat = http.may_repeat();
+        let can_retry = http.can_retry();
         if kind == ErrorKind::Closed
             && let Some(reply) = http.end()
             && let Some(request) = self.connections.on_reply(index, cx.now(), None)
         {
             self.on_http_response(index, request, reply, cx.now(), cx);
-        } else if is_idle || may_repeat {
+        } else if is_idle || can_retry {
             self.on_graceful_close(index);
         } else {
             self.on_connection_lost(index, kind, cx.now());
@@ -127,17 +127,17 @@ impl Client {
         let unanswered = self.connections.on_close(index).1;
         // A non-zero redirect count makes the request keep its original send time.
         let again = |request: Request| Request { redirects: request.redirects.max(1), ..request };
-        self.again.extend(unanswered.map(again));
-        if !self.again.is_empty() || !self.connections.opens_after_thinking(index) {
+        self.resend_queue.extend(unanswered.map(again));
+        if !self.resend_queue.is_empty() || !self.connections.opens_after_thinking(index) {
             self.resting.push_back(index);
         }
     }
 
-    pub(super) fn send_again(&mut self, cx: &mut impl Context<Message = Message>) {
-        while !self.again.is_empty()
+    pub(super) fn resend_queued(&mut self, cx: &mut impl Context<Message = Message>) {
+        while !self.resend_queue.is_empty()
             && let Some(free @ (index, conn, _)) = self.connections.longest_free(0)
         {
-            let Some(request) = self.again.pop_front() else { return };
+            let Some(request) = self.resend_queue.pop_front() else { return };
             match self.redirected.get(&request.operation.version) {
                 None => self.send_on(free, request, cx),
                 Some(bytes) => {
@@ -149,15 +149,16 @@ impl Client {
         }
     }
 
-    /// Opens as many resting connections as there are requests to send.
+    /// Reopens one gracefully closed connection for each request that is ready to be sent.
     pub(super) fn open_resting(&mut self, cx: &mut impl Context<Message = Message>) {
         if self.resting.is_empty() {
             return;
         }
         let pending = self.dialler.pending();
         let left = self.requests_left.map_or(usize::MAX, |left| usize::try_from(left).unwrap_or(usize::MAX));
-        let wanted = (self.resting.len() + pending).min(DUE_MAX).min(self.again.len().saturating_add(left));
-        let (mut due, mut pacing) = (self.again.len(), self.pacing.clone());
+        let wanted =
+            (self.resting.len() + pending).min(DUE_MAX).min(self.resend_queue.len().saturating_add(left));
+        let (mut due, mut pacing) = (self.resend_queue.len(), self.pacing.clone());
         while self.stage == Stage::Running && due < wanted {
             match pacing.next(cx.now(), self.window.until) {
                 NextRequest::Due(_) => due += 1,

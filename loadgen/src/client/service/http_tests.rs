@@ -13,7 +13,7 @@ const NODE: NodeId = NodeId(0);
 /// Runs against a server that closes each connection after `each` responses, the last of which has the head `last`.
 /// Later requests on that connection are not answered. Returns the statistics and the number of connections made.
 fn run(options: &str, each: usize, last: &'static str) -> (Statistics, u64) {
-    let load = RunPlan::of_line(&format!("http://10.9.0.1:80/x --seed 1 {options}")).unwrap().load;
+    let load = RunPlan::from_command_line(&format!("http://10.9.0.1:80/x --seed 1 {options}")).unwrap().load;
     let target = load.targets[0];
     let mut simulation: Simulation<Client> = Simulation::new(1, Setup::new(load));
     let mut answered: BTreeMap<sim::Client, usize> = BTreeMap::new();

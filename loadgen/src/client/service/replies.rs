@@ -32,7 +32,7 @@ impl Client {
             }
             Purpose::Operation => {}
         }
-        self.forget_redirection(&request);
+        self.forget_redirect(&request);
         self.record_history(index, request, reply, now);
         let times = RequestTimes::new(request.due, request.ready, request.sent, received, now);
         let statistics = &mut self.result;
@@ -84,7 +84,7 @@ impl Client {
     /// Records a failed request with the time that it waited. Timeouts are detected slightly late, so their wait is
     /// capped at the configured timeout.
     pub(super) fn record_failure(&mut self, kind: ErrorKind, request: &Request, now: Instant) {
-        self.forget_redirection(request);
+        self.forget_redirect(request);
         let given_up =
             if kind == ErrorKind::Timeout { now.min(request.sent + self.load.timeout) } else { now };
         let times = RequestTimes::new(request.due, request.ready, request.sent, given_up, given_up);

@@ -104,7 +104,11 @@ impl Client {
     }
 
     /// Sends the login commands on a new connection. Before the run, it also sends a ping if the protocol has one.
-    pub(super) fn greet(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) -> Vec<Request> {
+    pub(super) fn send_setup(
+        &mut self,
+        conn: ConnId,
+        cx: &mut impl Context<Message = Message>,
+    ) -> Vec<Request> {
         let mut first = Vec::new();
         for command in self.load.login.commands() {
             cx.write(conn, command);

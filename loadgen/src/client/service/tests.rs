@@ -380,7 +380,8 @@ fn lost_connections_are_counted_and_replaced_and_the_run_goes_on() {
 #[test]
 fn wrong_http_responses_are_counted_by_error_kind() {
     let options = "-c 4 -P 3 -n 600 --seed 1 --body {key} --expect-status 200 --expect-body fine";
-    let load = RunPlan::of_line(&format!("http://10.9.0.1:80/echo/{{key}} {options}")).unwrap().load;
+    let load =
+        RunPlan::from_command_line(&format!("http://10.9.0.1:80/echo/{{key}} {options}")).unwrap().load;
     let target = load.targets[0];
     let mut simulation: Simulation<Client> = Simulation::new(1, Setup::new(load).faults(Faults::rough()));
     let mut requests = 0;

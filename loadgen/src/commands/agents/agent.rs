@@ -3,7 +3,7 @@
 //! An agent generates load for anyone who can reach it. It therefore listens only on loopback unless it has a key or
 //! `--insecure-open` is given, and it refuses runs that read or write files.
 
-use super::greeting::{greet, read_key};
+use super::handshake::{handshake, read_key};
 use super::messages::{FromAgent, PREPARE_TIMEOUT, REPLY_TIMEOUT, ToAgent, receive, send};
 use super::run_process::{RunProcess, end_with_agent, wait_for_end};
 use crate::commands::local_run::{lock, run_locally};
@@ -93,7 +93,7 @@ fn stop(current: &Mutex<CurrentRun>) {
 fn serve_run(mut stream: TcpStream, key: Option<&Key>, args: &AgentArgs) -> Result<(), String> {
     let has_begun = Arc::new(AtomicBool::new(false));
     end_with_agent(has_begun.clone()).map_err(|error| error.to_string())?;
-    greet(&mut stream, End::Acceptor, key).map_err(|error| error.to_string())?;
+    handshake(&mut stream, End::Acceptor, key).map_err(|error| error.to_string())?;
     let ToAgent::Run(arguments, seed) = receive(&mut stream, REPLY_TIMEOUT)? else {
         return Err("expected a run request from the coordinator".to_owned());
     };

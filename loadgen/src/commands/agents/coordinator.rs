@@ -1,6 +1,6 @@
 //! Runs the load on agents and collects their results.
 
-use super::greeting::{greet, read_key};
+use super::handshake::{handshake, read_key};
 use super::messages::{FromAgent, PREPARE_TIMEOUT, REPLY_TIMEOUT, ToAgent, receive, send};
 use crate::measurement::Statistics;
 use crate::options::take_option;
@@ -104,8 +104,8 @@ impl AgentConnection {
         };
         let stream = connect(name, REPLY_TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
         let mut agent = Self { name: name.to_owned(), stream, cores: 0 };
-        let greeted = greet(&mut agent.stream, End::Dialler, key);
-        greeted.map_err(|error| agent.error(&error.to_string()))?;
+        let result = handshake(&mut agent.stream, End::Dialler, key);
+        result.map_err(|error| agent.error(&error.to_string()))?;
         Ok(agent)
     }
 

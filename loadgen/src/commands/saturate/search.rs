@@ -3,7 +3,7 @@
 //! random.
 
 const TRIALS_MAX: usize = 64;
-/// Two rates with a smaller ratio count as equal.
+/// The bisection ends when the ratio between the failed and the successful rate is at most this.
 const PRECISION: f64 = 1.03;
 /// The number of successful trials needed to confirm a rate.
 const CONFIRMATIONS: usize = 5;

@@ -23,7 +23,7 @@ pub(super) fn read_key(file: &Path) -> Result<Key, ExitError> {
 
 /// Performs the handshake. A peer that rejects it closes the connection without a reply, so the error suggests the
 /// likely cause.
-pub(super) fn greet(stream: &mut TcpStream, own_end: End, key: Option<&Key>) -> io::Result<()> {
+pub(super) fn handshake(stream: &mut TcpStream, own_end: End, key: Option<&Key>) -> io::Result<()> {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof, WouldBlock};
     let likely = match key {
         None => "it may require a key (--key-file)",
@@ -100,15 +100,15 @@ mod tests {
     use std::net::TcpListener;
 
     /// Runs a handshake with these keys and returns the results of both sides.
-    fn greeted(dialler: Option<&Key>, acceptor: Option<&Key>) -> [Result<(), String>; 2] {
+    fn run_handshake(dialler: Option<&Key>, acceptor: Option<&Key>) -> [Result<(), String>; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         std::thread::scope(|scope| {
             let accepts = scope.spawn(|| {
                 let (mut stream, _) = listener.accept().unwrap();
-                greet(&mut stream, End::Acceptor, acceptor)
+                handshake(&mut stream, End::Acceptor, acceptor)
             });
-            let dials = greet(&mut stream, End::Dialler, dialler);
+            let dials = handshake(&mut stream, End::Dialler, dialler);
             [dials, accepts.join().unwrap()].map(|end| end.map_err(|error| error.to_string()))
         })
     }
@@ -116,13 +116,13 @@ mod tests {
     #[test]
     fn a_failed_handshake_mentions_the_key() {
         let key = Key::new(b"a key of more than sixteen bytes").unwrap();
-        assert_eq!(greeted(None, None), [Ok(()), Ok(())]);
-        assert_eq!(greeted(Some(&key), Some(&key)), [Ok(()), Ok(())]);
-        let [dials, accepts] = greeted(None, Some(&key));
+        assert_eq!(run_handshake(None, None), [Ok(()), Ok(())]);
+        assert_eq!(run_handshake(Some(&key), Some(&key)), [Ok(()), Ok(())]);
+        let [dials, accepts] = run_handshake(None, Some(&key));
         let expected = "closed the connection during the handshake: it may require a key";
         assert!(dials.is_err_and(|why| why.contains(expected)));
         assert!(accepts.is_err_and(|why| why.starts_with("only this side has a key")));
-        let [dials, accepts] = greeted(Some(&key), None);
+        let [dials, accepts] = run_handshake(Some(&key), None);
         assert!(dials.is_err_and(|why| why.contains("it may have no key or a different one (--key-file)")));
         assert!(accepts.is_err_and(|why| why.starts_with("only the peer has a key")));
     }
