@@ -25,7 +25,7 @@ from _server import run, unshared
 REGION = "eu-central-1"
 KEYS = {"aws_access_key_id": "made-up", "aws_secret_access_key": "made-up"}
 SECONDS_MAX = 60
-XTASK = Path(sys.argv[1]).with_name("xtask")
+MEASURE = Path(sys.argv[1]).with_name("measure")
 PRICE = '{"terms": {"OnDemand": {"a": {"priceDimensions": {"b": {"pricePerUnit": {"USD": "0.4000000000"}}}}}}}'
 ERROR = "<Response><Errors><Error><Code>{}</Code><Message>As asked for.</Message></Error></Errors></Response>"
 
@@ -151,7 +151,7 @@ def start(one, *words, yes=True):
 
 def scale(one, *words):
     pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    return subprocess.Popen([XTASK, "scale", *words], env=one.environment, text=True, start_new_session=True, **pipes)
+    return subprocess.Popen([MEASURE, "scale", *words], env=one.environment, text=True, start_new_session=True, **pipes)
 
 
 def output_of(process, status=1):

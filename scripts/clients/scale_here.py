@@ -36,8 +36,8 @@ event = [{{ second = 0.5, what = "kill", node = 2 }}, {{ second = 1, what = "res
 
 
 def scale(*words):
-    """Runs `xtask scale` and returns its output. xtask must be in the same directory as the program under test."""
-    command = [pathlib.Path(sys.argv[1]).with_name("xtask"), "scale", *words]
+    """Runs `measure scale`, which is built next to the program under test, and returns its output."""
+    command = [pathlib.Path(sys.argv[1]).with_name("measure"), "scale", *words]
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX)
     assert done.returncode == 0, (done.returncode, done.stdout, done.stderr)
     return done.stdout

@@ -97,7 +97,7 @@ def hosts():
 def begin(folder, seconds, nodes=3):
     (folder / "killed.toml").write_text(SCENARIO.format(seconds=seconds, nodes=nodes))
     program = Path(sys.argv[1]).resolve()
-    words = [program.with_name("xtask"), "scale", "run", folder / "killed.toml", "--on", folder / "hosts.toml"]
+    words = [program.with_name("measure"), "scale", "run", folder / "killed.toml", "--on", folder / "hosts.toml"]
     words += ["--program", program, "--save", folder / "out"]
     return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
@@ -129,7 +129,7 @@ def test_eight_nodes_share_three_hosts():
     with hosts() as folder:
         running = begin(folder, 4, nodes=8)
         output, _ = running.communicate(timeout=SECONDS_MAX)
-        assert running.returncode == 0 and "shared, for hosts are too few" in output, output
+        assert running.returncode == 0 and "shared, because there are too few hosts" in output, output
         assert not left(), left()
         [step] = json.loads((folder / "out/findings.json").read_text())["steps"]
         assert step["per_second"] > 0 and sum(file.endswith(".metrics") for file in step["files"]) == 8, step

@@ -1,7 +1,7 @@
-//! The closed loop that asks, the same for all variants.
+//! The closed-loop client, which is the same for all variants.
 
 use crate::pool::Pool;
-use crate::ring::{RECEIVE, Ring, SEND, WHOM};
+use crate::ring::{INDEX_MASK, RECEIVE, Ring, SEND};
 use crate::server::{ANSWER, Running};
 use crate::variant::Setup;
 use hdrhistogram::Histogram;
@@ -13,14 +13,14 @@ use std::os::unix::thread::JoinHandleExt as _;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// A read of a key of 16 bytes.
+/// A GET of a 16-byte key.
 const REQUEST: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nkey:000000012345\r\n";
-/// How long it goes on before it counts.
+/// The time before the measurement starts.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// A longer wait counts as this one.
+/// Longer latencies are recorded as this value.
 const WAIT_MAX_NS: u64 = 60_000_000_000;
 
-/// How much is asked.
+/// The number of connections and their pipeline depth.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub(crate) connections: usize,
@@ -28,23 +28,25 @@ pub(crate) struct Load {
     pub(crate) pipeline: usize,
 }
 
-struct Asking {
+struct Connection {
     stream: TcpStream,
-    /// Bytes of answers that are still to come.
+    /// The number of response bytes still expected.
     awaited: usize,
     since: Instant,
 }
 
-/// Asks a server for so long, and ends it. What came of it, as a line of JSON that lacks the way and the round.
-pub(crate) fn run(server: Running, load: Load, core: usize, lasting: Duration) -> Value {
-    assert!(core_affinity::set_for_current(core_affinity::CoreId { id: core }), "core {core} is there");
+/// Loads `server` for `duration` and then stops it. Returns the results as JSON, to which the caller adds the variant
+/// and the round.
+pub(crate) fn run(server: Running, load: Load, core: usize, duration: Duration) -> Value {
+    assert!(core_affinity::set_for_current(core_affinity::CoreId { id: core }), "cannot pin to core {core}");
     let batch = REQUEST.repeat(load.pipeline);
     let mut ring = Ring::new(Setup::Deferred).expect("a ring");
     let mut pool = Pool::new(&ring.uring, 8192, 2048, false).expect("provided buffers");
-    let mut all: Vec<Asking> = (0..load.connections).map(|_| Asking::connect(server.address)).collect();
-    for (whom, asking) in all.iter_mut().enumerate() {
-        ring.push(&asking.receive(whom));
-        ring.push(&asking.ask(whom, &batch, load));
+    let mut all: Vec<Connection> =
+        (0..load.connections).map(|_| Connection::connect(server.address)).collect();
+    for (index, connection) in all.iter_mut().enumerate() {
+        ring.push(&connection.receive(index));
+        ring.push(&connection.send_batch(index, &batch, load));
     }
     let clock = processor_clock(&server);
     let began = Instant::now();
@@ -61,37 +63,38 @@ pub(crate) fn run(server: Running, load: Load, core: usize, lasting: Duration) -
                 (requests, counted) = (0, Some((now, seconds_of(clock))));
                 waits.reset();
             }
-            Some((since, _)) if now - since > lasting => break,
+            Some((since, _)) if now - since > duration => break,
             _ => {}
         }
         for entry in &taken {
-            let whom = (entry.user_data() & WHOM) as usize;
-            assert!(entry.user_data() & !WHOM == RECEIVE, "sending failed: {}", entry.result());
-            let asking = &mut all[whom];
+            let index = (entry.user_data() & INDEX_MASK) as usize;
+            assert!(entry.user_data() & !INDEX_MASK == RECEIVE, "sending failed: {}", entry.result());
+            let connection = &mut all[index];
             if entry.result() != -libc::ENOBUFS {
                 let length = usize::try_from(entry.result()).expect("the server answers");
                 pool.give(cqueue::buffer_select(entry.flags()).expect("bytes come in a buffer"));
-                asking.awaited = asking.awaited.checked_sub(length).expect("no more than was asked for");
-                if asking.awaited == 0 {
+                connection.awaited =
+                    connection.awaited.checked_sub(length).expect("the server sends only the expected bytes");
+                if connection.awaited == 0 {
                     requests += load.pipeline as u64;
-                    waits.saturating_record((now - asking.since).as_nanos() as u64);
-                    ring.push(&asking.ask(whom, &batch, load));
+                    waits.saturating_record((now - connection.since).as_nanos() as u64);
+                    ring.push(&connection.send_batch(index, &batch, load));
                 }
             }
             if !cqueue::more(entry.flags()) {
-                ring.push(&asking.receive(whom));
+                ring.push(&connection.receive(index));
             }
         }
         pool.publish();
     }
-    let (since, spent) = counted.expect("it was warm");
+    let (since, spent) = counted.expect("the warm-up has ended");
     let seconds = since.elapsed().as_secs_f64();
-    // Of the server's thread, in user space and in the kernel.
+    // The user and kernel time of the server's thread.
     let processor_seconds = seconds_of(clock) - spent;
     server.is_over.store(true, Ordering::Release);
     drop(ring);
     drop(all);
-    server.thread.join().expect("the server ends well");
+    server.thread.join().expect("the server thread does not panic");
     json!({
         "connections": load.connections,
         "pipeline": load.pipeline,
@@ -102,32 +105,32 @@ pub(crate) fn run(server: Running, load: Load, core: usize, lasting: Duration) -
     })
 }
 
-impl Asking {
+impl Connection {
     fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_nodelay(true).expect("an option of TCP");
-        // Closed without a trace: ten thousand that wait for their time are felt by what is measured next.
-        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("an option of sockets");
+        stream.set_nodelay(true).expect("TCP_NODELAY can be set");
+        // Close with a reset. Thousands of sockets in TIME_WAIT would slow down the next measurement.
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("SO_LINGER can be set");
         Self { stream, awaited: 0, since: Instant::now() }
     }
 
-    fn receive(&self, whom: usize) -> squeue::Entry {
+    fn receive(&self, index: usize) -> squeue::Entry {
         let entry = opcode::RecvMulti::new(types::Fd(self.stream.as_raw_fd()), 0).build();
-        entry.user_data(RECEIVE | whom as u64)
+        entry.user_data(RECEIVE | index as u64)
     }
 
-    fn ask(&mut self, whom: usize, batch: &[u8], load: Load) -> squeue::Entry {
+    fn send_batch(&mut self, index: usize, batch: &[u8], load: Load) -> squeue::Entry {
         (self.awaited, self.since) = (load.pipeline * ANSWER.len(), Instant::now());
         let entry = opcode::Send::new(types::Fd(self.stream.as_raw_fd()), batch.as_ptr(), batch.len() as u32);
         let entry = entry.flags(libc::MSG_WAITALL | libc::MSG_NOSIGNAL).build();
-        entry.user_data(SEND | whom as u64).flags(squeue::Flags::SKIP_SUCCESS)
+        entry.user_data(SEND | index as u64).flags(squeue::Flags::SKIP_SUCCESS)
     }
 }
 
-/// The clock of what the server's thread spends.
+/// Returns the CPU-time clock of the server's thread.
 fn processor_clock(server: &Running) -> libc::clockid_t {
     let mut clock = 0;
-    // SAFETY: the thread runs, and the place for its clock is ours.
+    // SAFETY: the thread has not been joined, and `clock` is valid for writes.
     let failed = unsafe { libc::pthread_getcpuclockid(server.thread.as_pthread_t(), &raw mut clock) };
     assert!(failed == 0, "a thread has a clock");
     clock
@@ -135,7 +138,7 @@ fn processor_clock(server: &Running) -> libc::clockid_t {
 
 fn seconds_of(clock: libc::clockid_t) -> f64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the place for the time is ours.
+    // SAFETY: `time` is valid for writes.
     let failed = unsafe { libc::clock_gettime(clock, &raw mut time) };
     assert!(failed == 0, "the server's thread runs");
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9

@@ -1,12 +1,13 @@
-//! What each variant to drive a core's ring is worth: how bytes are received, how answers are sent, how the ring is set
-//! up, how large buffers and batches are.
+//! Compares ways of driving io_uring: how data is received and sent, how the ring is set up, and the sizes of buffers
+//! and batches.
 //!
-//! A server that only counts requests and answers each with the same 39 bytes runs on one core, a closed loop asks it
-//! from another. Nothing but the variant differs, so what a request costs the server's thread is the price of the variant. The
-//! hard thing is that such prices lie a few per cent apart on a machine that swings by more: variants take turns within a
-//! round, and only ratios within a round are worth anything.
+//! A server on one core counts requests and replies to each with the same 39 bytes. A closed-loop client runs on
+//! another core. Only the variant changes, so differences in the server's CPU time per request are due to the variant.
+//! They amount to a few percent, which is less than the machine's own variation. Variants therefore alternate within a
+//! round, and only ratios within a round are meaningful.
 //!
-//! `driver_bench --cores A,B --milliseconds MS --rounds N [--only WORDS]` prints a line of JSON for each variant, load and round.
+//! `driver_bench --cores A,B --milliseconds MS --rounds N [--only WORDS]` prints a line of JSON for each variant, load
+//! and round.
 
 mod client;
 mod pool;
@@ -21,16 +22,16 @@ use variant::{VARIANTS, Variant};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Connections, and requests that each has in flight.
+/// The loads to measure.
 const LOADS: [Load; 4] = [
     Load { connections: 50, pipeline: 1 },
     Load { connections: 50, pipeline: 16 },
     Load { connections: 1000, pipeline: 1 },
-    // What 20,000 descriptors allow to one process that has both ends.
+    // Both ends are in this process, so this is near the maximum for a limit of 20,000 descriptors.
     Load { connections: 9000, pipeline: 1 },
 ];
 
-/// What the order of variants is drawn from.
+/// The seed for shuffling the variants.
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
 fn main() {
@@ -39,12 +40,13 @@ fn main() {
         let index = words.iter().position(|word| word == name)?;
         words.get(index + 1).cloned()
     };
-    let number = |name: &str, usual: u64| {
-        given(name).map_or(usual, |word| word.parse().unwrap_or_else(|_| wrong(&format!("{name} {word}"))))
+    let number = |name: &str, default: u64| {
+        given(name)
+            .map_or(default, |word| word.parse().unwrap_or_else(|_| usage_error(&format!("{name} {word}"))))
     };
     let listed = given("--cores").unwrap_or_else(|| "0,1".to_owned());
     let cores: Vec<usize> = listed.split(',').filter_map(|core| core.parse().ok()).collect();
-    let [server_core, client_core] = cores[..] else { wrong("two cores are needed: --cores A,B") };
+    let [server_core, client_core] = cores[..] else { usage_error("two cores are needed: --cores A,B") };
     let seconds = Duration::from_millis(number("--milliseconds", 1500));
     let only = given("--only").unwrap_or_default();
     let mut variants: Vec<Variant> =
@@ -64,7 +66,7 @@ fn main() {
     }
 }
 
-/// What came before is felt, so it is another variant each time; the same in every run.
+/// Shuffles the variants, because each measurement affects the next. The sequence is the same in every run.
 fn shuffle(variants: &mut [Variant], draw: &mut u64) {
     for index in (1..variants.len()).rev() {
         // xorshift64 (Marsaglia 2003).
@@ -75,7 +77,7 @@ fn shuffle(variants: &mut [Variant], draw: &mut u64) {
     }
 }
 
-fn wrong(what: &str) -> ! {
+fn usage_error(what: &str) -> ! {
     eprintln!(
         "driver_bench: {what}. Usage: driver_bench [--cores A,B] [--milliseconds MS] [--rounds N] [--only WORDS]"
     );

@@ -1,28 +1,28 @@
-//! Buffers that the kernel picks from when bytes arrive (io_uring_register_buf_ring(3)).
+//! A ring of provided buffers, from which the kernel picks when data arrives (io_uring_register_buf_ring(3)).
 
 use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// IOU_PBUF_RING_INC: a buffer is used up piece by piece.
+/// IOU_PBUF_RING_INC: the kernel consumes each buffer incrementally.
 const INCREMENTAL: u16 = 2;
 
-/// The buffers of one ring, of one size, in the order in which the kernel takes them.
+/// The equally sized buffers of one ring.
 pub(crate) struct Pool {
     entries: Mapping,
     bytes: Mapping,
     count: u16,
     size: usize,
     tail: u16,
-    /// The number of the buffer at each place of the ring, and the place of each number.
+    /// The buffer ID in each slot of the ring. `place` is the inverse mapping.
     order: Vec<u16>,
     place: Vec<u16>,
-    /// How much of each buffer is used up, when buffers are used up piece by piece.
+    /// The bytes consumed from each buffer, in incremental mode.
     used: Vec<usize>,
 }
 
-/// Zeroed memory of this thread, present before it is used.
+/// Zeroed anonymous memory that is faulted in before use.
 struct Mapping {
     start: *mut u8,
     length: usize,
@@ -32,7 +32,7 @@ impl Mapping {
     fn new(length: usize) -> io::Result<Self> {
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_POPULATE;
         let protection = libc::PROT_READ | libc::PROT_WRITE;
-        // SAFETY: an anonymous mapping at a place that the kernel chooses touches no memory of ours.
+        // SAFETY: an anonymous mapping at an address that the kernel chooses does not overlap existing memory.
         let start = unsafe { libc::mmap(std::ptr::null_mut(), length, protection, flags, -1, 0) };
         if start == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
@@ -43,7 +43,7 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: it is mapped, and whoever owns it is gone.
+        // SAFETY: the range was mapped by `new`, and its owner is being dropped.
         unsafe { libc::munmap(self.start.cast(), self.length) };
     }
 }
@@ -54,7 +54,7 @@ impl Pool {
         let entries = Mapping::new(usize::from(count) * size_of::<BufRingEntry>())?;
         let bytes = Mapping::new(usize::from(count) * size)?;
         let flags = if incremental { INCREMENTAL } else { 0 };
-        // SAFETY: the entries are mapped, as many as are said, and live longer than the ring.
+        // SAFETY: `entries` maps `count` entries and outlives the ring.
         unsafe { uring.submitter().register_buf_ring_with_flags(entries.start as u64, count, 0, flags) }?;
         let zeros = || vec![0; usize::from(count)];
         let (order, place, used) = (zeros(), zeros(), vec![0; usize::from(count)]);
@@ -64,19 +64,20 @@ impl Pool {
         Ok(pool)
     }
 
-    /// The bytes of the buffer of that number, from where pieces before it end.
+    /// Returns the next `length` unconsumed bytes of the buffer `number`.
     pub(crate) fn piece(&self, number: u16, length: usize) -> &[u8] {
         let start = usize::from(number) * self.size + self.used[usize::from(number)];
-        // SAFETY: the kernel says that it put so many bytes there, and writes there no more until it is given back.
+        // SAFETY: a completion reported that the kernel wrote these bytes. It does not write them again until the
+        // buffer is returned.
         unsafe { std::slice::from_raw_parts(self.bytes.start.add(start), length) }
     }
 
-    /// Takes so many bytes of a buffer as read; more come behind them.
+    /// Marks `length` bytes of a buffer as consumed. The kernel appends further data after them.
     pub(crate) fn use_up(&mut self, number: u16, length: usize) {
         self.used[usize::from(number)] += length;
     }
 
-    /// Every buffer that a bundle of `length` bytes from this one on fills, with its bytes.
+    /// Returns the ID and filled length of each buffer in a bundle of `length` bytes that starts at `first`.
     pub(crate) fn bundle(&self, first: u16, length: usize) -> impl Iterator<Item = (u16, usize)> + use<> {
         let (place, size, mask) = (self.place[usize::from(first)], self.size, self.count - 1);
         let order = self.order.clone();
@@ -86,13 +87,13 @@ impl Pool {
         })
     }
 
-    /// Gives a buffer to the kernel, with the next [`publish`](Self::publish).
+    /// Returns a buffer to the kernel, which sees it after the next [`publish`](Self::publish).
     pub(crate) fn give(&mut self, number: u16) {
         let place = self.tail & (self.count - 1);
         self.order[usize::from(place)] = number;
         self.place[usize::from(number)] = place;
         self.used[usize::from(number)] = 0;
-        // SAFETY: the place is one of the ring's, which the kernel does not read before the tail is published.
+        // SAFETY: `place` is within the ring, and the kernel does not read that entry until the tail is published.
         unsafe {
             let entry = &mut *self.entries.start.cast::<BufRingEntry>().add(usize::from(place));
             entry.set_addr(self.bytes.start.add(usize::from(number) * self.size) as u64);
@@ -103,7 +104,7 @@ impl Pool {
     }
 
     pub(crate) fn publish(&self) {
-        // SAFETY: the tail lies in the first entry, where the kernel reads it as an atomic.
+        // SAFETY: the tail is stored in the first entry, and the kernel reads it atomically.
         unsafe {
             let tail = BufRingEntry::tail(self.entries.start.cast::<BufRingEntry>()).cast::<AtomicU16>();
             (*tail).store(self.tail, Ordering::Release);

@@ -1,20 +1,20 @@
-//! A ring, as both sides use it: entries are queued, submitted with the next wait, and completions come as words.
+//! A thin io_uring wrapper for both client and server. Entries are queued and then submitted with the next wait.
 
 use crate::variant::Setup;
 use io_uring::{IoUring, cqueue, squeue};
 use std::io;
 
-/// Entries that are submitted at once.
+/// The size of the submission queue.
 const SUBMISSIONS: u32 = 4096;
-/// Completions of 10,000 connections at once.
+/// The size of the completion queue, which must hold the completions of 10,000 connections.
 const COMPLETIONS: u32 = 32_768;
 
-/// What was asked for, in the upper half of a request's word.
+/// The operation, in the upper 32 bits of `user_data`.
 pub(crate) const ACCEPT: u64 = 1 << 32;
 pub(crate) const RECEIVE: u64 = 2 << 32;
 pub(crate) const SEND: u64 = 3 << 32;
-/// Of whom, in the lower.
-pub(crate) const WHOM: u64 = ACCEPT - 1;
+/// The connection's index, in the lower 32 bits.
+pub(crate) const INDEX_MASK: u64 = ACCEPT - 1;
 
 pub(crate) struct Ring {
     pub(crate) uring: IoUring,
@@ -32,7 +32,7 @@ impl Ring {
         Ok(Self { uring: builder.build(SUBMISSIONS)? })
     }
 
-    /// Queues an entry; what it points at must stay until it has completed.
+    /// Queues an entry. The memory that it points to must stay valid until it completes.
     pub(crate) fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: both sides keep buffers and sockets until the ring is gone.
         while unsafe { self.uring.submission().push(entry) }.is_err() {
@@ -40,7 +40,7 @@ impl Ring {
         }
     }
 
-    /// Submits what is queued and waits for so many completions.
+    /// Submits the queued entries and waits for `wait` completions.
     pub(crate) fn submit(&mut self, wait: usize) {
         match self.uring.submit_and_wait(wait) {
             Ok(_) => {}
@@ -49,13 +49,13 @@ impl Ring {
         }
     }
 
-    /// Takes up to `most` completions that are there.
+    /// Replaces the contents of `taken` with up to `most` available completions.
     pub(crate) fn take(&mut self, most: usize, taken: &mut Vec<cqueue::Entry>) {
         taken.clear();
         taken.extend(self.uring.completion().take(most));
     }
 
-    /// Whether completions are there that were not taken.
+    /// Returns whether more completions are available.
     pub(crate) fn has_more(&mut self) -> bool {
         !self.uring.completion().is_empty()
     }

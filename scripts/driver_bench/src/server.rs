@@ -1,7 +1,7 @@
-//! The server: a request is a star, and each is answered by the same bytes.
+//! The server. It counts each `*` as one request and replies to each with the same bytes.
 
 use crate::pool::Pool;
-use crate::ring::{ACCEPT, RECEIVE, Ring, SEND, WHOM};
+use crate::ring::{ACCEPT, INDEX_MASK, RECEIVE, Ring, SEND};
 use crate::variant::{Receive, Send, Variant};
 use io_uring::{cqueue, opcode, squeue, types};
 use socket2::{Domain, Socket, Type};
@@ -11,57 +11,60 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-/// A value of 32 bytes, as RESP has it.
+/// A 32-byte value, encoded in RESP.
 pub(crate) const ANSWER: &[u8] = b"$32\r\n0123456789abcdef0123456789abcdef\r\n";
-/// Descriptors: over what the machine allows to a process.
-const PLACES: usize = 32_768;
-/// Files that a ring may know: under what the machine allows to a process.
+/// The size of the connection table, which is indexed by descriptor. It must exceed the open file limit.
+const CONNECTIONS_MAX: usize = 32_768;
+/// The number of registered file slots. It must be below the open file limit.
 const FILES: u32 = 10_000;
 
 const FULL: &str = "a closed loop never fills a socket";
 
-/// A server that runs, and ends when it is told to and its last connection is closed.
+/// A running server. It exits once `is_over` is set and its last connection has closed.
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     pub(crate) thread: JoinHandle<()>,
     pub(crate) is_over: Arc<AtomicBool>,
 }
 
-/// Starts it on that core.
+/// Starts the server on a thread pinned to `core`.
 pub(crate) fn start(variant: Variant, core: usize) -> Running {
     let listener = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    listener.set_tcp_nodelay(true).expect("an option of TCP");
+    listener.set_tcp_nodelay(true).expect("TCP_NODELAY can be set");
     listener.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a free port");
     listener.listen(4096).expect("a listener");
     let address = listener.local_addr().ok().and_then(|address| address.as_socket()).expect("it is bound");
     let is_over = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&is_over);
+    let stop = Arc::clone(&is_over);
     let serve = move || {
-        assert!(core_affinity::set_for_current(core_affinity::CoreId { id: core }), "core {core} is there");
-        Server::new(variant, listener).serve(&told);
+        assert!(
+            core_affinity::set_for_current(core_affinity::CoreId { id: core }),
+            "cannot pin to core {core}"
+        );
+        Server::new(variant, listener).serve(&stop);
     };
     Running { address, thread: std::thread::spawn(serve), is_over }
 }
 
 /// A connection.
 #[derive(Default)]
-struct Place {
+struct Connection {
     is_open: bool,
-    /// What is owed, and what is on its variant as an entry of the ring.
-    owed: Vec<u8>,
-    leaving: Vec<u8>,
+    /// Replies that have not been submitted yet. `in_flight` has those of a send that is still in the ring.
+    pending: Vec<u8>,
+    in_flight: Vec<u8>,
     is_listed: bool,
 }
 
 struct Server {
     variant: Variant,
     listener: Socket,
-    // The ring goes before the buffers that it writes into.
+    // The ring must be dropped before the buffers that it writes into.
     ring: Ring,
     pool: Pool,
-    places: Vec<Place>,
+    connections: Vec<Connection>,
     open: usize,
-    /// Who is owed something.
+    /// The connections with pending replies.
     listed: Vec<usize>,
 }
 
@@ -72,10 +75,10 @@ impl Server {
         let pool =
             Pool::new(&ring.uring, variant.buffers, variant.buffer, incremental).expect("provided buffers");
         if variant.send == Send::EntryOfRegistered {
-            ring.uring.submitter().register_files_sparse(FILES).expect("places for files");
+            ring.uring.submitter().register_files_sparse(FILES).expect("file slots can be registered");
         }
-        let places = (0..PLACES).map(|_| Place::default()).collect();
-        Self { variant, listener, ring, pool, places, open: 0, listed: Vec::new() }
+        let connections = (0..CONNECTIONS_MAX).map(|_| Connection::default()).collect();
+        Self { variant, listener, ring, pool, connections, open: 0, listed: Vec::new() }
     }
 
     fn serve(mut self, is_over: &AtomicBool) {
@@ -88,8 +91,8 @@ impl Server {
             for entry in &taken {
                 self.completed(entry);
             }
-            for whom in std::mem::take(&mut self.listed) {
-                self.send(whom);
+            for index in std::mem::take(&mut self.listed) {
+                self.send(index);
             }
             self.pool.publish();
             if self.open == 0 && is_over.load(Ordering::Acquire) {
@@ -105,13 +108,13 @@ impl Server {
         self.ring.push(&entry.user_data(ACCEPT));
     }
 
-    fn receive(&mut self, whom: usize) {
-        // What is a descriptor to one is a place among the registered files to the other.
+    fn receive(&mut self, index: usize) {
+        // With registered files, `index` is a slot in the file table instead of a descriptor.
         let registered = match self.variant.send {
             Send::EntryOfRegistered => squeue::Flags::FIXED_FILE,
             _ => squeue::Flags::empty(),
         };
-        let from = types::Fd(whom as RawFd);
+        let from = types::Fd(index as RawFd);
         let entry = match self.variant.receive {
             Receive::Multishot | Receive::Incremental => {
                 opcode::RecvMulti::new(from, 0).build().flags(registered)
@@ -122,134 +125,140 @@ impl Server {
                 entry.flags(registered | squeue::Flags::BUFFER_SELECT)
             }
         };
-        self.ring.push(&entry.user_data(RECEIVE | whom as u64));
+        self.ring.push(&entry.user_data(RECEIVE | index as u64));
     }
 
     fn completed(&mut self, entry: &cqueue::Entry) {
-        let whom = (entry.user_data() & WHOM) as usize;
-        match entry.user_data() & !WHOM {
+        let index = (entry.user_data() & INDEX_MASK) as usize;
+        match entry.user_data() & !INDEX_MASK {
             ACCEPT => {
-                let place = usize::try_from(entry.result()).expect("accept brings a connection");
-                self.places[place] = Place { is_open: true, ..Place::default() };
+                let slot = usize::try_from(entry.result()).expect("accept succeeds");
+                self.connections[slot] = Connection { is_open: true, ..Connection::default() };
                 self.open += 1;
-                self.receive(place);
+                self.receive(slot);
                 if !cqueue::more(entry.flags()) {
                     self.accept();
                 }
             }
-            RECEIVE => self.received(whom, entry),
+            RECEIVE => self.received(index, entry),
             _ => {
-                let place = &mut self.places[whom];
+                let connection = &mut self.connections[index];
                 if entry.result() < 0 {
-                    return self.close(whom);
+                    return self.close(index);
                 }
-                assert!(entry.result() == place.leaving.len() as i32, "{FULL}");
-                place.leaving.clear();
-                self.owe(whom);
+                assert!(entry.result() == connection.in_flight.len() as i32, "{FULL}");
+                connection.in_flight.clear();
+                self.schedule_send(index);
             }
         }
     }
 
-    fn received(&mut self, whom: usize, entry: &cqueue::Entry) {
+    fn received(&mut self, index: usize, entry: &cqueue::Entry) {
         let length = entry.result();
         if length == -libc::ENOBUFS {
-            // Those that are in use come back with the completions at hand.
+            // All buffers are in use. Publish those that the current completions have returned, and retry.
             self.pool.publish();
-            self.receive(whom);
+            self.receive(index);
             return;
         }
         let buffer = cqueue::buffer_select(entry.flags());
         if length <= 0 {
             buffer.into_iter().for_each(|number| self.pool.give(number));
-            self.close(whom);
+            self.close(index);
             return;
         }
         let (length, number) = (length as usize, buffer.expect("bytes come in a buffer"));
         match self.variant.receive {
             Receive::Bundle => {
                 for (number, length) in self.pool.bundle(number, length) {
-                    self.answer(whom, number, length);
+                    self.answer(index, number, length);
                     self.pool.give(number);
                 }
             }
             Receive::Incremental if cqueue::buffer_more(entry.flags()) => {
-                self.answer(whom, number, length);
+                self.answer(index, number, length);
                 self.pool.use_up(number, length);
             }
             _ => {
-                self.answer(whom, number, length);
+                self.answer(index, number, length);
                 self.pool.give(number);
             }
         }
         match self.variant.send {
-            Send::AtOnce => self.send(whom),
-            _ => self.owe(whom),
+            Send::AtOnce => self.send(index),
+            _ => self.schedule_send(index),
         }
         if !cqueue::more(entry.flags()) {
-            self.receive(whom);
+            self.receive(index);
         }
     }
 
-    fn answer(&mut self, whom: usize, number: u16, length: usize) {
-        let stars = self.pool.piece(number, length).iter().filter(|byte| **byte == b'*').count();
-        for _ in 0..stars {
-            self.places[whom].owed.extend_from_slice(ANSWER);
+    fn answer(&mut self, index: usize, number: u16, length: usize) {
+        let requests = self.pool.piece(number, length).iter().filter(|byte| **byte == b'*').count();
+        for _ in 0..requests {
+            self.connections[index].pending.extend_from_slice(ANSWER);
         }
     }
 
-    fn owe(&mut self, whom: usize) {
-        let place = &mut self.places[whom];
-        if !place.is_listed && !place.owed.is_empty() {
-            place.is_listed = true;
-            self.listed.push(whom);
+    fn schedule_send(&mut self, index: usize) {
+        let connection = &mut self.connections[index];
+        if !connection.is_listed && !connection.pending.is_empty() {
+            connection.is_listed = true;
+            self.listed.push(index);
         }
     }
 
-    fn send(&mut self, whom: usize) {
-        let place = &mut self.places[whom];
-        place.is_listed = false;
-        if !place.is_open || place.owed.is_empty() || !place.leaving.is_empty() {
+    fn send(&mut self, index: usize) {
+        let connection = &mut self.connections[index];
+        connection.is_listed = false;
+        if !connection.is_open || connection.pending.is_empty() || !connection.in_flight.is_empty() {
             return;
         }
         match self.variant.send {
             Send::Direct | Send::AtOnce => {
                 let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
-                // SAFETY: the bytes are there for the length of the call.
-                let sent =
-                    unsafe { libc::send(whom as RawFd, place.owed.as_ptr().cast(), place.owed.len(), flags) };
+                // SAFETY: the buffer is valid for the duration of the call.
+                let sent = unsafe {
+                    libc::send(
+                        index as RawFd,
+                        connection.pending.as_ptr().cast(),
+                        connection.pending.len(),
+                        flags,
+                    )
+                };
                 if sent < 0 {
-                    // The client is done and has closed it.
-                    return self.close(whom);
+                    // The client has finished and closed the connection.
+                    return self.close(index);
                 }
-                assert!(sent == place.owed.len() as isize, "{FULL}");
-                place.owed.clear();
+                assert!(sent == connection.pending.len() as isize, "{FULL}");
+                connection.pending.clear();
             }
             Send::Entry | Send::EntryOfRegistered => {
-                std::mem::swap(&mut place.owed, &mut place.leaving);
-                let (start, length) = (place.leaving.as_ptr(), place.leaving.len() as u32);
+                std::mem::swap(&mut connection.pending, &mut connection.in_flight);
+                let (start, length) = (connection.in_flight.as_ptr(), connection.in_flight.len() as u32);
                 let entry = match self.variant.send {
-                    Send::EntryOfRegistered => opcode::Send::new(types::Fixed(whom as u32), start, length),
-                    _ => opcode::Send::new(types::Fd(whom as RawFd), start, length),
+                    Send::EntryOfRegistered => opcode::Send::new(types::Fixed(index as u32), start, length),
+                    _ => opcode::Send::new(types::Fd(index as RawFd), start, length),
                 };
                 let entry = entry.flags(libc::MSG_NOSIGNAL | libc::MSG_WAITALL).build();
-                self.ring.push(&entry.user_data(SEND | whom as u64));
+                self.ring.push(&entry.user_data(SEND | index as u64));
             }
         }
     }
 
-    fn close(&mut self, whom: usize) {
-        if !std::mem::take(&mut self.places[whom].is_open) {
+    fn close(&mut self, index: usize) {
+        if !std::mem::take(&mut self.connections[index].is_open) {
             return;
         }
         self.open -= 1;
         match self.variant.send {
             Send::EntryOfRegistered => {
-                let entry = opcode::Close::new(types::Fixed(whom as u32)).build();
+                let entry = opcode::Close::new(types::Fixed(index as u32)).build();
                 self.ring.push(&entry.flags(squeue::Flags::SKIP_SUCCESS));
             }
             _ => {
-                // SAFETY: it is ours, and nobody uses it after this.
-                unsafe { libc::close(whom as RawFd) };
+                // SAFETY: this server owns the descriptor and does not use it again.
+                unsafe { libc::close(index as RawFd) };
             }
         }
     }

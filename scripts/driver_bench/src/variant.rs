@@ -1,32 +1,32 @@
-//! The variants, each told by where it differs from the one that the reactor takes.
+//! The variants. Each is named by how it differs from the reactor's.
 
-/// How bytes come.
+/// How data is received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Receive {
-    /// One request brings all that ever comes, a buffer for each piece.
+    /// One multishot request per connection, with one buffer per completion.
     Multishot,
-    /// The same, and one piece may fill several buffers.
+    /// Multishot, and one completion may fill several buffers.
     Bundle,
-    /// The same, and pieces lie behind one another in a buffer until it is full.
+    /// Multishot, and successive completions share a buffer until it is full.
     Incremental,
-    /// A request for each piece.
+    /// One request per receive.
     OneShot,
 }
 
-/// How answers leave.
+/// How replies are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Send {
-    /// A system call for each connection that is owed something, after all completions at hand.
+    /// One system call per connection with pending replies, after all available completions.
     Direct,
     /// A system call after each completion.
     AtOnce,
-    /// An entry of the ring for each connection that is owed something.
+    /// One ring entry per connection with pending replies.
     Entry,
-    /// The same, and connections are files that the ring knows: never descriptors.
+    /// Like `Entry`, but connections are registered files instead of descriptors.
     EntryOfRegistered,
 }
 
-/// When the kernel does its part of a completion.
+/// When the kernel runs the task work for a completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
     /// When completions are asked for (SINGLE_ISSUER, DEFER_TASKRUN).
@@ -37,23 +37,23 @@ pub(crate) enum Setup {
     Plain,
 }
 
-/// All that may differ.
+/// One combination of settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Variant {
     pub(crate) name: &'static str,
     pub(crate) receive: Receive,
     pub(crate) send: Send,
     pub(crate) setup: Setup,
-    /// Provided buffers, a power of two up to 32,768.
+    /// The number of provided buffers, a power of two up to 32,768.
     pub(crate) buffers: u16,
-    /// Bytes of each.
+    /// The size of each buffer in bytes.
     pub(crate) buffer: usize,
-    /// Completions that are taken before answers leave.
+    /// The maximum number of completions processed before replies are sent.
     pub(crate) batch: usize,
 }
 
-/// What the reactor does.
-const KEPT: Variant = Variant {
+/// The reactor's settings.
+const BASELINE: Variant = Variant {
     name: "the reactor's",
     receive: Receive::Multishot,
     send: Send::Direct,
@@ -63,28 +63,28 @@ const KEPT: Variant = Variant {
     batch: usize::MAX,
 };
 
-/// In the order in which they take turns.
+/// All variants.
 pub(crate) const VARIANTS: [Variant; 16] = [
-    KEPT,
-    Variant { name: "sent after each completion", send: Send::AtOnce, ..KEPT },
-    Variant { name: "sent as entries", send: Send::Entry, ..KEPT },
-    Variant { name: "sent as entries, registered files", send: Send::EntryOfRegistered, ..KEPT },
-    Variant { name: "one-shot receives", receive: Receive::OneShot, ..KEPT },
-    Variant { name: "bundles", receive: Receive::Bundle, ..KEPT },
+    BASELINE,
+    Variant { name: "sent after each completion", send: Send::AtOnce, ..BASELINE },
+    Variant { name: "sent as entries", send: Send::Entry, ..BASELINE },
+    Variant { name: "sent as entries, registered files", send: Send::EntryOfRegistered, ..BASELINE },
+    Variant { name: "one-shot receives", receive: Receive::OneShot, ..BASELINE },
+    Variant { name: "bundles", receive: Receive::Bundle, ..BASELINE },
     Variant {
         name: "incremental, 256 of 64 KiB",
         receive: Receive::Incremental,
         buffers: 256,
         buffer: 65_536,
-        ..KEPT
+        ..BASELINE
     },
-    Variant { name: "incremental, 64 of 16 KiB", receive: Receive::Incremental, buffers: 64, ..KEPT },
-    Variant { name: "256 buffers of 4 KiB", buffers: 256, buffer: 4096, ..KEPT },
-    Variant { name: "1,024 buffers of 4 KiB", buffer: 4096, ..KEPT },
-    Variant { name: "4,096 buffers of 1 KiB", buffers: 4096, buffer: 1024, ..KEPT },
-    Variant { name: "4,096 buffers of 4 KiB", buffers: 4096, buffer: 4096, ..KEPT },
-    Variant { name: "batches of 16", batch: 16, ..KEPT },
-    Variant { name: "batches of 64", batch: 64, ..KEPT },
-    Variant { name: "COOP_TASKRUN alone", setup: Setup::Cooperative, ..KEPT },
-    Variant { name: "no flag", setup: Setup::Plain, ..KEPT },
+    Variant { name: "incremental, 64 of 16 KiB", receive: Receive::Incremental, buffers: 64, ..BASELINE },
+    Variant { name: "256 buffers of 4 KiB", buffers: 256, buffer: 4096, ..BASELINE },
+    Variant { name: "1,024 buffers of 4 KiB", buffer: 4096, ..BASELINE },
+    Variant { name: "4,096 buffers of 1 KiB", buffers: 4096, buffer: 1024, ..BASELINE },
+    Variant { name: "4,096 buffers of 4 KiB", buffers: 4096, buffer: 4096, ..BASELINE },
+    Variant { name: "batches of 16", batch: 16, ..BASELINE },
+    Variant { name: "batches of 64", batch: 64, ..BASELINE },
+    Variant { name: "COOP_TASKRUN alone", setup: Setup::Cooperative, ..BASELINE },
+    Variant { name: "no flag", setup: Setup::Plain, ..BASELINE },
 ];

@@ -1,23 +1,23 @@
-//! The real thing: a service on two cores of the reactor, of which one asks and the other answers. What a turn sends to a core
-//! travels in one batch, so with many in flight the channels batch by themselves.
+//! The reactor's own channels: a service on two cores, one of which sends requests that the other echoes. The messages
+//! of one event loop turn travel in one batch, so these channels batch automatically when many are in flight.
 
-use crate::course::{Asker, Course, Outcome};
 use crate::message::{ArchivedMessage, Message};
+use crate::workload::{Asker, Outcome, Workload};
 use machine::{ConnId, Context, CoreId, Input, Peer, Service};
 use std::time::Duration;
 
-/// Asks and answers.
+/// The cores that send and echo the requests.
 const ASKER: CoreId = CoreId(0);
 const ANSWERER: CoreId = CoreId(1);
 
 struct Hopper {
-    /// On the core that asks, until it has ended.
+    /// Present only on the requesting core, until the measurement ends.
     asker: Option<Asker>,
     outcome: Option<Outcome>,
 }
 
 impl Hopper {
-    /// All that may be in flight: fewer than one event may send.
+    /// Fills the window, which is smaller than the number of messages that one event may send.
     fn fill(&mut self, cx: &mut impl Context<Message = Message>) {
         if let Some(asker) = &mut self.asker {
             asker.fill(|request| cx.send_to_core(ANSWERER, request));
@@ -26,10 +26,10 @@ impl Hopper {
 }
 
 impl Service for Hopper {
-    type Config = Course;
+    type Config = Workload;
     type Message = Message;
 
-    fn start(config: &Course, cx: &mut impl Context<Message = Message>) -> Self {
+    fn start(config: &Workload, cx: &mut impl Context<Message = Message>) -> Self {
         Self { asker: (cx.core() == ASKER).then(|| Asker::new(*config)), outcome: None }
     }
 
@@ -58,18 +58,18 @@ impl Service for Hopper {
     fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = Message>) {}
 }
 
-pub(crate) fn run(course: Course, spin: Duration) -> Outcome {
-    let mut config = reactor::RuntimeConfig::new("hopper", course);
-    config.cores = vec![course.asker, course.answerer];
+pub(crate) fn run(workload: Workload, spin: Duration) -> Outcome {
+    let mut config = reactor::RuntimeConfig::new("hopper", workload);
+    config.cores = vec![workload.asker, workload.answerer];
     config.spin = spin;
-    // A slow step is another program's doing here, and shows in the round trips.
+    // Suppress warnings about slow steps. Here they are caused by other programs, and they show in the round trips.
     config.warn = |_| {};
     let shards = reactor::run::<Hopper>(config).unwrap_or_else(|fatal| {
         eprintln!("hop_bench: {}", fatal.sentence);
         std::process::exit(i32::from(fatal.status));
     });
     shards.into_iter().find_map(|shard| shard.outcome).unwrap_or_else(|| {
-        eprintln!("hop_bench: broken off");
+        eprintln!("hop_bench: interrupted");
         std::process::exit(1);
     })
 }

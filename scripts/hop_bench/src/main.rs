@@ -1,37 +1,37 @@
-//! What a message costs from one core to another and back: the reactor's lanes beside other channels.
+//! Measures round trips between two cores over the reactor's channels (lanes) and over other channels.
 //!
-//! All ways carry the same bytes, a request of 64 bytes in an envelope of ours, written by rkyv and read in place, and
-//! the same closed loop asks. The hard thing is to compare what waits with what polls: a channel that is polled is
-//! quick and takes a whole core for it, so ways are named after how they wait, and only those of one kind compare.
+//! Every variant carries the same 64-byte request in one of our envelopes, written by rkyv and read in place, and uses
+//! the same closed loop. A polled channel is fast but occupies a whole core. Variants are therefore named after how
+//! they wait, and only those that wait in the same way are comparable.
 //!
-//! `hop_bench --cores A,B --seconds S --rounds N` prints a line of JSON for each way, load and round.
+//! `hop_bench --cores A,B --seconds S --rounds N` prints a line of JSON for each variant, load and round.
 
-mod course;
 mod lanes;
 mod message;
 mod polled;
 mod waited;
+mod workload;
 
-use course::{Course, Outcome};
 use std::time::Duration;
+use workload::{Outcome, Workload};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Messages in flight, and how many travel in one envelope.
 const LOADS: [(usize, usize); 3] = [(1, 1), (1024, 1), (1024, 32)];
-/// How long a core looks for more before it sleeps, in the ways that spin.
+/// How long a core polls before it sleeps, in the spinning variants.
 const SPIN: Duration = Duration::from_millis(1);
 
-/// A way, by its name.
-type Variant = (&'static str, fn(Course) -> Outcome);
+/// A variant's name and the function that runs it.
+type Variant = (&'static str, fn(Workload) -> Outcome);
 
-/// In the order in which they take turns.
+/// The variants, in the order in which they run.
 const VARIANTS: [Variant; 9] = [
-    ("lanes of the reactor, sleeping", |course| lanes::run(course, Duration::ZERO)),
-    ("lanes of the reactor, spinning 1 ms", |course| lanes::run(course, SPIN)),
-    ("glommio shared_channel, sleeping", |course| waited::glommio(course, Duration::ZERO)),
-    ("glommio shared_channel, spinning 1 ms", |course| waited::glommio(course, SPIN)),
+    ("lanes of the reactor, sleeping", |workload| lanes::run(workload, Duration::ZERO)),
+    ("lanes of the reactor, spinning 1 ms", |workload| lanes::run(workload, SPIN)),
+    ("glommio shared_channel, sleeping", |workload| waited::glommio(workload, Duration::ZERO)),
+    ("glommio shared_channel, spinning 1 ms", |workload| waited::glommio(workload, SPIN)),
     ("tokio mpsc, sleeping", waited::tokio),
     ("tokio mpsc, polled", polled::tokio),
     ("crossbeam, polled", polled::crossbeam),
@@ -45,19 +45,20 @@ fn main() {
         let index = words.iter().position(|word| word == name)?;
         words.get(index + 1).cloned()
     };
-    let number = |name: &str, usual: u64| {
-        given(name).map_or(usual, |word| word.parse().unwrap_or_else(|_| wrong(&format!("{name} {word}"))))
+    let number = |name: &str, default: u64| {
+        given(name)
+            .map_or(default, |word| word.parse().unwrap_or_else(|_| usage_error(&format!("{name} {word}"))))
     };
     let cores: Vec<usize> = match given("--cores") {
         Some(listed) => listed.split(',').filter_map(|core| core.parse().ok()).collect(),
         None => reactor::allowed_cores(),
     };
-    let [asker, answerer, ..] = cores[..] else { wrong("two cores are needed: --cores A,B") };
+    let [asker, answerer, ..] = cores[..] else { usage_error("two cores are needed: --cores A,B") };
     let seconds = Duration::from_secs(number("--seconds", 1));
     for round in 0..number("--rounds", 3) {
         for (window, batch) in LOADS {
             for (way, run) in VARIANTS {
-                let mut line = run(Course { asker, answerer, window, batch, lasting: seconds });
+                let mut line = run(Workload { asker, answerer, window, batch, duration: seconds });
                 line["way"] = way.into();
                 line["round"] = round.into();
                 println!("{line}");
@@ -66,7 +67,7 @@ fn main() {
     }
 }
 
-fn wrong(what: &str) -> ! {
+fn usage_error(what: &str) -> ! {
     eprintln!("hop_bench: {what}. Usage: hop_bench [--cores A,B] [--seconds S] [--rounds N]");
     std::process::exit(2);
 }

@@ -1,44 +1,44 @@
-//! What crosses: 64 bytes, alone or many in one archive, in an envelope as the lanes have it.
+//! The messages: one or more 64-byte records in an rkyv archive, inside the reactor's envelope.
 
 use machine::message::{Batch, Message as _};
 use rkyv::{Archive, Serialize};
 
-/// A request and its reply.
+/// A request, which is echoed as its reply.
 #[derive(Clone, Copy, Archive, Serialize)]
-pub(crate) struct Word {
+pub(crate) struct Record {
     pub(crate) number: u64,
-    /// Nanoseconds since the asker began.
+    /// The send time, in nanoseconds since the measurement began.
     pub(crate) sent: u64,
     pub(crate) key: [u8; 16],
     pub(crate) value: [u8; 32],
 }
 
-const _: () = assert!(size_of::<ArchivedWord>() == 64);
+const _: () = assert!(size_of::<ArchivedRecord>() == 64);
 
-/// What cores send to each other.
+/// A message between the two cores.
 #[derive(Archive, Serialize)]
 pub(crate) enum Message {
-    One(Word),
-    Many(Vec<Word>),
+    One(Record),
+    Many(Vec<Record>),
     Stop,
 }
 
-impl Word {
+impl Record {
     pub(crate) const fn new(number: u64, sent: u64) -> Self {
         Self { number, sent, key: *b"key:000000012345", value: [7; 32] }
     }
 }
 
 impl Message {
-    /// Requests from this number on.
+    /// Builds `count` requests with consecutive numbers starting at `number`.
     pub(crate) fn asking(number: u64, count: usize, sent: u64) -> Self {
         match count {
-            1 => Self::One(Word::new(number, sent)),
-            count => Self::Many((0..count as u64).map(|more| Word::new(number + more, sent)).collect()),
+            1 => Self::One(Record::new(number, sent)),
+            count => Self::Many((0..count as u64).map(|more| Record::new(number + more, sent)).collect()),
         }
     }
 
-    /// In a batch of its own.
+    /// Serializes the message into a new batch.
     pub(crate) fn into_batch(self) -> Batch {
         let mut batch = Batch::new();
         self.write(&mut batch, false);
@@ -47,27 +47,27 @@ impl Message {
 }
 
 impl ArchivedMessage {
-    /// The reply: the same words, made anew from what was read.
+    /// Builds the reply, which is a copy of the request.
     pub(crate) fn answer(&self) -> Message {
-        let word = |word: &ArchivedWord| Word {
-            number: word.number.to_native(),
-            sent: word.sent.to_native(),
-            key: word.key,
-            value: word.value,
+        let record = |record: &ArchivedRecord| Record {
+            number: record.number.to_native(),
+            sent: record.sent.to_native(),
+            key: record.key,
+            value: record.value,
         };
         match self {
-            Self::One(one) => Message::One(word(one)),
-            Self::Many(many) => Message::Many(many.iter().map(word).collect()),
+            Self::One(one) => Message::One(record(one)),
+            Self::Many(many) => Message::Many(many.iter().map(record).collect()),
             Self::Stop => Message::Stop,
         }
     }
 
-    /// What came back: how many, the number of the first, and when it was sent.
+    /// Returns the number of records in a reply, and the sequence number and send time of the first.
     pub(crate) fn answered(&self) -> Option<(usize, u64, u64)> {
         match self {
-            Self::One(word) => Some((1, word.number.to_native(), word.sent.to_native())),
-            Self::Many(words) => {
-                words.first().map(|first| (words.len(), first.number.to_native(), first.sent.to_native()))
+            Self::One(record) => Some((1, record.number.to_native(), record.sent.to_native())),
+            Self::Many(records) => {
+                records.first().map(|first| (records.len(), first.number.to_native(), first.sent.to_native()))
             }
             Self::Stop => None,
         }
@@ -77,7 +77,7 @@ impl ArchivedMessage {
 /// Reads the only message of a batch in place.
 pub(crate) fn read(batch: &Batch) -> &ArchivedMessage {
     let envelope = batch.envelopes().next().expect("a batch has a message");
-    // SAFETY: batches here are written by `into_batch` alone, in this process, and cross by moving: so does the
-    // reactor trust its lanes, and the ways are to be compared.
+    // SAFETY: every batch was written by `into_batch` in this process and moved between threads unchanged. The reactor
+    // skips validation on its lanes for the same reason, so the comparison is fair.
     unsafe { rkyv::access_unchecked::<ArchivedMessage>(envelope.archive) }
 }

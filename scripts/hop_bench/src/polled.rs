@@ -1,42 +1,42 @@
-//! Channels between two pinned threads that never sleep: each takes a core for itself.
+//! Polled channels between two pinned threads. The threads never sleep, so each occupies a core.
 
-use crate::course::{Asker, CHANNEL_MAX, Course, Outcome};
 use crate::message::{Message, read};
+use crate::workload::{Asker, CHANNEL_MAX, Outcome, Workload};
 use core_affinity::CoreId;
 use machine::message::Batch;
 
-/// Why a channel gives nothing.
+/// The reason why a receive returned no message.
 enum Idle {
     Empty,
     /// The other side has ended.
     Ended,
 }
 
-/// Reads a channel's own error, which has a value for an empty one.
+/// Converts a channel's error, given the value that means that the channel is empty.
 fn idle<E: PartialEq>(error: E, empty: E) -> Idle {
     if error == empty { Idle::Empty } else { Idle::Ended }
 }
 
-pub(crate) fn crossbeam(course: Course) -> Outcome {
+pub(crate) fn crossbeam(workload: Workload) -> Outcome {
     use crossbeam_channel::{TryRecvError, bounded};
-    between(course, || {
+    between(workload, || {
         let (to, from) = bounded(CHANNEL_MAX);
         let next = move || from.try_recv().map_err(|error| idle(error, TryRecvError::Empty));
         (move |batch: Batch| to.send(batch).is_ok(), next)
     })
 }
 
-pub(crate) fn flume(course: Course) -> Outcome {
+pub(crate) fn flume(workload: Workload) -> Outcome {
     use flume::{TryRecvError, unbounded};
-    between(course, || {
+    between(workload, || {
         let (to, from) = unbounded();
         let next = move || from.try_recv().map_err(|error| idle(error, TryRecvError::Empty));
         (move |batch: Batch| to.send(batch).is_ok(), next)
     })
 }
 
-pub(crate) fn rtrb(course: Course) -> Outcome {
-    between(course, || {
+pub(crate) fn rtrb(workload: Workload) -> Outcome {
+    between(workload, || {
         let (mut to, mut from) = rtrb::RingBuffer::new(CHANNEL_MAX);
         let next =
             move || from.pop().map_err(|_| if from.is_abandoned() { Idle::Ended } else { Idle::Empty });
@@ -44,27 +44,27 @@ pub(crate) fn rtrb(course: Course) -> Outcome {
     })
 }
 
-pub(crate) fn tokio(course: Course) -> Outcome {
+pub(crate) fn tokio(workload: Workload) -> Outcome {
     use tokio::sync::mpsc::{channel, error::TryRecvError};
-    between(course, || {
+    between(workload, || {
         let (to, mut from) = channel(CHANNEL_MAX);
         let next = move || from.try_recv().map_err(|error| idle(error, TryRecvError::Empty));
         (move |batch: Batch| to.try_send(batch).is_ok(), next)
     })
 }
 
-/// Two threads, and a channel each way. Ends are moved in, so that a thread that ends ends the other.
-fn between<S, N>(course: Course, channel: impl Fn() -> (S, N)) -> Outcome
+/// Runs two threads with a channel in each direction. Each thread owns its ends, so when one exits the other does too.
+fn between<S, N>(workload: Workload, channel: impl Fn() -> (S, N)) -> Outcome
 where
     S: FnMut(Batch) -> bool + Send + 'static,
     N: FnMut() -> Result<Batch, Idle> + Send + 'static,
 {
-    let ((mut ask, mut asked), (mut answer, mut answered)) = (channel(), channel());
+    let ((mut request_tx, mut request_rx), (mut reply_tx, mut reply_rx)) = (channel(), channel());
     let answering = std::thread::spawn(move || {
-        core_affinity::set_for_current(CoreId { id: course.answerer });
+        core_affinity::set_for_current(CoreId { id: workload.answerer });
         loop {
-            match asked() {
-                Ok(batch) if !answer(read(&batch).answer().into_batch()) => return,
+            match request_rx() {
+                Ok(batch) if !reply_tx(read(&batch).answer().into_batch()) => return,
                 Ok(_) => {}
                 Err(Idle::Empty) => std::hint::spin_loop(),
                 Err(Idle::Ended) => return,
@@ -72,13 +72,13 @@ where
         }
     });
     let asking = std::thread::spawn(move || {
-        core_affinity::set_for_current(CoreId { id: course.asker });
+        core_affinity::set_for_current(CoreId { id: workload.asker });
         let mut send =
-            |message: Message| assert!(ask(message.into_batch()), "there is room for all in flight");
-        let mut asker = Asker::new(course);
+            |message: Message| assert!(request_tx(message.into_batch()), "there is room for all in flight");
+        let mut asker = Asker::new(workload);
         asker.fill(&mut send);
         loop {
-            match answered() {
+            match reply_rx() {
                 Ok(batch) if !asker.take(read(&batch)) => return asker.end(),
                 Ok(_) => asker.fill(&mut send),
                 Err(Idle::Empty) => std::hint::spin_loop(),

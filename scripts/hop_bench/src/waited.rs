@@ -1,7 +1,7 @@
-//! Channels whose receiver sleeps until it is woken, each between two executors pinned on a core of their own.
+//! Channels whose receiver sleeps until it is woken. Each connects two executors that are pinned to separate cores.
 
-use crate::course::{Asker, CHANNEL_MAX, Course, Outcome};
 use crate::message::read;
+use crate::workload::{Asker, CHANNEL_MAX, Outcome, Workload};
 use core_affinity::CoreId;
 use glommio::channels::shared_channel;
 use glommio::{LocalExecutorBuilder, Placement};
@@ -9,27 +9,29 @@ use machine::message::Batch;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Bytes of an executor's own buffers; it moves none.
+/// The size of an executor's I/O buffers. It is small, because the executors do no I/O.
 const IO_MEMORY: usize = 64 << 10;
 
-/// The channel of one executor and another, as its makers mean it to be used.
-pub(crate) fn glommio(course: Course, spin: Duration) -> Outcome {
-    let (ask, asked) = shared_channel::new_bounded::<Batch>(CHANNEL_MAX);
-    let (answer, answered) = shared_channel::new_bounded::<Batch>(CHANNEL_MAX);
-    let answering = executor(course.answerer, spin)
+/// Measures glommio's `shared_channel`, its intended channel between executors.
+pub(crate) fn glommio(workload: Workload, spin: Duration) -> Outcome {
+    let (request_tx, request_rx) = shared_channel::new_bounded::<Batch>(CHANNEL_MAX);
+    let (reply_tx, reply_rx) = shared_channel::new_bounded::<Batch>(CHANNEL_MAX);
+    let answering = executor(workload.answerer, spin)
         .spawn(move || async move {
-            let (asked, answer) = (asked.connect().await, answer.connect().await);
-            answer_all(async || asked.recv().await, async |batch| answer.send(batch).await.is_ok()).await;
+            let (request_rx, reply_tx) = (request_rx.connect().await, reply_tx.connect().await);
+            answer_all(async || request_rx.recv().await, async |batch| reply_tx.send(batch).await.is_ok())
+                .await;
         })
         .expect("an executor starts");
-    let asking = executor(course.asker, spin)
+    let asking = executor(workload.asker, spin)
         .spawn(move || async move {
-            let (ask, answered) = (ask.connect().await, answered.connect().await);
-            ask_all(course, |batch| ask.try_send(batch).is_ok(), async || answered.recv().await).await
+            let (request_tx, reply_rx) = (request_tx.connect().await, reply_rx.connect().await);
+            ask_all(workload, |batch| request_tx.try_send(batch).is_ok(), async || reply_rx.recv().await)
+                .await
         })
         .expect("an executor starts");
-    let outcome = asking.join().expect("it ends by itself");
-    answering.join().expect("it ends by itself");
+    let outcome = asking.join().expect("the thread does not panic");
+    answering.join().expect("the thread does not panic");
     outcome
 }
 
@@ -38,22 +40,24 @@ fn executor(core: usize, spin: Duration) -> LocalExecutorBuilder {
     if spin.is_zero() { builder } else { builder.spin_before_park(spin) }
 }
 
-/// Two executors of one thread each.
-pub(crate) fn tokio(course: Course) -> Outcome {
-    let (ask, mut asked) = mpsc::channel::<Batch>(CHANNEL_MAX);
-    let (answer, mut answered) = mpsc::channel::<Batch>(CHANNEL_MAX);
+/// Measures tokio's `mpsc` between two single-threaded runtimes.
+pub(crate) fn tokio(workload: Workload) -> Outcome {
+    let (request_tx, mut request_rx) = mpsc::channel::<Batch>(CHANNEL_MAX);
+    let (reply_tx, mut reply_rx) = mpsc::channel::<Batch>(CHANNEL_MAX);
     let answering = std::thread::spawn(move || {
-        alone_on(course.answerer).block_on(async move {
-            answer_all(async || asked.recv().await, async |batch| answer.send(batch).await.is_ok()).await;
+        alone_on(workload.answerer).block_on(async move {
+            answer_all(async || request_rx.recv().await, async |batch| reply_tx.send(batch).await.is_ok())
+                .await;
         });
     });
     let asking = std::thread::spawn(move || {
-        alone_on(course.asker).block_on(async move {
-            ask_all(course, |batch| ask.try_send(batch).is_ok(), async || answered.recv().await).await
+        alone_on(workload.asker).block_on(async move {
+            ask_all(workload, |batch| request_tx.try_send(batch).is_ok(), async || reply_rx.recv().await)
+                .await
         })
     });
-    let outcome = asking.join().expect("it ends by itself");
-    answering.join().expect("it ends by itself");
+    let outcome = asking.join().expect("the thread does not panic");
+    answering.join().expect("the thread does not panic");
     outcome
 }
 
@@ -62,13 +66,13 @@ fn alone_on(core: usize) -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().build().expect("a runtime starts")
 }
 
-/// Asks until it is time to end.
+/// Sends requests until the measurement is over.
 async fn ask_all(
-    course: Course,
+    workload: Workload,
     mut send: impl FnMut(Batch) -> bool,
     mut next: impl AsyncFnMut() -> Option<Batch>,
 ) -> Outcome {
-    let mut asker = Asker::new(course);
+    let mut asker = Asker::new(workload);
     loop {
         asker.fill(|message| assert!(send(message.into_batch()), "there is room for all in flight"));
         match next().await {
@@ -78,7 +82,7 @@ async fn ask_all(
     }
 }
 
-/// Answers until the other side has ended.
+/// Echoes requests until the other side closes its channel.
 async fn answer_all(mut next: impl AsyncFnMut() -> Option<Batch>, mut send: impl AsyncFnMut(Batch) -> bool) {
     while let Some(batch) = next().await {
         if !send(read(&batch).answer().into_batch()).await {

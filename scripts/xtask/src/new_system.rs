@@ -1,13 +1,14 @@
-//! A sixth system to start from.
+//! Generates a new system to start from.
 //!
-//! What is written is not an empty frame but a small system that works: lines over TCP name counters, the
-//! counters are spread over the cores, and a simulation proves it. Its author then changes one thing at a time
-//! and is never far from green. The hard thing is the two manifests that must learn its name: they are edited as
-//! text, so that every comment in them stays, and nothing is written before every edit is known to fit.
+//! The result is a small working service: a line protocol over TCP increments named counters that are sharded across
+//! the cores, and a simulation tests it. Its author can then change one thing at a time and keep the tests passing.
+//!
+//! Two manifests must list the new system. They are edited as text to preserve their comments, and no file is written
+//! until both edits have succeeded.
 
 use std::path::Path;
 
-/// Where each template goes. `@name@` stands for the system's name in paths and in texts.
+/// Each template with its destination. `@name@` is replaced by the system's name in both.
 const TEMPLATES: &[(&str, &str)] = &[
     ("systems/@name@/Cargo.toml", include_str!("../templates/Cargo.toml.template")),
     ("systems/@name@/src/lib.rs", include_str!("../templates/lib.rs.template")),
@@ -20,23 +21,24 @@ const TEMPLATES: &[(&str, &str)] = &[
     ("systems/serve/src/bin/@name@.rs", include_str!("../templates/bin.rs.template")),
 ];
 
-/// Words that cannot name a crate of ours, for the language or the tree has them already.
+/// Names that are reserved by Rust or already used in this workspace.
 const TAKEN: &str = "abstract as async await become box break const continue core crate do dyn else enum extern false \
                      final fn for gen if impl in let loop macro match mod move mut override priv proc_macro pub ref \
                      return self serve static std struct super test trait true try type typeof unsafe unsized use \
-                     virtual where while yield alloc machine state wire sim reactor loadgen xtask manual";
+                     virtual where while yield alloc machine state wire sim reactor loadgen xtask manual measure";
 
-/// Writes `systems/NAME`, its program, and its name in the two manifests.
+/// Writes `systems/NAME` and its binary, and adds them to the two manifests.
 ///
 /// # Errors
-/// A sentence; nothing has been written then, unless the disk itself failed half way.
+/// Fails without writing anything if the name is invalid or taken, or a manifest cannot be edited. An I/O or rustfmt
+/// error may leave files behind.
 pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
     valid(name)?;
     if root.join("systems").join(name).exists() {
         return Err(format!("systems/{name} exists already"));
     }
     let mut files: Vec<(String, String)> =
-        TEMPLATES.iter().map(|(path, text)| (filled(path, name), filled(text, name))).collect();
+        TEMPLATES.iter().map(|(path, text)| (render(path, name), render(text, name))).collect();
     for (path, edit) in [("Cargo.toml", workspace as Edit), ("systems/serve/Cargo.toml", serve as Edit)] {
         let text = std::fs::read_to_string(root.join(path)).map_err(|error| format!("{path}: {error}"))?;
         files.push((path.to_owned(), edit(&text, name).map_err(|why| format!("{path}: {why}"))?));
@@ -48,14 +50,14 @@ pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
         std::fs::write(&file, text).map_err(|error| format!("{path}: {error}"))?;
         println!("wrote {path}");
     }
-    formatted(root, name)?;
+    run_rustfmt(root, name)?;
     println!("Try: cargo test -p {name}");
     println!("Then: cargo run -p serve --bin {name} --features {name} -- serve --port 0");
     Ok(())
 }
 
-/// Lays the new sources out: how long lines are depends on the name.
-fn formatted(root: &Path, name: &str) -> Result<(), String> {
+/// Formats the new sources, whose line lengths depend on the name.
+fn run_rustfmt(root: &Path, name: &str) -> Result<(), String> {
     let sources = ["src/lib.rs", "tests/simulation.rs"].map(|file| format!("systems/{name}/{file}"));
     let program = format!("systems/serve/src/bin/{name}.rs");
     let mut rustfmt = std::process::Command::new("rustfmt");
@@ -74,7 +76,9 @@ fn valid(name: &str) -> Result<(), String> {
     let shaped =
         name.chars().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '_');
     if !begins || !shaped {
-        return Err(format!("`{name}`: lower-case letters, digits and underscores, beginning with a letter"));
+        return Err(format!(
+            "`{name}`: use lower-case letters, digits and underscores, beginning with a letter"
+        ));
     }
     if TAKEN.split(' ').any(|word| word == name) {
         return Err(format!("`{name}` is taken; choose another name"));
@@ -82,14 +86,14 @@ fn valid(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A template with the name in its places.
-fn filled(text: &str, name: &str) -> String {
+/// Substitutes the name into a template.
+fn render(text: &str, name: &str) -> String {
     let mut letters = name.chars();
     let first: String = letters.next().into_iter().flat_map(char::to_uppercase).collect();
     text.replace("@name@", name).replace("@Name@", &format!("{first}{}", letters.as_str()))
 }
 
-/// The root manifest: a member, and a dependency others may name.
+/// Adds the system to the root manifest as a member and a workspace dependency.
 fn workspace(text: &str, name: &str) -> Result<String, String> {
     if text.lines().any(|line| line.starts_with(&format!("{name} = "))) {
         return Err(format!("{name} is taken: a dependency has this name"));
@@ -98,7 +102,7 @@ fn workspace(text: &str, name: &str) -> Result<String, String> {
     after_last(&text, "{ path = \"systems/", &format!("{name} = {{ path = \"systems/{name}\" }}\n"))
 }
 
-/// The manifest of the programs: an optional dependency, a feature, a program.
+/// Adds an optional dependency, a feature and a binary to the manifest of `serve`.
 fn serve(text: &str, name: &str) -> Result<String, String> {
     let text = before(
         text,
@@ -112,13 +116,13 @@ fn serve(text: &str, name: &str) -> Result<String, String> {
     Ok(format!("{}\n{program}", text.trim_end()))
 }
 
-/// `text` with `new` before the first line that is `line`.
+/// Inserts `new` before the first occurrence of `line`.
 fn before(text: &str, line: &str, new: &str) -> Result<String, String> {
     let at = text.find(&format!("{line}\n")).ok_or_else(|| format!("no line `{line}` to write before"))?;
     Ok(format!("{}{new}{}", &text[..at], &text[at..]))
 }
 
-/// `text` with `new` after the last line that contains `mark`.
+/// Inserts `new` after the last line that contains `mark`.
 fn after_last(text: &str, mark: &str, new: &str) -> Result<String, String> {
     let at = text.rfind(mark).ok_or_else(|| format!("no line with `{mark}` to write after"))?;
     let end = text[at..].find('\n').map_or(text.len(), |length| at + length + 1);
@@ -130,21 +134,21 @@ mod tests {
     use super::*;
 
     fn manifest(path: &str) -> String {
-        std::fs::read_to_string(crate::root().join(path)).expect("our own manifest")
+        std::fs::read_to_string(xtask::root().join(path)).expect("our own manifest")
     }
 
     #[test]
-    fn the_workspace_learns_the_name_and_keeps_its_comments() {
+    fn workspace_manifest_gains_the_system_and_keeps_its_comments() {
         let before = manifest("Cargo.toml");
-        let after = workspace(&before, "tally").expect("fits");
+        let after = workspace(&before, "tally").expect("the edit applies");
         assert!(after.contains("    \"systems/tally\",\n    \"systems/serve\","), "{after}");
         assert!(after.contains("\ntally = { path = \"systems/tally\" }\n"), "{after}");
         assert_eq!(after.lines().count(), before.lines().count() + 2);
     }
 
     #[test]
-    fn the_programs_learn_the_name() {
-        let after = serve(&manifest("systems/serve/Cargo.toml"), "tally").expect("fits");
+    fn serve_manifest_gains_the_system() {
+        let after = serve(&manifest("systems/serve/Cargo.toml"), "tally").expect("the edit applies");
         for line in
             ["tally = { workspace = true, optional = true }", "tally = [\"dep:tally\"]", "name = \"tally\""]
         {
@@ -153,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_without_the_marks_is_left_alone() {
+    fn manifest_without_insertion_points_is_refused() {
         assert!(workspace("[workspace]\n", "tally").is_err());
     }
 
@@ -166,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn no_mark_is_left_in_what_is_written() {
+    fn all_placeholders_are_replaced() {
         for (path, text) in TEMPLATES {
-            assert!(!filled(path, "tally").contains('@'), "{path}");
-            assert!(!filled(text, "tally").contains("@name@"), "{path}");
+            assert!(!render(path, "tally").contains('@'), "{path}");
+            assert!(!render(text, "tally").contains("@name@"), "{path}");
         }
     }
 }

@@ -1,31 +1,29 @@
-//! The parts of a full test, run one after another and counted.
+//! Runs the parts of the test suite in sequence and prints a summary.
 //!
-//! A stranger runs this first, on a machine with little on it, and wants one answer; so nothing stops at the
-//! first failure, every part says how long it took, and the last line is the sum. The hard thing is that a part
-//! may hang where a test would only fail: each program a part starts has a bound and is ended past it.
+//! A failure does not stop the run. Each part reports its duration, and the last line counts the parts that passed and
+//! failed. Every program that a part starts has a time limit, so a hang is reported as a failure.
 
 mod ahead;
 mod clients;
-mod command;
 mod deny;
 mod fuzz;
 mod minutes;
 mod new_system;
 mod programs;
-pub(crate) mod python;
+mod python;
 mod released;
 mod test_run;
 mod tool;
 
 use Which::{All, Ci, Fast, Simulations};
 use clap::ValueEnum;
-use command::{cargo, combined, program};
 use std::path::Path;
+use xtask::command::{self, cargo, combined, program};
 
 /// Which parts to run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Which {
-    /// What to run before and after a change
+    /// The quick check to run before and after a change
     Fast,
     /// Format, clippy, tests, documents and deny
     Ci,
@@ -35,37 +33,48 @@ pub(crate) enum Which {
     Simulations,
 }
 
-/// One part: it passes or it says why not.
+/// One part of the test suite.
 struct Part {
     name: &'static str,
-    /// In which choices it stands
-    stands_in: &'static [Which],
+    /// The selections that include this part.
+    included_in: &'static [Which],
     run: fn(&Path) -> Result<(), String>,
 }
 
+/// Cargo's arguments for selecting packages. Both selections enable the same features, so they share compiled
+/// dependencies.
+const ALL_PACKAGES: &[&str] = &["--workspace"];
+const WITHOUT_MEASURE: &[&str] = &["--workspace", "--exclude", "measure"];
+
 const PARTS: &[Part] = &[
-    Part { name: "format", stands_in: &[Fast, Ci, All], run: format },
-    Part { name: "python", stands_in: &[Fast, All], run: python::check },
-    Part { name: "clippy", stands_in: &[Fast, Ci, All], run: clippy },
-    Part { name: "tests", stands_in: &[Fast, Ci], run: |root| tests(root, None) },
-    Part { name: "tests", stands_in: &[All], run: |root| tests(root, Some("2x")) },
-    Part { name: "documents", stands_in: &[Ci, All], run: documents },
-    Part { name: "clients", stands_in: &[Fast, All], run: clients::run_some },
-    Part { name: "more clients", stands_in: &[All], run: clients::run_more },
-    Part { name: "released", stands_in: &[All], run: released::check },
-    Part { name: "deny", stands_in: &[Ci, All], run: deny::check },
-    Part { name: "all simulations", stands_in: &[Simulations], run: |root| programs::simulate(root, "10x") },
-    Part { name: "fuzz", stands_in: &[All], run: fuzz::run_all },
-    Part { name: "new system", stands_in: &[All], run: new_system::check },
-    Part { name: "demo", stands_in: &[All], run: demo },
+    Part { name: "format", included_in: &[Fast, Ci, All], run: format },
+    Part { name: "python", included_in: &[Fast, All], run: python::check },
+    Part { name: "clippy", included_in: &[Fast], run: |root| clippy(root, WITHOUT_MEASURE) },
+    Part { name: "clippy", included_in: &[Ci, All], run: |root| clippy(root, ALL_PACKAGES) },
+    Part { name: "tests", included_in: &[Fast], run: |root| tests(root, WITHOUT_MEASURE, None) },
+    Part { name: "tests", included_in: &[Ci], run: |root| tests(root, ALL_PACKAGES, None) },
+    Part { name: "tests", included_in: &[All], run: |root| tests(root, ALL_PACKAGES, Some("2x")) },
+    Part { name: "documents", included_in: &[Ci, All], run: documents },
+    Part { name: "clients", included_in: &[Fast, All], run: clients::run_some },
+    Part { name: "more clients", included_in: &[All], run: clients::run_more },
+    Part { name: "released", included_in: &[All], run: released::check },
+    Part { name: "deny", included_in: &[Ci, All], run: deny::check },
+    Part {
+        name: "all simulations",
+        included_in: &[Simulations],
+        run: |root| programs::simulate(root, "10x"),
+    },
+    Part { name: "fuzz", included_in: &[All], run: fuzz::run_all },
+    Part { name: "new system", included_in: &[All], run: new_system::check },
+    Part { name: "demo", included_in: &[All], run: demo },
 ];
 
-/// Runs the parts that `which` chooses, prints the minutes of each, and ends with the sum.
+/// Runs the parts that `which` selects, then prints their durations and the number that passed.
 ///
 /// # Errors
-/// The closing line, when a part failed.
+/// Fails if a part failed or if `only` matches no part.
 pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), String> {
-    let chosen = PARTS.iter().filter(|part| part.stands_in.contains(&which));
+    let chosen = PARTS.iter().filter(|part| part.included_in.contains(&which));
     let chosen: Vec<&Part> = chosen.filter(|part| only.is_none_or(|word| part.name.contains(word))).collect();
     if chosen.is_empty() {
         return Err("no part has that name".to_owned());
@@ -95,21 +104,23 @@ pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), S
     if failed.is_empty() { Ok(()) } else { Err("scripts/test did not pass".to_owned()) }
 }
 
-/// Every workspace of the tree, those beside the main one too.
+/// Checks the formatting of every workspace in the tree.
 fn format(root: &Path) -> Result<(), String> {
     combined(
         deny::workspaces(root).iter().map(|folder| command::run(cargo(folder, &["fmt", "--all", "--check"]))),
     )
 }
 
-fn clippy(root: &Path) -> Result<(), String> {
-    command::run(cargo(root, &["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"]))
+fn clippy(root: &Path, packages: &[&str]) -> Result<(), String> {
+    let words = [&["clippy"], packages, &["--all-targets", "--locked", "--", "-D", "warnings"]].concat();
+    command::run(cargo(root, &words))
 }
 
-/// Every test program, and the examples in the documentation.
-fn tests(root: &Path, seeds: Option<&str>) -> Result<(), String> {
-    let programs = programs::run(&programs::build(root)?, seeds);
-    let examples = command::run(cargo(root, &["test", "--workspace", "--locked", "--doc", "--quiet"]));
+/// Runs every test program and the doctests.
+fn tests(root: &Path, packages: &[&str], seeds: Option<&str>) -> Result<(), String> {
+    let programs = programs::run(&programs::build(root, packages)?, seeds);
+    let words = [&["test"], packages, &["--locked", "--doc", "--quiet"]].concat();
+    let examples = command::run(cargo(root, &words));
     combined([programs, examples].into_iter())
 }
 
@@ -122,7 +133,7 @@ fn documents(root: &Path) -> Result<(), String> {
     command::run(command)
 }
 
-/// With the programs that the tests have built: a release takes minutes.
+/// Runs the demo with the debug binaries, because a release build takes minutes.
 fn demo(root: &Path) -> Result<(), String> {
     clients::build(root)?;
     let mut command = program(root.join("scripts/demo").to_str().unwrap_or("scripts/demo"));

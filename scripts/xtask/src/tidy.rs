@@ -1,11 +1,9 @@
-//! The rules of the tree, checked.
+//! Checks the rules of the source tree, such as crate dependencies, file length and the absence of unsafe code.
 //!
-//! What a reader may rely on without looking (this crate knows nothing of that one, no file is a thousand lines,
-//! nothing unsafe here) is worth only as much as what holds it. Each rule is a function from the tree to the
-//! sentences that say where it is broken; an empty list is a tidy tree. The same check is a test of this crate,
-//! so `cargo test` and continuous integration cannot skip it.
+//! Each rule is a function that returns one message per violation. The same check is a test of this crate, so `cargo
+//! test` and continuous integration always run it.
 
-mod circles;
+mod cycles;
 mod imports;
 mod layers;
 mod map;
@@ -16,10 +14,10 @@ mod tree;
 
 use std::path::Path;
 
-/// Prints what is out of order, one sentence a line.
+/// Prints each violation on its own line.
 ///
 /// # Errors
-/// The number of broken rules, when it is not zero.
+/// Fails with the number of violations if there are any.
 pub(crate) fn report(root: &Path) -> Result<(), String> {
     let problems = problems(root);
     for problem in &problems {
@@ -27,11 +25,11 @@ pub(crate) fn report(root: &Path) -> Result<(), String> {
     }
     match problems.len() {
         0 => Ok(()),
-        count => Err(format!("tidy: {count} to mend")),
+        count => Err(format!("tidy: {count} to fix")),
     }
 }
 
-/// Every sentence of every rule.
+/// Returns the violations of all rules.
 fn problems(root: &Path) -> Vec<String> {
     let mut all = imports::problems(root);
     let files = tree::files(root);
@@ -40,7 +38,7 @@ fn problems(root: &Path) -> Vec<String> {
     all.extend(map::problems(root));
     let sources = texts.iter().map(|(file, text)| (file.as_str(), source::Source::new(text))).collect();
     for each in modules::crates(&sources) {
-        all.extend(circles::problems(&each));
+        all.extend(cycles::problems(&each));
         all.extend(layers::problems(&each));
     }
     all.extend(old_names::problems(&sources));
@@ -51,7 +49,7 @@ fn problems(root: &Path) -> Vec<String> {
 mod tests {
     #[test]
     fn the_tree_is_tidy() {
-        let problems = super::problems(&crate::root());
+        let problems = super::problems(&xtask::root());
         assert!(problems.is_empty(), "not tidy:\n{}", problems.join("\n"));
     }
 }

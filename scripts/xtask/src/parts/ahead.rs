@@ -1,14 +1,15 @@
-//! Builds of late parts, made while tests of real processes wait: those leave a fifth of the processors' time unused.
+//! Starts the builds for later parts early. Tests of real processes leave about a fifth of the CPU time unused.
 //!
-//! They run only when nothing else wants to (SCHED_IDLE). What fails here fails again in its part, and is told there.
+//! The builds run under SCHED_IDLE, so they get only spare CPU time. Errors are ignored here, because a failed build
+//! fails again in its own part and is reported there.
 
 use super::{deny, fuzz, released};
-use crate::peers::process::output;
 use std::path::Path;
 use std::process::Command;
 use std::thread::JoinHandle;
+use xtask::process::output;
 
-/// By the part that needs them. None uses target/debug, which one cargo at a time can.
+/// Each build, with the part that needs it. None uses target/debug, which only one cargo can use at a time.
 const BUILDS: [(&str, fn(&Path) -> Result<String, String>); 3] =
     [("released", released::prepare), ("deny", deny::tool), ("fuzz", fuzz::build)];
 
@@ -25,12 +26,12 @@ impl Builds {
 
     pub(super) fn wait_for(&mut self, part: &str) {
         for (_, thread) in self.0.extract_if(.., |(of, _)| *of == part) {
-            thread.join().expect("it does not panic");
+            thread.join().expect("the build thread does not panic");
         }
     }
 }
 
-/// This thread, and all that it starts.
+/// Moves this thread, and every process that it starts, to SCHED_IDLE.
 fn become_idle() -> Result<(), String> {
     let thread = std::fs::read_link("/proc/thread-self").map_err(|error| error.to_string())?;
     output(Command::new("chrt").args(["--idle", "--pid", "0"]).args(thread.file_name())).map(drop)

@@ -1,23 +1,22 @@
-//! Programs that people already have, against real processes of ours: redis-cli, curl, a browser, the client libraries
-//! of Python, Node and Rust, a plain socket, and redis-server itself as the measure; and
-//! loadgen against web servers that people already have.
+//! Tests our servers with third-party clients: redis-cli, curl, a browser, client libraries for Python, Node and Rust,
+//! and a plain socket. It also compares `dht` with redis-server and runs `loadgen` against third-party web servers.
 //!
-//! Each Python file of scripts/clients/ that is not a helper is one script. It is given the program that its name
-//! begins with, the dht where it names none, and ends with status 0 when everything it believes of it held. It starts
-//! servers of its own on free ports, so several scripts run at a time; most of them wait. Clients in other languages
-//! have a folder there, are built under target/, and are started beside a server by a helper.
+//! Each Python file in scripts/clients/ that is not a helper is a test script. Its argument is the program that its
+//! name begins with, or `dht` by default, and it exits with status 0 if all its checks pass. Scripts start their own
+//! servers on free ports and mostly wait, so several run in parallel. Clients in other languages have their own
+//! directories there. They are built under target/, and a helper starts a server for them.
 
-use super::command::{cargo, combined, program, run, with};
 use super::python;
 use super::test_run::{Output, TestRun, processors, run_parallel};
-use crate::peers::process::in_path;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use xtask::command::{cargo, combined, program, run, with};
+use xtask::process::in_path;
 
-/// The program that most scripts ask.
+/// The program that most scripts test.
 const DHT: &str = "dht";
 
-/// What the names of scripts begin with that run in the long run alone, and the program they are given.
+/// Name prefixes of the scripts that run only in `scripts/test all`, each with the program under test.
 const LONG: &[(&str, &str)] = &[
     ("balancer_", "balancer"),
     ("documents", DHT),
@@ -32,24 +31,25 @@ const LONG: &[(&str, &str)] = &[
     ("waves_", "waves"),
 ];
 
-/// What the names of scripts begin with that are run by hand: they take minutes, and programs that few have (sshd; aws and moto,
-/// which `pip install "awscli==1.46.3" "moto[ec2,server]==5.2.7"` brings).
+/// Name prefixes of the scripts that are only run by hand. They take minutes and need uncommon programs: sshd, or aws
+/// and moto (`pip install "awscli==1.46.3" "moto[ec2,server]==5.2.7"`).
 const BY_HAND: &[&str] = &["scale_ec2", "scale_ssh"];
 
-/// What of scripts/clients/node is run, in words of the helper that starts a server beside it.
+/// The Node tests, as arguments for `_beside.py`, which starts a server for each.
 const NODE: &[&str] = &[
     "node ioredis.js",
     "node node_redis.js",
     "node sessions.js",
-    // Only who comes by an address of the host sees which one a server at 0.0.0.0 tells cluster clients.
+    // A server bound to 0.0.0.0 advertises an address to cluster clients. Checking that address requires connecting
+    // through an address of the host.
     "--any-address node ioredis.js",
     "--any-address node node_redis.js",
 ];
 
-/// The seeds of the comparison with redis-server in the long run, after those of the short one.
+/// The seeds for the comparison with redis-server in the long run. They follow those of the short run.
 const LONG_SEEDS: &str = "3..15";
 
-/// What the long run needs, by program and by package.
+/// The programs that the long run needs, each with its Debian package.
 const NEEDED: &[(&str, &str)] = &[
     ("node", "nodejs"),
     ("npm", "npm"),
@@ -66,7 +66,7 @@ const NEEDED: &[(&str, &str)] = &[
     ("systemd-nspawn", "systemd-container"),
 ];
 
-/// The scripts that ask the hash table.
+/// Runs the scripts of the short run, all of which test `dht`.
 pub(super) fn run_some(root: &Path) -> Result<(), String> {
     build(root)?;
     let python = python::environment(root)?;
@@ -74,10 +74,11 @@ pub(super) fn run_some(root: &Path) -> Result<(), String> {
     all(short.map(|file| script(root, &python, &file, DHT)).collect())
 }
 
-/// All other scripts, the clients in Node and in Rust, and the comparison with redis-server over more seeds.
+/// Runs all other scripts, the Node and Rust clients, and the comparison with redis-server on more seeds.
 pub(super) fn run_more(root: &Path) -> Result<(), String> {
     missing(NEEDED)?;
-    build(root)?;
+    // The `scale_` scripts run `measure`.
+    build_with(root, &["--bin", "measure"])?;
     let python = python::environment(root)?;
     let compared = script(root, &python, &root.join("scripts/clients/compare_redis.py"), DHT);
     let mut runs = vec![with(compared, |command| command.env("RINGWISE_SEEDS", LONG_SEEDS))];
@@ -94,42 +95,48 @@ pub(super) fn run_more(root: &Path) -> Result<(), String> {
     combined(outcomes.into_iter())
 }
 
-/// All programs that scripts are given or find beside those, as `cargo test` has built them.
+/// Builds the programs that the scripts use, reusing the artifacts of `cargo test`.
 pub(super) fn build(root: &Path) -> Result<(), String> {
-    // Not all programs: xtask itself would be built once more. All packages: with other features they would be, too.
-    const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \
-                         --bin waves --example stand --example known_times";
-    run(cargo(root, &WORDS.split_whitespace().collect::<Vec<_>>()))
+    build_with(root, &[])
 }
 
-/// Runs every script; one that fails does not keep the next from running.
+/// Like [`build`], with additional targets. Building those in a separate call would select other features, because only
+/// the examples enable the features of dev-dependencies.
+fn build_with(root: &Path, targets: &[&str]) -> Result<(), String> {
+    // Binaries are listed by name so that xtask is not rebuilt. `--workspace` selects the same features as the tests.
+    const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \
+                         --bin waves --example stand --example known_times";
+    run(cargo(root, &WORDS.split_whitespace().chain(targets.iter().copied()).collect::<Vec<_>>()))
+}
+
+/// Runs every script, continuing after failures.
 fn all(scripts: Vec<Command>) -> Result<(), String> {
     let runs = scripts.into_iter().map(|script| TestRun::new(Output::Script, script)).collect();
     run_parallel(runs, processors())
 }
 
-/// A Python file of ours, given the program that it asks.
-fn script(root: &Path, python: &str, file: &Path, asked: &str) -> Command {
+/// Returns the command that runs the script `file` against the program `under_test`.
+fn script(root: &Path, python: &str, file: &Path, under_test: &str) -> Command {
     with(program(python), |command| {
-        // What it prints is read by us, and is to come when it is printed.
+        // Python would otherwise buffer its output, because it writes to a pipe.
         let variables = [("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUNBUFFERED", "1")];
-        command.arg(file).arg(root.join("target/debug").join(asked)).envs(variables)
+        command.arg(file).arg(root.join("target/debug").join(under_test)).envs(variables)
     })
 }
 
-/// A program beside a server of its own.
+/// Returns the command that starts a server and runs a client program against it.
 fn with_server(root: &Path, python: &str, words: &[String]) -> Command {
     let helper = root.join("scripts/clients/_beside.py");
     with(script(root, python, &helper, DHT), |command| command.args(words))
 }
 
-/// The Node clients with their libraries, under target/: the words that start each.
+/// Installs the Node clients and their libraries under target/, and returns the command line of each.
 fn node(root: &Path) -> Result<Vec<Vec<String>>, String> {
     let (from, folder) = (root.join("scripts/clients/node"), root.join("target/node"));
-    let wrong = |error: std::io::Error| format!("{}: {error}", from.display());
-    std::fs::create_dir_all(&folder).map_err(wrong)?;
-    for entry in std::fs::read_dir(&from).map_err(wrong)?.flatten() {
-        std::fs::copy(entry.path(), folder.join(entry.file_name())).map_err(wrong)?;
+    let describe = |error: std::io::Error| format!("{}: {error}", from.display());
+    std::fs::create_dir_all(&folder).map_err(describe)?;
+    for entry in std::fs::read_dir(&from).map_err(describe)?.flatten() {
+        std::fs::copy(entry.path(), folder.join(entry.file_name())).map_err(describe)?;
     }
     let words = ["ci", "--silent", "--no-fund", "--no-audit"];
     run(with(program("npm"), |command| command.args(words).current_dir(&folder)))?;
@@ -140,9 +147,9 @@ fn node(root: &Path) -> Result<Vec<Vec<String>>, String> {
     Ok(NODE.iter().map(|words| words.split(' ').map(word).collect()).collect())
 }
 
-/// Says what to install where a program is not here.
+/// Fails with the install command if any needed program is missing.
 fn missing(needed: &[(&str, &str)]) -> Result<(), String> {
-    // Where Debian keeps what is in the path of root alone.
+    // Debian puts these directories only in root's `PATH`.
     let for_root =
         |program: &str| ["/usr/sbin", "/sbin"].iter().any(|folder| Path::new(folder).join(program).exists());
     let missing = needed.iter().filter(|(program, _)| in_path(program).is_none() && !for_root(program));
@@ -153,7 +160,7 @@ fn missing(needed: &[(&str, &str)]) -> Result<(), String> {
     }
 }
 
-/// The Rust client, a workspace of its own, built under target/.
+/// Builds the Rust client, which is a separate workspace, and returns its path.
 fn redis_rs(root: &Path) -> Result<String, String> {
     let target = root.join("target/redis_rs");
     let build = cargo(&root.join("scripts/clients/redis_rs"), &["build", "--locked", "--quiet"]);
@@ -161,7 +168,7 @@ fn redis_rs(root: &Path) -> Result<String, String> {
     Ok(target.join("debug/ringwise-clients-redis-rs").display().to_string())
 }
 
-/// The scripts, in order; a helper's name begins with an underscore.
+/// Returns the test scripts, sorted. Files whose name begins with an underscore are helpers.
 fn scripts(root: &Path) -> Result<Vec<PathBuf>, String> {
     let entries = std::fs::read_dir(root.join("scripts/clients"));
     let entries = entries.map_err(|error| format!("scripts/clients: {error}"))?;
@@ -176,7 +183,7 @@ fn is_script(path: &Path) -> bool {
     name.ends_with(".py") && !name.starts_with('_') && !BY_HAND.iter().any(|begins| name.starts_with(begins))
 }
 
-/// The program that a script of the long run is given.
+/// Returns the program under test if the script belongs to the long run.
 fn long_program(path: &Path) -> Option<&'static str> {
     let name = path.file_name()?.to_str()?;
     LONG.iter().find(|(begins, _)| name.starts_with(begins)).map(|(_, program)| *program)
@@ -187,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_is_given_the_program_that_it_is_named_after() {
+    fn script_name_selects_the_program_under_test() {
         assert_eq!(long_program(Path::new("scripts/clients/faas_rest.py")), Some("faas"));
         assert_eq!(long_program(Path::new("scripts/clients/http_curl.py")), Some(DHT));
         assert_eq!(long_program(Path::new("scripts/clients/loadgen_servers.py")), Some("loadgen"));

@@ -1,12 +1,11 @@
-//! Licences, sources and advisories of what we build in, by cargo-deny; and whether every workspace of the tree is locked
-//! to what it needs, since those beside the main one are built seldom.
+//! Checks the licences, sources and advisories of our dependencies with cargo-deny. It also checks that the lock file
+//! of every workspace is up to date, because the secondary workspaces are rarely built.
 //!
-//! The list of advisories is fetched from the network; a machine that cannot reach it checks everything else and says so,
-//! for that is no fault of the tree.
+//! The advisory database is fetched from the network. If it is unreachable, that check is skipped with a notice.
 
-use super::command::{cargo, combined, program, run, with};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use xtask::command::{cargo, combined, program, run, with};
 
 pub(super) fn check(root: &Path) -> Result<(), String> {
     combined(workspaces(root).iter().map(|folder| {
@@ -18,7 +17,7 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     let in_root = |words: &[&str]| with(program(&tool), |command| command.args(words).current_dir(root));
     run(in_root(&["check", "bans", "licenses", "sources"]))?;
     if run(in_root(&["fetch", "db"])).is_err() {
-        println!("The list of advisories cannot be fetched from here: advisories were not checked.");
+        println!("The advisory database cannot be fetched, so advisories were not checked.");
         return Ok(());
     }
     run(in_root(&["check", "--disable-fetch", "advisories"]))
@@ -28,7 +27,7 @@ pub(super) fn tool(root: &Path) -> Result<String, String> {
     super::tool::path(root, "cargo-deny", "cargo-deny@0.20.2")
 }
 
-/// The folders with a lock file, this one included; what is built and what is hidden is not looked at.
+/// Returns every directory with a Cargo.lock, including `root`. Skips `target` and hidden directories.
 pub(super) fn workspaces(root: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut rest = vec![root.to_owned()];

@@ -1,21 +1,21 @@
-//! A short run of every fuzz target, from the corpus that the transcripts gave it.
+//! Runs every fuzz target briefly, starting from the corpus derived from the transcripts.
 //!
-//! This is a smoke test: it says that each target builds and holds for some seconds, not that a reader is right.
-//! It runs on the stable toolchain, so without a sanitizer; what it finds is a panic or an endless loop.
+//! This is a smoke test: it shows that each target builds and survives a few seconds, not that a parser is correct. It
+//! runs on the stable toolchain without a sanitizer, so it finds only panics and infinite loops.
 
-use super::command::{cargo, program};
 use super::test_run::{Output, TestRun, processors, run_parallel};
-use crate::peers::process::output;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use xtask::command::{cargo, program};
+use xtask::process::output;
 
 /// Seconds for each target.
 const SECONDS: u32 = 10;
 
-/// Builds the tool and all targets; gives the tool.
+/// Builds cargo-fuzz and all targets, and returns the path of cargo-fuzz.
 pub(super) fn build(root: &Path) -> Result<String, String> {
     let tool = super::tool::path(root, "cargo-fuzz", "cargo-fuzz@0.13.2")?;
-    // The tool would renew a lock file that is out of date, and the part `deny` would not find that.
+    // cargo-fuzz would silently update a stale lock file, which would hide it from the `deny` part.
     output(&mut cargo(&root.join("fuzz"), &["fetch", "--locked"]))?;
     output(&mut fuzz(root, &tool, "build"))?;
     Ok(tool)
@@ -28,7 +28,7 @@ pub(super) fn run_all(root: &Path) -> Result<(), String> {
     run_parallel(runs?, processors())
 }
 
-/// The tool at work on the crate of all targets. With the usual single codegen unit one core would build and the others wait.
+/// Returns a cargo-fuzz command. It uses 16 codegen units, because the default of one builds on a single core.
 fn fuzz(root: &Path, tool: &str, action: &str) -> Command {
     let mut command = program(tool);
     command.args(["fuzz", action, "--sanitizer", "none", "--codegen-units", "16"]);
@@ -36,7 +36,7 @@ fn fuzz(root: &Path, tool: &str, action: &str) -> Command {
     command
 }
 
-/// One target for some seconds. What it finds worth keeping goes to target/, so that the tree stays as it was.
+/// Prepares a short run of one target. New corpus entries go to target/, so the source tree is not modified.
 fn short_run(root: &Path, tool: &str, target: &str) -> Result<TestRun, String> {
     let found = root.join("target/fuzz-corpus").join(target);
     std::fs::create_dir_all(&found).map_err(|error| format!("{}: {error}", found.display()))?;
@@ -46,10 +46,10 @@ fn short_run(root: &Path, tool: &str, target: &str) -> Result<TestRun, String> {
     Ok(TestRun::new(Output::Script, command))
 }
 
-/// Readers that a target feeds besides the one that it is named after.
+/// The parsers that a target exercises in addition to the one that it is named after.
 const OTHERS: &[(&str, &[&str])] = &[("peer", &["hello", "keyed_hello", "link"])];
 
-/// What a target begins with: the folders of its readers in the corpus of the crate that has them.
+/// Returns the existing corpus directories for the parsers of `target`.
 fn corpora(root: &Path, target: &str) -> Vec<PathBuf> {
     let above = ["runtime", "systems"].map(|name| root.join(name));
     let crates = above.iter().flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten().flatten());
@@ -61,7 +61,7 @@ fn corpora(root: &Path, target: &str) -> Vec<PathBuf> {
     corpora.filter(|corpus| corpus.exists()).collect()
 }
 
-/// The files of fuzz/fuzz_targets/.
+/// Returns the names of the targets in fuzz/fuzz_targets/.
 fn targets(root: &Path) -> Result<Vec<String>, String> {
     let entries = std::fs::read_dir(root.join("fuzz/fuzz_targets"));
     let entries = entries.map_err(|error| format!("fuzz/fuzz_targets: {error}"))?;

@@ -1,27 +1,27 @@
-//! Where the minutes of a run went.
+//! Measures the wall-clock time and CPU time of each part.
 //!
-//! Wall time says how long somebody waited, processor time why: a part that used all processors was building or
-//! computing, one that used none waited for sockets, processes or the network.
+//! CPU time explains a long duration: a part that used all CPUs was building or computing, and a part that used none
+//! was waiting for sockets, processes or the network.
 
-use crate::peers::process::processor_seconds;
 use std::time::Instant;
+use xtask::process::cpu_seconds;
 
-/// Of the wall's clock, and of processors.
+/// Wall-clock minutes and CPU minutes.
 pub(super) type Minutes = [f64; 2];
 
-/// Counts from now on.
+/// Returns a function that reports the minutes used since this call.
 pub(super) fn clock() -> impl Fn() -> Minutes {
     let (began, cpu) = (Instant::now(), cpu_minutes());
     move || [began.elapsed().as_secs_f64() / 60.0, cpu_minutes() - cpu]
 }
 
-/// Processor minutes of the programs that were started here and have ended.
+/// Returns the CPU minutes of all child processes that have exited.
 fn cpu_minutes() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    processor_seconds(&stat, 16).unwrap_or_default() / 60.0
+    cpu_seconds(&stat, 16).unwrap_or_default() / 60.0
 }
 
-/// The table: a row for each part and one for their sum.
+/// Formats a table with a row for each part and a row for the total.
 pub(super) fn table(rows: &[(&str, Minutes)]) -> String {
     let sum = rows.iter().fold([0.0; 2], |[wall, cpu], (_, row)| [wall + row[0], cpu + row[1]]);
     let rows = rows.iter().copied().chain([("sum", sum)]);

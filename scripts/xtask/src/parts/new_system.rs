@@ -1,7 +1,7 @@
-//! A system written by `new-system` into a copy of the tree passes its own tests and the rules of the tree.
+//! Runs `new-system` in a copy of the tree, and checks that the generated system passes its tests and `tidy`.
 
-use super::command::{cargo, program, run, with};
 use std::path::Path;
+use xtask::command::{cargo, program, run, with};
 
 pub(super) fn check(root: &Path) -> Result<(), String> {
     let copy = root.join("target/new-system");
@@ -14,9 +14,9 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     run(with(copying, |command| command.current_dir(root).stdout(into)))?;
     run(with(program("tar"), |command| command.args(["-xf", "tree.tar"]).current_dir(&copy)))?;
     let _ = std::fs::remove_file(&archive);
-    // One target folder for both trees: what comes from outside is not built twice.
+    // Both trees share a target directory, so third-party dependencies are built only once.
     let target = root.join("target");
-    // The system alone, and no machine code, which would be made anew for everything that it stands on.
+    // Only type-check the new binary. Building it would recompile all its dependencies with other features.
     let program = "check --package serve --bin tally --no-default-features --features tally";
     let program: Vec<&str> = program.split(' ').collect();
     let steps: [&[&str]; 5] = [
@@ -29,7 +29,7 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     let in_copy =
         |step: &&[&str]| run(with(cargo(&copy, step), |command| command.env("CARGO_TARGET_DIR", &target)));
     let result = steps.iter().try_for_each(in_copy);
-    // The copy's xtask, which knows the new system, has the name of this tree's own, and cargo would take it for that.
+    // The copy's xtask has overwritten ours in the shared target directory, and cargo would not notice.
     run(cargo(root, &["clean", "--quiet", "--package", "xtask"]))?;
     result?;
     std::fs::remove_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))

@@ -1,33 +1,33 @@
-//! The test programs of the workspace: built together, once, and run as cargo runs them.
+//! Builds all test programs of the workspace in one cargo call and runs them as cargo would.
 
-use super::command::{cargo, check_status, combined, command_line, program};
 use super::test_run::{Output, TestRun, processors, run_parallel};
 use cargo_metadata::camino::{Utf8Path, Utf8PathBuf};
 use cargo_metadata::{Artifact, Message, MetadataCommand};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
+use xtask::command::{cargo, check_status, combined, command_line, program};
 
-/// What a test calls that takes seeds.
+/// Text that identifies a source file with seeded simulation tests.
 const TAKES_SEEDS: &str = "for_seeds(";
 
-/// Whose tests start real cores, processes and sockets.
+/// Tests of packages that depend on this crate start real cores, processes and sockets.
 const REAL: &str = "reactor";
 
 /// One test program.
 pub(super) struct Program {
     package: String,
-    /// Which of the package's, as one asks cargo for it
+    /// The cargo arguments that select this target, such as `--lib`.
     target: String,
     folder: Utf8PathBuf,
     source: Utf8PathBuf,
     file: Utf8PathBuf,
-    /// Whether it may start real cores and processes, which are late on a machine with other work
+    /// Whether it may start real cores and processes, whose timing suffers on a busy machine.
     is_real: bool,
 }
 
 impl Program {
-    /// Nothing when the artifact holds no test.
+    /// Returns `None` if the artifact is not a test executable.
     fn of(artifact: Artifact, real: &BTreeSet<String>) -> Option<Self> {
         let folder = artifact.manifest_path.parent().filter(|_| artifact.profile.test)?;
         let name = &artifact.target.name;
@@ -48,7 +48,7 @@ impl Program {
         })
     }
 
-    /// In the folder and with the variables that cargo gives a test.
+    /// Prepares a run with the working directory and variables that cargo gives a test.
     fn test_run(&self) -> TestRun {
         let mut command = program(self.file.as_str());
         command
@@ -56,16 +56,16 @@ impl Program {
             .env("CARGO_MANIFEST_DIR", &self.folder)
             .env("CARGO_PKG_NAME", &self.package);
         let mut run = TestRun::new(Output::Tests, command);
-        run.again = format!("cargo test -p {} {}", self.package, self.target);
+        run.rerun = format!("cargo test -p {} {}", self.package, self.target);
         run
     }
 }
 
-/// Runs them: those that only compute side by side, then those with real cores and processes one after another. `seeds`
-/// is the value of `RINGWISE_SEEDS`.
+/// Runs the compute-only programs in parallel, then those with real cores and processes one at a time. `seeds` is the
+/// value of `RINGWISE_SEEDS`.
 ///
 /// # Errors
-/// The sentences of those that failed.
+/// Returns the messages of all programs that failed.
 pub(super) fn run(programs: &[Program], seeds: Option<&str>) -> Result<(), String> {
     let runs = |is_real: bool| -> Vec<TestRun> {
         let chosen = programs.iter().filter(|program| program.is_real == is_real);
@@ -76,13 +76,13 @@ pub(super) fn run(programs: &[Program], seeds: Option<&str>) -> Result<(), Strin
 
 fn with_seeds(mut run: TestRun, seeds: Option<&str>) -> TestRun {
     if let Some(seeds) = seeds {
-        run.again = format!("RINGWISE_SEEDS={seeds} {}", run.again);
+        run.rerun = format!("RINGWISE_SEEDS={seeds} {}", run.rerun);
         run.command.env("RINGWISE_SEEDS", seeds);
     }
     run
 }
 
-/// Whether a source contains a word: one file, or all beside it where it is the root of a folder.
+/// Returns whether `source` contains `word`. For a `main.rs` or `lib.rs`, the files next to it are searched too.
 fn contains(source: &Utf8Path, word: &str) -> bool {
     let folder = source.parent().filter(|_| matches!(source.file_name(), Some("main.rs" | "lib.rs")));
     let beside = folder.into_iter().flat_map(|folder| folder.read_dir_utf8().into_iter().flatten().flatten());
@@ -90,25 +90,27 @@ fn contains(source: &Utf8Path, word: &str) -> bool {
     files.any(|file| std::fs::read_to_string(file).is_ok_and(|text| text.contains(word)))
 }
 
-/// The name in cargo's id of a package, which leaves it out where the folder has it: `path+file:///FOLDER#NAME@VERSION`.
+/// Extracts the name from a package ID of the form `path+file:///FOLDER#NAME@VERSION`. Cargo omits `NAME@` if the name
+/// equals the directory's.
 fn package_name(id: &str, folder: &Utf8Path) -> Option<String> {
     let named = id.rsplit('#').next().and_then(|end| end.split_once('@')).map(|(name, _)| name);
     named.or(folder.file_name()).map(str::to_owned)
 }
 
-/// Every test that takes seeds, over more of them than it takes by itself: for whoever changed what all systems stand on.
+/// Runs every seeded test with more seeds than usual. This is useful after a change to the runtime.
 pub(super) fn simulate(root: &Path, seeds: &str) -> Result<(), String> {
-    let mut programs = build(root)?;
+    let mut programs = build(root, super::WITHOUT_MEASURE)?;
     programs.retain(|program| contains(&program.source, TAKES_SEEDS));
     run(&programs, Some(seeds))
 }
 
-/// Builds all test programs, and with them the programs and examples of the workspace.
+/// Builds the test programs of `packages`, along with their binaries and examples.
 ///
 /// # Errors
-/// A sentence when one could not be built.
-pub(super) fn build(root: &Path) -> Result<Vec<Program>, String> {
-    let words = ["test", "--workspace", "--locked", "--no-run", "--message-format=json-render-diagnostics"];
+/// Fails if the build fails.
+pub(super) fn build(root: &Path, packages: &[&str]) -> Result<Vec<Program>, String> {
+    let words =
+        [&["test"], packages, &["--locked", "--no-run", "--message-format=json-render-diagnostics"]].concat();
     let mut command = cargo(root, &words);
     let line = command_line(&command);
     println!("$ {line}");
@@ -123,7 +125,7 @@ pub(super) fn build(root: &Path) -> Result<Vec<Program>, String> {
     Ok(programs.collect())
 }
 
-/// The packages that are or use [`REAL`], in their tests or elsewhere.
+/// Returns [`REAL`] and the packages that depend on it, including through dev-dependencies.
 fn real_packages(root: &Path) -> Result<BTreeSet<String>, String> {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec();
     let packages = metadata.map_err(|error| format!("cargo metadata: {error}"))?.packages;

@@ -1,19 +1,18 @@
-//! The Python that scripts run with, and the linter and type checker for Python files.
+//! Lints and type-checks the Python files, and provides the Python environment for the test scripts.
 //!
-//! Libraries and tools come from the package index into one environment under target/, each at the version that
-//! `scripts/clients/requirements.txt` names.
+//! Libraries and tools are installed under target/ at the versions in `scripts/clients/requirements.txt`.
 
-use super::command::{program, run, with};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use xtask::command::{program, run, with};
 
-/// What the environment has, one package a line.
+/// The packages of the environment, one per line.
 const REQUIREMENTS: &str = "scripts/clients/requirements.txt";
 
-/// Folders whose Python files test or measure something. All others are sources, whose types are checked, too.
+/// Directories of tests and benchmarks. Python files elsewhere are sources, which are also type-checked.
 const TESTS: &[&str] = &["scripts/", "tests/"];
 
-/// Checks all Python files but those that `ruff.toml` excepts.
+/// Checks all Python files except those that `ruff.toml` excludes.
 pub(super) fn check(root: &Path) -> Result<(), String> {
     let python = environment(root)?;
     let tool =
@@ -22,13 +21,13 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     run(tool(&["ruff", "format", "--check"]))?;
     let sources = sources(tool(&["ruff", "check", "--show-files"]), root)?;
     if sources.is_empty() {
-        println!("mypy: no file to check, for all others are tests or excepted in ruff.toml");
+        println!("mypy: nothing to check, because all files are tests or are excluded in ruff.toml");
         return Ok(());
     }
     run(with(tool(&["mypy", "--strict", "--cache-dir", "target/mypy"]), |command| command.args(sources)))
 }
 
-/// The files that the linter checks and that are no tests.
+/// Returns the files that the linter checks, without the tests.
 fn sources(mut checked: Command, root: &Path) -> Result<Vec<PathBuf>, String> {
     let output = checked.output().map_err(|error| error.to_string())?;
     let files = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -43,30 +42,13 @@ fn is_source(file: &Path) -> bool {
     name.ends_with(".py") && !name.starts_with("test_") && !tests
 }
 
-/// The Python that scripts run with.
+/// Returns the interpreter for the test scripts, creating its environment if needed.
 ///
 /// # Errors
-/// A sentence when it could not be made.
+/// Fails if the environment cannot be created.
 pub(super) fn environment(root: &Path) -> Result<String, String> {
     let wanted = std::fs::read_to_string(root.join(REQUIREMENTS));
-    environment_of(root, "python", &wanted.map_err(|error| format!("{REQUIREMENTS}: {error}"))?)
-}
-
-/// A Python in this folder of target/ that has these packages, one a line: made once, and again when they change.
-pub(crate) fn environment_of(root: &Path, folder: &str, packages: &str) -> Result<String, String> {
-    let folder = root.join("target").join(folder);
-    let python = folder.join("bin/python3").display().to_string();
-    let installed = folder.join("installed.txt");
-    if std::fs::read_to_string(&installed).is_ok_and(|text| text == packages) {
-        return Ok(python);
-    }
-    let _ = std::fs::remove_dir_all(&folder);
-    run(with(program("python3"), |command| command.args(["-m", "venv"]).arg(&folder)))?;
-    let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    let each = packages.lines().filter(|line| !line.starts_with('#'));
-    run(with(program(&python), |command| command.args(install).args(each)))?;
-    std::fs::write(&installed, packages).map_err(|error| format!("{}: {error}", installed.display()))?;
-    Ok(python)
+    xtask::venv::ensure(root, "python", &wanted.map_err(|error| format!("{REQUIREMENTS}: {error}"))?)
 }
 
 #[cfg(test)]
@@ -74,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_are_told_from_tests() {
+    fn sources_are_distinguished_from_tests() {
         let check = |file, expected| assert_eq!(is_source(Path::new(file)), expected, "{file}");
         check("systems/faas/src/python/worker.py", true);
         check("systems/faas/tests/worker.py", false);

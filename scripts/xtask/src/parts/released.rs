@@ -1,9 +1,9 @@
 //! Checks that the data, options, routes, metrics and APIs of earlier releases still work. `tests/released` has the checks.
 
-use super::command::{cargo, combined, program, run, with};
 use super::{clients, python};
 use std::path::Path;
 use std::process::Command;
+use xtask::command::{cargo, combined, program, run, with};
 
 pub(super) fn check(root: &Path) -> Result<(), String> {
     clients::build(root)?;

@@ -1,82 +1,83 @@
-//! Runs one test program, cargo's or a client's script, and keeps what it printed about failures.
+//! Runs a cargo test program or a client script, and extracts its failures from the output.
 //!
-//! Several run at a time, so the output of each is printed in one piece when it has ended. A whole run prints thousands of
-//! lines, and people often read only the last; so the names of failed tests are in the sentence that ends the part, and
-//! their output is printed once more with it.
+//! Programs run in parallel, so the output of each is printed in one piece when it exits. A full run prints thousands
+//! of lines and people often read only the end. The error message therefore repeats the names and the output of the
+//! failed tests.
 
-use super::command::{check_status, combined, command_line};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
+use xtask::command::{check_status, combined, command_line};
 
-/// Lines about failed tests that are printed once more; a test that fails a thousand times over says it in the first.
+/// The maximum number of lines of failure output that are repeated in the error message.
 const LINES_MAX: usize = 120;
 
-/// The last lines of a program whose failure names no test; a traceback through the threads of a client takes some thirty.
+/// The number of trailing lines shown when a program fails without naming a test. A traceback through a client's
+/// threads takes about thirty.
 const LAST_MAX: usize = 60;
 
-/// Characters of such a line.
+/// Repeated lines are truncated to this many characters.
 const CHARACTERS_MAX: usize = 1000;
 
-/// How long after the end of a program lines of it may still come.
+/// How long to wait for another line of output after the program has exited.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
 /// How a program reports its tests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Output {
-    /// As test programs of cargo do
+    /// The format of Rust's test harness.
     Tests,
-    /// As the scripts in scripts/clients do, or by its last lines alone
+    /// The format of the scripts in scripts/clients. For other output, only the last lines are kept.
     Script,
 }
 
-/// A program that tests, and what to type to run it again.
+/// A test program, and the command line that reruns it.
 pub(super) struct TestRun {
-    pub(super) again: String,
+    pub(super) rerun: String,
     pub(super) command: Command,
     output: Output,
 }
 
 impl TestRun {
     pub(super) fn new(output: Output, command: Command) -> Self {
-        Self { again: command_line(&command), command, output }
+        Self { rerun: command_line(&command), command, output }
     }
 
-    /// Runs it to its end and prints its output.
+    /// Runs the program to completion and prints its output.
     ///
     /// # Errors
-    /// A sentence with the names of failed tests, and their output.
+    /// Returns a message with the names and the output of the failed tests.
     pub(super) fn run(self) -> Result<(), String> {
-        println!("$ {}", self.again);
+        println!("$ {}", self.rerun);
         let began = Instant::now();
         let mut lines = Vec::new();
-        let result = check_status(&self.again, capture(self.command, &mut lines));
+        let result = check_status(&self.rerun, capture(self.command, &mut lines));
         let word = if result.is_ok() { "passed" } else { "FAILED" };
         let seconds = began.elapsed().as_secs_f64();
-        // In one piece, for others print too.
+        // Print in one call, because other threads print too.
         let text = lines.join("\n");
-        let _ = writeln!(std::io::stdout().lock(), "-- {}: {word}, {seconds:.1} s\n{text}", self.again);
+        let _ = writeln!(std::io::stdout().lock(), "-- {}: {word}, {seconds:.1} s\n{text}", self.rerun);
         result.map_err(|why| Failures::read(&lines, self.output).explain(&why))
     }
 }
 
-/// Runs all in order, `at_a_time` of them at any moment; one that fails does not keep the next from running.
+/// Starts the runs in order, with at most `at_a_time` running at once, and continues after failures.
 ///
 /// # Errors
-/// The sentences of all that failed.
+/// Returns the messages of all runs that failed.
 pub(super) fn run_parallel(runs: Vec<TestRun>, at_a_time: usize) -> Result<(), String> {
     let left = Mutex::new(VecDeque::from(runs));
-    let next = || left.lock().expect("nobody panics who holds it").pop_front();
+    let next = || left.lock().expect("the lock is not poisoned").pop_front();
     let worker = || combined(std::iter::from_fn(next).map(TestRun::run));
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..at_a_time).map(|_| scope.spawn(worker)).collect();
-        combined(workers.into_iter().map(|worker| worker.join().expect("it does not panic")))
+        combined(workers.into_iter().map(|worker| worker.join().expect("the worker does not panic")))
     })
 }
 
-/// How many processors there are to be kept busy.
+/// Returns the number of available CPUs.
 pub(super) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
@@ -92,7 +93,7 @@ fn capture(mut command: Command, lines: &mut Vec<String>) -> std::io::Result<Exi
         send_lines(stream, sender);
     }
     let status = child.wait()?;
-    // A process that it leaves behind holds the other end and may never let go.
+    // A leftover child process may keep the pipe open forever, so do not wait for EOF.
     while let Ok(line) = receiver.recv_timeout(LATE_MAX) {
         lines.push(line);
     }
@@ -102,21 +103,21 @@ fn capture(mut command: Command, lines: &mut Vec<String>) -> std::io::Result<Exi
 fn send_lines(stream: impl Read + Send + 'static, sender: mpsc::Sender<String>) {
     std::thread::spawn(move || {
         for line in BufReader::new(stream).split(b'\n').map_while(Result::ok) {
-            // It is read to its end even when nobody receives: the writer would wait otherwise.
+            // Keep reading even if the receiver is gone, or the writer would block.
             let _ = sender.send(String::from_utf8_lossy(&line).into_owned());
         }
     });
 }
 
-/// What a program printed about tests that failed.
+/// The failures found in a program's output.
 #[derive(Default)]
 struct Failures {
     names: Vec<String>,
     lines: Vec<String>,
-    /// The last lines, whatever they are about
+    /// The most recent lines of any kind.
     last: VecDeque<String>,
-    /// Between the line that opens the list of failures and the one that ends a program's tests; in a script, between
-    /// the line of a test that failed and that of the next
+    /// Whether the current line is failure output. For cargo tests, that is from `failures:` to `test result:`. For a
+    /// script, it is from a failed test's result line to the next result line.
     in_failures: bool,
 }
 
@@ -158,7 +159,7 @@ impl Failures {
     }
 }
 
-/// Enough of a line: a value that is not as it should be may be pages long.
+/// Truncates a line, because a failed assertion may print pages of data.
 fn shortened(line: &str) -> String {
     match line.char_indices().nth(CHARACTERS_MAX) {
         None => line.to_owned(),
@@ -166,7 +167,7 @@ fn shortened(line: &str) -> String {
     }
 }
 
-/// Whether it is one that a script of scripts/clients/ ends a test or all of them with.
+/// Returns whether `line` is a client script's result line for one test, or its final summary.
 fn is_script_line(line: &str) -> bool {
     let is_of_a_test =
         line.starts_with("  test_") && (line.ends_with(": held") || line.ends_with(": FAILED"));
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn where_no_test_has_a_name_the_last_lines_are_kept() {
+    fn last_lines_are_kept_if_no_test_is_named() {
         let lines: String = (0..LAST_MAX).map(|round| format!("{round}: held\n")).collect();
         for output in [Output::Tests, Output::Script] {
             let explained = explain(output, &format!("{lines}Segmentation fault"));

@@ -1,13 +1,13 @@
-//! Tools that cargo can build, kept under target/tools so that nothing outside the tree changes.
+//! Installs cargo tools under target/tools, so that nothing outside the tree changes.
 
-use super::command::{cargo, run};
-use crate::peers::process::in_path;
 use std::path::Path;
+use xtask::command::{cargo, run};
+use xtask::process::in_path;
 
-/// The path of a cargo tool: the one on this machine, else one built once into target/tools.
+/// Returns the path of a cargo tool. If it is in neither target/tools nor `PATH`, it is built into target/tools.
 ///
 /// # Errors
-/// A sentence when it could not be built.
+/// Fails if the tool cannot be built.
 pub(super) fn path(root: &Path, name: &str, version: &str) -> Result<String, String> {
     let ours = root.join("target/tools/bin").join(name);
     if ours.exists() {
@@ -16,7 +16,7 @@ pub(super) fn path(root: &Path, name: &str, version: &str) -> Result<String, Str
     if let Some(found) = in_path(name) {
         return Ok(found.display().to_string());
     }
-    println!("{name} is not here: building it once into target/tools");
+    println!("{name} is not installed; building it into target/tools");
     let into = root.join("target/tools").display().to_string();
     // An unoptimized tool builds several times faster and is fast enough here. Some manifests optimize their dependencies even
     // with `--debug`, so that setting is overridden too.

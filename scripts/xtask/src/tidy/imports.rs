@@ -1,18 +1,18 @@
-//! Who may import whom.
+//! Checks the dependencies between the crates of the workspace.
 //!
-//! The architecture is this table: a crate that is not in another's row is unknown to it. It is checked against
-//! what cargo knows, so that a line added to a manifest in passing is an error here and not a surprise later.
-//! A new arrow is a decision: it changes this table, and the commit says why.
+//! The table below defines the architecture: a crate may depend only on the crates in its row. It is compared with
+//! `cargo metadata`, so a dependency cannot be added by accident. To allow a new one, change the table and give the
+//! reason in the commit message.
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 use std::path::Path;
 
-/// A crate of ours and the crates of ours it may name.
+/// A workspace crate and the workspace crates that it may depend on.
 struct Row {
     name: &'static str,
-    /// In its programs and libraries.
+    /// Allowed as any kind of dependency.
     may: &'static [&'static str],
-    /// In its tests, besides.
+    /// Additionally allowed as dev-dependencies.
     in_tests: &'static [&'static str],
 }
 
@@ -30,6 +30,7 @@ const TABLE: &[Row] = &[
     Row { name: "ringwise", may: &["machine", "reactor", "ringwise-macros", "sim", "web"], in_tests: &[] },
     Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] },
     Row { name: "xtask", may: &[], in_tests: &[] },
+    Row { name: "measure", may: &["xtask"], in_tests: &[] },
     Row {
         name: "released-names",
         may: &[
@@ -50,15 +51,15 @@ const TABLE: &[Row] = &[
     },
 ];
 
-/// Every folder of systems/ but serve: a system never imports a system, nor what touches the world.
+/// The row for every crate in systems/ except serve. A system depends neither on another system nor on I/O.
 const SYSTEM: Row =
     Row { name: "a system", may: &["machine", "state", "wire", "web", "consensus"], in_tests: &["sim"] };
 
-/// The only crate that imports systems and the reactor together. To these, every system is
-/// added; in tests, the transcripts of the simulator, for its arm that talks to a real process.
+/// The only crate that may depend on both the reactor and the systems, which are all allowed implicitly. Its tests use
+/// `sim` to replay transcripts against a real process.
 const SERVE: Row = Row { name: "serve", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] };
 
-/// What touches sockets, rings and threads: named by the reactor alone.
+/// Crates for sockets, rings and threads. Only the reactor may depend on them.
 const REACTOR_ONLY: &[&str] = &[
     "glommio",
     "glommio-ng",
@@ -70,16 +71,16 @@ const REACTOR_ONLY: &[&str] = &[
     "crossbeam-channel",
 ];
 
-/// Where a crate depends on what its row does not allow.
+/// Reports every dependency that the table does not allow.
 pub(super) fn problems(root: &Path) -> Vec<String> {
     let metadata = match MetadataCommand::new().current_dir(root).no_deps().exec() {
         Ok(metadata) => metadata,
         Err(error) => return vec![format!("cargo metadata: {error}")],
     };
-    broken(&metadata)
+    violations(&metadata)
 }
 
-fn broken(metadata: &Metadata) -> Vec<String> {
+fn violations(metadata: &Metadata) -> Vec<String> {
     let ours: Vec<&str> = metadata.packages.iter().map(|package| package.name.as_str()).collect();
     let systems: Vec<&str> = metadata
         .packages
@@ -97,7 +98,7 @@ fn broken(metadata: &Metadata) -> Vec<String> {
         for dependency in &package.dependencies {
             let on = dependency.name.as_str();
             if REACTOR_ONLY.contains(&on) && name != "reactor" {
-                problems.push(format!("{name}: depends on {on}, which the reactor alone may name"));
+                problems.push(format!("{name}: depends on {on}, which only the reactor may use"));
             }
             if !ours.contains(&on) {
                 continue;
@@ -106,7 +107,7 @@ fn broken(metadata: &Metadata) -> Vec<String> {
             let as_server = name == "serve" && systems.contains(&on);
             if !(row.may.contains(&on) || in_tests || as_server) {
                 problems.push(format!(
-                    "{name}: depends on {on}; it may name {:?}, and in tests {:?}",
+                    "{name}: depends on {on}; it may depend on {:?}, and in tests also on {:?}",
                     row.may, row.in_tests
                 ));
             }
@@ -125,7 +126,7 @@ fn row_of(package: &Package) -> Option<&'static Row> {
     TABLE.iter().find(|row| row.name == package.name.as_str())
 }
 
-/// A crate in a folder of systems/, but for the one that serves them.
+/// Returns whether the package is in systems/ and is not `serve`.
 fn is_system(package: &Package) -> bool {
     let folder = package.manifest_path.parent().and_then(|folder| folder.parent());
     folder.and_then(|parent| parent.file_name()) == Some("systems") && package.name.as_str() != "serve"
@@ -135,43 +136,46 @@ fn is_system(package: &Package) -> bool {
 mod tests {
     use super::*;
 
-    /// A workspace as cargo describes it: a system that names the reactor, and a channel of its own.
-    fn lying_workspace(dependencies: &str) -> Metadata {
+    /// Returns metadata for a workspace with the reactor and a system that has the given dependencies.
+    fn workspace_with(dependencies: &str) -> Metadata {
         let text = format!(
             r#"{{"packages":[
-              {{"name":"reactor","version":"0.1.0","id":"r","dependencies":[],"targets":[],"features":{{}},"manifest_path":"/w/runtime/reactor/Cargo.toml"}},
-              {{"name":"tally","version":"0.1.0","id":"t","dependencies":[{dependencies}],"targets":[],"features":{{}},"manifest_path":"/w/systems/tally/Cargo.toml"}}
+              {{"name":"reactor","version":"0.1.0","id":"r","dependencies":[],"targets":[],"features":{{}},
+                "manifest_path":"/w/runtime/reactor/Cargo.toml"}},
+              {{"name":"tally","version":"0.1.0","id":"t","dependencies":[{dependencies}],"targets":[],"features":{{}},
+                "manifest_path":"/w/systems/tally/Cargo.toml"}}
             ],"workspace_members":["r","t"],"resolve":null,"target_directory":"/w/target","version":1,"workspace_root":"/w"}}"#
         );
-        serde_json::from_str(&text).expect("as cargo prints it")
+        serde_json::from_str(&text).expect("valid cargo metadata")
     }
 
     fn dependency(name: &str, kind: &str) -> String {
         format!(
-            r#"{{"name":"{name}","source":null,"req":"*","kind":{kind},"rename":null,"optional":false,"uses_default_features":true,"features":[],"target":null,"registry":null}}"#
+            r#"{{"name":"{name}","source":null,"req":"*","kind":{kind},"rename":null,"optional":false,
+                "uses_default_features":true,"features":[],"target":null,"registry":null}}"#
         )
     }
 
     #[test]
-    fn a_system_that_names_the_reactor_is_found() {
-        let found = broken(&lying_workspace(&dependency("reactor", "null")));
+    fn system_may_not_depend_on_the_reactor() {
+        let found = violations(&workspace_with(&dependency("reactor", "null")));
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with("tally: depends on reactor"), "{found:?}");
     }
 
     #[test]
-    fn a_test_of_a_system_may_not_name_the_reactor_either() {
-        assert_eq!(broken(&lying_workspace(&dependency("reactor", "\"dev\""))).len(), 1);
+    fn system_may_not_have_the_reactor_as_a_dev_dependency() {
+        assert_eq!(violations(&workspace_with(&dependency("reactor", "\"dev\""))).len(), 1);
     }
 
     #[test]
     fn a_channel_outside_the_reactor_is_found() {
-        let found = broken(&lying_workspace(&dependency("flume", "null")));
-        assert_eq!(found, ["tally: depends on flume, which the reactor alone may name"]);
+        let found = violations(&workspace_with(&dependency("flume", "null")));
+        assert_eq!(found, ["tally: depends on flume, which only the reactor may use"]);
     }
 
     #[test]
-    fn what_is_not_ours_is_free() {
-        assert_eq!(broken(&lying_workspace(&dependency("rkyv", "null"))), Vec::<String>::new());
+    fn third_party_dependencies_are_allowed() {
+        assert_eq!(violations(&workspace_with(&dependency("rkyv", "null"))), Vec::<String>::new());
     }
 }

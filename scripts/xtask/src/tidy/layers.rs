@@ -1,13 +1,13 @@
-//! Which parts of a crate may use which.
+//! Checks the layering of the modules within a crate.
 //!
-//! A part is a file and the folder of the same name. Each may use itself and those before it, so a reader can begin
-//! with the first and never needs a later one. The crate's root knows every part and is known to all.
+//! A layer is a file together with the directory of the same name. It may import only itself and earlier layers, so the
+//! crate can be read from the first layer upwards. The crate root is exempt in both directions.
 
 use super::modules::Crate;
 
-/// A crate's parts in their order, by their paths under its folder. `*` stands for all that are not named.
+/// A crate's layers from lowest to highest, as paths within `folder`. `*` matches all files that are not listed.
 struct Layers {
-    /// `*` stands for one name.
+    /// The source directory. `*` matches one path component.
     folder: &'static str,
     parts: &'static [&'static str],
 }
@@ -17,7 +17,7 @@ const TABLE: &[Layers] = &[
         folder: "loadgen/src",
         parts: &["options", "plan", "measurement", "client", "report", "commands"],
     },
-    // A unit as a process of its own runs the whole service.
+    // `multiprocess` runs the whole service in a separate process for each unit.
     Layers { folder: "systems/waves/src", parts: &["*", "service", "multiprocess"] },
     Layers {
         folder: "systems/dht/src",
@@ -37,28 +37,28 @@ const TABLE: &[Layers] = &[
             "service",
         ],
     },
-    // Only the service knows all topics.
+    // No other module may import `service`.
     Layers { folder: "systems/*/src", parts: &["*", "service"] },
 ];
 
-/// Imports of a part that comes later, and files that have no place yet.
+/// Reports imports of a later layer, and files that belong to no layer.
 pub(super) fn problems(of: &Crate<'_>) -> Vec<String> {
-    let layers = TABLE.iter().find(|layers| is_like(layers.folder, of.folder));
-    layers.map_or_else(Vec::new, |layers| broken(of, layers.parts))
+    let layers = TABLE.iter().find(|layers| matches_pattern(layers.folder, of.folder));
+    layers.map_or_else(Vec::new, |layers| violations(of, layers.parts))
 }
 
-fn is_like(pattern: &str, folder: &str) -> bool {
+fn matches_pattern(pattern: &str, folder: &str) -> bool {
     pattern.split('/').count() == folder.split('/').count()
         && pattern.split('/').zip(folder.split('/')).all(|(part, name)| part == "*" || part == name)
 }
 
-fn broken(of: &Crate<'_>, parts: &[&str]) -> Vec<String> {
+fn violations(of: &Crate<'_>, parts: &[&str]) -> Vec<String> {
     // The first file is the root.
     let places: Vec<Option<usize>> = (1..of.files()).map(|file| place(of.name(file), parts)).collect();
     let mut problems = Vec::new();
     for (file, _) in places.iter().enumerate().filter(|(_, place)| place.is_none()) {
         problems.push(format!(
-            "{}/{}:1: has no layer; name it in scripts/xtask/src/tidy/layers.rs, after all that it uses",
+            "{}/{}:1: has no layer; list it in scripts/xtask/src/tidy/layers.rs, after every layer that it uses",
             of.folder,
             of.name(file + 1),
         ));
@@ -78,12 +78,12 @@ fn broken(of: &Crate<'_>, parts: &[&str]) -> Vec<String> {
     problems
 }
 
-/// The number of the part that a file belongs to: the one that names it most exactly.
+/// Returns the index of the layer that matches `file` most specifically.
 fn place(file: &str, parts: &[&str]) -> Option<usize> {
-    let holds = |part: &str| {
+    let covers = |part: &str| {
         part == "*" || file.strip_prefix(part).is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
     };
-    let found = parts.iter().enumerate().filter(|(_, part)| holds(part));
+    let found = parts.iter().enumerate().filter(|(_, part)| covers(part));
     found.max_by_key(|(_, part)| if **part == "*" { 0 } else { part.len() }).map(|(place, _)| place)
 }
 
@@ -92,11 +92,11 @@ mod tests {
     use super::super::{modules, source};
     use super::*;
 
-    /// What is found when these are the layers of `a/src`, without what is to be done about it.
+    /// Checks the violations for `a/src` with the given layers, ignoring the advice in each message.
     #[track_caller]
     fn check(parts: &[&str], files: &str, expected: &[&str]) {
         let sources = source::fixture(files);
-        let problems = broken(&modules::crates(&sources)[0], parts);
+        let problems = violations(&modules::crates(&sources)[0], parts);
         let found: Vec<&str> =
             problems.iter().filter_map(|problem| problem.split([',', ';']).next()).collect();
         assert_eq!(found, expected, "{problems:?}");
@@ -109,7 +109,7 @@ mod tests {
 //- a/src/d.rs\nuse crate::{b, c};";
 
     #[test]
-    fn a_part_may_use_those_before_it_alone() {
+    fn layer_may_import_only_earlier_layers() {
         // A part may use those before it.
         check(&["c", "b", "d"], FILES, &[]);
         // A part may not use a later one.
@@ -117,7 +117,7 @@ mod tests {
         check(&["c", "d", "b"], FILES, &["a/src/d.rs:1: uses b.rs"]);
         // A file of a folder can have a layer of its own.
         check(&["b", "c", "b/e", "d"], FILES, &[]);
-        // A star takes the rest.
+        // `*` matches the remaining files.
         check(&["*", "d"], FILES, &[]);
         check(&["*", "c"], FILES, &["a/src/b/e.rs:2: uses c.rs", "a/src/d.rs:1: uses c.rs"]);
         // A file without a layer is found.
@@ -126,8 +126,8 @@ mod tests {
 
     #[test]
     fn folders_are_chosen_by_name_or_star() {
-        assert!(is_like("systems/*/src", "systems/dht/src"));
-        assert!(!is_like("systems/*/src", "systems/serve/src/bin"));
-        assert!(!is_like("systems/*/src", "runtime/web/src"));
+        assert!(matches_pattern("systems/*/src", "systems/dht/src"));
+        assert!(!matches_pattern("systems/*/src", "systems/serve/src/bin"));
+        assert!(!matches_pattern("systems/*/src", "runtime/web/src"));
     }
 }

@@ -1,13 +1,13 @@
-//! The map is the country: every path that ARCHITECTURE.md names in backticks exists.
+//! Checks that every path that ARCHITECTURE.md names in backticks exists.
 //!
-//! A code map that has drifted is worse than none. A word in backticks counts as a path when it contains a slash
-//! or ends like a file of ours, and holds nothing that a path of ours never holds.
+//! A word in backticks counts as a path if it is relative, consists of path characters, and contains a slash or has a
+//! known file extension.
 
 use std::path::Path;
 
 const MAP: &str = "ARCHITECTURE.md";
 
-/// Paths that the map names and the tree does not have.
+/// Reports the paths that the document names but the tree lacks.
 pub(super) fn problems(root: &Path) -> Vec<String> {
     let Ok(text) = std::fs::read_to_string(root.join(MAP)) else {
         return vec![format!("{MAP}: missing")];
@@ -16,7 +16,7 @@ pub(super) fn problems(root: &Path) -> Vec<String> {
     missing.map(|path| format!("{MAP}: names `{path}`, which does not exist")).collect()
 }
 
-/// What stands in backticks and reads as a path. Fenced blocks are drawings and are passed over.
+/// Returns the paths in backticks. Fenced blocks contain diagrams and are skipped.
 fn paths(text: &str) -> impl Iterator<Item = &str> {
     let outside_fences = text.split("```").step_by(2);
     let quoted = outside_fences.flat_map(|part| part.split('`').skip(1).step_by(2));

@@ -1,12 +1,12 @@
-//! Which file of a crate imports which other file.
+//! Builds the graph of imports between the files of a crate.
 //!
-//! Modules are followed from a crate's root, as the compiler does, so files of tests are never reached. A path counts
-//! for the deepest file that it names; a name that a module only passes on counts for the file that declares it. Paths
-//! through macros and traits are not seen, and an import that no file answers to belongs to another crate.
+//! Modules are followed from the crate root, as the compiler does, but test modules are skipped. A path refers to the
+//! deepest file that it names, and a re-exported name refers to the file that declares it. Paths through macros and
+//! traits are not detected. A path that resolves to no file is assumed to belong to another crate.
 
 use super::source::{self, Source, Sources, Token};
 
-/// How many imports may stand between a name and the file that declares it.
+/// The maximum number of re-exports that are followed to resolve a name.
 const HOPS_MAX: usize = 8;
 
 /// One crate: its files, each named by its path under `folder`.
@@ -17,12 +17,12 @@ pub(super) struct Crate<'a> {
     pub(super) imports: Vec<Import>,
 }
 
-/// One file that uses another, neither in the folder of the other: a parent and what it consists of are one.
+/// A use of one file by another. Uses between a module and its ancestors or descendants are not recorded.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Import {
     pub(super) from: usize,
     pub(super) to: usize,
-    /// The first byte of the path that says so.
+    /// The byte offset of the path in the importing file.
     at: usize,
 }
 
@@ -30,13 +30,13 @@ pub(super) struct Import {
 struct Module<'a> {
     file: &'a str,
     text: &'a str,
-    /// The root has itself.
+    /// The root is its own parent.
     parent: usize,
     children: Vec<(&'a str, usize)>,
     content: Content<'a>,
 }
 
-/// What matters here in a file.
+/// The declarations and paths of a file.
 #[derive(Default)]
 struct Content<'a> {
     /// Names in `mod name;`.
@@ -49,7 +49,7 @@ struct Content<'a> {
 /// A path in an import or in code.
 struct Path<'a> {
     parts: Vec<&'a str>,
-    /// What an import calls it, or `*`. Empty in code.
+    /// The name that an import binds, or `*`. Empty for a path outside a `use`.
     name: &'a str,
     at: usize,
 }
@@ -72,7 +72,7 @@ impl<'a> Crate<'a> {
         for from in 0..new.modules.len() {
             for path in &new.modules[from].content.paths {
                 let to = new.resolve(from, &path.parts, HOPS_MAX);
-                if let Some(to) = to.filter(|to| new.counts(from, *to)) {
+                if let Some(to) = to.filter(|to| new.is_checked(from, *to)) {
                     new.imports.push(Import { from, to, at: path.at });
                 }
             }
@@ -80,7 +80,7 @@ impl<'a> Crate<'a> {
         new
     }
 
-    /// Adds a file and those below it, which lie in `folder`.
+    /// Adds `file` and, recursively, its child modules, which are in `folder`.
     fn add(&mut self, sources: &Sources<'a>, file: &'a str, folder: String, parent: usize) -> usize {
         let index = self.modules.len();
         let source = &sources[file];
@@ -99,12 +99,12 @@ impl<'a> Crate<'a> {
         index
     }
 
-    /// A file by its path under the crate's folder.
+    /// Returns the path of a module relative to the crate's source directory.
     pub(super) fn name(&self, module: usize) -> &'a str {
         self.modules[module].file[self.folder.len()..].trim_start_matches('/')
     }
 
-    /// The file and the line of an import, by the path from the root of the tree.
+    /// Returns the `file:line` of an import, relative to the root of the tree.
     pub(super) fn place(&self, import: Import) -> String {
         format!("{}:{}", self.modules[import.from].file, self.line(import))
     }
@@ -117,8 +117,8 @@ impl<'a> Crate<'a> {
         self.modules.len()
     }
 
-    /// Whether this import is one between two parts of the crate. Old paths lead to old names, which lead everywhere.
-    fn counts(&self, from: usize, to: usize) -> bool {
+    /// Returns whether an import is subject to the rules. `released.rs` is exempt, because it re-exports everything.
+    fn is_checked(&self, from: usize, to: usize) -> bool {
         !self.is_within(from, to) && !self.is_within(to, from) && self.name(to) != "released.rs"
     }
 
@@ -129,7 +129,7 @@ impl<'a> Crate<'a> {
         module == ancestor
     }
 
-    /// The deepest file that a path names, as it is written in this module.
+    /// Returns the deepest file named by a path that is written in the module `from`.
     fn resolve(&self, from: usize, parts: &[&str], hops: usize) -> Option<usize> {
         let (first, rest) = parts.split_first()?;
         let parent = self.modules[from].parent;
@@ -152,7 +152,7 @@ impl<'a> Crate<'a> {
         module
     }
 
-    /// The file that a name leads to in this module: a child, this file itself, or where an import has it from.
+    /// Resolves `name` in `module` to a child module, the module itself, or the source of an import.
     fn find(&self, module: usize, name: &str, hops: usize) -> Option<usize> {
         let Module { children, content, .. } = &self.modules[module];
         if let Some((_, child)) = children.iter().find(|(child, _)| *child == name) {
@@ -165,7 +165,8 @@ impl<'a> Crate<'a> {
         if let Some(import) = content.paths.iter().find(|path| path.name == name) {
             return self.resolve(module, &import.parts, hops);
         }
-        // `use …::*`, unless it is of another crate: each of those would be looked for behind all others.
+        // Follow glob imports, but only those within this crate. Resolving an external one would search all the other
+        // globs again.
         let is_ours = |path: &&Path<'_>| match path.parts.first() {
             Some(first) if path.name == "*" => {
                 matches!(*first, "crate" | "self" | "super")
@@ -183,25 +184,25 @@ impl<'a> Content<'a> {
     fn read(source: &Source<'a>) -> Self {
         let tokens = source.tokens_without_tests();
         let mut content = Self::default();
-        // Braces that are open, and how many were when each inline module began.
+        // The current brace depth, and the depth at which each open inline module began.
         let (mut depth, mut inline) = (0, Vec::new());
         let mut next = 0;
         while next < tokens.len() {
             let here = next;
             let after = tokens.get(here + 1).map_or("", |token| token.text);
             next += 1;
-            // Bytes are compared letter by letter, texts with one whole word after the other.
+            // Matching on bytes is faster, because a match on `str` compares with each arm in turn.
             match tokens[here].text.as_bytes() {
                 b"{" => depth += 1,
                 b"}" => {
                     depth -= 1;
                     inline.pop_if(|began| *began == depth);
                 }
-                // Not what a returned type captures: `use<'a>`.
+                // `use<'a>` is a capture list, not an import.
                 b"use" if after != "<" => {
                     let begin = content.paths.len();
                     next = content.read_import(&tokens, next, &[]);
-                    content.paths[begin..].iter_mut().for_each(|path| path.leave(inline.len()));
+                    content.paths[begin..].iter_mut().for_each(|path| path.make_file_relative(inline.len()));
                 }
                 // `pub(in crate::a)`
                 b"in" if here > 0 && tokens[here - 1].text == "(" => next += 1,
@@ -221,7 +222,7 @@ impl<'a> Content<'a> {
                 [b'a'..=b'z', ..] if after == "::" => {
                     let mut path = read_path(&tokens[here..]);
                     next = here + 2 * path.parts.len() - 1;
-                    path.leave(inline.len());
+                    path.make_file_relative(inline.len());
                     content.paths.push(path);
                 }
                 _ => {}
@@ -230,7 +231,7 @@ impl<'a> Content<'a> {
         content
     }
 
-    /// Reads what follows `use`, or a part of it in braces, and gives the index of the token that ends it.
+    /// Parses a `use` tree or subtree, and returns the index of the token that ends it.
     fn read_import(&mut self, tokens: &[Token<'a>], mut next: usize, before: &[&'a str]) -> usize {
         let begin = next;
         let (mut parts, mut name) = (before.to_vec(), None);
@@ -263,7 +264,7 @@ impl<'a> Content<'a> {
     }
 }
 
-/// The path that begins here, up to a generic argument or whatever else is no name.
+/// Parses the path at the start of `tokens`, up to a generic argument or another token that is not a name.
 fn read_path<'a>(tokens: &[Token<'a>]) -> Path<'a> {
     let is_name =
         |token: &Token<'_>| token.text.starts_with(|first: char| first.is_alphabetic() || first == '_');
@@ -280,8 +281,8 @@ fn read_path<'a>(tokens: &[Token<'a>]) -> Path<'a> {
 }
 
 impl Path<'_> {
-    /// Rewrites a path out of nested inline modules, so many of them, as their file would write it.
-    fn leave(&mut self, modules: usize) {
+    /// Rewrites a path that is nested in `modules` inline modules so that it is relative to the file.
+    fn make_file_relative(&mut self, modules: usize) {
         let ups = self.parts.iter().take_while(|part| **part == "super").count();
         if ups > modules {
             self.parts.drain(..modules);

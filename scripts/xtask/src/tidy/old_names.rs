@@ -1,7 +1,7 @@
-//! Names that once stood for something only we understood are not declared again.
+//! Prevents obscure names that have been replaced from being declared again.
 //!
-//! The table says where each had its meaning: a word that is good elsewhere is free there. `released.rs` is where
-//! programs written for earlier releases find theirs.
+//! The table lists each name under the directory where it was used, and the name stays allowed elsewhere. `released.rs`
+//! is exempt, because it keeps the old names for programs written against earlier releases.
 
 use super::source::{self, Source, Sources};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ const TABLE: &str = include_str!("old_names.txt");
 
 const FOLDERS: [&str; 4] = ["runtime/", "systems/", "loadgen/", "scripts/"];
 
-/// Old names as they are declared, each with its rows.
+/// Maps each old identifier to its rows.
 type Names = BTreeMap<&'static str, Vec<Row>>;
 
 /// A name that is refused in a file or folder.
@@ -21,7 +21,7 @@ struct Row {
     new: &'static str,
 }
 
-/// Declarations of old names.
+/// Reports declarations of old names.
 pub(super) fn problems(sources: &Sources<'_>) -> Vec<String> {
     let names = names(TABLE);
     let is_ours =
@@ -69,7 +69,7 @@ fn declared(names: &Names, file: &str, source: &Source<'_>) -> Vec<String> {
     problems
 }
 
-/// Whether a file is this one or lies in this folder.
+/// Returns whether `file` equals `folder` or is inside it.
 fn is_within(file: &str, folder: &str) -> bool {
     folder.is_empty()
         || file.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -103,7 +103,7 @@ systems/dht
             "//!\npub enum What {}",
             &["loadgen/src/a.rs:2: `What` is an old name; use Action"],
         );
-        // The nearest folder says the new name.
+        // The most specific directory determines the suggested name.
         let expected = "systems/dht/src/a.rs:1: `What` is an old name; use KeyCommand";
         check("systems/dht/src/a.rs", "struct What<T>(T);", &[expected]);
         check(
@@ -111,7 +111,7 @@ systems/dht
             "type What = u8;",
             &["systems/dht_2/a.rs:1: `What` is an old name; use Action"],
         );
-        // A word is free where it had no other meaning.
+        // A name is allowed in other directories and for other kinds of item.
         check("runtime/web/src/a.rs", "const fn hold() {} mod watch;", &[]);
         check("systems/dht/src/a.rs", "fn watch() {} mod hold; struct hold;", &[]);
         // Functions and modules are found.
@@ -120,7 +120,7 @@ systems/dht
         let expected = found.map(|found| format!("systems/dht/src/a.rs:1: {found}"));
         let text = "trait A { fn hold(&self); } mod watch {}";
         check("systems/dht/src/a.rs", text, &expected.each_ref().map(String::as_str));
-        // What only uses a name is free.
+        // Using a name without declaring it is allowed.
         check(
             "loadgen/src/a.rs",
             "use b::What; fn f(what: *const What) -> What { What::New } // enum What",
@@ -129,7 +129,7 @@ systems/dht
     }
 
     #[test]
-    fn each_row_of_the_table_is_whole() {
+    fn table_rows_are_complete_and_unique() {
         let mut seen = BTreeSet::new();
         for row in names(TABLE).values().flatten() {
             assert!(!row.new.is_empty() && row.new != row.old, "{}", row.old);

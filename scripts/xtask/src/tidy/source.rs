@@ -1,8 +1,7 @@
-//! Rust text as words and signs, without comments, strings, lifetimes and operators.
+//! A minimal Rust tokenizer. It drops comments, strings, lifetimes and most operators.
 //!
-//! Enough of the language to see what a file declares and what it imports. A real parser would be a dependency that
-//! everybody waits for, and this crate is built without optimization: so a token is a slice of the text, and lines are
-//! counted only for messages.
+//! This is enough to see what a file declares and imports. A full parser would slow down the build of xtask. Because
+//! xtask is built without optimization, tokens are plain slices and line numbers are computed only for messages.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ pub(super) struct Source<'a> {
     pub(super) tokens: Vec<Token<'a>>,
 }
 
-/// A word, a bracket, or a sign that separates them.
+/// A word, a bracket or a separator.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Token<'a> {
     pub(super) text: &'a str,
@@ -44,7 +43,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The number of the line on which this byte stands.
+/// Returns the line number, starting at 1, of the byte offset `at`.
 pub(super) fn line(text: &str, at: usize) -> usize {
     1 + text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count()
 }
@@ -53,7 +52,7 @@ fn begins_with(tokens: &[Token<'_>], texts: &[&str]) -> bool {
     tokens.len() >= texts.len() && tokens.iter().zip(texts).all(|(token, text)| token.text == *text)
 }
 
-/// What follows an item: it ends with its closing brace, or with a semicolon outside of all brackets.
+/// Skips an item, which ends at its closing brace or at a semicolon outside all brackets.
 fn after_item<'t, 'a>(tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
     let mut depth = 0;
     for (index, token) in tokens.iter().enumerate() {
@@ -99,7 +98,7 @@ fn tokens(text: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// Not only ASCII, so that no letter is cut.
+/// Non-ASCII bytes count as word bytes, so that no UTF-8 character is split.
 const fn is_word(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'0'..=b'9' | 0x80..)
 }
@@ -111,12 +110,12 @@ fn after_word(bytes: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Where `what` ends after this byte, or the end of the file.
+/// Returns the offset just past the next occurrence of `what`, or the end of the text.
 fn find(text: &str, at: usize, what: &str) -> usize {
     text[at..].find(what).map_or(text.len(), |length| at + length + what.len())
 }
 
-/// Comments of this kind may hold others.
+/// Skips a block comment, which may be nested.
 fn after_comment(bytes: &[u8], mut at: usize) -> usize {
     let mut depth = 0;
     while at < bytes.len() {
@@ -147,7 +146,7 @@ fn after_string(bytes: &[u8], mut at: usize) -> usize {
     bytes.len()
 }
 
-/// `r"…"`, `br#"…"#` and their like, when this word begins one.
+/// Returns the end of the raw string (`r"…"`, `br#"…"#` and so on) that `word` begins, if any.
 fn after_raw_string(text: &str, word: &str, end: usize) -> Option<usize> {
     if !matches!(text.as_bytes().get(end), Some(b'"' | b'#')) || !matches!(word, "r" | "br" | "cr") {
         return None;
@@ -157,7 +156,7 @@ fn after_raw_string(text: &str, word: &str, end: usize) -> Option<usize> {
     opens.then(|| find(text, end + hashes + 1, &format!("\"{}", "#".repeat(hashes))))
 }
 
-/// A letter in quotes, or a lifetime.
+/// Skips a character literal or a lifetime.
 fn after_quote(text: &str, at: usize) -> usize {
     let after = &text[at + 1..];
     if after.starts_with('\\') {
@@ -170,7 +169,7 @@ fn after_quote(text: &str, at: usize) -> usize {
     after_word(text.as_bytes(), at + 1)
 }
 
-/// Files from one text, in which a line such as `//- loadgen/src/lib.rs` begins each.
+/// Splits `text` into files, each beginning with a line such as `//- loadgen/src/lib.rs`.
 #[cfg(test)]
 pub(super) fn fixture(text: &str) -> Sources<'_> {
     let files = text.split("//- ").skip(1);
@@ -189,17 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn words_and_signs_are_tokens_outside_of_tests() {
-        // Words and signs are tokens.
+    fn tokenizer_skips_comments_literals_and_tests() {
+        // Words and punctuation are tokens.
         check("use crate::a::{B, c_2};", "use crate :: a :: { B , c_2 } ;");
-        // Comments are none.
+        // Comments are skipped.
         check("a // b\nc /* d /* e */ f */ g //", "a c g");
         check("a /* without end", "a");
-        // Strings, letters and lifetimes are none.
+        // Strings, characters and lifetimes are skipped.
         check(r##"a "b \" c" d r"e\" f r#"g " h"# i b"j" k"##, "a d f i b k");
         check(r"a 'b' c '\'' d '\u{1F}' e 'ä' f &'static G 'h: loop", "a c d e f G loop");
         check("a \"without end", "a");
-        // Items of tests are passed over.
+        // Test items are skipped.
         check("#[cfg(test)] mod tests { fn a() { [1; 2] } } b", "b");
         check("#[cfg(test)]\n#[path = \"x.rs\"]\nmod x;\nmod y;", "mod y ;");
         check("#[cfg(test)] fn a(b: [u8; 2]) -> C { d } e", "e");

@@ -1,24 +1,24 @@
-//! Rules for single files: how long, how they open, what they may not say.
+//! Rules for individual files: their length, their module comment, and forbidden markers.
 //!
-//! The words sought here are put together from halves, so that this file does not find itself.
+//! The markers are assembled with `concat!`, so that this file does not match itself.
 
 use std::path::{Path, PathBuf};
 
-/// A file longer than this holds more than one noun. Tests do not count: a table of cases may be long.
+/// A longer file probably covers more than one concept. Tests do not count, because a table of cases may be long.
 const LINES_MAX: usize = 600;
 
-/// Crates whose behaviour depends on nothing but what they are told: no unsafe, by their first lines.
-const PURE: &[&str] = &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/xtask"];
+/// Crates whose root file must forbid unsafe code. The rule also applies to every system.
+const PURE: &[&str] =
+    &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/measure", "scripts/xtask"];
 
-/// Folders that are not ours to judge: built, measured, released as they are, or git's own.
-const PASSED_OVER: &[&str] =
-    &["target", ".git", "report", "bench-results", "corpus", "artifacts", "released"];
+/// Directories that are not checked: build output, results, frozen release files and git's data.
+const SKIPPED: &[&str] = &["target", ".git", "report", "bench-results", "corpus", "artifacts", "released"];
 
-/// What a finished tree does not contain.
+/// Markers of unfinished work.
 const UNFINISHED: &[&str] =
     &[concat!("#[", "ignore"), concat!("to", "do!("), concat!("unimple", "mented!("), concat!("FIX", "ME")];
 
-/// Every file of the tree, by its path from the root, in order.
+/// Returns the path of every file relative to `root`, sorted.
 pub(super) fn files(root: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![root.to_path_buf()];
@@ -26,9 +26,9 @@ pub(super) fn files(root: &Path) -> Vec<PathBuf> {
         let Ok(entries) = std::fs::read_dir(&folder) else { continue };
         for entry in entries.flatten() {
             let path = entry.path();
-            let passed_over = PASSED_OVER.iter().any(|name| entry.file_name() == *name);
+            let skipped = SKIPPED.iter().any(|name| entry.file_name() == *name);
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                if !passed_over {
+                if !skipped {
                     folders.push(path);
                 }
             } else if let Ok(inside) = path.strip_prefix(root) {
@@ -48,7 +48,7 @@ pub(super) fn texts(root: &Path, files: &[PathBuf]) -> Vec<(String, String)> {
     sources.filter_map(text).collect()
 }
 
-/// Where a file breaks a rule.
+/// Reports every violation of the rules in this module.
 pub(super) fn problems(root: &Path, files: &[PathBuf], texts: &[(String, String)]) -> Vec<String> {
     let mut problems: Vec<String> = texts.iter().flat_map(|(file, text)| in_source(file, text)).collect();
     for folder in pure_folders(root) {
@@ -58,27 +58,27 @@ pub(super) fn problems(root: &Path, files: &[PathBuf], texts: &[(String, String)
     problems
 }
 
-/// What is wrong with one Rust file, by its path and its text.
+/// Checks one Rust file.
 fn in_source(file: &str, text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     let lines = lines_without_tests(file, text);
     if lines > LINES_MAX {
         problems.push(format!(
-            "{file}: {lines} lines without its tests; {LINES_MAX} at most: it holds two nouns"
+            "{file}: {lines} lines without its tests, but the limit is {LINES_MAX}; split the file"
         ));
     }
     if !text.starts_with("//!") && !file.contains("/tests/") && !file.ends_with("tests.rs") {
-        problems.push(format!("{file}: does not open with a `//!` paragraph that says what it is"));
+        problems.push(format!("{file}: does not begin with a `//!` module comment"));
     }
     for (number, line) in text.lines().enumerate() {
         for word in UNFINISHED.iter().filter(|word| line.contains(**word)) {
-            problems.push(format!("{file}:{}: says {word}", number + 1));
+            problems.push(format!("{file}:{}: contains {word}", number + 1));
         }
     }
     problems
 }
 
-/// Lines that count: none in a file of tests or of the names that releases had, and those above the tests elsewhere.
+/// Counts the lines above the test module. Test files, fuzz targets and `released.rs` count as empty.
 fn lines_without_tests(file: &str, text: &str) -> usize {
     if file.ends_with("/released.rs")
         || file.contains("/tests/")
@@ -90,7 +90,7 @@ fn lines_without_tests(file: &str, text: &str) -> usize {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("").lines().count()
 }
 
-/// The named pure crates, and every system.
+/// Returns the directories in [`PURE`] and those of all systems.
 fn pure_folders(root: &Path) -> Vec<String> {
     let mut folders: Vec<String> = PURE.iter().map(|folder| (*folder).to_owned()).collect();
     for entry in std::fs::read_dir(root.join("systems")).into_iter().flatten().flatten() {
@@ -106,10 +106,10 @@ fn unsafe_allowed(root: &Path, folder: &str) -> Option<String> {
     let entries = ["src/lib.rs", "src/main.rs"].map(|name| root.join(folder).join(name));
     let text = entries.iter().find_map(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
     let forbidden = text.lines().any(|line| line.trim() == "#![forbid(unsafe_code)]");
-    (!forbidden).then(|| format!("{folder}: a pure crate says `#![forbid(unsafe_code)]` in its root file"))
+    (!forbidden).then(|| format!("{folder}: the crate's root file must contain `#![forbid(unsafe_code)]`"))
 }
 
-/// A script that cannot be started: in scripts/ or .ci/, without an ending.
+/// Reports a script that is not executable. Scripts are the files in scripts/ and .ci/ without an extension.
 fn not_executable(root: &Path, file: &Path) -> Option<String> {
     use std::os::unix::fs::PermissionsExt;
     let folder = file.parent()?;
@@ -129,15 +129,15 @@ mod tests {
     }
 
     #[test]
-    fn each_file_says_what_it_is_and_is_finished() {
-        // A file that opens with its story is right.
+    fn files_need_a_module_comment_and_no_unfinished_markers() {
+        // A file with a module comment passes.
         check("systems/dht/src/value.rs", "//! A value.\n", &[]);
-        // A silent file is found.
-        let expected = "a/src/value.rs: does not open with a `//!` paragraph that says what it is";
+        // A file without one is reported.
+        let expected = "a/src/value.rs: does not begin with a `//!` module comment";
         check("a/src/value.rs", "struct Value;\n", &[expected]);
         // Unfinished work is found with its line.
         let text = format!("//! A value.\nfn f() {{ {}) }}\n", UNFINISHED[1]);
-        check("a/src/value.rs", &text, &[&format!("a/src/value.rs:2: says {}", UNFINISHED[1])]);
+        check("a/src/value.rs", &text, &[&format!("a/src/value.rs:2: contains {}", UNFINISHED[1])]);
     }
 
     #[test]

@@ -1,0 +1,205 @@
+//! Parses the output of `perf script`, expands each frame into its inlined functions, and counts equal stacks.
+
+use super::segment::Segments;
+use crate::peers::process::output;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// The lowest kernel address on 64-bit Linux.
+const KERNEL_FROM: u64 = 1 << 63;
+
+/// The `perf` arguments that print stacks.
+pub(super) const SCRIPT: [&str; 4] = ["script", "--no-inline", "-F", "comm,tid,ip,sym,dso"];
+
+/// Stacks, outermost frame first, and how often each was seen.
+#[derive(Debug, Default)]
+pub(super) struct Stacks(BTreeMap<Vec<String>, u64>);
+
+/// A frame as perf prints it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Frame {
+    /// A kernel address, or an offset in the program's file.
+    address: u64,
+    symbol: String,
+    /// The file's name without its folder.
+    file: String,
+}
+
+impl Stacks {
+    /// Reads the file that `perf record` wrote for `program`.
+    pub(super) fn read(data: &Path, program: &Path) -> Result<Self, String> {
+        let mut command = Command::new("perf");
+        command.args(SCRIPT).arg("-i").arg(data);
+        Self::printed(&output(&mut command)?, program)
+    }
+
+    /// Parses the output of `perf` with the arguments [`SCRIPT`], which may have run on another machine.
+    pub(super) fn printed(text: &str, program: &Path) -> Result<Self, String> {
+        let stacks = parse(text);
+        let name = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let places = stacks.iter().flat_map(|stack| places(stack, &name).into_iter().map(|(_, place)| place));
+        let folded = unfold(program, &places.collect())?;
+        let mut all = Self::default();
+        for stack in &stacks {
+            all.add(stack, &name, &folded);
+        }
+        Ok(all)
+    }
+
+    fn add(&mut self, stack: &[Frame], program: &str, folded: &BTreeMap<u64, Vec<String>>) {
+        let mut frames = Vec::new();
+        let places: BTreeMap<usize, u64> = places(stack, program).into_iter().collect();
+        for (depth, frame) in stack.iter().enumerate() {
+            match places.get(&depth).and_then(|place| folded.get(place)) {
+                Some(functions) => frames.extend(functions.iter().cloned()),
+                None if frame.address >= KERNEL_FROM => frames.push(format!("{}_[k]", frame.symbol)),
+                None => frames.push(frame.symbol.clone()),
+            }
+        }
+        frames.reverse();
+        *self.0.entry(frames).or_default() += 1;
+    }
+
+    /// Builds stacks from folded lines and their sample counts.
+    #[cfg(test)]
+    pub(super) fn of(lines: &[(&str, u64)]) -> Self {
+        let line =
+            |(frames, samples): &(&str, u64)| (frames.split(';').map(str::to_owned).collect(), *samples);
+        Self(lines.iter().map(line).collect())
+    }
+
+    /// Parses the output of `folded`. Malformed lines do not add samples.
+    pub(super) fn from_folded(text: &str) -> Self {
+        let mut all = Self::default();
+        for (frames, samples) in text.lines().filter_map(|line| line.rsplit_once(' ')) {
+            let frames = frames.split(';').map(str::to_owned).collect();
+            *all.0.entry(frames).or_default() += samples.parse().unwrap_or(0);
+        }
+        all
+    }
+
+    /// Returns the total number of samples.
+    pub(super) fn samples(&self) -> u64 {
+        self.0.values().sum()
+    }
+
+    /// Iterates in sorted order, so stacks with a common prefix are adjacent.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[String], u64)> {
+        self.0.iter().map(|(frames, samples)| (&frames[..], *samples))
+    }
+
+    /// Formats one line per stack: its frames separated by semicolons, then its sample count.
+    pub(super) fn folded(&self) -> String {
+        self.iter().fold(String::new(), |mut text, (frames, samples)| {
+            let _ = writeln!(text, "{} {samples}", frames.join(";"));
+            text
+        })
+    }
+}
+
+/// Parses blocks separated by empty lines. Each has a thread name, then one frame per line, innermost first.
+fn parse(text: &str) -> Vec<Vec<Frame>> {
+    let blocks = text.split("\n\n").map(|block| {
+        block
+            .lines()
+            .filter(|line| line.starts_with(char::is_whitespace))
+            .filter_map(frame)
+            .collect::<Vec<_>>()
+    });
+    blocks.filter(|stack| !stack.is_empty()).collect()
+}
+
+/// Parses `  ADDRESS SYMBOL (FILE)`. The symbol may contain spaces and parentheses.
+fn frame(line: &str) -> Option<Frame> {
+    let (address, rest) = line.trim().split_once(' ')?;
+    let (symbol, file) = rest.rsplit_once(" (")?;
+    let file = file.trim_end_matches(')').rsplit('/').next()?;
+    let symbol = if symbol == "[unknown]" { format!("[{file}]") } else { symbol.to_owned() };
+    Some(Frame { address: u64::from_str_radix(address, 16).ok()?, symbol, file: file.to_owned() })
+}
+
+/// Returns the depth and the offset to look up for each frame in `program`. An outer frame has a return address, so one
+/// is subtracted to get an address inside the call instruction.
+fn places(stack: &[Frame], program: &str) -> Vec<(usize, u64)> {
+    let own = stack.iter().enumerate().filter(|(_, frame)| frame.file == program);
+    own.map(|(depth, frame)| (depth, frame.address - u64::from(depth > 0))).collect()
+}
+
+/// Returns the inlined functions at each offset, innermost first.
+fn unfold(program: &Path, places: &BTreeSet<u64>) -> Result<BTreeMap<u64, Vec<String>>, String> {
+    let describe = |error: std::io::Error| format!("addr2line: {error}");
+    let mut command = Command::new("addr2line");
+    command.args(["-a", "-f", "-i", "-C", "-e"]).arg(program).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.stderr(Stdio::null()).spawn().map_err(describe)?;
+    let mut stdin = child.stdin.take().ok_or("addr2line has no input")?;
+    let segments = Segments::read(program)?;
+    let addresses: BTreeMap<u64, u64> =
+        places.iter().map(|place| (segments.address(*place), *place)).collect();
+    let input: String = addresses.keys().map(|address| format!("{address:#x}\n")).collect();
+    // Write from another thread, because addr2line's output may fill its pipe before all input is written.
+    let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
+    let output = child.wait_with_output().map_err(describe)?;
+    let _ = writer.join();
+    let by_address = functions(&String::from_utf8_lossy(&output.stdout));
+    let place = |(address, functions)| Some((*addresses.get(&address)?, functions));
+    Ok(by_address.into_iter().filter_map(place).collect())
+}
+
+/// Parses addr2line's output: each address is followed by two lines per function, its name and its source location.
+fn functions(text: &str) -> BTreeMap<u64, Vec<String>> {
+    let mut all: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    let (mut place, mut is_name) = (0, true);
+    for line in text.lines() {
+        if let Some(address) = line.strip_prefix("0x").and_then(|hex| u64::from_str_radix(hex, 16).ok()) {
+            (place, is_name) = (address, true);
+            continue;
+        }
+        if is_name && line != "??" {
+            all.entry(place).or_default().push(without_hash(line).to_owned());
+        }
+        is_name = !is_name;
+    }
+    all
+}
+
+/// Strips the compiler's hash from `name::h0123456789abcdef`.
+fn without_hash(name: &str) -> &str {
+    match name.rsplit_once("::h") {
+        Some((name, hash)) if hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()) => name,
+        _ => name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERF_OUTPUT: &str = "dht-0-1 15363 \n\tffffffff821d9a67 rb_first ([kernel.kallsyms])\n\
+                        \t          10aba4 __send (/usr/lib/libc.so.6)\n\
+                        \t            1234 <A as b::C>::read (x) (/x/dht)\n\n\
+                        dht-0-1 15363 \n\t             99 [unknown] (/x/dht)\n\n";
+
+    #[test]
+    fn frame_names_may_contain_spaces_and_parentheses() {
+        let stacks = parse(PERF_OUTPUT);
+        assert_eq!(stacks.iter().map(Vec::len).collect::<Vec<_>>(), [3, 1]);
+        assert_eq!(stacks[0][2].symbol, "<A as b::C>::read (x)");
+        assert_eq!((stacks[0][2].address, stacks[0][2].file.as_str()), (0x1234, "dht"));
+        assert_eq!(stacks[1][0].symbol, "[dht]");
+    }
+
+    #[test]
+    fn frames_are_expanded_into_inlined_functions() {
+        let printed = "0x0000000000001233\nwire::read::h0123456789abcdef\na.rs:1\ndht::plain\nb.rs:2\n\
+                    0x0000000000000099\n??\n??:0\n";
+        let folded = functions(printed);
+        let mut all = Stacks::default();
+        parse(PERF_OUTPUT).iter().for_each(|stack| all.add(stack, "dht", &folded));
+        assert_eq!(all.folded(), "[dht] 1\ndht::plain;wire::read;__send;rb_first_[k] 1\n");
+        assert_eq!(all.samples(), 2);
+        assert_eq!(Stacks::from_folded(&all.folded()).folded(), all.folded());
+    }
+}

@@ -1,0 +1,111 @@
+//! `scripts/peers`: compares our programs with other servers, and with other configurations of themselves, on one
+//! machine in one run.
+//!
+//! The benchmarks cover requests per CPU-second, memory per key, behaviour at a memory limit, and the cost of a request
+//! that crosses cores. To be fair on a machine with few cores, the server gets one core and the load another, and all
+//! servers get the same requests. Where the load must share the server's cores, the report says so and compares the
+//! server's CPU time instead of wall-clock time.
+
+mod bench;
+pub(crate) mod comparison;
+mod core_channels;
+mod cores;
+mod driver;
+mod durable;
+mod eviction;
+mod functions;
+mod hops;
+mod jobs;
+mod low_rate;
+mod memory;
+mod owners;
+mod pages;
+pub(crate) mod process;
+mod proxies;
+pub(crate) mod record;
+mod resp;
+mod rng;
+pub(crate) mod rounds;
+pub(crate) mod server;
+mod wrk;
+mod zipf;
+
+use clap::{Args, Subcommand};
+use std::path::{Path, PathBuf};
+
+/// Command-line options.
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    #[command(subcommand)]
+    benchmark: Benchmark,
+    #[command(flatten)]
+    output: record::OutputOptions,
+    /// The dht binary to run instead of the release build
+    #[arg(long, value_name = "FILE", global = true)]
+    program: Option<PathBuf>,
+}
+
+#[derive(Subcommand, Debug)]
+enum Benchmark {
+    /// Requests per CPU-second: dht on one core against redis-server, memcached and minimal servers
+    Dht(Box<comparison::Options>),
+    /// 1 kB responses per CPU-second: our HTTP server on one core against nginx
+    Http(pages::Options),
+    /// Proxied requests per CPU-second: balancer on one core against haproxy, nginx and minimal relays
+    Balancer(proxies::Options),
+    /// No-op functions: faas against Celery with Redis
+    Faas(functions::Options),
+    /// Jobs: scheduler against beanstalkd and etcd, and its recovery from killed processes
+    Jobs(jobs::Options),
+    /// Messages between cores: the reactor's channels against others
+    Hops(core_channels::Options),
+    /// The reactor's way of driving io_uring against the alternatives
+    Driver(driver::Options),
+    /// Latency and CPU cost at low request rates and when idle: all programs against their peers
+    LowRate(low_rate::Options),
+    /// Resident bytes per key: dht on one core against redis-server
+    DhtMemory(memory::Options),
+    /// Write rate and latency at each durability level: dht on one core against redis-server
+    DhtDurable(durable::Options),
+    /// Hit ratio and resident memory with allkeys-lru: dht on one core against redis-server
+    DhtEviction(eviction::Options),
+    /// The same offered rate for dht on one core and on all cores
+    DhtCores(cores::Options),
+    /// The cost of requests that cross cores and of those that do not, for dht on all cores
+    DhtHops(hops::Options),
+}
+
+/// Runs the selected benchmark, prints its table and saves it if requested.
+///
+/// # Errors
+/// Fails if a program is missing, does not start, or sends an unexpected reply.
+pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
+    let dht = options.program.clone().unwrap_or_else(|| root.join("target/release/dht"));
+    let (load_before, busy) = (record::load(), options.output.busy()?);
+    let mut results = match &options.benchmark {
+        Benchmark::Dht(args) => {
+            return comparison::run(root, &dht, &options.output, args, &load_before, busy);
+        }
+        Benchmark::Http(args) => pages::measure(root, args)?,
+        Benchmark::Balancer(args) => {
+            options.output.check_partial_run(&args.only)?;
+            proxies::measure(root, options.program.as_deref(), args)?
+        }
+        Benchmark::Faas(args) => functions::measure(root, args)?,
+        Benchmark::Jobs(args) => jobs::measure(root, args)?,
+        Benchmark::Hops(args) => core_channels::measure(root, args)?,
+        Benchmark::Driver(args) => driver::measure(root, args)?,
+        Benchmark::LowRate(args) => {
+            options.output.check_partial_run(&args.only)?;
+            low_rate::measure(root, args)?
+        }
+        Benchmark::DhtMemory(args) => memory::measure(&dht, args)?,
+        Benchmark::DhtDurable(args) => durable::measure(root, &dht, args)?,
+        Benchmark::DhtEviction(args) => eviction::measure(&dht, args)?,
+        Benchmark::DhtCores(args) => cores::measure(root, &dht, args)?,
+        Benchmark::DhtHops(args) => hops::measure(&dht, args)?,
+    };
+    results.remarks.splice(0..0, busy);
+    let environment = record::Environment::gather(root, &load_before, "scripts/peers");
+    options.output.publish(root, &results, &environment, &[])
+}

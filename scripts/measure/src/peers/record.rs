@@ -1,0 +1,333 @@
+//! Prints and saves the results of a benchmark, as Markdown and as JSON.
+
+pub(crate) mod page;
+
+use clap::Args;
+use serde_json::{Value, json};
+use std::fmt;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+/// The results of a benchmark.
+#[derive(Debug)]
+pub(crate) struct Results {
+    /// The name of its directory in bench-results.
+    pub(crate) name: String,
+    pub(crate) title: String,
+    /// A description of the method, shown above the table.
+    pub(crate) method: String,
+    pub(crate) table: Table,
+    /// Conclusions and notes, shown below the table.
+    pub(crate) remarks: Vec<String>,
+    /// All numbers, unrounded.
+    pub(crate) json: Value,
+}
+
+/// Rows with a cell for each column.
+#[derive(Debug)]
+pub(crate) struct Table {
+    pub(crate) columns: Vec<&'static str>,
+    pub(crate) rows: Vec<Vec<String>>,
+}
+
+/// Each column's name and the function that formats its cell.
+pub(crate) type Columns<'a, T> = &'a [(&'static str, &'a dyn Fn(&T) -> String)];
+
+impl Table {
+    /// Builds a table with one row per item.
+    pub(crate) fn of<T>(all: &[T], columns: Columns<'_, T>) -> Self {
+        let row = |one: &T| columns.iter().map(|(_, cell)| cell(one)).collect();
+        Self { columns: columns.iter().map(|(name, _)| *name).collect(), rows: all.iter().map(row).collect() }
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(out, "| {} |\n|{}", self.columns.join(" | "), "---|".repeat(self.columns.len()))?;
+        self.rows.iter().try_for_each(|row| writeln!(out, "| {} |", row.join(" | ")))
+    }
+}
+
+/// Where a run is saved.
+#[derive(Args, Debug)]
+pub(crate) struct OutputOptions {
+    /// Save README.md and result.json in this directory
+    #[arg(long, value_name = "DIR", global = true)]
+    pub(crate) save: Option<PathBuf>,
+    /// Replace the previous run in bench-results and update docs/benchmarks.md
+    #[arg(long, global = true, conflicts_with = "save")]
+    pub(crate) record: bool,
+}
+
+impl OutputOptions {
+    /// Returns a warning if other processes are loading the machine. With `--record`, that is an error.
+    pub(crate) fn busy(&self) -> Result<Option<String>, String> {
+        match busy() {
+            Some(busy) if self.record => {
+                Err(format!("{busy} A run on a busy machine cannot be recorded; use `--save DIR` instead."))
+            }
+            busy => Ok(busy),
+        }
+    }
+
+    /// Returns the directory for the benchmark `name`, or `None` if the run is not being saved.
+    pub(crate) fn folder(&self, root: &Path, name: &str) -> Option<PathBuf> {
+        self.save.clone().or_else(|| self.record.then(|| root.join("bench-results").join(name)))
+    }
+
+    /// Refuses to replace a complete recorded run with a partial one.
+    pub(super) fn check_partial_run(&self, only: &[String]) -> Result<(), String> {
+        if self.record && !only.is_empty() {
+            let why = "With --only, --record would replace the complete run with a partial one. Record a complete run, or \
+                       save this one with `--save DIR`.";
+            return Err(why.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns the run saved in `folder` if this run can extend it, which requires the same commit and CPU model.
+    pub(super) fn run_to_extend(
+        &self,
+        folder: &Path,
+        environment: &Environment,
+        only: &[String],
+    ) -> Result<Option<Value>, String> {
+        match saved(folder) {
+            Some(kept) if !environment.matches_saved(&kept) => self.check_partial_run(only).map(|()| None),
+            kept => Ok(kept),
+        }
+    }
+
+    /// Prints the results and, if requested, saves them together with `files`.
+    pub(crate) fn publish(
+        &self,
+        root: &Path,
+        results: &Results,
+        environment: &Environment,
+        files: &[(&str, String)],
+    ) -> Result<(), String> {
+        println!("\n{}", markdown(results, environment));
+        let Some(folder) = self.folder(root, &results.name) else { return Ok(()) };
+        save(&folder, results, environment)?;
+        self.keep(root, &folder, files)
+    }
+
+    /// Writes the remaining files of a run and, with `--record`, updates docs/benchmarks.md.
+    pub(crate) fn keep(&self, root: &Path, folder: &Path, files: &[(&str, String)]) -> Result<(), String> {
+        write_all(folder, files)?;
+        println!("Saved in {}", folder.display());
+        if self.record { page::renew(root) } else { Ok(()) }
+    }
+}
+
+/// The environment of a run (date, commit, command and machine), as it is saved in JSON.
+#[derive(Debug)]
+pub(crate) struct Environment(Value);
+
+impl Environment {
+    /// Collects the environment. The recorded command is `script` followed by this process's arguments.
+    pub(crate) fn gather(root: &Path, load_before: &str, script: &str) -> Self {
+        let arguments: Vec<String> = std::env::args().skip(2).map(|word| without_folder(&word)).collect();
+        // Changes to results and Markdown files do not affect the programs, so they do not mark the commit as changed.
+        let git_status =
+            ["status", "--porcelain", "--untracked-files=no", "--", ".", ":!bench-results", ":!*.md"];
+        let changed = !output_of("git", &git_status, root).is_empty();
+        let commit = output_of("git", &["rev-parse", "--short=12", "HEAD"], root);
+        let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+        let mut pairs = cpuinfo.lines().filter_map(|line| line.split_once(':'));
+        let processor = pairs.find(|(key, _)| key.trim() == "model name").map(|(_, value)| value.trim());
+        // Count the machine's CPUs, because this process may be pinned to fewer.
+        let online = cpuinfo.lines().filter(|line| line.starts_with("processor")).count();
+        Self(json!({
+            "date": output_of("date", &["-u", "+%Y-%m-%dT%H:%MZ"], root),
+            "commit": if changed { format!("{commit} with changes") } else { commit },
+            "command": format!("{script} {}", arguments.join(" ")),
+            "processor": processor.unwrap_or("unknown processor"),
+            "processors": std::thread::available_parallelism().map_or(0, usize::from).max(online),
+            "kernel": fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim(),
+            "redis": output_of("redis-server", &["--version"], root),
+            "load_before": load_before,
+            "load_after": load(),
+        }))
+    }
+
+    /// Prepends the command of the saved run that this run extends.
+    pub(super) fn after(mut self, kept: Option<&Value>) -> Self {
+        if let Some(before) = kept.and_then(|kept| kept["environment"]["command"].as_str()) {
+            self.0["command"] = format!("{before}; {}", self.text("command")).into();
+        }
+        self
+    }
+
+    fn text(&self, name: &str) -> &str {
+        self.0[name].as_str().unwrap_or_default()
+    }
+
+    /// Formats the environment as one line.
+    pub(crate) fn line(&self) -> String {
+        let redis = self.text("redis");
+        format!(
+            "Command: `{}`. Commit {}, {}. {}, {} processors, Linux {}. {}. Load averages {} before, {} after.",
+            self.text("command"),
+            self.text("commit"),
+            self.text("date"),
+            self.text("processor"),
+            self.0["processors"],
+            self.text("kernel"),
+            if redis.is_empty() { "No redis-server" } else { redis },
+            self.text("load_before"),
+            self.text("load_after")
+        )
+    }
+
+    /// Returns whether a saved run has the same commit and CPU model.
+    fn matches_saved(&self, kept: &Value) -> bool {
+        ["commit", "processor"].iter().all(|name| self.0[name] == kept["environment"][name])
+    }
+}
+
+/// Replaces an absolute path in an argument with `PATH`, because it means nothing on other machines.
+fn without_folder(word: &str) -> String {
+    let (option, path) = match word.split_once('=') {
+        Some((option, path)) => (format!("{option}="), path),
+        None => (String::new(), word),
+    };
+    if path.starts_with('/') { format!("{option}PATH") } else { word.to_owned() }
+}
+
+/// How long the machine's load is sampled.
+const BUSY_SAMPLE_TIME: Duration = Duration::from_secs(1);
+/// The machine counts as busy if more than this fraction of all CPUs is in use.
+const BUSY_SHARE: f64 = 0.1;
+
+/// Returns a warning if other processes are loading the machine.
+fn busy() -> Option<String> {
+    let read_ticks = || busy_and_all(&fs::read_to_string("/proc/stat").unwrap_or_default());
+    let before = read_ticks()?;
+    std::thread::sleep(BUSY_SAMPLE_TIME);
+    let after = read_ticks()?;
+    let share = (after.0 - before.0) as f64 / (after.1 - before.1).max(1) as f64;
+    let percent = share * 100.0;
+    (share > BUSY_SHARE)
+        .then(|| format!("Busy machine: other processes used {percent:.0} % of the CPUs before the run."))
+}
+
+/// Returns the busy and total ticks from /proc/stat (proc(5): user nice system idle iowait irq softirq steal).
+fn busy_and_all(stat: &str) -> Option<(u64, u64)> {
+    let line = stat.lines().next()?.strip_prefix("cpu ")?;
+    let ticks: Vec<u64> = line.split_whitespace().take(8).filter_map(|word| word.parse().ok()).collect();
+    let all = ticks.iter().sum();
+    Some((all - ticks.get(3)? - ticks.get(4)?, all))
+}
+
+/// Returns the open file limit.
+pub(crate) fn descriptors() -> u64 {
+    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(u64::MAX)
+}
+
+/// The three load averages.
+pub(crate) fn load() -> String {
+    let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    text.split_whitespace().take(3).collect::<Vec<_>>().join(" ")
+}
+
+/// Formats the results and their environment as Markdown.
+pub(crate) fn markdown(results: &Results, environment: &Environment) -> String {
+    let remarks: String = results.remarks.iter().map(|remark| format!("\n{}\n", remark.trim_end())).collect();
+    format!(
+        "# {}\n\n{}\n\n{}{remarks}\n{}\n",
+        results.title,
+        results.method,
+        results.table,
+        environment.line()
+    )
+}
+
+/// Reads the result previously saved in `folder`.
+fn saved(folder: &Path) -> Option<Value> {
+    serde_json::from_str(&fs::read_to_string(folder.join("result.json")).ok()?).ok()
+}
+
+/// Writes the table and the JSON.
+pub(crate) fn save(folder: &Path, results: &Results, environment: &Environment) -> Result<(), String> {
+    let whole = json!({"measurement": results.name, "environment": environment.0, "result": results.json});
+    let files = [("README.md", markdown(results, environment)), ("result.json", format!("{whole:#}\n"))];
+    write_all(folder, &files)
+}
+
+/// Writes `files` into `folder`, creating it if needed.
+pub(crate) fn write_all(folder: &Path, files: &[(&str, String)]) -> Result<(), String> {
+    let describe = |error: std::io::Error| format!("{}: {error}", folder.display());
+    fs::create_dir_all(folder).map_err(describe)?;
+    files.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text)).map_err(describe)
+}
+
+/// Formats a size in MiB.
+pub(crate) fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+/// Returns a program's trimmed output, or an empty string if it fails.
+fn output_of(program: &str, words: &[&str], folder: &Path) -> String {
+    let output = Command::new(program).args(words).current_dir(folder).output();
+    let text = output.ok().filter(|output| output.status.success()).map(|output| output.stdout);
+    text.map_or_else(String::new, |text| String::from_utf8_lossy(&text).trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absolute_paths_are_removed_from_the_command() {
+        assert_eq!(without_folder("/tmp/x/release"), "PATH");
+        assert_eq!(without_folder("--bare=/tmp/x"), "--bare=PATH");
+        assert_eq!(without_folder("--only"), "--only");
+    }
+
+    #[test]
+    fn partial_run_is_recorded_only_into_a_run_of_the_same_commit() {
+        let folder = std::env::temp_dir().join(format!("measure-record-{}", std::process::id()));
+        let environment = |commit: &str| Environment(json!({"commit": commit, "processor": "any"}));
+        let kept = json!({"environment": environment("a").0}).to_string();
+        write_all(&folder, &[("result.json", kept)]).expect("it is written");
+        let extends = |record, commit, only: &[&str]| {
+            let only: Vec<String> = only.iter().map(|cell| (*cell).to_owned()).collect();
+            let output = OutputOptions { save: None, record };
+            output.run_to_extend(&folder, &environment(commit), &only).map(|kept| kept.is_some())
+        };
+        let results = [
+            extends(true, "a", &["get"]),
+            extends(true, "b", &[]),
+            extends(false, "b", &["get"]),
+            extends(true, "b", &["get"]).map_err(|_| String::new()),
+        ];
+        fs::remove_dir_all(&folder).expect("it is removed");
+        assert_eq!(results, [Ok(true), Ok(false), Ok(false), Err(String::new())]);
+    }
+
+    #[test]
+    fn idle_and_iowait_ticks_are_not_busy() {
+        assert_eq!(busy_and_all("cpu  10 0 5 80 3 0 1 1 9 9\ncpu0 1"), Some((17, 100)));
+        assert_eq!(busy_and_all(""), None);
+    }
+
+    #[test]
+    fn the_table_has_as_many_cells_as_columns() {
+        let results = Results {
+            name: "dht-memory".into(),
+            title: "Title".into(),
+            method: "How.".into(),
+            table: Table::of(&[9], &[("server", &|_| "dht".into()), ("bytes", &i32::to_string)]),
+            remarks: vec!["So.".into()],
+            json: json!({}),
+        };
+        let text = markdown(&results, &Environment::gather(Path::new("/"), &load(), "scripts/peers"));
+        assert!(text.contains("| server | bytes |\n|---|---|\n| dht | 9 |\n\nSo.\n"), "{text}");
+        assert!(text.contains("Command: `scripts/peers"), "{text}");
+    }
+}

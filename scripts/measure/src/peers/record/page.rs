@@ -1,0 +1,151 @@
+//! Generates the tables in docs/benchmarks.md from the runs in bench-results.
+//!
+//! bench-results/shown.toml selects the figures. A row that is marked invalid or in doubt is omitted, and a missing row
+//! is an error.
+
+use serde::Deserialize;
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+
+const PAGE: &str = "docs/benchmarks.md";
+const BEGIN: &str = "<!-- written by the scripts out of bench-results: begin -->\n";
+const END: &str = "<!-- written by the scripts out of bench-results: end -->";
+
+/// The contents of shown.toml.
+#[derive(Deserialize)]
+struct Shown {
+    run: Vec<Run>,
+}
+
+/// The figures to show from one run.
+#[derive(Deserialize)]
+struct Run {
+    /// The heading of the section.
+    about: String,
+    /// The run's directory in bench-results.
+    folder: String,
+    /// The command that repeats the run.
+    command: String,
+    figures: Vec<Figure>,
+}
+
+/// A description, a column name, the cells that identify our row, and the cells that identify each peer's row. A peer's
+/// last cell is its name.
+type Figure = (String, String, String, Vec<String>);
+
+/// Regenerates the tables.
+pub(crate) fn renew(root: &Path) -> Result<(), String> {
+    let page = read(root, PAGE)?;
+    let renewed = renewed(root, &page)?;
+    fs::write(root.join(PAGE), renewed).map_err(|error| format!("{PAGE}: {error}"))
+}
+
+fn read(root: &Path, file: &str) -> Result<String, String> {
+    fs::read_to_string(root.join(file)).map_err(|error| format!("{file}: {error}"))
+}
+
+/// Returns `page` with regenerated tables.
+fn renewed(root: &Path, page: &str) -> Result<String, String> {
+    let parts = page.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
+    let (before, after) =
+        parts.ok_or_else(|| format!("{PAGE} lacks the markers for the tables: {BEGIN}{END}"))?;
+    let shown: Shown =
+        toml::from_str(&read(root, "bench-results/shown.toml")?).map_err(|why| why.to_string())?;
+    let mut tables = String::new();
+    let mut about = "";
+    for run in &shown.run {
+        if run.about != about {
+            about = &run.about;
+            let _ = write!(
+                tables,
+                "\n## {about}\n\n| question | ours | peers | machine | command |\n|---|--:|---|---|---|\n"
+            );
+        }
+        let file = format!("bench-results/{}/README.md", run.folder);
+        tables +=
+            &rows(run, &read(root, &file)?).map_err(|why| format!("{PAGE} was not updated: {file} {why}"))?;
+    }
+    Ok(format!("{before}{BEGIN}{tables}\n{END}{after}"))
+}
+
+/// Formats the valid figures of a run as table rows.
+fn rows(run: &Run, readme: &str) -> Result<String, String> {
+    let machine = readme.split_once(" processors, Linux").and_then(|(before, _)| before.rsplit_once(". "));
+    let machine = machine.map_or("any".to_owned(), |(_, machine)| format!("{machine} processors"));
+    let mut rows = String::new();
+    for (question, column, ours, peers) in &run.figures {
+        let own = figure(readme, column, ours)?;
+        let peers = peers.iter().filter_map(|peer| {
+            let name = peer.rsplit(" | ").next()?;
+            Some(figure(readme, column, peer).transpose()?.map(|figure| format!("{name} {figure}")))
+        });
+        let peers = peers.collect::<Result<Vec<_>, _>>()?.join("; ");
+        let Some(own) = own else { continue };
+        let command = format!("[`{}`](../bench-results/{}/README.md)", run.command, run.folder);
+        let _ = writeln!(rows, "| {question} | {own} | {peers} | {machine} | {command} |");
+    }
+    Ok(rows)
+}
+
+/// Returns the value in `column` of the first row that contains all `cells`, or `None` if that row is in doubt. A line
+/// such as `redis-server:` above a table counts as a cell of each of its rows.
+fn figure(readme: &str, column: &str, cells: &str) -> Result<Option<String>, String> {
+    let missing = || format!("has no `{column}` of `{cells}`, which bench-results/shown.toml names");
+    let mut columns = Vec::new();
+    let mut above = "";
+    for line in readme.lines() {
+        if !line.starts_with('|') {
+            above = line.strip_suffix(':').unwrap_or(above);
+            columns.clear();
+            continue;
+        }
+        let row: Vec<&str> = line.split('|').map(str::trim).collect();
+        if columns.is_empty() {
+            columns = row;
+        } else if cells.split(" | ").all(|cell| row.contains(&cell) || cell == above) {
+            let doubted = columns.iter().zip(&row).any(|(column, cell)| {
+                cell.starts_with("INVALID") || column.contains("doubt") && !["", "none"].contains(cell)
+            });
+            let at = columns.iter().position(|name| *name == column).ok_or_else(missing)?;
+            return Ok((!doubted).then(|| only_first(row[at])));
+        }
+    }
+    Err(missing())
+}
+
+/// Extracts the first value, such as `182` from `182 (1.0)` or `182, 355`, and adds thousands separators.
+fn only_first(cell: &str) -> String {
+    let first = cell.split(" (").next().and_then(|cell| cell.split(", ").next()).unwrap_or_default();
+    if first.len() < 4 || !first.bytes().all(|byte| byte.is_ascii_digit()) {
+        return first.to_owned();
+    }
+    let thousands: Vec<_> = first.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
+    thousands.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const README: &str = "# Title\n\ndht:\n\nWhy?\n\n| run | p50, p99 | verdict |\n|---|--:|---|\n\
+        | 50 | 9, 20 | VALID |\n| 60 | 8, 30 | INVALID: machine stalled |\n\nredis-server:\n\n\
+        | run | p50, p99 | in doubt |\n|---|--:|---|\n| 50 | 70123 (1.2) |  |\n| 60 | 6 | 1 of 3 |\n";
+
+    #[test]
+    fn a_figure_is_found_by_its_cells_and_left_out_when_doubted() {
+        let found = |cells| figure(README, "p50, p99", cells);
+        assert_eq!(found("50"), Ok(Some("9".to_owned())));
+        assert_eq!(found("50 | redis-server"), Ok(Some("70,123".to_owned())));
+        assert_eq!((found("60"), found("60 | redis-server")), (Ok(None), Ok(None)));
+        assert!(found("70").is_err_and(|why| why.contains("`70`")), "a row that is not there is an error");
+    }
+
+    #[test]
+    fn page_matches_the_recorded_runs() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let page = read(&root, PAGE).expect("the page is there");
+        let renewed = renewed(&root, &page).expect("every run is there");
+        assert!(page == renewed, "{PAGE} does not match bench-results: run `cargo measure bench --renew`");
+    }
+}

@@ -1,0 +1,211 @@
+//! `scripts/scale`: measures several nodes working together. `run` runs a scenario on a set of machines, and `dht` runs
+//! a fixed experiment over loopback.
+//!
+//! `dht` is the classic experiment (see `report::published`). Each client puts, gets and then deletes its own 100,000
+//! keys with one request in flight, and each round adds clients. No node may be left running: each node exits when its
+//! standard input closes, and that input is a pipe from this process. The nodes therefore exit however this process
+//! ends.
+
+mod cluster;
+mod ec2;
+mod experiment;
+mod findings;
+mod here;
+mod load;
+mod machine;
+mod nodes;
+mod prepare;
+mod programs;
+mod report;
+mod runner;
+mod sampling;
+mod scenario;
+mod ssh;
+mod table;
+
+use crate::named::named;
+use crate::peers::record::{Environment, OutputOptions, load};
+use clap::{Args, ValueEnum};
+use experiment::Round;
+use nodes::Nodes;
+use scenario::Program;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The maximum number of keys per client. Each client uses the six-digit keys with one leading digit.
+const COUNT_MAX: u32 = 100_000;
+
+/// The name prefix of every resource that a run creates.
+const TAG: &str = "ringwise-scale";
+
+/// The action to perform.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Action {
+    /// Run the classic experiment over loopback: static dht nodes, loaded by `dht client`
+    Dht,
+    /// Run a scenario, given as a file or a name in scripts/scenarios, on the machines of --on
+    Run,
+    /// Regenerate the report of a run from its directory
+    Report,
+    /// Clean up after a run that was killed, locally or with --on ec2
+    Sweep,
+}
+
+named! {
+    /// How `dht` assigns keys to nodes.
+    #[derive(ValueEnum)]
+    enum Placement {
+        /// The client picks the node
+        Md5Mod = "md5-mod",
+        /// Any node accepts any key; clients know the ring and go to the owner directly
+        Ring = "ring",
+    }
+}
+
+/// Command-line options.
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    /// The action to perform
+    #[arg(value_enum)]
+    action: Action,
+    /// The scenario for `run`, or the directory for `report`
+    named: Option<String>,
+    /// Machines for `run`: `here` (network namespaces), a file of hosts reached by ssh, or `ec2`
+    #[arg(long, default_value = "here", value_name = "here|FILE.toml|ec2")]
+    on: String,
+    /// Print the machines that `run` would start and their price, without starting them
+    #[arg(long)]
+    dry_run: bool,
+    /// The loadgen binary to run instead of the one next to --program
+    #[arg(long, value_name = "FILE")]
+    loadgen: Option<PathBuf>,
+    #[command(flatten)]
+    ec2: ec2::Ec2Options,
+    /// Number of nodes
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
+    nodes: u16,
+    /// Cores per node; cores are assigned in rotation, and shared if there are too few
+    #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    cores_each: u16,
+    /// Concurrent clients in each round; at most 9, because each uses the keys with one leading digit
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4, 8], value_parser = clap::value_parser!(u16).range(1..=9))]
+    clients: Vec<u16>,
+    /// Operations of each kind per client
+    #[arg(long, default_value_t = COUNT_MAX, value_parser = clap::value_parser!(u32).range(1..=i64::from(COUNT_MAX)))]
+    count: u32,
+    /// Value size in bytes
+    #[arg(long, default_value_t = 20, value_name = "BYTES")]
+    value_size: usize,
+    /// How keys are assigned to nodes
+    #[arg(long, value_enum, default_value = "md5-mod")]
+    placement: Placement,
+    /// The first node's port, with the others following consecutively; 0 picks free ports
+    #[arg(long, default_value_t = 0)]
+    base_port: u16,
+    /// Save the results in this directory instead of report/scale
+    #[arg(long, value_name = "DIR")]
+    save: Option<PathBuf>,
+    /// For `dht`, replace the previous run in bench-results and update docs/benchmarks.md
+    #[arg(long, conflicts_with = "save")]
+    record: bool,
+    /// The binary to run instead of the release build
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+}
+
+/// Performs the selected action.
+///
+/// # Errors
+/// Fails if the options are inconsistent, or if a machine, a node or a client fails.
+pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
+    let named = options.named.as_deref();
+    if options.record && options.action != Action::Dht {
+        return Err("--record applies only to `dht`; use `--save DIR` with `run`".to_owned());
+    }
+    match (options.action, named) {
+        (Action::Dht, _) => over_loopback(root, options),
+        (Action::Run, Some(named)) => runner::run(root, named, options),
+        (Action::Run, None) => {
+            Err("Name a scenario or a file, for example `scripts/scale run classic`".to_owned())
+        }
+        (Action::Report, Some(folder)) => {
+            println!("{}", report::write(Path::new(folder))?.display());
+            Ok(())
+        }
+        (Action::Report, None) => {
+            Err("Name the directory of a run: `scripts/scale report FOLDER`".to_owned())
+        }
+        (Action::Sweep, _) if options.on == "ec2" => {
+            ec2::sweep(&options.ec2).map(|summary| println!("{summary}"))
+        }
+        (Action::Sweep, _) => {
+            let removed = here::sweep();
+            println!(
+                "{}",
+                if removed.is_empty() { "nothing to clean up".to_owned() } else { removed.join("\n") }
+            );
+            Ok(())
+        }
+    }
+}
+
+impl Options {
+    fn program(&self, root: &Path, program: Program) -> PathBuf {
+        self.program.clone().unwrap_or_else(|| root.join("target/release").join(program.to_string()))
+    }
+
+    /// Builds `programs` in release mode, unless `--program` was given.
+    fn build(&self, root: &Path, programs: &[&str]) -> Result<(), String> {
+        if self.program.is_some() {
+            return Ok(());
+        }
+        let mut cargo = Command::new("cargo");
+        cargo.args(["build", "--release", "--locked"]).args(programs.iter().flat_map(|name| ["--bin", name]));
+        let status = cargo.current_dir(root).status().map_err(|error| format!("cargo: {error}"))?;
+        status.success().then_some(()).ok_or_else(|| "the programs cannot be built".to_owned())
+    }
+}
+
+/// Starts the nodes, runs the rounds, stops the nodes, and prints and saves the table.
+fn over_loopback(root: &Path, options: &Options) -> Result<(), String> {
+    options.build(root, &["dht"])?;
+    let report = root.join("report/scale");
+    std::fs::create_dir_all(&report).map_err(|error| format!("{}: {error}", report.display()))?;
+    let save = options.save.clone().or_else(|| (!options.record).then(|| report.clone()));
+    let output = OutputOptions { save, record: options.record };
+    output.busy()?.iter().for_each(|busy| println!("{busy}"));
+    let program = options.program(root, Program::Dht);
+    let load_before = load();
+    let nodes = Nodes::start(&program, &report, options)?;
+    let mut rounds = Vec::new();
+    for clients in &options.clients {
+        let client = |_| {
+            let mut command = Command::new(&program);
+            command.arg("client").arg("--nodes").arg(&nodes.file);
+            command.args(["--placement", &options.placement.to_string()]);
+            command.args(["--value-size", &options.value_size.to_string()]);
+            command
+        };
+        let round = Round::run((0..*clients).map(client).collect(), options.count)?;
+        println!("{}", round.line());
+        rounds.push(round);
+    }
+    nodes.stop()?;
+    let environment = Environment::gather(root, &load_before, "scripts/scale");
+    output.publish(root, &table::results(options, &rounds), &environment, &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::FromArgMatches as _;
+
+    #[test]
+    fn record_is_refused_for_other_actions() {
+        let parser = Options::augment_args(clap::Command::new("scale"));
+        let matches = parser.get_matches_from(["scale", "report", "nowhere", "--record"]);
+        let options = Options::from_arg_matches(&matches).expect("the arguments are valid");
+        let why = run(Path::new("nowhere"), &options).expect_err("a report is not recorded");
+        assert!(why.starts_with("--record"), "{why}");
+    }
+}

@@ -1,0 +1,112 @@
+//! Starts and stops the servers of a step, and injects faults into its nodes.
+
+use super::machine::{Machine, RunningProgram, words};
+use super::programs::{Layout, metrics};
+use super::scenario::NodeEvent;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+/// The timeout for a server to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The servers of a step.
+pub(super) struct Cluster<'a> {
+    layout: Layout<'a>,
+    /// In the order of the layout's machines. A killed server is `None`.
+    servers: Vec<Option<RunningProgram>>,
+    /// Nodes that are cut off.
+    cut: Vec<usize>,
+}
+
+impl<'a> Cluster<'a> {
+    /// Starts all servers with empty data directories, and waits until the cluster is serving.
+    pub(super) fn start(
+        layout: Layout<'a>,
+        clients: &[Box<dyn Machine>],
+        folder: &Path,
+    ) -> Result<Self, String> {
+        if let Some(list) = layout.node_list() {
+            let file = folder.join("nodes.json");
+            fs::write(&file, list).map_err(|error| format!("{}: {error}", file.display()))?;
+            layout.nodes.iter().chain(clients).try_for_each(|machine| machine.copy(&file, "nodes.json"))?;
+        }
+        let mut servers = Vec::new();
+        for (number, machine) in layout.machines().enumerate() {
+            machine.run(&words("rm -rf data node.log"), READY_TIMEOUT)?;
+            servers.push(Some(machine.start(&layout.command(number), "node.log")?));
+        }
+        let mut new = Self { layout, servers, cut: Vec::new() };
+        // Check the front server first: if it failed to start, the nodes may wait for it forever.
+        (0..new.servers.len()).rev().try_for_each(|number| new.await_ready(number))?;
+        let serving = layout.await_serving();
+        // If a server has exited, its error is more useful than the others' failure to reach it.
+        new.servers.iter_mut().flatten().try_for_each(RunningProgram::check)?;
+        serving.map(|()| new)
+    }
+
+    fn await_ready(&mut self, number: usize) -> Result<(), String> {
+        let server = self.servers[number].as_mut().filter(|_| self.layout.prints_ready(number));
+        server.map_or(Ok(()), |server| server.line("READY ", READY_TIMEOUT).map(drop))
+    }
+
+    /// Applies an event to a node and returns a description of it.
+    pub(super) fn apply(&mut self, what: NodeEvent, node: usize) -> Result<String, String> {
+        let machine = &self.layout.nodes[node];
+        let mut signal = |signal: &str| match &mut self.servers[node] {
+            Some(started) => started.signal(signal),
+            None => Err(format!("node {node} is not running: it was killed earlier")),
+        };
+        let done = match what {
+            NodeEvent::Kill => {
+                signal("KILL")?;
+                self.servers[node] = None;
+                "killed"
+            }
+            NodeEvent::Stop => signal("STOP").map(|()| "stopped")?,
+            NodeEvent::Continue => signal("CONT").map(|()| "continued")?,
+            NodeEvent::Cut => {
+                self.cut.push(node);
+                machine.cut(true).map(|()| "cut off")?
+            }
+            NodeEvent::Join => machine.cut(false).map(|()| "joined again")?,
+            NodeEvent::Restart => {
+                self.servers[node] = None;
+                self.servers[node] = Some(machine.start(&self.layout.command(node), "node.log")?);
+                self.await_ready(node)?;
+                "started again"
+            }
+        };
+        Ok(format!("node {node} {done}"))
+    }
+
+    /// Returns the machine and PID of each running server.
+    pub(super) fn running(&self) -> impl Iterator<Item = (&'a dyn Machine, u32)> {
+        self.layout
+            .machines()
+            .zip(&self.servers)
+            .filter_map(|(machine, server)| Some((machine, server.as_ref()?.pid)))
+    }
+
+    /// Stops the servers, saves their metrics and logs in `folder`, and returns the file names.
+    pub(super) fn stop(self, folder: &Path) -> Result<Vec<String>, String> {
+        // Restore all links for the next step.
+        self.cut.iter().try_for_each(|node| self.layout.nodes[*node].cut(false))?;
+        let mut files = Vec::new();
+        for machine in self.layout.with_metrics() {
+            let file = format!("{}.metrics", machine.name());
+            // A killed server has no metrics.
+            if metrics(machine).is_ok_and(|text| fs::write(folder.join(&file), text).is_ok()) {
+                files.push(file);
+            }
+        }
+        for (machine, server) in self.layout.machines().zip(self.servers) {
+            let (ended, file) =
+                (server.map_or(Ok(()), RunningProgram::stop), format!("{}.log", machine.name()));
+            machine.fetch("node.log", &folder.join(&file))?;
+            files.push(file);
+            ended?;
+        }
+        Ok(files)
+    }
+}

@@ -1,0 +1,96 @@
+//! Calls the `aws` command line and explains its errors.
+//!
+//! `aws` handles credentials, endpoints and retries. It retries throttled calls with exponential backoff.
+
+use serde_json::Value;
+use std::process::{Command, Stdio};
+
+/// The default for `AWS_MAX_ATTEMPTS`. The attempts span about a minute.
+const ATTEMPTS: &str = "8";
+
+/// Returns an `aws` command that is terminated when this process exits, so that it sends no requests afterwards.
+fn command(words: &[String]) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "TERM", "aws"]).args(words).stdin(Stdio::null());
+    command.env("AWS_RETRY_MODE", "standard").env("AWS_PAGER", "");
+    if std::env::var_os("AWS_MAX_ATTEMPTS").is_none() {
+        command.env("AWS_MAX_ATTEMPTS", ATTEMPTS);
+    }
+    command
+}
+
+/// Runs `aws` and returns its output.
+pub(super) fn text(words: &[String]) -> Result<String, String> {
+    let done = command(words).output();
+    let done = done.map_err(|error| format!("setpriv (util-linux), which starts `aws`: {error}"))?;
+    match (done.status.success(), done.status.code()) {
+        (true, _) => Ok(String::from_utf8_lossy(&done.stdout).trim().to_owned()),
+        (false, Some(127)) => {
+            Err("the `aws` command line is not installed; run pip install awscli".to_owned())
+        }
+        (false, _) => Err(explain(&String::from_utf8_lossy(&done.stderr))),
+    }
+}
+
+/// Runs `aws` and parses its output as JSON.
+pub(super) fn json(words: &[String]) -> Result<Value, String> {
+    let words = [words, &["--output".to_owned(), "json".to_owned()]].concat();
+    serde_json::from_str(&text(&words)?).map_err(|error| format!("aws {}: {error}", words[..2].join(" ")))
+}
+
+/// Formats a call as a shell command line.
+pub(super) fn shell_line(words: &[String]) -> String {
+    let is_plain =
+        |word: &str| word.chars().all(|each| each.is_ascii_alphanumeric() || "-_.:/=,".contains(each));
+    let quote = |word: &String| if is_plain(word) { word.clone() } else { format!("'{word}'") };
+    format!("aws {}", words.iter().map(quote).collect::<Vec<_>>().join(" "))
+}
+
+/// Returns the last line of an `aws` error, preceded by advice if the error code is known.
+fn explain(stderr: &str) -> String {
+    let message = stderr
+        .lines()
+        .map(str::trim)
+        .rfind(|line| !line.is_empty())
+        .unwrap_or("aws printed no error message");
+    let code =
+        message.split_once('(').and_then(|(_, rest)| rest.split_once(')')).map_or("", |(code, _)| code);
+    let advice = match code {
+        "InsufficientInstanceCapacity" | "InsufficientHostCapacity" => {
+            "too few machines of this type are free: try later, another --machine-type or another --region"
+        }
+        "RequestLimitExceeded" | "Throttling" | "ThrottlingException" => {
+            "requests were still throttled after several retries: try later"
+        }
+        "VcpuLimitExceeded" | "InstanceLimitExceeded" => {
+            "the account's instance quota is too low: use fewer machines, or request a higher quota"
+        }
+        "AuthFailure" | "UnauthorizedOperation" | "InvalidClientTokenId" => {
+            "the account's credentials do not permit this call: see `aws configure`"
+        }
+        _ => return message.to_owned(),
+    };
+    format!("{advice} ({message})")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn special_characters_are_quoted() {
+        assert_eq!(shell_line(&["ec2".to_owned(), "Tags=[{Key=a}]".to_owned()]), "aws ec2 'Tags=[{Key=a}]'");
+    }
+
+    #[test]
+    fn known_errors_get_advice() {
+        let message = "\nAn error occurred (InsufficientInstanceCapacity) when calling the RunInstances operation: None.\n";
+        assert!(
+            explain(message).starts_with("too few machines of this type are free"),
+            "{}",
+            explain(message)
+        );
+        assert_eq!(explain("\nUnable to locate credentials\n"), "Unable to locate credentials");
+        assert_eq!(explain(""), "aws printed no error message");
+    }
+}

@@ -1,0 +1,109 @@
+//! The results of a run. They are saved as `findings.json`, from which the report can be regenerated on any machine.
+
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+
+/// The file's name in the folder of a run.
+pub(crate) const FILE: &str = "findings.json";
+
+/// The results of all steps, and the machines that they ran on.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// The scenario's name, such as `classic`.
+    pub(crate) scenario: String,
+    pub(crate) question: String,
+    /// The value of `--on`: `here`, `ec2` or a hosts file.
+    pub(crate) on: String,
+    /// The date, commit, command and CPU, as one line for the end of the report.
+    pub(crate) environment: String,
+    pub(crate) machines: Vec<MachineInfo>,
+    pub(crate) steps: Vec<Step>,
+}
+
+/// The description of one machine.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct MachineInfo {
+    pub(crate) name: String,
+    /// `node`, `front` or `client`.
+    pub(crate) role: String,
+    pub(crate) address: String,
+    pub(crate) cores: u16,
+    pub(crate) processor: String,
+    pub(crate) kernel: String,
+    /// The offset of its clock from ours. `clock_known_to_ms` is the uncertainty of that offset.
+    pub(crate) clock_ahead_ms: f64,
+    pub(crate) clock_known_to_ms: f64,
+    /// The warnings from `doctor`.
+    pub(crate) advice: Vec<String>,
+}
+
+/// The results for one number of nodes, cores and clients.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Step {
+    pub(crate) nodes: usize,
+    /// Cores per node.
+    pub(crate) cores: u16,
+    pub(crate) clients: usize,
+    /// Total operations per second over the whole measurement.
+    pub(crate) per_second: f64,
+    /// One entry per kind: the phases `put`, `get` and `del`, or `all` for a mixed load.
+    pub(crate) operations: Vec<Operation>,
+    /// The reasons why the result is invalid, such as a saturated load generator. Empty if it is valid.
+    pub(crate) doubts: Vec<String>,
+    /// The events during the step.
+    pub(crate) events: Vec<Event>,
+    /// Operations in each second of the measurement, if known.
+    pub(crate) timeline: Vec<f64>,
+    /// The CPU usage of each server.
+    pub(crate) time: Vec<Time>,
+    /// Paths relative to the run's directory: logs, metrics, loadgen's results and stacks (`NODE.folded`).
+    pub(crate) files: Vec<String>,
+}
+
+/// The totals for one kind of operation, over all clients.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Operation {
+    pub(crate) kind: String,
+    pub(crate) count: u64,
+    pub(crate) seconds: f64,
+    pub(crate) per_second: f64,
+    pub(crate) average_us: Option<f64>,
+    pub(crate) p50_us: Option<f64>,
+    pub(crate) p99_us: Option<f64>,
+    pub(crate) errors: u64,
+}
+
+/// An event during a step.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Event {
+    /// Seconds since the measurement began.
+    pub(crate) second: f64,
+    /// A description, such as `node 1 killed`.
+    pub(crate) what: String,
+}
+
+/// The CPU usage of one machine.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Time {
+    pub(crate) machine: String,
+    /// Utilization of the cores that it may use, from 0 to 1.
+    pub(crate) busy: f64,
+    /// Each group's share of the samples, from 0 to 1. Empty without `perf`.
+    pub(crate) groups: Vec<(String, f64)>,
+}
+
+impl Findings {
+    /// Reads the findings from a run's directory.
+    pub(crate) fn read(folder: &Path) -> Result<Self, String> {
+        let file = folder.join(FILE);
+        let text = std::fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        serde_json::from_str(&text).map_err(|error| format!("{}: {error}", file.display()))
+    }
+
+    /// Writes the findings to a run's directory.
+    pub(crate) fn write(&self, folder: &Path) -> Result<(), String> {
+        let file = folder.join(FILE);
+        let text = serde_json::to_string_pretty(self).map_err(|error| error.to_string())?;
+        std::fs::write(&file, text + "\n").map_err(|error| format!("{}: {error}", file.display()))
+    }
+}

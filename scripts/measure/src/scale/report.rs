@@ -1,0 +1,124 @@
+//! Writes the report of a run as a self-contained HTML file, and prints it as text.
+//!
+//! Both are generated only from `findings.json` and the stack files next to it, so they can be regenerated on any
+//! machine. That data comes from other machines and is not trusted: it is escaped, and no file outside the run's
+//! directory is opened.
+
+mod chart;
+mod curve;
+mod fit;
+mod page;
+pub(crate) mod published;
+mod tables;
+mod text;
+
+use super::findings::Findings;
+use crate::flamegraph;
+use curve::Over;
+use std::path::{Component, Path, PathBuf};
+
+/// The file's name in the folder of a run.
+const FILE: &str = "report.html";
+/// The extension of stack files.
+const STACKS: &str = ".folded";
+
+/// Prints the findings in `folder`, writes the HTML report there, and returns its path.
+pub(crate) fn write(folder: &Path) -> Result<PathBuf, String> {
+    let findings = Findings::read(folder)?;
+    let curves = Over::main(&findings.steps);
+    println!("{}", text::text(&findings, &curves));
+    let file = folder.join(FILE);
+    let page = page::page(&findings, &curves, &flames(folder, &findings)?);
+    std::fs::write(&file, page).map_err(|error| format!("{}: {error}", file.display()))?;
+    Ok(file)
+}
+
+/// Draws the flame graphs of the last step that has stacks. Those of all steps would be too much for one page.
+fn flames(folder: &Path, findings: &Findings) -> Result<Vec<page::Flame>, String> {
+    let stacks = |files: &[String]| -> Vec<String> {
+        files.iter().filter(|file| file.ends_with(STACKS)).cloned().collect()
+    };
+    let all = findings.steps.iter().rev().map(|step| stacks(&step.files));
+    all.into_iter()
+        .find(|files| !files.is_empty())
+        .unwrap_or_default()
+        .into_iter()
+        .map(|file| {
+            let is_within = Path::new(&file).components().all(|part| matches!(part, Component::Normal(_)));
+            if !is_within {
+                return Err(format!("{file}: the path is outside the run's directory"));
+            }
+            let path = folder.join(&file);
+            let folded =
+                std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let name = file.trim_end_matches(STACKS).to_owned();
+            let picture = flamegraph::drawn(&folded, &name);
+            Ok((name, picture))
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::findings::{Event, Operation, Step, Time};
+    use super::*;
+
+    /// Returns four steps on a curve. The last also has events, a timeline and CPU usage.
+    fn findings() -> Findings {
+        let operation = |rate: f64| Operation {
+            kind: "all".into(),
+            count: 1000,
+            seconds: 1.0,
+            per_second: rate,
+            p50_us: Some(100.0),
+            p99_us: Some(900.0),
+            ..Operation::default()
+        };
+        let step = |(nodes, rate): (usize, f64)| Step {
+            nodes,
+            cores: 1,
+            clients: nodes,
+            per_second: rate,
+            operations: vec![operation(rate)],
+            ..Step::default()
+        };
+        let mut steps: Vec<Step> = [(1, 1000.0), (2, 1900.0), (4, 3500.0), (8, 5600.0)].map(step).into();
+        steps[3].events = vec![Event { second: 2.0, what: "node <1> killed".into() }];
+        steps[3].timeline = vec![5600.0; 4];
+        steps[3].time =
+            vec![Time { machine: "node-0".into(), busy: 0.9, groups: vec![("kernel".into(), 0.6)] }];
+        Findings { scenario: "grow".into(), question: "Does it?".into(), steps, ..Findings::default() }
+    }
+
+    #[test]
+    fn page_and_text_report_the_same_results() {
+        let findings = findings();
+        let curves = Over::main(&findings.steps);
+        let (page, text) = (page::page(&findings, &curves, &[]), text::text(&findings, &curves));
+        for words in ["5,600", "70 %", "Next doubling, 16 nodes", "Peak of 5,600 operations/s with 8 nodes"] {
+            assert!(page.contains(words) && text.contains(words), "{words}: {text}");
+        }
+        assert!(page.contains("node &lt;1&gt; killed") && text.contains("node <1> killed"));
+        for outside in ["http:", "https:", "<script", "url(", "@import", "src="] {
+            assert!(!page.contains(outside), "{outside}");
+        }
+    }
+
+    #[test]
+    fn stack_files_outside_the_run_are_refused() {
+        let mut findings = findings();
+        findings.steps[0].files = vec!["../other.folded".into()];
+        assert!(
+            flames(Path::new("."), &findings)
+                .expect_err("it is outside")
+                .contains("outside the run's directory")
+        );
+    }
+
+    #[test]
+    fn run_without_steps_has_a_report() {
+        let findings = Findings::default();
+        assert!(page::page(&findings, &[], &[]).contains("No step is valid"));
+        assert!(text::text(&findings, &[]).contains("No step is valid"));
+    }
+}

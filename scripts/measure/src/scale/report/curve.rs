@@ -1,0 +1,150 @@
+//! Groups the steps of a run into curves. The steps of a curve differ only in their number of nodes, cores or clients.
+//!
+//! The number of clients usually grows with the number of nodes. It therefore separates curves only if the same nodes
+//! were measured with different numbers of clients.
+
+use super::super::findings::Step;
+use super::fit::Fit;
+use crate::named::named;
+use std::collections::BTreeMap;
+
+named! {
+    /// The quantity that varies along a curve.
+    pub(super) enum Over {
+        Nodes = "nodes",
+        Cores = "cores per node",
+        Clients = "clients",
+    }
+}
+
+/// Steps sorted by the varying quantity.
+pub(super) struct Curve<'a> {
+    pub(super) over: Over,
+    /// A label for the quantities that are fixed, such as `2 cores`. Empty if there is only one curve.
+    pub(super) with: String,
+    pub(super) steps: Vec<&'a Step>,
+}
+
+impl Over {
+    pub(super) fn of(self, step: &Step) -> f64 {
+        match self {
+            Self::Nodes => step.nodes as f64,
+            Self::Cores => f64::from(step.cores),
+            Self::Clients => step.clients as f64,
+        }
+    }
+
+    /// Returns all curves over this quantity. There are none if it never varies.
+    pub(super) fn curves(self, steps: &[Step]) -> Vec<Curve<'_>> {
+        let same_nodes = |one: &Step, other: &Step| (one.nodes, one.cores) == (other.nodes, other.cores);
+        let is_by_clients = steps
+            .iter()
+            .any(|one| steps.iter().any(|other| same_nodes(one, other) && one.clients != other.clients));
+        let mut groups: BTreeMap<[usize; 3], Vec<&Step>> = BTreeMap::new();
+        for step in steps {
+            let (cores, clients) = (usize::from(step.cores), if is_by_clients { step.clients } else { 0 });
+            let common = match self {
+                Self::Nodes => [0, cores, clients],
+                Self::Cores => [step.nodes, 0, clients],
+                Self::Clients => [step.nodes, cores, 0],
+            };
+            groups.entry(common).or_default().push(step);
+        }
+        let curves = groups.into_iter().map(|(common, mut steps)| {
+            steps.sort_by(|one, other| self.of(one).total_cmp(&self.of(other)));
+            Curve { over: self, with: in_common(common), steps }
+        });
+        let mut curves: Vec<Curve<'_>> = curves.filter(|curve| curve.first_n() < curve.last_n()).collect();
+        if let [alone] = &mut curves[..] {
+            alone.with.clear();
+        }
+        curves
+    }
+
+    /// Returns the curves over the first quantity that varies: nodes, then cores, then clients.
+    pub(super) fn main(steps: &[Step]) -> Vec<Curve<'_>> {
+        let all = [Self::Nodes, Self::Cores, Self::Clients].map(|over| over.curves(steps));
+        all.into_iter().find(|curves| !curves.is_empty()).unwrap_or_default()
+    }
+}
+
+fn in_common(common: [usize; 3]) -> String {
+    let known = common.into_iter().zip(["node", "core", "client"]).filter(|(count, _)| *count > 0);
+    known.map(|(count, name)| counted(count, name)).collect::<Vec<_>>().join(", ")
+}
+
+/// Formats a count with its noun: `1 node`, `2 nodes`.
+pub(super) fn counted(count: usize, name: &str) -> String {
+    format!("{count} {name}{}", if count == 1 { "" } else { "s" })
+}
+
+impl Curve<'_> {
+    fn first_n(&self) -> f64 {
+        self.steps.first().map_or(0.0, |step| self.over.of(step))
+    }
+
+    pub(super) fn last_n(&self) -> f64 {
+        self.steps.last().map_or(0.0, |step| self.over.of(step))
+    }
+
+    /// Returns N and operations per second for either the valid steps or the invalid ones.
+    pub(super) fn points(&self, valid: bool) -> Vec<(f64, f64)> {
+        let steps = self.steps.iter().filter(|step| step.doubts.is_empty() == valid);
+        steps.map(|step| (self.over.of(step), step.per_second)).collect()
+    }
+
+    /// Returns the throughput at `n` under linear scaling from the first valid step.
+    pub(super) fn ideal(&self, n: f64) -> Option<f64> {
+        let (first, rate) = *self.points(true).first()?;
+        Some(rate * n / first)
+    }
+
+    /// Returns a step's throughput as a fraction of the ideal, or `None` if the step is invalid.
+    pub(super) fn share_of_ideal(&self, step: &Step) -> Option<f64> {
+        let ideal = self.ideal(self.over.of(step))?;
+        (ideal > 0.0 && step.doubts.is_empty()).then(|| step.per_second / ideal)
+    }
+
+    pub(super) fn fit(&self) -> Option<Fit> {
+        Fit::of(&self.points(true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(nodes: usize, cores: u16, clients: usize, per_second: f64) -> Step {
+        Step { nodes, cores, clients, per_second, ..Step::default() }
+    }
+
+    /// Returns the quantity, label and values of N for each curve.
+    fn summary(steps: &[Step]) -> Vec<(Over, String, Vec<f64>)> {
+        let curves = Over::main(steps).into_iter();
+        curves.map(|c| (c.over, c.with.clone(), c.steps.iter().map(|s| c.over.of(s)).collect())).collect()
+    }
+
+    #[test]
+    fn a_curve_has_steps_that_differ_in_one_number() {
+        let more_nodes = [step(2, 1, 4, 0.0), step(1, 1, 2, 0.0)];
+        assert_eq!(summary(&more_nodes), [(Over::Nodes, String::new(), vec![1.0, 2.0])]);
+        let classic = [step(8, 1, 1, 0.0), step(8, 1, 2, 0.0), step(8, 1, 4, 0.0)];
+        assert_eq!(summary(&classic), [(Over::Clients, String::new(), vec![1.0, 2.0, 4.0])]);
+        let grid = [step(1, 1, 1, 0.0), step(2, 1, 2, 0.0), step(1, 2, 1, 0.0), step(2, 2, 2, 0.0)];
+        let expected =
+            [("1 core", 1), ("2 cores", 2)].map(|(with, _)| (Over::Nodes, with.to_owned(), vec![1.0, 2.0]));
+        assert_eq!(summary(&grid), expected);
+        assert!(summary(&[step(1, 1, 1, 0.0)]).is_empty() && summary(&[]).is_empty());
+    }
+
+    #[test]
+    fn invalid_steps_are_excluded() {
+        let mut steps = [step(1, 1, 1, 500.0), step(2, 1, 1, 100.0), step(4, 1, 1, 150.0)];
+        steps[0].doubts.push("the generator was the limit".to_owned());
+        let curves = Over::main(&steps);
+        assert_eq!(curves[0].share_of_ideal(&steps[2]), Some(0.75));
+        assert_eq!(curves[0].share_of_ideal(&steps[0]), None);
+        assert_eq!((curves[0].points(true).len(), curves[0].points(false).len()), (2, 1));
+        assert!(curves[0].fit().is_none());
+    }
+}

@@ -1,0 +1,237 @@
+//! Renders the report as one HTML file with inline CSS, no scripts and no external resources.
+
+use super::super::findings::{Findings, Step};
+use super::chart::{Chart, Kind, Line, escaped, figure};
+use super::curve::{Curve, Over};
+use super::{published, tables};
+use crate::peers::record::Table;
+use std::fmt::Write as _;
+
+/// The stylesheet that all our pages share.
+const KIT: &str = include_str!("../../../../../runtime/web/kit/kit.css");
+const OWN: &str = include_str!("page.css");
+/// The number of segments used to draw a fitted curve.
+const POINTS: u32 = 60;
+
+/// A flame graph's name and SVG.
+pub(super) type Flame = (String, String);
+
+pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) -> String {
+    let title = escaped(&findings.scenario);
+    let mut text = format!(
+        "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}: scaling</title>\n\
+         <style>\n{KIT}{OWN}</style>\n<header class=\"bar\"><h1>{title}</h1><span class=\"what\">{} On: {}.</span></header>\n\
+         <main>\n",
+        escaped(&findings.question),
+        escaped(&findings.on)
+    );
+    text += &panel(
+        "Result",
+        &format!("<p class=\"sentence\">{}</p>", escaped(&tables::headline(findings, curves))),
+    );
+    text += &charts(findings, curves);
+    text += &panel(
+        "Steps",
+        &(table(&tables::steps(findings, curves)) + &paragraphs("why", &tables::doubts(findings))),
+    );
+    if let Some(beside) = tables::beside_published(findings) {
+        let note = format!("Published: {}; {}.", published::WHAT, published::HOW);
+        text +=
+            &panel("Comparison with the published figures", &(table(&beside) + &paragraphs("note", &[note])));
+    }
+    text += &findings.steps.last().map(time).unwrap_or_default();
+    let timelines: String = findings.steps.iter().map(timeline).collect();
+    if !timelines.is_empty() {
+        let _ = writeln!(text, "<div class=\"side\">\n{timelines}</div>");
+    }
+    if !flames.is_empty() {
+        text += &panel("Flame graphs", &flames.iter().map(flame).collect::<String>());
+    }
+    if let Some(kinds) = tables::kinds(findings) {
+        text += &panel("By kind of operation", &table(&kinds));
+    }
+    let advice = findings
+        .machines
+        .iter()
+        .flat_map(|machine| machine.advice.iter().map(|advice| format!("{}: {advice}", machine.name)));
+    let machines = table(&tables::machines(findings)) + &paragraphs("note", &advice.collect::<Vec<_>>());
+    text += &panel("Machines", &machines);
+    text += &panel("How to run it again", &format!("<code>{}</code>", escaped(&findings.environment)));
+    text + "</main>\n</html>\n"
+}
+
+fn flame((name, picture): &Flame) -> String {
+    let name = escaped(name);
+    format!("<details><summary>{name}</summary><div class=\"scroll flame\">{picture}</div></details>\n")
+}
+
+fn panel(title: &str, inside: &str) -> String {
+    format!("<section class=\"panel\"><h2>{}</h2>\n{inside}</section>\n", escaped(title))
+}
+
+fn paragraphs(class: &str, lines: &[String]) -> String {
+    lines.iter().map(|line| format!("<p class=\"{class}\">{}</p>\n", escaped(line))).collect()
+}
+
+fn table(table: &Table) -> String {
+    // A column of numbers is one in which most cells begin with a digit.
+    let is_number = |at: usize| {
+        let numbers = table
+            .rows
+            .iter()
+            .filter(|row| row[at].starts_with(|first: char| first.is_ascii_digit() || first == '–'));
+        numbers.count() * 2 > table.rows.len()
+    };
+    let row = |cells: &mut dyn Iterator<Item = &str>, tag: &str| {
+        let cells = cells.enumerate().map(|(at, cell)| {
+            let class = if is_number(at) { " class=\"number\"" } else { "" };
+            format!("<{tag}{class}>{}</{tag}>", escaped(cell))
+        });
+        format!("<tr>{}</tr>\n", cells.collect::<String>())
+    };
+    let head = row(&mut table.columns.iter().copied(), "th");
+    let body: String =
+        table.rows.iter().map(|cells| row(&mut cells.iter().map(String::as_str), "td")).collect();
+    format!("<div class=\"scroll\"><table><thead>{head}</thead><tbody>{body}</tbody></table></div>\n")
+}
+
+/// Draws throughput and latency over the varying quantity, and also over cores if both nodes and cores vary.
+fn charts(findings: &Findings, curves: &[Curve<'_>]) -> String {
+    let mut text = "<div class=\"side\">\n".to_owned();
+    let cores = Over::Cores.curves(&findings.steps);
+    let both = tables::over(curves) == Over::Nodes && !cores.is_empty();
+    for curves in
+        [Some(curves), both.then_some(&cores[..])].into_iter().flatten().filter(|curves| !curves.is_empty())
+    {
+        let over = tables::over(curves);
+        let law: Vec<String> = curves.iter().flat_map(tables::law).collect();
+        let rates = rates(curves, tables::is_classic(findings)).draw() + &paragraphs("note", &law);
+        text += &panel(&format!("Operations per second by {over}"), &rates);
+        text += &panel(&format!("Latency by {over}"), &latencies(curves).draw());
+    }
+    text + "</div>\n"
+}
+
+fn marks(curves: &[Curve<'_>]) -> Vec<f64> {
+    let all = curves.iter().flat_map(|curve| curve.steps.iter().map(|step| curve.over.of(step)));
+    let mut marks: Vec<f64> = all.collect();
+    marks.sort_by(f64::total_cmp);
+    marks.dedup();
+    marks
+}
+
+fn name(curve: &Curve<'_>, what: &str) -> String {
+    if curve.with.is_empty() { what.to_owned() } else { format!("{what}, {}", curve.with) }
+}
+
+fn rates(curves: &[Curve<'_>], is_classic: bool) -> Chart {
+    let mut lines = Vec::new();
+    let mut marks = marks(curves);
+    for (colour, curve) in curves.iter().enumerate() {
+        let line = |what, kind, points| Line { name: name(curve, what), colour, kind, points };
+        lines.push(line("measured", Kind::Measured, curve.points(true)));
+        if !curve.points(false).is_empty() {
+            lines.push(line("does not count", Kind::Invalid, curve.points(false)));
+        }
+        if let Some(fit) = curve.fit() {
+            let (first, next) = (curve.points(true)[0].0, curve.last_n() * 2.0);
+            let n = |at: u32| first + (next - first) * f64::from(at) / f64::from(POINTS);
+            let points = (0..=POINTS).map(|at| (n(at), fit.at(n(at)))).collect();
+            lines.push(line("fitted", Kind::Expected, points));
+            marks.push(next);
+        }
+    }
+    // Draw the ideal only for the first curve, because more lines would be mistaken for measurements.
+    if let Some((curve, last)) = curves.first().map(|curve| (curve, curve.last_n())) {
+        let points: Vec<_> = [0.0, last].into_iter().filter_map(|n| Some((n, curve.ideal(n)?))).collect();
+        lines.push(Line { name: name(curve, "ideal"), colour: 2, kind: Kind::Expected, points });
+    }
+    if is_classic && tables::over(curves) == Over::Clients {
+        let points = published::RATES.map(|(clients, rate)| (clients as f64, rate)).to_vec();
+        lines.push(Line { name: "published".to_owned(), colour: 3, kind: Kind::Measured, points });
+    }
+    marks.dedup();
+    let x_label = tables::over(curves).to_string();
+    Chart { x_label, y_label: "operations/s", is_log: false, marks, lines, events: Vec::new() }
+}
+
+fn latencies(curves: &[Curve<'_>]) -> Chart {
+    let mut lines = Vec::new();
+    // With several curves, draw only p99 for each. Use the average only if there are no percentiles.
+    let has_p99 = |step: &&Step| tables::slowest_ms(step, |kind| kind.p99_us).is_some();
+    let has_p99 = curves.iter().any(|curve| curve.steps.iter().any(has_p99));
+    for curve in curves {
+        let points = |latency| {
+            let steps = curve.steps.iter();
+            steps
+                .filter_map(move |step| Some((curve.over.of(step), tables::slowest_ms(step, latency)?)))
+                .collect()
+        };
+        let each: Vec<(&str, Vec<(f64, f64)>)> = match (has_p99, curves.len()) {
+            (false, _) => vec![("average", points(|kind| kind.average_us))],
+            (true, 1) => vec![("p50", points(|kind| kind.p50_us)), ("p99", points(|kind| kind.p99_us))],
+            (true, _) => vec![("p99", points(|kind| kind.p99_us))],
+        };
+        for (what, points) in each {
+            lines.push(Line { name: name(curve, what), colour: lines.len(), kind: Kind::Measured, points });
+        }
+    }
+    let x_label = tables::over(curves).to_string();
+    Chart { x_label, y_label: "ms", is_log: true, marks: marks(curves), lines, events: Vec::new() }
+}
+
+/// Renders the CPU usage of each machine.
+fn time(step: &Step) -> String {
+    if step.time.is_empty() {
+        return String::new();
+    }
+    let bar = |name: &str, share: f64| {
+        format!(
+            "<div class=\"row\"><span>{}</span><div class=\"track\"><div class=\"fill\" style=\"width:{:.1}%\"></div></div>\
+             <span class=\"figure\">{}</span></div>\n",
+            escaped(name),
+            share.clamp(0.0, 1.0) * 100.0,
+            tables::percent(share)
+        )
+    };
+    let mut text = "<div class=\"side\">\n".to_owned();
+    for time in &step.time {
+        let mut bars = bar("busy", time.busy);
+        time.groups.iter().for_each(|(group, share)| bars += &bar(group, *share));
+        let _ =
+            writeln!(text, "<div><h3>{}</h3><div class=\"bars\">{bars}</div></div>", escaped(&time.machine));
+    }
+    let title = format!("CPU usage in the last step: {}", tables::size(step));
+    let note =
+        "Busy is the utilization of the machine's cores. The other bars are shares of the profile's samples."
+            .to_owned();
+    panel(&title, &(text + "</div>\n" + &paragraphs("note", &[note])))
+}
+
+/// Renders a step's throughput over time, with its events.
+fn timeline(step: &Step) -> String {
+    if step.events.is_empty() {
+        return String::new();
+    }
+    let points: Vec<(f64, f64)> =
+        step.timeline.iter().enumerate().map(|(at, rate)| (at as f64 + 0.5, *rate)).collect();
+    let events: Vec<(f64, String)> =
+        step.events.iter().zip(1..).map(|(event, number)| (event.second, format!("{number}"))).collect();
+    let notes = step.events.iter().zip(1..);
+    let notes =
+        notes.map(|(event, number)| format!("{number}: after {} s, {}", figure(event.second), event.what));
+    let line = Line { name: "in each second".to_owned(), colour: 0, kind: Kind::Timeline, points };
+    let last = events.iter().map(|(second, _)| *second).fold(step.timeline.len() as f64, f64::max);
+    let marks = (0..=5).map(|part| (last * f64::from(part) / 5.0).round()).collect();
+    let chart = Chart {
+        x_label: "seconds".to_owned(),
+        y_label: "operations/s",
+        is_log: false,
+        marks,
+        lines: vec![line],
+        events,
+    };
+    let title = format!("Timeline for {}", tables::size(step));
+    panel(&title, &(chart.draw() + &paragraphs("note", &notes.collect::<Vec<_>>())))
+}

@@ -1,0 +1,190 @@
+//! The tables and conclusions that the HTML and text reports share.
+
+use super::super::findings::{Findings, MachineInfo, Operation, Step};
+use super::chart::figure;
+use super::curve::{Curve, Over, counted};
+use super::published;
+use crate::peers::record::Table;
+
+/// Returns the highest value of a latency statistic among a step's kinds of operation, in ms.
+pub(super) fn slowest_ms(step: &Step, latency: fn(&Operation) -> Option<f64>) -> Option<f64> {
+    step.operations.iter().filter_map(latency).reduce(f64::max).map(|us| us / 1000.0)
+}
+
+fn or_dash(value: Option<f64>) -> String {
+    value.map_or_else(|| "–".to_owned(), figure)
+}
+
+pub(super) fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
+/// Builds one row per step, with its results and verdict.
+pub(super) fn steps(findings: &Findings, curves: &[Curve<'_>]) -> Table {
+    let share = |step: &Step| {
+        let curve = curves.iter().find(|curve| curve.steps.iter().any(|other| std::ptr::eq(*other, step)));
+        curve.and_then(|curve| curve.share_of_ideal(step)).map_or_else(|| "–".to_owned(), percent)
+    };
+    let errors = |step: &Step| step.operations.iter().map(|operation| operation.errors).sum::<u64>();
+    Table::of(
+        &findings.steps,
+        &[
+            ("nodes", &|step| step.nodes.to_string()),
+            ("cores each", &|step| step.cores.to_string()),
+            ("clients", &|step| step.clients.to_string()),
+            ("operations/s", &|step| figure(step.per_second)),
+            ("of ideal", &share),
+            ("average ms", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
+            ("p50 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p50_us))),
+            ("p99 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p99_us))),
+            ("errors", &|step| errors(step).to_string()),
+            ("verdict", &|step| if step.doubts.is_empty() { "counts" } else { "does not count" }.to_owned()),
+        ],
+    )
+}
+
+/// Builds one row per step and kind of operation, if any step has several kinds.
+pub(super) fn kinds(findings: &Findings) -> Option<Table> {
+    let rows: Vec<(&Step, &Operation)> =
+        findings.steps.iter().flat_map(|step| step.operations.iter().map(move |kind| (step, kind))).collect();
+    findings.steps.iter().any(|step| step.operations.len() > 1).then(|| {
+        Table::of(
+            &rows,
+            &[
+                ("nodes", &|(step, _)| step.nodes.to_string()),
+                ("clients", &|(step, _)| step.clients.to_string()),
+                ("kind", &|(_, kind)| kind.kind.clone()),
+                ("operations", &|(_, kind)| figure(kind.count as f64)),
+                ("seconds", &|(_, kind)| figure(kind.seconds)),
+                ("operations/s", &|(_, kind)| figure(kind.per_second)),
+                ("average ms", &|(_, kind)| or_dash(kind.average_us.map(|us| us / 1000.0))),
+                ("p99 ms", &|(_, kind)| or_dash(kind.p99_us.map(|us| us / 1000.0))),
+            ],
+        )
+    })
+}
+
+/// Compares our results with the published figures, if the scenario is the classic experiment.
+pub(super) fn beside_published(findings: &Findings) -> Option<Table> {
+    let phases = |step: &Step| {
+        let seconds = || step.operations.iter().map(|kind| kind.seconds);
+        let (least, most) = (seconds().fold(f64::INFINITY, f64::min), seconds().fold(0.0, f64::max));
+        format!("{} to {}", figure(least), figure(most))
+    };
+    is_classic(findings).then(|| {
+        Table::of(
+            &findings.steps,
+            &[
+                ("clients", &|step| step.clients.to_string()),
+                ("operations/s", &|step| figure(step.per_second)),
+                ("published", &|step| or_dash(published::rate(step.clients))),
+                ("seconds per phase", &phases),
+                ("published", &|_| "47 to 54".to_owned()),
+                ("average ms", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
+                ("published", &|_| "about 0.5".to_owned()),
+            ],
+        )
+    })
+}
+
+pub(super) fn is_classic(findings: &Findings) -> bool {
+    findings.scenario.starts_with("classic")
+}
+
+pub(super) fn machines(findings: &Findings) -> Table {
+    let clock = |machine: &MachineInfo| {
+        format!("{} ± {}", figure(machine.clock_ahead_ms), figure(machine.clock_known_to_ms))
+    };
+    Table::of(
+        &findings.machines,
+        &[
+            ("machine", &|machine| machine.name.clone()),
+            ("role", &|machine| machine.role.clone()),
+            ("address", &|machine| machine.address.clone()),
+            ("cores", &|machine| machine.cores.to_string()),
+            ("processor", &|machine| machine.processor.clone()),
+            ("kernel", &|machine| machine.kernel.clone()),
+            ("clock ahead ms", &clock),
+        ],
+    )
+}
+
+/// Describes the size of a step, such as `2 nodes of 1 core, 4 clients`.
+pub(super) fn size(step: &Step) -> String {
+    let (nodes, cores) = (counted(step.nodes, "node"), counted(usize::from(step.cores), "core"));
+    format!("{nodes} of {cores}, {}", counted(step.clients, "client"))
+}
+
+/// Lists the reasons why steps are invalid.
+pub(super) fn doubts(findings: &Findings) -> Vec<String> {
+    let lines = |step: &Step| {
+        step.doubts
+            .iter()
+            .map(|invalid_reason| format!("{}: {invalid_reason}", size(step)))
+            .collect::<Vec<_>>()
+    };
+    findings.steps.iter().flat_map(lines).collect()
+}
+
+/// Describes the fitted curve and its predictions.
+pub(super) fn law(curve: &Curve<'_>) -> Vec<String> {
+    let (over, with) =
+        (curve.over, if curve.with.is_empty() { String::new() } else { format!("{}: ", curve.with) });
+    let Some(fit) = curve.fit() else {
+        let count = curve.points(true).len();
+        return vec![format!(
+            "{with}Fitting a curve needs three valid steps that differ in {over}; this run has {count}."
+        )];
+    };
+    let error = fit.error().map_or_else(
+        || "The curve passes exactly through the three steps, so its error is unknown.".to_owned(),
+        |error| format!("Its standard error is {:.1} % of the measured values.", error * 100.0),
+    );
+    let mut lines = vec![format!(
+        "{with}Universal scalability law, fitted by least squares: λ {} operations/s at N = 1, σ {:.4} (serial fraction), \
+         κ {:.6} (coordination cost per pair). {error}",
+        figure(fit.alone()),
+        fit.contention(),
+        fit.crosstalk()
+    )];
+    let next = curve.last_n() * 2.0;
+    let prediction = fit.predict(next);
+    let range = match prediction.range {
+        None => "with unknown uncertainty".to_owned(),
+        Some((low, high)) if high.is_finite() => {
+            format!("between {} and {} with 95 % probability", figure(low), figure(high))
+        }
+        Some((low, _)) => {
+            format!("above {} with 95 % probability; more steps would narrow the range", figure(low))
+        }
+    };
+    lines.push(format!(
+        "Next doubling, {next} {over}: {} operations/s, {range}.",
+        figure(prediction.per_second)
+    ));
+    lines.extend(
+        fit.peak_at().map(|most| format!("Throughput would peak at {most:.0} {over} and then decline.")),
+    );
+    lines
+}
+
+/// Summarizes the result in one sentence.
+pub(super) fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
+    let counting = findings.steps.iter().filter(|step| step.doubts.is_empty());
+    let Some(best) = counting.max_by(|one, other| one.per_second.total_cmp(&other.per_second)) else {
+        return "No step is valid; the reasons are below.".to_owned();
+    };
+    let shares = curves.iter().filter_map(|curve| {
+        let last = curve.steps.iter().rfind(|step| step.doubts.is_empty())?;
+        let share = percent(curve.share_of_ideal(last)?);
+        let with = if curve.with.is_empty() { String::new() } else { format!(" with {}", curve.with) };
+        Some(format!("; {share} of ideal at {} {}{with}", curve.over.of(last), curve.over))
+    });
+    let shares: String = shares.collect();
+    format!("Peak of {} operations/s with {}{shares}.", figure(best.per_second), size(best))
+}
+
+/// Returns the quantity that the curves vary, for titles.
+pub(super) fn over(curves: &[Curve<'_>]) -> Over {
+    curves.first().map_or(Over::Nodes, |curve| curve.over)
+}

@@ -1,0 +1,225 @@
+//! Runs a scenario: obtains and prepares the machines, runs each step with its events, writes the report and cleans up.
+
+use super::cluster::Cluster;
+use super::ec2::Ec2;
+use super::findings::{Event, Findings, Step};
+use super::here::{self, Here};
+use super::load::LoadRun;
+use super::machine::{Machine, Provider};
+use super::programs::Layout;
+use super::sampling::{client_saturation, node_busy, snapshot, stacks};
+use super::scenario::{Scenario, Size};
+use super::ssh::Hosts;
+use super::{Options, TAG, prepare, report};
+use crate::peers::record::{Environment, load};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
+
+/// Runs a scenario on the machines that `--on` selects.
+pub(super) fn run(root: &Path, named: &str, options: &Options) -> Result<(), String> {
+    let scenario = Scenario::read(root, named)?;
+    let tag = here::inside().unwrap_or_else(|| format!("{TAG}-{}", std::process::id()));
+    let mut provider: Box<dyn Provider> = match options.on.as_str() {
+        "here" => Box::new(Here),
+        "ec2" => Box::new(Ec2::new(&options.ec2)),
+        file => Box::new(Hosts::read(Path::new(file))?),
+    };
+    if options.dry_run {
+        println!("{}", provider.plan(&scenario.wanted(&tag))?);
+        return Ok(());
+    }
+    if here::inside().is_none() {
+        options.build(root, &[&scenario.program.to_string(), "loadgen"])?;
+        if options.on == "here" {
+            return here::enter(&tag);
+        }
+    }
+    let load_before = load();
+    let machines = provider.machines(&scenario.wanted(&tag));
+    let found =
+        machines.and_then(|machines| Run::new(root, &scenario, options, &machines)?.all(&load_before));
+    // Release the machines even if the run failed. If both fail, report the run's error.
+    let ended = provider.end();
+    found.and(ended)
+}
+
+/// A run whose machines are available.
+struct Run<'a> {
+    root: &'a Path,
+    scenario: &'a Scenario,
+    on: &'a str,
+    program: PathBuf,
+    loadgen: PathBuf,
+    folder: PathBuf,
+    nodes: &'a [Box<dyn Machine>],
+    front: Option<&'a dyn Machine>,
+    clients: &'a [Box<dyn Machine>],
+    machines: &'a [Box<dyn Machine>],
+}
+
+impl<'a> Run<'a> {
+    fn new(
+        root: &'a Path,
+        scenario: &'a Scenario,
+        options: &'a Options,
+        machines: &'a [Box<dyn Machine>],
+    ) -> Result<Self, String> {
+        let program = options.program(root, scenario.program);
+        let loadgen = options.loadgen.clone().unwrap_or_else(|| program.with_file_name("loadgen"));
+        let default_folder = || root.join("report/scale").join(&scenario.name);
+        let folder = options.save.clone().unwrap_or_else(default_folder);
+        fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        let wanted = scenario.wanted("");
+        let (servers, clients) = machines.split_at(wanted.servers());
+        let (nodes, front) = (&servers[..wanted.nodes], servers.get(wanted.nodes).map(|front| &**front));
+        Ok(Self {
+            root,
+            scenario,
+            on: &options.on,
+            program,
+            loadgen,
+            folder,
+            nodes,
+            front,
+            clients,
+            machines,
+        })
+    }
+
+    fn all(&self, load_before: &str) -> Result<(), String> {
+        let (file, password) = prepare::password(&self.folder)?;
+        let name = self.scenario.program.to_string();
+        let files = [
+            (self.program.clone(), name.as_str()),
+            (self.loadgen.clone(), "loadgen"),
+            (file.clone(), "password"),
+        ];
+        let prepared = prepare::all(self.machines, self.scenario, &files);
+        let steps = prepared.and_then(|machines| {
+            let steps = self.scenario.steps.iter().enumerate();
+            let steps = steps.map(|(number, size)| self.step(number, *size, &password));
+            Ok((machines, steps.collect::<Result<Vec<Step>, String>>()?))
+        });
+        let _ = fs::remove_file(file);
+        let (machines, steps) = steps?;
+        let findings = Findings {
+            scenario: self.scenario.name.clone(),
+            question: self.scenario.question.clone(),
+            on: self.on.to_owned(),
+            environment: Environment::gather(self.root, load_before, "scripts/scale").line(),
+            machines,
+            steps,
+        };
+        findings.write(&self.folder)?;
+        println!("\n{}", report::write(&self.folder)?.display());
+        Ok(())
+    }
+
+    /// Starts the nodes, applies the load and the planned events, and collects the results.
+    fn step(&self, number: usize, size: Size, password: &str) -> Result<Step, String> {
+        println!(
+            "step {}: nodes {}, cores each {}, clients {}",
+            number + 1,
+            size.nodes,
+            size.cores,
+            size.clients
+        );
+        let within = format!("step-{}", number + 1);
+        let folder = self.folder.join(&within);
+        fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        let clients = &self.clients[..size.clients];
+        let layout = Layout {
+            scenario: self.scenario,
+            cores: size.cores,
+            nodes: &self.nodes[..size.nodes],
+            front: self.front,
+        };
+        let mut cluster = Cluster::start(layout, clients, &folder)?;
+        let load_run = LoadRun { layout, clients, password, folder: &folder };
+        let mut step = self.measure(&load_run, &mut cluster, size, &folder)?;
+        step.files.extend(cluster.stop(&folder)?);
+        step.files.iter_mut().for_each(|file| *file = format!("{within}/{file}"));
+        Ok(Step { nodes: size.nodes, cores: size.cores, clients: size.clients, ..step })
+    }
+
+    fn measure(
+        &self,
+        load_run: &LoadRun<'_>,
+        cluster: &mut Cluster<'_>,
+        size: Size,
+        folder: &Path,
+    ) -> Result<Step, String> {
+        let running: Vec<(&dyn Machine, u32)> = cluster.running().collect();
+        let snapshots = || {
+            let nodes = running.iter().map(|(machine, pid)| snapshot(*machine, Some(*pid)));
+            nodes
+                .chain(load_run.clients.iter().map(|client| snapshot(&**client, None)))
+                .collect::<Result<Vec<_>, _>>()
+        };
+        std::thread::scope(|scope| {
+            let (began_sender, began_receiver) = channel();
+            let load =
+                scope.spawn(move || load_run.run(|seconds| began_sender.send(seconds).unwrap_or_default()));
+            let began = began_receiver.recv();
+            let (start, before) = (Instant::now(), snapshots()?);
+            let mut events = Vec::new();
+            let mut sampled = Vec::new();
+            if let Ok(seconds) = began {
+                if self.scenario.flame_graphs {
+                    for (machine, pid) in running.iter().copied() {
+                        sampled
+                            .push(scope.spawn(move || stacks(machine, pid, seconds, &self.program, folder)));
+                    }
+                }
+                events = self.apply_events(cluster, start)?;
+            }
+            // If the duration is known, take the snapshots exactly at its end, because loadgen keeps running for a
+            // while to write its results.
+            let over = match began {
+                Ok(Some(seconds)) => {
+                    std::thread::sleep(Duration::from_secs_f64(seconds).saturating_sub(start.elapsed()));
+                    Some(snapshots()?)
+                }
+                _ => None,
+            };
+            let mut step = load.join().map_err(|_| "the load's thread failed".to_owned())??;
+            let after = over.map_or_else(snapshots, Ok)?;
+            step.events = events;
+            let pairs = || before.iter().zip(&after);
+            let busy = running.iter().zip(pairs());
+            step.time =
+                busy.filter_map(|((machine, _), (a, b))| node_busy(*machine, size.cores, a, b)).collect();
+            let clients = load_run.clients.iter().zip(pairs().skip(running.len()));
+            step.doubts
+                .extend(clients.filter_map(|(client, (a, b))| client_saturation(&**client, a, b)).next());
+            for (stacks, (machine, _)) in sampled.into_iter().zip(&running) {
+                match stacks.join().map_err(|_| "a sampling thread failed".to_owned())? {
+                    Ok(groups) => {
+                        step.files.push(format!("{}.folded", machine.name()));
+                        let time = step.time.iter_mut().find(|time| time.machine == machine.name());
+                        time.into_iter().for_each(|time| time.groups.clone_from(&groups));
+                    }
+                    Err(why) => println!("no flame graph of {}: {why}", machine.name()),
+                }
+            }
+            Ok(step)
+        })
+    }
+
+    /// Applies each planned event at its scheduled time.
+    fn apply_events(&self, cluster: &mut Cluster<'_>, start: Instant) -> Result<Vec<Event>, String> {
+        let mut planned: Vec<_> = self.scenario.events.iter().collect();
+        planned.sort_by(|one, other| one.second.total_cmp(&other.second));
+        let mut events = Vec::new();
+        for event in planned {
+            std::thread::sleep(Duration::from_secs_f64(event.second).saturating_sub(start.elapsed()));
+            let second = start.elapsed().as_secs_f64();
+            let what = cluster.apply(event.what, event.node)?;
+            println!("{second:.1} s: {what}");
+            events.push(Event { second, what });
+        }
+        Ok(events)
+    }
+}

@@ -1,0 +1,248 @@
+//! Machines reached by `ssh`: those listed in a file (`--on hosts.toml`) and rented EC2 instances.
+//!
+//! Each machine has a directory for the run. A remote shell waits for its input to close, which happens however this
+//! process ends. It then stops every process still running in that directory and removes the directory.
+
+use super::machine::{Machine, Provider, Wanted};
+use serde::Deserialize;
+use std::io::{BufRead as _, BufReader};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+/// The maximum number of machines on one host. With more, their ports would collide.
+const SHARING_MAX: u16 = 16;
+
+/// The connection details of a host.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Host {
+    pub(crate) name: String,
+    /// The address that the other machines use.
+    pub(crate) address: IpAddr,
+    /// The ssh destination: an address or a name from ~/.ssh/config. Defaults to `address`.
+    #[serde(default)]
+    pub(crate) ssh: String,
+    pub(crate) user: Option<String>,
+    pub(crate) port: Option<u16>,
+    /// The private key's file.
+    pub(crate) key: Option<PathBuf>,
+    /// A file in which new host keys are accepted and stored. Without it, the host must be in ~/.ssh/known_hosts.
+    pub(crate) known_hosts: Option<PathBuf>,
+    pub(crate) cores: u16,
+}
+
+/// A remote machine. Dropping it stops the run's processes there and removes the run's directory.
+pub(crate) struct SshMachine {
+    host: Host,
+    place: u16,
+    folder: String,
+    holder: Child,
+}
+
+/// The remote script that creates the directory, waits for EOF and cleans up. It treats every process whose working
+/// directory is that directory as part of the run.
+const HOLDER: &str = r#"trap '' HUP INT TERM
+mkdir -m 700 "$1" && cd / && echo READY || exit 1
+cat >/dev/null
+for signal in TERM TERM TERM TERM KILL; do
+  left=
+  for process in /proc/[0-9]*; do
+    [ "$(readlink "$process/cwd")" = "$1" ] && left=yes && kill -s "$signal" "${process#/proc/}"
+  done 2>/dev/null
+  [ -z "$left" ] && break
+  sleep 1
+done
+rm -rf "$1""#;
+
+impl SshMachine {
+    /// Connects to the host and creates a directory named after the run's tag.
+    pub(crate) fn new(host: Host, tag: &str) -> Result<Self, String> {
+        let folder = format!("/tmp/{tag}-{}", host.name);
+        let words = ["sh", "-c", HOLDER, "sh", &folder].map(quoted).join(" ");
+        let mut command = ssh(&host);
+        let holder = command.arg(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut holder = holder.map_err(|error| format!("ssh: {error}"))?;
+        let mut line = String::new();
+        let stdout = holder.stdout.take().expect("it is piped");
+        let _ = BufReader::new(stdout).read_line(&mut line);
+        let new = Self { host, place: 0, folder, holder };
+        match line.trim_end() {
+            "READY" => Ok(new),
+            _ => Err(format!("cannot use {} over ssh; see the error above", new.host.name)),
+        }
+    }
+}
+
+/// Returns whether the host accepts an ssh login, without printing errors.
+pub(crate) fn answers(host: &Host) -> bool {
+    let mut command = ssh(host);
+    command.arg("true").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.status().is_ok_and(|status| status.success())
+}
+
+impl Machine for SshMachine {
+    fn name(&self) -> &str {
+        &self.host.name
+    }
+
+    fn address(&self) -> IpAddr {
+        self.host.address
+    }
+
+    fn cores(&self) -> u16 {
+        self.host.cores
+    }
+
+    fn place(&self) -> u16 {
+        self.place
+    }
+
+    fn command(&self, words: &[String]) -> Command {
+        let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
+        let mut command = ssh(&self.host);
+        command.arg(format!("cd {} && exec {}", quoted(&self.folder), words.join(" ")));
+        command
+    }
+}
+
+impl Drop for SshMachine {
+    fn drop(&mut self) {
+        drop(self.holder.stdin.take());
+        let _ = self.holder.wait();
+    }
+}
+
+/// Returns an ssh command for `host`. It never prompts, and detects a dead connection within 15 s.
+fn ssh(host: &Host) -> Command {
+    let mut command = Command::new("ssh");
+    command.args(["-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "-o", "LogLevel=ERROR"]);
+    command.args(["-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3"]);
+    if let Some(port) = host.port {
+        command.args(["-p", &port.to_string()]);
+    }
+    if let Some(user) = &host.user {
+        command.args(["-l", user]);
+    }
+    if let Some(key) = &host.key {
+        command.args(["-o", "IdentitiesOnly=yes", "-i"]).arg(key);
+    }
+    if let Some(file) = &host.known_hosts {
+        command.args(["-o", "StrictHostKeyChecking=accept-new", "-o"]);
+        command.arg(format!("UserKnownHostsFile={}", file.display()));
+    }
+    let to = if host.ssh.is_empty() { host.address.to_string() } else { host.ssh.clone() };
+    command.args(["--", &to]);
+    command
+}
+
+/// Quotes a word for the shell.
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// The provider for a hosts file.
+pub(crate) struct Hosts {
+    hosts: Vec<Host>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HostsFile {
+    host: Vec<Host>,
+}
+
+impl Hosts {
+    /// Reads a hosts file.
+    pub(crate) fn read(file: &Path) -> Result<Self, String> {
+        let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let read: HostsFile =
+            toml::from_str(&text).map_err(|error| format!("{}: {error}", file.display()))?;
+        Ok(Self { hosts: read.host })
+    }
+
+    /// Returns each machine's host and its index on that host. If there are too few hosts, the servers share some and
+    /// the clients share the rest.
+    fn assign(&self, wanted: &Wanted) -> Result<Vec<(&Host, u16)>, String> {
+        let count = wanted.roles().count();
+        let hosts = &self.hosts[..self.hosts.len().min(count)];
+        if hosts.len() < 2 {
+            return Err(format!(
+                "nodes and clients need at least 2 hosts, but the file has {}",
+                self.hosts.len()
+            ));
+        }
+        let (of_servers, of_clients) = hosts.split_at((hosts.len() * wanted.servers() / count).max(1));
+        if let Some(Host { name, cores, .. }) = of_servers.iter().find(|host| host.cores < wanted.cores) {
+            return Err(format!("{name} has {cores} cores, and a node needs {}", wanted.cores));
+        }
+        let groups = [(of_servers, wanted.servers()), (of_clients, wanted.clients)].into_iter();
+        let assigned: Vec<_> = groups
+            .flat_map(|(hosts, count)| {
+                (0..count).map(move |number| (&hosts[number % hosts.len()], (number / hosts.len()) as u16))
+            })
+            .collect();
+        match assigned.iter().find(|(_, place)| *place >= SHARING_MAX) {
+            Some((host, _)) => Err(format!(
+                "more than {SHARING_MAX} nodes or clients would share {}: name more hosts",
+                host.name
+            )),
+            None => Ok(assigned),
+        }
+    }
+}
+
+impl Provider for Hosts {
+    fn plan(&self, wanted: &Wanted) -> Result<String, String> {
+        let lines = wanted.roles().zip(self.assign(wanted)?).map(|((role, _), (host, place))| {
+            let shared = if place > 0 { "; shared, because there are too few hosts" } else { "" };
+            format!("{role}: {} at {}, {} cores, by ssh{shared}", host.name, host.address, host.cores)
+        });
+        Ok(lines.collect::<Vec<_>>().join("\n"))
+    }
+
+    fn machines(&mut self, wanted: &Wanted) -> Result<Vec<Box<dyn Machine>>, String> {
+        println!("{}", self.plan(wanted)?);
+        let reach = |(host, place): (&Host, u16)| {
+            let name = if place == 0 { host.name.clone() } else { format!("{}+{place}", host.name) };
+            let mut machine = SshMachine::new(Host { name, ..host.clone() }, &wanted.tag)?;
+            machine.place = place;
+            Ok(Box::new(machine) as Box<dyn Machine>)
+        };
+        self.assign(wanted)?.into_iter().map(reach).collect()
+    }
+
+    /// Each machine cleans up when it is dropped.
+    fn end(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_quoted_for_the_remote_shell() {
+        assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
+    }
+
+    #[test]
+    fn hosts_are_shared_but_never_between_a_node_and_a_client() {
+        let assigned = |names: &str, nodes, clients| {
+            let host = |name| format!("[[host]]\nname = '{name}'\naddress = '10.0.0.1'\ncores = 2\n");
+            let file: HostsFile =
+                toml::from_str(&names.chars().map(host).collect::<String>()).expect("valid TOML");
+            let wanted = Wanted { tag: String::new(), nodes, cores: 1, has_front: false, clients };
+            let named = |(host, place): &(&Host, u16)| format!("{}{place}", host.name);
+            Hosts { hosts: file.host }
+                .assign(&wanted)
+                .map(|all| all.iter().map(named).collect::<Vec<_>>().join(" "))
+        };
+        assert_eq!(assigned("abcd", 2, 1).as_deref(), Ok("a0 b0 c0"));
+        assert_eq!(assigned("abcd", 4, 2).as_deref(), Ok("a0 b0 a1 b1 c0 d0"));
+        assert_eq!(assigned("ab", 1, 3).as_deref(), Ok("a0 b0 b1 b2"));
+        assert!(assigned("a", 1, 1).is_err_and(|why| why.contains("at least 2 hosts")));
+        assert!(assigned("ab", 17, 1).is_err_and(|why| why.contains("name more hosts")));
+    }
+}

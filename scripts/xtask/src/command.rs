@@ -1,0 +1,92 @@
+//! Runs programs under a time limit and turns their failures into error messages.
+
+use std::path::Path;
+use std::process::{Command, ExitStatus};
+
+/// The time limit for a build. It allows for a clean build on a slow machine.
+const BUILD_SECONDS_MAX: u32 = 3600;
+
+/// The time limit for a test program, script or tool. The slowest needs a few minutes.
+const TEST_SECONDS_MAX: u32 = 1800;
+
+/// The number of arguments of `timeout` that precede the program.
+const LIMIT_WORDS: usize = 3;
+
+/// The exit status of `timeout` when the limit was reached.
+const TIMED_OUT: i32 = 124;
+
+/// Applies `change` to `command` and returns it by value.
+pub fn with(mut command: Command, change: impl FnOnce(&mut Command) -> &mut Command) -> Command {
+    change(&mut command);
+    command
+}
+
+/// Returns a command that runs cargo in `folder`, with the time limit for builds.
+pub fn cargo(folder: &Path, words: &[&str]) -> Command {
+    let mut command =
+        limited(BUILD_SECONDS_MAX, &std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
+    // Cargo sets these variables for the programs that it runs. Passing them on would trigger needless rebuilds.
+    for name in std::env::vars().map(|(name, _)| name).filter(|name| name.starts_with("CARGO_PKG_")) {
+        command.env_remove(name);
+    }
+    command
+        .env_remove("CARGO_MANIFEST_DIR")
+        .env_remove("CARGO_MANIFEST_PATH")
+        .args(words)
+        .current_dir(folder);
+    command
+}
+
+/// Returns a command that runs `path` with the time limit for tests.
+pub fn program(path: &str) -> Command {
+    limited(TEST_SECONDS_MAX, path)
+}
+
+/// `--foreground` keeps the program in our process group, so that Ctrl-C stops it too.
+fn limited(seconds: u32, path: &str) -> Command {
+    let mut command = Command::new("timeout");
+    command.args(["--foreground", "--kill-after=10", &seconds.to_string(), path]);
+    command
+}
+
+/// Formats a command from this module for display, without the `timeout` prefix and the program's directory.
+pub fn command_line(command: &Command) -> String {
+    let words = command.get_args().skip(LIMIT_WORDS).map(|word| word.to_string_lossy().into_owned());
+    let mut words: Vec<String> = words.collect();
+    if let Some(program) = words.first_mut() {
+        *program = program.rsplit('/').next().unwrap_or_default().to_owned();
+    }
+    words.join(" ")
+}
+
+/// Prints the command and runs it to completion.
+///
+/// # Errors
+/// Fails if the command cannot be started, times out or exits with an error.
+pub fn run(mut command: Command) -> Result<(), String> {
+    let line = command_line(&command);
+    println!("$ {line}");
+    check_status(&line, command.status())
+}
+
+/// Checks the exit status of the command `line`.
+///
+/// # Errors
+/// Fails if the command could not be started, timed out or exited with an error.
+pub fn check_status(line: &str, status: std::io::Result<ExitStatus>) -> Result<(), String> {
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) if status.code() == Some(TIMED_OUT) => Err(format!("`{line}` timed out and was killed")),
+        Ok(status) => Err(format!("`{line}` ended with {status}")),
+        Err(error) => Err(format!("`{line}` could not be started: {error}")),
+    }
+}
+
+/// Merges several results into one.
+///
+/// # Errors
+/// Returns all error messages, one per line.
+pub fn combined(results: impl Iterator<Item = Result<(), String>>) -> Result<(), String> {
+    let failed: Vec<String> = results.filter_map(Result::err).collect();
+    if failed.is_empty() { Ok(()) } else { Err(failed.join("\n")) }
+}

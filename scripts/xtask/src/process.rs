@@ -1,0 +1,48 @@
+//! Finds programs, captures their output and reads their CPU time.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+/// The unit of the CPU times in /proc (`USER_HZ`).
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// Runs `command` to completion and returns its standard output.
+///
+/// # Errors
+/// Fails if the program cannot be started or exits with an error. The message includes its standard error.
+pub fn output(command: &mut Command) -> Result<String, String> {
+    let name = command.get_program().to_string_lossy().into_owned();
+    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{name}: {error}"))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(format!("{name}: {}", String::from_utf8_lossy(&output.stderr).trim())),
+    }
+}
+
+/// Looks up `program` in `PATH`.
+pub fn in_path(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
+}
+
+/// Returns user plus system time, in seconds, from the contents of /proc/PID/stat.
+///
+/// `field` is the number of the user time field in proc(5): 14 for the process itself, 16 for its terminated children.
+pub fn cpu_seconds(stat: &str, field: usize) -> Option<f64> {
+    // The process name may contain spaces and parentheses.
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let mut fields = after_name.split_whitespace().skip(field - 3).map(str::parse::<u64>);
+    Some((fields.next()?.ok()? + fields.next()?.ok()?) as f64 / TICKS_PER_SECOND)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpu_time_is_parsed_after_any_process_name() {
+        let stat = "9 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 250 50 100 0 20";
+        assert_eq!([cpu_seconds(stat, 14), cpu_seconds(stat, 16)], [Some(3.0), Some(1.0)]);
+        assert_eq!(cpu_seconds("9 (a) S 1", 14), None);
+    }
+}
