@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use xtask::command::{cargo, combined, program, run, with};
+use xtask::process::in_path;
 
 pub(super) fn check(root: &Path) -> Result<(), String> {
     combined(workspaces(root).iter().map(|folder| {
@@ -24,6 +25,17 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
 }
 
 pub(super) fn tool(root: &Path) -> Result<String, String> {
+    let prefix = root.join("target/tools/deny");
+    let installed = prefix.join("bin/cargo-deny");
+    if !installed.exists() && in_path("micromamba").is_some() {
+        // The download takes seconds and a build takes minutes. If it fails, the tool is built.
+        let create =
+            ["create", "--quiet", "--yes", "--channel", "conda-forge", "cargo-deny>=0.19", "--prefix"];
+        let _ = run(with(program("micromamba"), |command| command.args(create).arg(&prefix)));
+    }
+    if installed.exists() {
+        return Ok(installed.display().to_string());
+    }
     super::tool::path(root, "cargo-deny", "cargo-deny@0.20.2")
 }
 
