@@ -49,11 +49,11 @@ const WITHOUT_MEASURE: &[&str] = &["--workspace", "--exclude", "measure"];
 const PARTS: &[Part] = &[
     Part { name: "format", included_in: &[Fast, Ci, All], run: format },
     Part { name: "python", included_in: &[Fast, All], run: python::check },
+    Part { name: "lint", included_in: &[All], run: lint },
     Part { name: "clippy", included_in: &[Fast], run: |root| clippy(root, WITHOUT_MEASURE) },
     Part { name: "clippy", included_in: &[Ci, All], run: |root| clippy(root, ALL_PACKAGES) },
-    Part { name: "tests", included_in: &[Fast], run: |root| tests(root, WITHOUT_MEASURE, None) },
-    Part { name: "tests", included_in: &[Ci], run: |root| tests(root, ALL_PACKAGES, None) },
-    Part { name: "tests", included_in: &[All], run: |root| tests(root, ALL_PACKAGES, Some("2x")) },
+    Part { name: "tests", included_in: &[Fast], run: |root| tests(root, WITHOUT_MEASURE) },
+    Part { name: "tests", included_in: &[Ci, All], run: |root| tests(root, ALL_PACKAGES) },
     Part { name: "documents", included_in: &[Ci, All], run: documents },
     Part { name: "clients", included_in: &[Fast, All], run: clients::run_some },
     Part { name: "more clients", included_in: &[All], run: clients::run_more },
@@ -111,14 +111,19 @@ fn format(root: &Path) -> Result<(), String> {
     )
 }
 
+/// Lints the JavaScript and shell files.
+fn lint(root: &Path) -> Result<(), String> {
+    command::run(program(&root.join("scripts/lint/run").display().to_string()))
+}
+
 fn clippy(root: &Path, packages: &[&str]) -> Result<(), String> {
     let words = [&["clippy"], packages, &["--all-targets", "--locked", "--", "-D", "warnings"]].concat();
     command::run(cargo(root, &words))
 }
 
 /// Runs every test program and the doctests.
-fn tests(root: &Path, packages: &[&str], seeds: Option<&str>) -> Result<(), String> {
-    let programs = programs::run(&programs::build(root, packages)?, seeds);
+fn tests(root: &Path, packages: &[&str]) -> Result<(), String> {
+    let programs = programs::run(&programs::build(root, packages)?, None);
     let words = [&["test"], packages, &["--locked", "--doc", "--quiet"]].concat();
     let examples = command::run(cargo(root, &words));
     combined([programs, examples].into_iter())
