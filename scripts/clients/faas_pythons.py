@@ -1,6 +1,6 @@
 """Tests real workers and `faas doctor` with every Python from 3.8 on that is installed.
 
-    faas_pythons.py PROGRAM [PYTHON...]     PYTHON adds other interpreters, such as conda's
+faas_pythons.py PROGRAM [PYTHON...]     PYTHON adds other interpreters, such as conda's
 """
 
 import base64

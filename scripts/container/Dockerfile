@@ -1,25 +1,25 @@
-# One image a program; scripts/image lays out the program, and the few libraries that it is linked with.
+# One image for each program. scripts/image prepares the program and the few libraries that it is linked with.
 ARG PYTHON=python:3-slim
 
 FROM scratch AS program
 COPY libraries program /
 
-# A replica that says hello: what `balancer serve --driver docker` starts when no other image is named.
+# The demo replica, which `balancer serve --driver docker` starts unless another image is named.
 FROM program AS replica
 ENV RINGWISE_LISTEN=0.0.0.0
 EXPOSE 5000
 ENTRYPOINT ["/balancer"]
 CMD ["replica"]
 
-# The balancer; the admin port stays within the container unless it is told otherwise. Who may reach the other is said
-# by what is published.
+# The balancer. By default, its admin port is reachable only within the container. Access to the traffic port depends on
+# how it is published.
 FROM program AS balancer
 ENV RINGWISE_LISTEN=0.0.0.0 RINGWISE_INSECURE_OPEN=true
 EXPOSE 5000
 ENTRYPOINT ["/balancer"]
 CMD ["serve"]
 
-# The others start with RINGWISE_AUTH_FILE, or with RINGWISE_INSECURE_OPEN=true where everybody may ask. Clients reach one
+# The others start with RINGWISE_AUTH_FILE, or with RINGWISE_INSECURE_OPEN=true to allow everybody. Clients reach one
 # port of the container, so the cores have none of their own.
 FROM program AS dht
 ENV RINGWISE_LISTEN=0.0.0.0 RINGWISE_DATA=/data RINGWISE_CLUSTER_ENABLED=no
@@ -37,7 +37,7 @@ CMD ["up"]
 FROM program AS loadgen
 ENTRYPOINT ["/loadgen"]
 
-# What runs people's programs has Python, and the C library that comes with it.
+# The images that run users' code have Python and its C library.
 FROM $PYTHON AS python
 RUN python3 -c 'import cloudpickle' 2>/dev/null || pip install --no-cache-dir cloudpickle
 COPY program /

@@ -1,7 +1,7 @@
-# The programs together, for this machine alone: scripts/package --only images, then docker compose up
+# Runs all programs, reachable only from this machine: scripts/package --only images, then docker compose up
 #
 #   redis-cli set apples 5           the hash table
-#   curl localhost:5000/             the balancer, before three replicas that say hello
+#   curl localhost:5000/             the balancer, in front of three demo replicas
 #   http://localhost:8000/ui/        functions
 #   http://localhost:3001/           jobs
 #   http://localhost:7999/           waves
@@ -12,7 +12,7 @@ x-ringwise: &ringwise
   security_opt: ["seccomp=./seccomp.json"]
   cap_add: [IPC_LOCK]
   environment: &open
-    # Who may ask is said by what is published: this machine.
+    # There is no authentication, so the ports are published only on this machine.
     RINGWISE_INSECURE_OPEN: "true"
   restart: on-failure
 

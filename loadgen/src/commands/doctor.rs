@@ -21,11 +21,11 @@ pub(super) fn doctor(args: &DoctorArgs) -> u8 {
     let _ = raise_locked_memory();
     let mut findings = examine(&needs(args.connections, default_cores().len()));
     findings.extend([ports(args.connections, sources, args.targets), backlog(), governor(), steal()]);
-    for Finding { name, ok, found, mend } in &findings {
+    for Finding { name, ok, found, mend: fix } in &findings {
         let mark = if *ok { "ok   " } else { "short" };
         println!("{mark} {name}: {found}");
-        if let Some(mend) = mend {
-            println!("      {mend}");
+        if let Some(fix) = fix {
+            println!("      {fix}");
         }
     }
     if findings.iter().all(|finding| finding.ok) { 0 } else { 3 }
@@ -42,7 +42,7 @@ pub(super) fn check_machine(plan: &RunPlan) -> Result<(), ExitError> {
     let _ = raise_open_files();
     let ports = ports(connections, plan.load.sources.len().max(1) as u64, plan.load.targets.len() as u64);
     match ports.mend {
-        Some(mend) => Err(ExitError::machine(format!("{}; {mend}", ports.found))),
+        Some(fix) => Err(ExitError::machine(format!("{}; {fix}", ports.found))),
         None => Ok(()),
     }
 }
@@ -62,11 +62,11 @@ fn judge_ports(connections: u64, sources: u64, targets: u64, (first, last): (u64
     let found = format!(
         "{available} local ports ({sources} sources, {targets} targets) for {connections} connections"
     );
-    let mend = (available < connections).then(|| {
+    let fix = (available < connections).then(|| {
         let wanted = connections.div_ceil(each.max(1) * targets).clamp(2, 250);
         format!("connect from more addresses: --source 127.0.0.2-127.0.0.{}", wanted + 1)
     });
-    Finding { name: "ports", ok: mend.is_none(), found, mend }
+    Finding { name: "ports", ok: fix.is_none(), found, mend: fix }
 }
 
 fn port_range(text: &str) -> Option<(u64, u64)> {
@@ -78,17 +78,17 @@ fn port_range(text: &str) -> Option<(u64, u64)> {
 fn backlog() -> Finding {
     let text = fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
     let most: u64 = text.trim().parse().unwrap_or(u64::MAX);
-    let mend = (most < 4096).then(|| "sysctl -w net.core.somaxconn=4096".to_owned());
+    let fix = (most < 4096).then(|| "sysctl -w net.core.somaxconn=4096".to_owned());
     let found = format!("up to {most} pending connections per listener");
-    Finding { name: "backlog", ok: mend.is_none(), found, mend }
+    Finding { name: "backlog", ok: fix.is_none(), found, mend: fix }
 }
 
 fn governor() -> Finding {
     let path = "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor";
     let governor = fs::read_to_string(path).unwrap_or_else(|_| "unknown".to_owned());
     let governor = governor.trim();
-    let mend = (governor == "powersave").then(|| "cpupower frequency-set -g performance".to_owned());
-    Finding { name: "governor", ok: mend.is_none(), found: governor.to_owned(), mend }
+    let fix = (governor == "powersave").then(|| "cpupower frequency-set -g performance".to_owned());
+    Finding { name: "governor", ok: fix.is_none(), found: governor.to_owned(), mend: fix }
 }
 
 /// Checks the CPU steal time since boot.
@@ -100,10 +100,10 @@ fn steal() -> Finding {
         |share| format!("{:.1} % of CPU time since boot", share * 100.0),
     );
     // A hypervisor can also take CPU time without reporting it. A run detects that from its late ticks.
-    let mend = share
+    let fix = share
         .filter(|share| *share > STEAL_MAX)
         .map(|_| "measure on a host with dedicated cores, or watch the st column of: vmstat 1 10".to_owned());
-    Finding { name: "steal", ok: mend.is_none(), found, mend }
+    Finding { name: "steal", ok: fix.is_none(), found, mend: fix }
 }
 
 /// Returns the steal time (the eighth field of the `cpu` line) as a fraction of the sum of the first eight fields.
@@ -120,12 +120,12 @@ mod tests {
 
     #[test]
     fn ports_are_counted_by_pairs_of_source_and_target() {
-        let mend =
+        let fix =
             |connections, sources, targets| judge_ports(connections, sources, targets, (32_768, 60_999)).mend;
-        assert_eq!(mend(28_232, 1, 1), None);
-        assert_eq!(mend(28_233, 1, 1).unwrap(), "connect from more addresses: --source 127.0.0.2-127.0.0.3");
-        assert_eq!(mend(50_000, 2, 1), None);
-        assert_eq!(mend(50_000, 1, 2), None);
+        assert_eq!(fix(28_232, 1, 1), None);
+        assert_eq!(fix(28_233, 1, 1).unwrap(), "connect from more addresses: --source 127.0.0.2-127.0.0.3");
+        assert_eq!(fix(50_000, 2, 1), None);
+        assert_eq!(fix(50_000, 1, 2), None);
         assert_eq!(port_range("32768\t60999\n"), Some((32_768, 60_999)));
         assert_eq!(port_range(""), None);
         assert_eq!(stolen("cpu  1 1 1 1 1 1 1 3 9 9\ncpu0 1"), Some(0.3));

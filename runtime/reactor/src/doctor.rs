@@ -78,7 +78,7 @@ pub fn require(needs: &Needs) -> Result<(), ExitError> {
 
 impl From<Finding> for ExitError {
     fn from(Finding { name, found, mend: fix, .. }: Finding) -> Self {
-        let fix = fix.map(|fix| format!("; to mend it: {fix}")).unwrap_or_default();
+        let fix = fix.map(|fix| format!("; to fix it: {fix}")).unwrap_or_default();
         Self::machine(format!("{name}: {found}{fix}"))
     }
 }
@@ -312,7 +312,7 @@ mod tests {
         assert!(!facts.release.is_empty() && !facts.cores.is_empty() && facts.open_files > 0);
         let fatal = require(&Needs { cores: usize::MAX >> 20, open_files: 1 }).unwrap_err();
         assert_eq!(fatal.status, 3);
-        assert!(fatal.sentence.contains("to mend it: "), "{fatal}");
+        assert!(fatal.sentence.contains("to fix it: "), "{fatal}");
     }
 
     #[test]

@@ -58,7 +58,7 @@ mod tests {
         let mut coalescing = Coalescing::default();
         let mut now = Instant::ZERO + Duration::from_secs(1);
         for _ in 0..1000 {
-            now = now + Duration::from_nanos(period_us * 1000 / clients);
+            now += Duration::from_nanos(period_us * 1000 / clients);
             coalescing
                 .on_input(now, Some(Instant::from_nanos(now.nanos_since(Instant::ZERO) - period_us * 1000)));
         }

@@ -183,7 +183,7 @@ fn compare(args: &Compare) -> Result<(), ExitError> {
     let GraphOptions { family, units, seed, cpu: _ } = args.graph;
     let plan = compare::Scenario { family: family.1, units, tasks: args.tasks, rounds: args.rounds, seed };
     let results = compare::run(&plan, &compare::all_balancers());
-    let title = format!("{} of {units} units, {} tasks a processor, seed {seed}", family.0, args.tasks);
+    let title = format!("{} of {units} units, {} tasks per processor, seed {seed}", family.0, args.tasks);
     let bound = matching_bound::measure(&plan);
     logs::print(&format!("{title}\n{}\n{bound}\n", compare::table(&results)));
     let Some(file) = &args.svg else { return Ok(()) };
