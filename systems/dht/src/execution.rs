@@ -113,7 +113,7 @@ impl Engine {
     pub(crate) fn start(&mut self, config: &Config, cx: &mut impl DhtContext) {
         self.recovered = core::mem::take(&mut self.recovery).finish(self.store.as_mut().expect(AT_HOME));
         if self.recovered.unreadable > 0 {
-            cx.fail("the log holds records that this program does not know; `dht check` counts them");
+            cx.fail("the log has records that this version does not recognize; `dht check` counts them");
         }
         self.sequencer = (self.shard.core == SEQUENCER).then(|| Sequencer::new(config, &self.recovered));
     }

@@ -11,7 +11,7 @@ use crate::protocol::reply::Reply;
 use state::Slot;
 
 const CONNECTION: &[&str] = &["connection"];
-const NO_EFFECT: &str = "Has no effect, because every key is served.";
+const NO_EFFECT: &str = "Has no effect, because there are no migrating slots or replicas.";
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], commands: &[

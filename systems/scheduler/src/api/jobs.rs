@@ -33,7 +33,7 @@ impl Api {
         let is_known = node.store().job(JobId::from_key(&key)).is_some();
         if !is_known && node.store().unfinished_bytes() >= UNFINISHED_BYTES_MAX {
             let mib = UNFINISHED_BYTES_MAX >> 20;
-            let why = format!("the jobs that wait or run take {mib} MiB: send it again later");
+            let why = format!("queued and running jobs take {mib} MiB; submit this job again later");
             return self.server.refuse(request.id, 429, &why, cx);
         }
         match submission::parse(&request.body) {

@@ -135,7 +135,7 @@ impl JobSpec {
             return Err("a program, its arguments and its environment cannot hold a NUL".into());
         }
         if let Some(name) = job.env.keys().find(|name| name.is_empty() || name.contains(['=', '\0'])) {
-            return Err(format!("{name:?} cannot name a variable of the environment"));
+            return Err(format!("{name:?} is not a valid name for an environment variable"));
         }
         let env: Vec<(String, String)> = job.env.into_iter().collect();
         let bytes = program.len()
