@@ -1,7 +1,8 @@
 //! The order and timing in which a dial tries the addresses of a name (Happy Eyeballs, RFC 8305).
 //!
-//! An address may refuse at once, or never answer. So the next attempt starts when one fails or after a short delay, while
-//! earlier attempts continue. The first connection that is established wins. The reactor and the simulator share this policy.
+//! An address may refuse at once, or never answer. The next attempt therefore starts when an attempt fails or after a
+//! short delay. Earlier attempts keep running. The first connection that is established wins. The reactor and the
+//! simulator share this policy.
 
 use crate::event::DisconnectReason;
 use crate::time::Instant;
@@ -25,8 +26,8 @@ pub struct AddressRace {
 }
 
 impl AddressRace {
-    /// Plans attempts for the addresses that can be reached from `from`. The two address families alternate, beginning with
-    /// that of the first address, so that a broken family costs only one delay.
+    /// Plans attempts for the addresses that can be reached from `from`. The two address families alternate, beginning
+    /// with the family of the first address, so that a broken family costs only one delay.
     #[must_use]
     pub fn new(found: &[SocketAddr], from: Option<SocketAddr>, deadline: Instant) -> Self {
         let mut families = [VecDeque::new(), VecDeque::new()];
@@ -53,7 +54,7 @@ impl AddressRace {
     /// [`wake_at`](Self::wake_at).
     ///
     /// # Errors
-    /// The reason why the dial has failed: every attempt has failed, or the deadline has passed.
+    /// Returns the reason why the dial failed: every attempt has failed, or the deadline has passed.
     pub fn poll(&mut self, now: Instant) -> Result<Option<SocketAddr>, DisconnectReason> {
         if self.in_flight == 0 && self.untried.is_empty() {
             return Err(self.failure.unwrap_or(DisconnectReason::Unreachable));
@@ -71,15 +72,16 @@ impl AddressRace {
         Ok(self.untried.pop_front())
     }
 
-    /// Records that an attempt has failed. The next one is due at once.
+    /// Records that an attempt has failed. The next attempt is due immediately.
     pub fn attempt_failed(&mut self, reason: DisconnectReason) {
         self.in_flight -= 1;
         self.next_at = Instant::ZERO;
-        // `Refused` sorts before `Unreachable` and local errors, which a machine without IPv6 reports for every IPv6 address.
+        // Keep the most informative reason. A machine without IPv6 reports `Unreachable` or a local error for every
+        // IPv6 address, and `Refused` sorts before both.
         self.failure = Some(self.failure.map_or(reason, |earlier| earlier.min(reason)));
     }
 
-    /// When [`poll`](Self::poll) must be called again, unless an attempt ends before.
+    /// Returns the time at which [`poll`](Self::poll) must be called again, unless an attempt ends earlier.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         if self.untried.is_empty() { self.deadline } else { self.next_at.min(self.deadline) }
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_starts_the_next_attempt_and_a_refusal_is_the_reported_reason() {
+    fn failure_starts_the_next_attempt_and_refused_is_reported_over_other_errors() {
         let mut race = race("::1 10.0.0.1 ::2", None, 5000);
         for reason in [DisconnectReason::Exhausted, DisconnectReason::Refused, DisconnectReason::Unreachable]
         {

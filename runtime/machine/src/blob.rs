@@ -8,7 +8,7 @@ use core::fmt;
 use core::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// The size in bytes from which sharing a blob is cheaper than copying the value.
+/// The size in bytes at or above which sharing a blob is cheaper than copying the value.
 pub const BLOB_MIN: usize = 16 * 1024;
 
 /// A range of shared, immutable bytes. Cloning increments a reference count and never copies the bytes.

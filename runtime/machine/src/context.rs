@@ -185,11 +185,11 @@ pub trait Context {
         panic!("this context cannot send a {parcel:?} to {core:?}");
     }
 
-    /// The primitive that all methods for sending messages call.
+    /// The low-level method on which all the methods that send messages are built.
     #[doc(hidden)]
     fn send_parts(&mut self, to: Peer, message: &Self::Message, blob: Option<Blob>);
 
-    /// The same as [`shard`](Self::shard) if this context can [forward calls](Self::forward_call), or else `None`.
+    /// Returns [`shard`](Self::shard) if this context can [forward calls](Self::forward_call), and `None` otherwise.
     #[doc(hidden)]
     fn forwarding_shard(&self) -> Option<ShardInfo> {
         None

@@ -146,9 +146,9 @@ pub enum StorageEvent {
     /// Further parts are ignored until the service calls `abort_snapshot`, because they would form an incomplete
     /// snapshot.
     SnapshotAborted,
-    /// The disk is full. Appended records wait in memory and are retried; the next `LogDurable` reports that there is room
-    /// again. Refuse writes until then. If a service appends another 16 MiB instead, its core stops reading from all
-    /// connections until there is room.
+    /// The disk is full. Appended records wait in memory and are retried. The service should refuse writes until the
+    /// next `LogDurable`, which shows that space is available again. If the service appends another 16 MiB instead, its
+    /// core stops reading from all connections until space is available.
     DiskFull,
     /// The disk failed. Records that were not reported as `LogDurable` may be lost, and nothing more is written until a
     /// restart.
@@ -187,7 +187,8 @@ pub struct Command {
     pub env: Vec<(Box<str>, Box<str>)>,
     /// The working directory, or `None` to inherit it.
     pub dir: Option<Box<str>>,
-    /// The streams that become connections; the others are `/dev/null`, but see [`Limit::StandardError`].
+    /// The streams that become connections. The others are redirected to `/dev/null`, unless [`Limit::StandardError`]
+    /// applies.
     pub pipes: Vec<PipeKind>,
     /// The resource limits and sandbox settings.
     pub limits: Vec<Limit>,
@@ -212,12 +213,12 @@ pub enum Limit {
     /// Runs an untrusted program in a sandbox.
     ///
     /// The child starts in a new directory inside `dir`, which is also its `TMPDIR` and is removed when the child
-    /// exits. It cannot see the paths that the parent was configured to hide or, where the system supports this, the
-    /// files of other users. All its descendants, including those that left its process group, are killed at most a
-    /// second after it exits, or immediately by [`Signal::Kill`].
+    /// exits. The child cannot see the paths that the parent was configured to hide. Where the system supports it, the
+    /// files of other users are hidden too. The child's descendants, even those that left its process group, are all
+    /// killed at most a second after it exits, or immediately by [`Signal::Kill`].
     Isolated,
-    /// Its standard output and standard error go to this program's standard error, unless they are pipes. After a hot upgrade
-    /// from an older release, the supervisor of that release may discard them until the next restart.
+    /// The child's standard output and standard error go to this program's standard error, unless they are pipes. After
+    /// a hot upgrade from an older release, the supervisor of that release may discard this output until the next restart.
     StandardError,
 }
 

@@ -1,7 +1,8 @@
 //! Calls that a component, such as the HTTP server, passes to its counterpart on the core that owns a connection.
 //!
-//! The component cannot use the service's message type, and a service passes on only the events that it knows. So a call
-//! travels with the messages between cores, in order with them, and arrives as the component's timer.
+//! The component cannot use the service's message type, and a service forwards only the events that it knows about. A
+//! call is therefore delivered as an event of the component's timer. It travels through the same queue as the messages
+//! between cores, so it stays in order with them.
 
 use crate::id::{ConnId, TimerId};
 use core::any::Any;
@@ -11,9 +12,9 @@ use core::any::Any;
 pub struct ForwardedCall {
     /// The connection that the call is for.
     pub conn: ConnId,
-    /// The timer with which `on_timer` is called on arrival.
+    /// The timer id that is passed to `on_timer` when the call arrives.
     pub timer: TimerId,
-    /// The memory that the call holds, in bytes. It counts for back-pressure between cores.
+    /// The memory that the call holds, in bytes. It counts towards back-pressure between cores.
     pub bytes: usize,
     /// The call, in a type that is private to the component.
     pub call: Box<dyn Any + Send>,

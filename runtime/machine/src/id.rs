@@ -85,8 +85,8 @@ impl fmt::Debug for Key {
 
 /// Identifies an accepted connection, an outgoing connection or a child's pipe. Ids are not reused.
 ///
-/// Ids are unique among the cores of a process, so an id that was sent to another core never names a connection there. It has no
-/// meaning in another process.
+/// Ids are unique among the cores of a process, so an id that was sent to another core never matches one of that core's
+/// connections. An id has no meaning in another process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub Key);
 
@@ -97,7 +97,8 @@ impl ConnId {
         self.0.index as usize
     }
 
-    /// The core that owns this connection, in a process with that many cores. See [`Slab::of_core`](crate::Slab::of_core).
+    /// Returns the core that owns this connection, in a process with `cores` cores. See
+    /// [`Slab::of_core`](crate::Slab::of_core).
     #[doc(hidden)]
     #[must_use]
     pub const fn core(self, cores: u16) -> CoreId {
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn other_cores_leaves_out_only_this_one() {
+    fn other_cores_excludes_only_the_current_core() {
         let shard = ShardInfo { node: NodeId(0), core: CoreId(1), cores: 3 };
         assert_eq!(shard.other_cores().collect::<Vec<_>>(), [CoreId(0), CoreId(2)]);
         assert_eq!(shard.all_cores().count(), 3);

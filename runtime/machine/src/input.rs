@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_buffer_is_taken_without_a_copy() {
+    fn take_does_not_copy_from_a_blob() {
         let blob = Blob::from(b"head:value".to_vec());
         let mut input = Input::held(&blob, Instant::ZERO, None);
         input.consume(5);

@@ -69,7 +69,7 @@ pub const READ_SLACK: usize = 256 * 1024;
 
 /// The maximum number of [messages](Context::send) that one event should send.
 ///
-/// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues. More
-/// messages are still delivered, because a client that sends many requests at once must not be able to end the program. A
-/// simulation made by `Simulation::new` asserts this bound.
+/// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues.
+/// Messages beyond the limit are still delivered, because otherwise a client could terminate the program by sending
+/// many requests at once. A simulation made by `Simulation::new` asserts this bound.
 pub const FANOUT_MAX: usize = 4096;

@@ -71,8 +71,8 @@ pub trait Message {
     /// Appends the message to a batch. `blob` indicates whether a blob is attached.
     fn write(&self, into: &mut Batch, blob: bool);
 
-    /// Validates an archive and returns a reference into it. The bytes must be aligned to [`ALIGN`], as those of an
-    /// [`Envelope`] are. Misaligned bytes cause an error, not a panic.
+    /// Validates an archive and returns a reference into it. The bytes must be aligned to [`ALIGN`], like the archive
+    /// of an [`Envelope`]. Misaligned bytes cause an error, not a panic.
     fn access(archive: &[u8]) -> Result<&Self::Archived, ParseError>;
 
     #[doc(hidden)]

@@ -33,7 +33,7 @@ impl Totals {
 /// One named value.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its name in Prometheus form: `ringwise_requests_total`; may carry labels: `x_total{kind="get"}`.
+    /// The name in Prometheus form, such as `ringwise_requests_total`. It may include labels, as in `x_total{kind="get"}`.
     pub name: Cow<'static, str>,
     /// A one-line description.
     pub help: &'static str,
@@ -118,7 +118,7 @@ impl Metrics {
         })
     }
 
-    /// Adds another core's values to these.
+    /// Adds another core's values to `self`.
     pub fn add(&mut self, other: &Metrics) {
         for (name, theirs) in &other.totals {
             let ours = self.totals.entry(name.clone()).or_default();
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn cores_add_up() {
+    fn add_sums_the_metrics_of_two_cores() {
         let mut sum = core(3, 5);
         sum.add(&core(4, -1));
         assert_eq!(sum.number("requests_total{kind=\"get\"}"), 7);

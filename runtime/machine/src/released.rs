@@ -158,7 +158,7 @@ pub enum End {
     Gone(Why),
 }
 
-/// How to close.
+/// How a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
     /// `Context::close`.
@@ -509,8 +509,8 @@ outbox! {
     }
 }
 
-/// Adapts an [`Outbox`] and an event time to a [`Context`], for components that need a context. Operations that an
-/// outbox lacks panic, but code that was written for an outbox never calls them.
+/// Adapts an [`Outbox`] and an event time to a [`Context`], for components that need a context. A method panics if
+/// `Outbox` has no equivalent, but code that was written for an outbox never calls such a method.
 #[derive(Debug)]
 pub struct OutboxContext<'a, O> {
     /// The time of the event.

@@ -168,7 +168,7 @@ impl ReplyQueue {
     pub fn complete(&mut self, ticket: Ticket, out: &mut impl FnMut(Piece<'_>)) {
         let Some(slot) = self.slot(ticket) else { return };
         self.slots[slot].answered = true;
-        // The first unanswered reply is not complete, but the parts that it has are next in order.
+        // The buffered parts of the first incomplete reply are released too, because no earlier reply blocks them.
         while let Some(front) = self.slots.front_mut() {
             self.buffered -= front.parts.release(out);
             if !front.answered {

@@ -22,8 +22,8 @@ use std::net::IpAddr;
 /// messages. The same code therefore runs on real cores and in a seeded simulation.
 ///
 /// Only [`start`](Self::start) and [`on_bytes`](Self::on_bytes) are required. Most other methods do nothing by default.
-/// Handlers for events that the service must have requested, such as `on_timer`, by default panic with a message that
-/// names the missing method.
+/// The exceptions are handlers for events that the service itself requests, such as `on_timer`. By default, they panic
+/// with a message that names the missing method.
 #[allow(unused_variables, reason = "the parameter names document the methods for implementers")]
 pub trait Service: Sized + 'static {
     /// The service's configuration, which is the same on every core.
@@ -34,17 +34,18 @@ pub trait Service: Sized + 'static {
 
     /// Whether the cores of a node need causal delivery, which adds two guarantees:
     ///
-    /// - Everything that a core sends in a turn is published at one moment, before the turn's writes to connections.
-    /// - A core receives all that was published for it before it handles anything that was sent, or arrived, later.
+    /// - Everything that a core sends in a turn is published atomically, before the turn's writes to connections.
+    /// - A core receives every message published for it before it handles a later message or later client input.
     ///
-    /// So no message or client can overtake a message that it may depend on. The cost is that a core may wait briefly for
-    /// another core to finish publishing.
+    /// As a result, no message or client request can overtake a message that it may depend on. The cost is that a core
+    /// may wait briefly for another core to finish publishing.
     const CAUSAL_DELIVERY: bool = false;
 
-    /// Whether a core with many busy clients may sleep for up to 150 µs without being woken, to handle their input together.
+    /// Whether a core with many busy clients may sleep for up to 150 µs without being woken, so that it handles their
+    /// input in one batch.
     ///
-    /// That saves CPU time where requests are cheap, and adds that delay at each core that a request visits. A runtime that spins
-    /// before it sleeps never does it.
+    /// This saves CPU time when requests are cheap, but adds up to 150 µs at each core that a request visits. The
+    /// setting has no effect if the runtime spins before it sleeps.
     const COALESCE_WAKEUPS: bool = false;
 
     /// Creates this core's instance. Requests made here, such as for a listener, take effect immediately. However,
@@ -119,7 +120,7 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_message_with_blob", "it sends messages with a blob");
     }
 
-    /// Another core, or this one, has [sent a parcel](Context::send_parcel).
+    /// Called for a [parcel](Context::send_parcel) from any core of this node, including this core.
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Self::Message>) {
         missing::<Self>("on_parcel", "it sends parcels");
     }
@@ -129,7 +130,7 @@ pub trait Service: Sized + 'static {
     #[inline]
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// A link to another node came up or went down.
+    /// Called when a link to another node comes up or goes down.
     fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// Called when a timer expires.

@@ -34,7 +34,7 @@ impl<T> Slab<T> {
         Self::default()
     }
 
-    /// An empty slab whose keys differ from those of the same slab on every other core of the node.
+    /// Creates an empty slab for one core. Its keys never equal the keys of a slab created for another core of the node.
     #[must_use]
     pub fn of_core(shard: ShardInfo) -> Self {
         Self { first: u32::from(shard.core.0) + 1, step: u32::from(shard.cores), ..Self::default() }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_identify_their_core_also_when_the_generation_wraps() {
+    fn keys_identify_their_core_even_after_the_generation_wraps() {
         use crate::id::{ConnId, CoreId, NodeId};
         for core in (0..3).map(CoreId) {
             let mut slab = Slab::of_core(ShardInfo { node: NodeId(0), core, cores: 3 });

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn agrees_with_a_sorted_map_over_random_work() {
+    fn matches_a_sorted_map_under_random_operations() {
         for seed in 0..200 {
             let mut stream = Seed::new(seed).stream("work");
             let mut timers = Timers::new();

@@ -1,7 +1,8 @@
 //! Writes metrics in Prometheus's text format 0.0.4.
 //!
 //! The format requires that all series of a metric are adjacent, although cores may report different labels. Prometheus also expects
-//! times in seconds, whereas services count in integers, so a time is exported twice: as it was counted, and in seconds.
+//! times in seconds, whereas services count in integers, so a duration is exported twice: in its original unit and in
+//! seconds.
 
 use super::{Entry, Metrics, Totals, Value};
 use core::fmt::Write as _;
@@ -27,7 +28,8 @@ struct Series<'a> {
     /// All labels, without braces.
     labels: String,
     entry: &'a Entry,
-    /// Replaces the totals of a distribution that covers only a recent window.
+    /// The totals since startup, if the distribution covers only a recent window. They are exported instead of the
+    /// window's totals.
     totals: Option<Totals>,
 }
 
@@ -53,7 +55,7 @@ impl Metrics {
                 if family.is_empty() {
                     order.push(name);
                 }
-                // Prometheus rejects a series that occurs twice, so the first value counts.
+                // Prometheus rejects a series that occurs twice, so only the first value is kept.
                 if family.iter().all(|series| series.labels != labels) {
                     family.push(Series { labels, entry, totals: metrics.totals.get(&entry.name).copied() });
                 }
