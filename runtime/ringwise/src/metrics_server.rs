@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a request, in bytes. Longer requests are dropped.
 const REQUEST_MAX: usize = 8 * 1024;
 
-/// How often a process tries the port that its predecessor still holds.
+/// The interval between attempts to bind the port while the previous process still holds it.
 const BIND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The port for metrics.

@@ -1,5 +1,5 @@
-//! Services survive a full disk and large bursts of requests. The real server is the example of the persistence guide, on a small
-//! tmpfs in a mount namespace.
+//! Tests that services survive a full disk and large bursts of requests. The real server is the example from the
+//! persistence guide, with its data on a small tmpfs in a mount namespace.
 
 #[path = "../examples/key_value.rs"]
 mod key_value;
@@ -12,9 +12,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
-/// Set to `example` or `appender` for the process that serves.
+/// The environment variable that makes this binary run as a server. Its value is `example` or `appender`.
 const AS_SERVER: &str = "FULL_DISK_SERVER";
-/// Set to the mount point for the process that runs the test within the namespace.
+/// The environment variable that makes this binary run the test inside the namespace. Its value is the mount point.
 const AS_CLIENT: &str = "FULL_DISK_CLIENT";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Several times `FANOUT_MAX`, the number of messages that one event should send.
@@ -63,7 +63,7 @@ fn on_small_disk() {
 struct Server(Child, SocketAddr);
 
 impl Server {
-    /// Starts a service at a free port. If another program takes the port first, it tries another.
+    /// Starts a service on a free port. Retries with a new port if another program takes the port first.
     fn start(service: &str, data: &Path) -> Self {
         for _ in 0..5 {
             let at = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -75,7 +75,7 @@ impl Server {
                 if TcpStream::connect(at).is_ok() {
                     return server;
                 }
-                assert!(std::time::Instant::now() < deadline, "the server does not listen");
+                assert!(std::time::Instant::now() < deadline, "the server did not start listening in time");
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
@@ -133,7 +133,10 @@ fn fill_and_free(disk: &Path) {
     assert_eq!(server.request("set large last\n"), "ok");
 
     drop(server);
-    assert!(std::fs::write(&ballast, vec![0; 16 << 20]).is_err(), "the disk is full again");
+    assert!(
+        std::fs::write(&ballast, vec![0; 16 << 20]).is_err(),
+        "the ballast should have filled the disk again"
+    );
     let server = Server::start("example", &data);
     assert_eq!([server.request("get a\n"), server.request("get large\n")], ["1", "last"]);
 }
@@ -146,7 +149,10 @@ fn append_until_blocked(disk: &Path) {
     client.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
     let line = "x".repeat(50_000) + "\n";
     let error = (0..6000).find_map(|_| client.write_all(line.as_bytes()).err());
-    assert_eq!(error.expect("300 MB were read").kind(), std::io::ErrorKind::WouldBlock);
+    assert_eq!(
+        error.expect("the server should have stopped reading before 300 MB").kind(),
+        std::io::ErrorKind::WouldBlock
+    );
     assert_eq!(server.0.try_wait().unwrap(), None);
 }
 

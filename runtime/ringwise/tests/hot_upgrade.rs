@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The shutdown timeout of the service that never completes its shutdown.
 const SHUTDOWN: Duration = Duration::from_millis(400);
 
-/// Answers each line with its process id and that of its predecessor.
+/// Answers each line with its own process id and its predecessor's process id.
 struct WhoAmI {
     predecessor: u32,
     is_shutting_down: bool,
@@ -38,7 +38,7 @@ impl Service for WhoAmI {
         }
     }
 
-    /// By default a shutdown would close a connection that was accepted and whose request has not arrived yet.
+    /// Overrides the default, which would close accepted connections whose request has not arrived yet.
     fn on_shutdown(&mut self, _: ringwise::Instant, _: &mut impl Context<Message = ()>) {
         self.is_shutting_down = true;
     }
@@ -200,7 +200,7 @@ fn may_stay_longer() {
     assert_eq!(query_on(&client), Some((first_id, 0)));
     signal("-TERM", second_id);
     wait_for(|| TcpListener::bind(at).ok());
-    assert_eq!(query_on(&client), Some((first_id, 0)), "the old process outlives the new one");
+    assert_eq!(query_on(&client), Some((first_id, 0)), "the old process should outlive the new one");
     signal("-TERM", first_id);
     assert!(first.0.wait().expect("the old process exits").success());
 }
