@@ -107,7 +107,7 @@ mod tests {
             let text = core::str::from_utf8(asset.bytes).expect("text");
             let text = text.replace("http://www.w3.org/2000/svg", "");
             for outside in ["http:", "https:", "url(", "@import", "innerHTML", "eval("] {
-                assert!(!text.contains(outside), "{} holds {outside}", asset.path);
+                assert!(!text.contains(outside), "{} must not contain {outside}", asset.path);
             }
         }
     }

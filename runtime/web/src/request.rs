@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use wire::http::RequestHead;
 
 /// Identifies a request that is to be answered. Any core of the process that received the request can answer it. Another node must
-/// send its result back to that process: a response given elsewhere is dropped, and an error is logged.
+/// send its result back to that process: a response issued on another node is dropped, and an error is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RequestId {
     pub(crate) conn: ConnId,

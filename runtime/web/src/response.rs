@@ -12,8 +12,8 @@ pub struct Response<'a> {
     pub status: u16,
     /// The media type of the body, or an empty string for none.
     pub media: &'a str,
-    /// Further headers, which must pass [`check`](Self::check). Spaces and tabs around a value are removed. `Content-Length` and
-    /// `Transfer-Encoding` are ignored, because the server sets them.
+    /// Additional headers, which must pass [`check`](Self::check). Spaces and tabs around a value are removed.
+    /// `Content-Length` and `Transfer-Encoding` are ignored, because the server sets them.
     pub fields: &'a [(&'a str, &'a str)],
     /// The body.
     pub body: ResponseBody<'a>,
@@ -81,12 +81,13 @@ impl<'a> Response<'a> {
         self
     }
 
-    /// Checks that this response can be sent. The server sends status 500 in place of one that cannot, and logs the error. Call
-    /// this first if a header contains a client's input and the client should get another status, such as 400.
+    /// Checks that this response can be sent. The server sends status 500 in place of an invalid response, and logs the
+    /// error. Call this first if a header contains a client's input and the client should get another status, such as
+    /// 400.
     ///
     /// # Errors
-    /// The status does not have three digits, a header name is not a token, or the media type or a header value contains a
-    /// control character such as a newline.
+    /// Fails if the status does not have three digits or a header name is not a token. Also fails if the media type or
+    /// a header value contains a control character, such as a newline.
     pub fn check(&self) -> Result<(), InvalidResponse> {
         if !(100..1000).contains(&self.status) {
             return Err(InvalidResponse::Status(self.status));
@@ -98,7 +99,7 @@ impl<'a> Response<'a> {
         })
     }
 
-    /// The media type, the headers that protect pages, and the further headers, without white space around their values.
+    /// Returns `Content-Type`, the security headers and the additional headers, with their values trimmed.
     pub(crate) fn headers(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let media = (!self.media.is_empty()).then_some(("Content-Type", self.media));
         let all = media.into_iter().chain(page_headers(self.media).iter().chain(self.fields).copied());

@@ -50,8 +50,8 @@ impl<R> Route<R> {
         Self { method, path, to, kind: RouteKind::Plain(BodyRule::Whole(BODY_MAX)), is_read_only: false }
     }
 
-    /// A route for GET and HEAD. It is assumed to change state, so other sites cannot request it or link to it, unless
-    /// it is marked [`read_only`](Self::read_only).
+    /// A route for GET and HEAD. The route is assumed to change state, so other sites cannot request it or link to it.
+    /// Mark it [`read_only`](Self::read_only) to allow that.
     #[must_use]
     pub const fn get(path: &'static str, to: R) -> Self {
         Self::new(Method::Get, path, to)
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slash_at_the_end_may_be_ignored() {
+    fn trailing_slash_can_be_ignored() {
         assert_eq!(found(Slash::Ignored, "GET", "/tasks/"), "Tasks");
         assert_eq!(found(Slash::Ignored, "GET", "/tasks/7/"), "Task 7");
         assert_eq!(found(Slash::Ignored, "GET", "/"), "Home");

@@ -82,7 +82,7 @@ pub(crate) struct Counts {
     pub(crate) slow: u64,
     pub(crate) stalled: u64,
     pub(crate) missed: u64,
-    /// Responses that were invalid, or given on another node.
+    /// The number of responses that were invalid or were issued on the wrong node.
     pub(crate) unsendable: u64,
 }
 

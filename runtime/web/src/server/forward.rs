@@ -1,4 +1,5 @@
-//! Calls for a connection of another core. They are copied, forwarded to that core, and repeated on its server.
+//! Forwards method calls for a connection that another core owns. The arguments are copied, and the call runs on that
+//! core's server.
 //!
 //! Connection ids are unique within a process and a request id also names its node, so a call can reach only its own client.
 
@@ -81,8 +82,8 @@ pub(crate) fn forward(conn: ConnId, cx: &mut impl Context, call: impl FnOnce() -
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// Takes out the session of a request. Returns `None` if the connection has ended, or if it is on another core, to which
-    /// `call` is then forwarded.
+    /// Takes a request's session out of the table. Returns `None` if the connection has ended. If another core owns the
+    /// connection, forwards `call` to that core and returns `None`.
     pub(crate) fn take_or_forward(
         &mut self,
         id: RequestId,
@@ -103,7 +104,8 @@ impl<R: Copy> HttpServer<R> {
         None
     }
 
-    /// Logs the 1st, 2nd, 4th, 8th … such error of this core, because a client may be able to cause any number of them.
+    /// Counts a response that could not be sent. Only the 1st, 2nd, 4th, 8th … error on this core is logged, because a
+    /// client may be able to cause any number of them.
     pub(crate) fn log_unsendable(&mut self, why: fmt::Arguments<'_>) {
         self.counts.unsendable += 1;
         if self.counts.unsendable.is_power_of_two() {

@@ -82,7 +82,7 @@ pub(crate) struct Session {
     pub(crate) awaits_pong: bool,
     /// Whether the client uses HTTP/1.0, which has no chunked encoding.
     pub(crate) is_http10: bool,
-    /// Events missed in a row.
+    /// The number of consecutive events that the listener has missed.
     pub(crate) missed: u32,
     pub(crate) is_paused: bool,
     /// The service has paused the body.

@@ -1,4 +1,4 @@
-//! WebSockets: the handshake, and messages both ways.
+//! WebSockets: the handshake, and sending and receiving messages.
 
 use crate::request::{Request, RequestId, ResponseForm};
 use crate::response::Response;

@@ -165,8 +165,8 @@ impl<R: Copy> HttpServer<R> {
         self.complete_response(session, id, cx);
     }
 
-    /// Writes status 500 in place of an invalid response. The body is plain text, because the configured form of refusals may be
-    /// what was invalid.
+    /// Writes status 500 in place of an invalid response. The body is plain text, because the configured `refusal`
+    /// function may have produced the invalid response.
     #[cold]
     fn replace_invalid(
         &mut self,
@@ -239,7 +239,7 @@ impl<R: Copy> HttpServer<R> {
     ) {
         let fields = [("ETag", asset.tag()), ("Cache-Control", "no-cache")];
         let response = match is_cached {
-            // The media type adds the security headers, which browsers apply to their cached copy.
+            // Passing the media type causes the security headers to be added, which browsers apply to their cached copy.
             true => Response::new(304, asset.media, b""),
             false => Response::new(200, asset.media, asset.bytes),
         };
@@ -275,7 +275,11 @@ impl<R: Copy> HttpServer<R> {
         }
         if let Some(origin) = usize::from(id.form.origin).checked_sub(1) {
             let written = head.field("Access-Control-Allow-Origin", self.config.origins[origin].as_bytes());
-            debug_assert!(written.is_ok(), "an origin of {:?}", self.config.origins[origin]);
+            debug_assert!(
+                written.is_ok(),
+                "the origin {:?} is not a valid header value",
+                self.config.origins[origin]
+            );
             head.known("Vary", "Origin");
         }
         head.framing(framing);

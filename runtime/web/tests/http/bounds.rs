@@ -248,7 +248,7 @@ fn a_drained_server_is_empty() {
     fixture.server.drain(&mut fixture.cx);
     assert!(
         !fixture.server.is_empty() && fixture.cx.ended.is_none(),
-        "a pending request keeps its connection open"
+        "a pending request should keep its connection open"
     );
     answer_later(&mut fixture, 0);
     assert!(fixture.written().contains("\r\nConnection: close\r\n") && fixture.server.is_empty());

@@ -71,7 +71,7 @@ fn real(name: &str, text: &str) {
     let server = real::Server::start();
     run_real(&parsed(name, text), &[server.address], real::DEADLINE)
         .unwrap_or_else(|mismatch| panic!("{mismatch}"));
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server should exit successfully");
 }
 
 /// Creates a simulation of the test service. Odd seeds inject network faults.

@@ -1,4 +1,4 @@
-//! Responses that are given on another core reach their own client, and invalid responses become status 500.
+//! Tests that responses issued on another core reach the right client, and that invalid responses become status 500.
 
 use crate::real::DEADLINE;
 use crate::relay::Relay;
@@ -90,7 +90,7 @@ fn real() {
         let mut config = RuntimeConfig::new("relay", at);
         config.cores = reactor::allowed_cores().into_iter().take(2).collect();
         config.listen = addresses;
-        config.on_ready = Box::new(move || ready.send(()).expect("the test waits"));
+        config.on_ready = Box::new(move || ready.send(()).expect("the test stopped waiting for the server"));
         reactor::run::<Relay>(config).map(drop)
     });
     is_ready.recv().expect("the server starts");
@@ -110,13 +110,18 @@ fn real() {
             let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
             while !exchange.is_complete(&received) {
                 let count = stream.read(&mut buffer).unwrap_or(0);
-                assert!(count > 0, "{:?} in {}", exchange.expected, String::from_utf8_lossy(&received));
+                assert!(
+                    count > 0,
+                    "expected {:?} in {}",
+                    exchange.expected,
+                    String::from_utf8_lossy(&received)
+                );
                 received.extend(&buffer[..count]);
             }
         }
     }
     let _last = send(get("/quit/now").as_bytes());
-    assert_eq!(server.join().expect("no core panics"), Ok(()));
+    assert_eq!(server.join().expect("a core panicked"), Ok(()));
 }
 
 fn other_node() {
@@ -127,7 +132,7 @@ fn other_node() {
         sim.run_for(Duration::from_secs(2));
         sim.send(asker, get("/node/secret"));
         sim.run_for(Duration::from_secs(2));
-        assert_eq!(sim.counts().of("on_peer"), 1, "the request has reached the other node");
+        assert_eq!(sim.counts().of("on_peer"), 1, "the request should reach the other node");
         assert_eq!((sim.received(asker), sim.received(bystander)), (&b""[..], &b""[..]));
     });
 }

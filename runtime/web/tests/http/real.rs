@@ -44,7 +44,7 @@ impl Server {
     /// Sends SIGTERM and returns whether the server exited successfully.
     pub(crate) fn stop(mut self) -> bool {
         let killed = Command::new("kill").arg(self.process.id().to_string()).status();
-        assert!(killed.is_ok_and(|status| status.success()), "the server is still running");
+        assert!(killed.is_ok_and(|status| status.success()), "failed to send SIGTERM to the server");
         self.process.wait().is_ok_and(|status| status.success())
     }
 }

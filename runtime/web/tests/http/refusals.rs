@@ -39,7 +39,7 @@ fn send_all(piece: impl Fn(usize) -> usize) {
     }
     assert!(wrong.is_empty(), "{} of {sent} rows:\n{}", wrong.len(), wrong.join("\n"));
     assert!(sent > 100 && neighbour.requests >= sent);
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server should exit successfully");
 }
 
 /// Sends the pieces and returns the statuses of all responses. The server must close the connection afterwards.
@@ -76,7 +76,7 @@ fn send_pieces<'b>(
 }
 
 fn connected(address: SocketAddr) -> TcpStream {
-    let client = TcpStream::connect(address).expect("the server accepts");
+    let client = TcpStream::connect(address).expect("connect failed");
     client.set_nodelay(true).expect("the socket option is set");
     client.set_read_timeout(Some(DEADLINE)).expect("the socket option is set");
     client.set_write_timeout(Some(DEADLINE)).expect("the socket option is set");
@@ -86,7 +86,7 @@ fn connected(address: SocketAddr) -> TcpStream {
 /// Returns the status and length of the first response in `bytes`, or `None` if it is incomplete.
 fn parse_response(bytes: &[u8]) -> Option<(u16, usize)> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
-    let head = std::str::from_utf8(&bytes[..end]).expect("a head is text");
+    let head = std::str::from_utf8(&bytes[..end]).expect("the response head is not UTF-8");
     let status = head.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
     let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
     let end = end + length.unwrap_or(0);

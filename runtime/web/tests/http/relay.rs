@@ -8,7 +8,7 @@ use web::{HttpConfig, HttpEvent, HttpServer, Message as SocketMessage, RequestId
 
 #[derive(rkyv::Archive, rkyv::Serialize)]
 pub(crate) enum Message {
-    /// Answer this request in the way that `how` names.
+    /// Answer this request with the kind of response that `how` selects.
     Answer {
         conn: u64,
         ticket: u64,

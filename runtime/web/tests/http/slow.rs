@@ -42,7 +42,7 @@ fn slow_reader_gets_the_whole_response() {
         world.drain_within(NODE, LONG);
         assert!(
             world.run_within(LONG, |world| world.drained(NODE)),
-            "the server exits once all output is read"
+            "the server should exit once all output is read"
         );
         world.kill(NODE);
         world.run_within(LONG, |world| clients.iter().all(|client| world.is_closed(*client)));
@@ -71,7 +71,7 @@ fn slow_body_is_received_completely() {
         assert!(answers[0].starts_with("HTTP/1.1 422 "), "{}", answers[0]);
         assert!(answers[1].ends_with("1000000 bytes"), "{}", answers[1]);
         assert!(answers[2].starts_with("HTTP/1.1 404 "), "{}", answers[2]);
-        assert!(requests.iter().all(|client| world.is_open(*client)), "all connections stay open");
+        assert!(requests.iter().all(|client| world.is_open(*client)), "all connections should stay open");
 
         let silent = world.connect(NODE, 0);
         let head = format!("POST /json HTTP/1.1\r\nHost: x\r\nContent-Length: {BODY}\r\n\r\n");

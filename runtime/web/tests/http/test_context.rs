@@ -30,7 +30,7 @@ pub(crate) struct TestContext {
     pub(crate) is_paused: bool,
     /// When the server's timer is due.
     pub(crate) timer: Option<Instant>,
-    /// How often metrics were collected.
+    /// The number of times that metrics were collected.
     pub(crate) collections: usize,
     /// The number of bytes that can be written before back-pressure applies.
     pub(crate) room: usize,
@@ -50,7 +50,7 @@ impl machine::Context for TestContext {
         Now { at: self.now, ..Now::default() }
     }
     fn write(&mut self, _: ConnId, bytes: &[u8]) {
-        assert!(self.ended.is_none() || bytes.is_empty(), "nothing is written after the end");
+        assert!(self.ended.is_none() || bytes.is_empty(), "the server wrote to a closed connection");
         self.written.extend_from_slice(bytes);
     }
     fn write_blob(&mut self, conn: ConnId, blob: Blob) {
