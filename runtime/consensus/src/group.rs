@@ -198,7 +198,7 @@ impl Group {
             panic!("records must be replayed before the group starts")
         };
         store.replay(Record::read(record)?)?;
-        // Without its identity the node would vote as another member.
+        // A group made by `new` would ignore the stored identity, so the node would vote as a different member.
         if store.identity.is_some() && self.membership.is_none() {
             Err(Unreadable::Malformed)
         } else {
@@ -227,7 +227,7 @@ impl Group {
         self.reported.applied = applied;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&self.raft_config(applied), store, &logger)
-            .expect("the settings are checked when they are made");
+            .expect("the Raft library rejected the settings");
         self.stage = Stage::Running(Box::new(node));
         self.reseed_election_timeout();
     }
@@ -302,7 +302,8 @@ impl Group {
     /// Fails if this node is not the leader, is the node to remove, or has not yet applied an earlier change.
     ///
     /// # Panics
-    /// In a group made by [`with_identity`](Self::with_identity), which manages its members itself.
+    /// Panics if the group was made by [`with_identity`](Self::with_identity), because such a group manages its members
+    /// itself.
     pub fn change_membership(&mut self, now: Instant, change: Change) -> Result<(), Refused> {
         assert!(self.membership.is_none(), "a group with an identity manages its members itself");
         self.catch_up(now);
@@ -370,7 +371,7 @@ impl Group {
         Route { cluster: self.cluster_id().unwrap_or_default(), from: self.id, to }
     }
 
-    /// Returns the voter or learner of that node. A node never has two.
+    /// Returns the member ID under which `node` is a voter or a learner. A node never has more than one in the group.
     fn member_of(&self, node: NodeId) -> Option<MemberId> {
         self.running_node()?
             .raft

@@ -1,7 +1,7 @@
-//! The identity that a node stores with its log: which member it is, and of which cluster.
+//! The identity that a node stores with its log: its member ID and its cluster.
 //!
 //! Raft is only safe if all nodes agree on the members, and if no member forgets its votes and entries. A list of nodes on a
-//! command line guarantees neither, so both facts are stored with the data and checked at each start.
+//! command line guarantees neither, so both facts are stored with the data and checked on every startup.
 
 use crate::members::{MemberId, node_id};
 use machine::{NodeId, Seed};
@@ -20,8 +20,9 @@ pub(crate) struct Identity {
 pub(crate) struct Cluster {
     /// The voters before the first entry of the log, ordered by node.
     pub(crate) founders: Vec<MemberId>,
-    /// A random number drawn by the first founder. It distinguishes clusters that were adopted from data without an identity,
-    /// whose founders all have incarnation 0. Such a cluster's other nodes have 0 here until they learn the number.
+    /// A random number that the first founder generates. It distinguishes clusters that were created from data without
+    /// an identity, because all their founders have incarnation 0. In such a cluster, the other nodes store 0 until
+    /// they receive the number.
     pub(crate) token: u64,
 }
 
@@ -57,13 +58,13 @@ impl ClusterId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
-    /// The node has an empty disk, and no cluster is known that it could join.
+    /// The node has an empty disk and does not know of a cluster to join.
     Founding,
-    /// The cluster exists, and the node's current disk does not vote in it yet.
+    /// The cluster exists, but the node's current incarnation is not a voter yet.
     Joining,
     /// The node votes.
     Voter,
-    /// The node has the data of another cluster, or another list of nodes. Its messages are ignored.
+    /// The node has the data of another cluster, or is configured with a different node list. Its messages are ignored.
     Foreign,
 }
 
@@ -81,7 +82,7 @@ pub enum IdentityError {
         /// The nodes of that cluster, in ascending order.
         stored: Vec<NodeId>,
     },
-    /// A majority of the nodes belongs to another cluster than the data does.
+    /// The data belongs to one cluster, and a majority of the nodes belongs to another.
     OtherCluster {
         /// The nodes of that majority, in ascending order.
         peers: Vec<NodeId>,

@@ -42,7 +42,8 @@
 //! a timer that is set to the current time.
 //!
 //! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. Services whose members come
-//! from an operator use [`Group::with_identity`], which refuses changed lists and foreign data, and replaces lost disks.
+//! from an operator use [`Group::with_identity`], which refuses a changed node list and foreign data, and replaces lost
+//! disks.
 //!
 //! This crate does not use sockets, clocks or files, and does not interpret the entries.
 

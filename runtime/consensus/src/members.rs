@@ -6,7 +6,8 @@ use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// The Raft library's ID of a member. The low 16 bits are the node's number plus one, and the other bits are its incarnation: a
-/// random number that is drawn for each empty disk. Groups without an identity use incarnation 0.
+/// random number that is generated whenever the node starts with an empty disk. Groups without an identity use
+/// incarnation 0.
 pub(crate) type MemberId = u64;
 
 const NODE_BITS: u32 = 16;
@@ -155,7 +156,7 @@ pub(crate) fn raft_id(node: NodeId) -> MemberId {
     u64::from(node.0) + 1
 }
 
-/// Draws the member ID of a new incarnation of a node.
+/// Generates a random member ID for a new incarnation of a node.
 pub(crate) fn member_id(node: NodeId, rng: &mut Rng) -> MemberId {
     rng.between(1, u64::MAX >> NODE_BITS) << NODE_BITS | raft_id(node)
 }

@@ -29,7 +29,8 @@ pub struct Message {
     pub(crate) body: Body,
 }
 
-/// The cluster and the incarnations between which a message travels. A link only proves the sender's node.
+/// The cluster of a message, and the member IDs of its sender and receiver. They are needed because a link
+/// authenticates only the sender's node.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Route {
     pub(crate) cluster: ClusterId,
@@ -37,7 +38,7 @@ pub(crate) struct Route {
     pub(crate) to: MemberId,
 }
 
-/// A node's identity, sent to any incarnation of another node. Of its [`Route`] only `from` is set.
+/// A node's identity, sent to any incarnation of another node. Only `from` is set in the message's [`Route`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     /// The sender's configured nodes, in ascending order.
@@ -111,7 +112,7 @@ pub(crate) enum Body {
     Hello(Hello),
 }
 
-/// The last position at which the log of a follower that rejected an append may match the leader's log.
+/// The hint that a follower sends when it rejects an append: the last position at which its log may match the leader's log.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hint {
     pub(crate) index: u64,

@@ -163,10 +163,11 @@ mod tests {
             while !in_flight.is_empty() {
                 assert!(in_flight.len() <= WINDOW);
                 let (offset, total, bytes) = in_flight.remove(0);
-                let (received, is_received) =
-                    receiver.take((1, 1), &meta(7), offset, total, &bytes).expect("in order");
+                let (received, is_received) = receiver
+                    .take((1, 1), &meta(7), offset, total, &bytes)
+                    .expect("a part that arrived in order was ignored");
                 is_complete = sender.arrived(to, 7, received, deadline);
-                assert_eq!(is_complete, is_received, "of {length}");
+                assert_eq!(is_complete, is_received, "snapshot of {length} bytes");
                 in_flight.extend(parts_of(sender.next(to, 10)));
             }
             assert!(is_complete && sender.sending.is_empty());

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The in-memory part of a group's log.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    /// The last identity that was replayed. The group takes it at its start.
+    /// The last identity that was replayed. The group takes it when it starts.
     pub(crate) identity: Option<Identity>,
     pub(crate) hard: Hard,
     /// The last restored snapshot, or the initial members. At startup, all entries up to its index count as applied.
@@ -203,7 +203,7 @@ impl raft::Storage for Store {
     }
 
     fn snapshot(&self, request_index: u64, to: MemberId) -> raft::Result<eraftpb::Snapshot> {
-        // A member rejects a snapshot from before it was added.
+        // A member rejects a snapshot that was taken before the member was added.
         let has_member = |meta: &Meta| meta.voters.contains(&to) || meta.learners.contains(&to);
         match &self.offer {
             Some(offer)

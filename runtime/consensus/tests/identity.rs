@@ -1,5 +1,5 @@
 //! Tests cluster founding, foreign data and lost disks, on groups that exchange messages directly. The scheduler's
-//! simulation tests cover the same with faults.
+//! simulation tests cover the same cases with faults.
 
 use consensus::{ArchivedMessage, Config, Effect, Group, IdentityError, Role, Standing};
 use core::time::Duration;
@@ -29,7 +29,7 @@ impl Network {
         network
     }
 
-    /// Returns a stopped cluster of nodes 1 to 3 whose disks have no identity.
+    /// Returns a cluster of nodes 1 to 3 whose disks have no identity.
     fn without_identity(seed: u64) -> Self {
         let mut network = Self { starts: seed << 32, ..Self::default() };
         for node in nodes(&[1, 2, 3]) {
@@ -49,7 +49,7 @@ impl Network {
         self.groups.insert(node, group);
     }
 
-    /// Starts or restarts some nodes with a list, and runs until the cluster is stable.
+    /// Starts or restarts the nodes in `started` with the node list `list`, and runs until the cluster is stable.
     fn start(&mut self, started: &[u16], list: &[u16]) {
         for node in started {
             self.starts += 1;
@@ -115,7 +115,7 @@ fn new_cluster_forms_only_when_all_nodes_run() {
 }
 
 #[test]
-fn other_list_is_refused_and_leaves_the_disk_unchanged() {
+fn changed_node_list_is_refused_and_leaves_the_disk_unchanged() {
     let mut network = Network::founded(1);
     network.compact(2);
     for node in [1, 2] {
@@ -131,7 +131,7 @@ fn other_list_is_refused_and_leaves_the_disk_unchanged() {
 }
 
 #[test]
-fn empty_node_with_another_list_is_refused() {
+fn empty_node_with_a_different_node_list_is_refused() {
     let mut network = Network::founded(1);
     network.disks.remove(&3);
     network.start(&[3], &[1, 2, 3, 4]);
@@ -178,7 +178,7 @@ fn wiped_node_waits_for_a_majority_and_then_votes_again() {
 }
 
 #[test]
-fn replaced_disk_that_returns_catches_up() {
+fn node_catches_up_after_its_old_disk_is_put_back() {
     let mut network = Network::founded(1);
     let old = network.disks.remove(&3).expect("the node has a disk");
     network.start(&[3], &[1, 2, 3]);
@@ -186,16 +186,16 @@ fn replaced_disk_that_returns_catches_up() {
     network.start(&[3], &[1, 2, 3]);
     network.groups.remove(&1);
     network.run();
-    assert!(network.leader().is_some(), "nodes 2 and 3 are a majority");
+    assert!(network.leader().is_some(), "nodes 2 and 3 should elect a leader");
 }
 
 #[test]
-fn data_without_identity_adopts_the_first_list() {
+fn data_without_identity_keeps_the_first_node_list_it_is_started_with() {
     let mut network = Network::without_identity(1);
     let committed = network.groups[&1].committed();
     network.groups.clear();
     network.start(&[2, 3], &[1, 2, 3]);
-    assert!(network.groups[&2].committed() > committed, "a majority is enough");
+    assert!(network.groups[&2].committed() > committed, "a majority should be enough to commit");
     network.start(&[2], &[1, 2, 3, 4, 5]);
     assert_eq!(network.error(2), Some(IdentityError::OtherMembers { stored: nodes(&[1, 2, 3]) }));
 }

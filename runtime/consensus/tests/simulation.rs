@@ -136,12 +136,12 @@ fn stopping_leader_transfers_leadership_within_two_heartbeats() {
         world.drain(first);
         let handed = world
             .run_within(Duration::from_millis(100), |world| leader(world).is_some_and(|now| now != first));
-        assert!(handed, "an election would have taken 300 ms at least");
+        assert!(handed, "leadership was not transferred within 100 ms (an election takes at least 300 ms)");
     });
 }
 
 #[test]
-fn the_reluctant_node_leads_only_until_another_can() {
+fn reluctant_node_transfers_leadership_once_another_node_can_lead() {
     for_seeds(30, |seed| {
         let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings(3, Bug::None)).nodes(3));
         world.run_for(Duration::from_secs(5));
@@ -157,7 +157,7 @@ fn the_reluctant_node_leads_only_until_another_can() {
 }
 
 #[test]
-fn an_idle_group_wakes_for_heartbeats_alone() {
+fn idle_group_wakes_only_for_heartbeats() {
     let mut world = Simulation::<ReplicatedList>::new(5, Setup::new(settings(3, Bug::None)).nodes(3));
     world.run_for(Duration::from_secs(3));
     let before = world.counts().of("on_timer");
@@ -168,7 +168,7 @@ fn an_idle_group_wakes_for_heartbeats_alone() {
 }
 
 #[test]
-fn members_come_and_go_one_at_a_time() {
+fn members_are_added_and_removed_one_at_a_time() {
     for_seeds(20, |seed| {
         let settings = Settings { voters: [0, 1, 2].map(NodeId).to_vec(), ..settings(4, Bug::None) };
         let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings).nodes(4));

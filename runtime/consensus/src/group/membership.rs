@@ -1,9 +1,9 @@
 //! Founds a cluster, refuses foreign data, and replaces members that have lost their disks.
 //!
-//! A node with an empty disk cannot know whether it has voted before. It therefore draws a new member ID, stores it, and sends
-//! [`Hello`] messages until it is a voter with a leader. One of two things follows:
+//! A node with an empty disk cannot know whether it has voted before. It therefore generates a random member ID, stores
+//! it, and sends [`Hello`] messages until it is a voter with a leader. There are two possible outcomes:
 //!
-//! - **All** nodes report empty disks and the same list. The node with the lowest number then founds a cluster of exactly these
+//! - **All** nodes report empty disks and the same node list. The node with the lowest number then founds a cluster of exactly these
 //!   member IDs. A majority would not be enough: the remaining nodes could hold the data of an existing cluster.
 //! - A leader answers. It removes the node's previous member ID, adds the new one as a learner, and promotes the learner when it
 //!   has caught up. These are ordinary membership changes, so each needs a majority of the voters that still have their disks.
@@ -20,7 +20,7 @@ use crate::store::Store;
 use machine::{Instant, LogPosition, NodeId, Seed};
 use std::collections::BTreeMap;
 
-/// Heartbeat intervals between two `Hello` messages of a node that does not vote or has no leader.
+/// The interval between `Hello` messages, in heartbeats, while a node does not vote or has no leader.
 const HELLO_EVERY_HEARTBEATS: u32 = 2;
 
 /// The state of a group that was made by [`Group::with_identity`].
@@ -33,7 +33,7 @@ pub(crate) struct Membership {
     /// The token for a cluster that this node founds or adopts.
     token: u64,
     durability: Durability,
-    /// The last `Hello` of each configured node that is reachable.
+    /// The contents of the last `Hello` from each configured node that is reachable.
     peers: BTreeMap<NodeId, Peer>,
     /// The nodes to which a `Hello` must be sent, and whether it requests a reply.
     outbox: BTreeMap<NodeId, bool>,
@@ -80,7 +80,8 @@ impl Membership {
                 self.identity = stored;
                 self.durability = Durability::Durable;
             }
-            // Data from before identities were stored adopts the configured nodes, unless it has a snapshot that names its own.
+            // The data was written before identities were stored. Its founders are the members in its snapshot if it
+            // has one, and otherwise the configured nodes.
             None if store.hard.term > 0 => {
                 let mut founders = [&store.base.voters[..], &store.base.learners].concat();
                 founders.sort_unstable();
@@ -103,7 +104,7 @@ impl Membership {
         }
     }
 
-    /// Returns the cluster that this node founds now, if it is the first node and all others are empty too.
+    /// Returns the cluster to found, if this node has the lowest number and no node belongs to a cluster yet.
     fn cluster_to_found(&self) -> Option<Cluster> {
         let (first, others) = self.nodes.split_first()?;
         if self.cluster_id.is_some() || node_id(self.identity.member) != Some(*first) {
@@ -118,7 +119,8 @@ impl Membership {
         Some(Cluster { founders, token: self.token })
     }
 
-    /// Returns an error if `peer` is foreign and so is a majority of its cluster. This node is then the misconfigured one.
+    /// Returns an error if `peer` and a majority of the nodes in its cluster are foreign. This node is then the
+    /// misconfigured one.
     fn conflict_with(&self, peer: &Peer) -> Option<IdentityError> {
         let theirs = peer.cluster.filter(|_| self.is_foreign(peer))?;
         let is_of_theirs =
@@ -145,13 +147,14 @@ impl Group {
     ///
     /// `nodes` lists all nodes in any order, and must name the same nodes for the life of the cluster. A new cluster forms when
     /// all of them run with empty disks. A node that starts with an empty disk later gets a new internal member ID, joins as a
-    /// learner, and votes once it has caught up. Records of a group made by [`new`](Self::new) adopt `nodes`.
+    /// learner, and votes once it has caught up. If the replayed records come from a group made by [`new`](Self::new),
+    /// `nodes` becomes their node list.
     ///
-    /// `seed` must differ at each start. Call [`greet`](Self::greet) when a link comes up, and check
-    /// [`identity_error`](Self::identity_error) after the start and after each message.
+    /// `seed` must be different on every startup. Call [`greet`](Self::greet) when a link comes up, and check
+    /// [`identity_error`](Self::identity_error) after `on_start` and after each message.
     ///
     /// # Panics
-    /// If `nodes` lacks `me`, names a node twice, or contains node 65,535.
+    /// Panics if `nodes` lacks `me`, names a node twice, or contains node 65,535.
     #[must_use]
     pub fn with_identity(me: NodeId, nodes: &[NodeId], config: Config, seed: Seed) -> Self {
         assert!(nodes.contains(&me), "the list of nodes must contain this node");
@@ -217,7 +220,8 @@ impl Group {
         self.id = membership.identity.member;
     }
 
-    /// Returns the ID that this node's messages carry and that those of others must match, or `None` without a cluster.
+    /// Returns the cluster ID, or `None` if this node has no cluster yet. Outgoing messages carry this ID, and incoming
+    /// messages must match it.
     pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
         self.membership.as_ref().map_or(Some(ClusterId::default()), |membership| membership.cluster_id)
     }
@@ -252,7 +256,7 @@ impl Group {
         self.advance_replacement(from, member);
     }
 
-    /// Restarts Raft, which has had no members and no state so far, with the founders as its voters.
+    /// Restarts Raft with the founders as its voters. Until this call, Raft has no members and no state.
     fn enter_cluster(&mut self, cluster: Cluster) {
         self.start_raft(Store::new(cluster.founders.clone(), Vec::new()));
         self.effects.push_back(Effect::Members(self.members()));
@@ -289,7 +293,7 @@ impl Group {
         peer.is_some_and(|peer| matched >= *peer.promote_at.get_or_insert(committed))
     }
 
-    /// Founds the cluster if that is due, logs a changed identity, and sends the `Hello` messages that are due.
+    /// Founds the cluster if all nodes are ready, logs a changed identity, and sends the `Hello` messages that are due.
     pub(crate) fn maintain_membership(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
         if let Some(cluster) = self.membership.as_ref().and_then(Membership::cluster_to_found) {
             self.enter_cluster(cluster);

@@ -27,7 +27,7 @@ pub(crate) struct Reported {
     pub(crate) applied: u64,
     role: Option<(Role, Option<NodeId>, u64)>,
     leads: Option<u64>,
-    /// The library has seen the offered snapshot.
+    /// Whether the library has used the offered snapshot.
     is_offer_used: bool,
 }
 
@@ -147,8 +147,9 @@ impl Group {
         self.reseed_election_timeout();
     }
 
-    /// Logs the term, the vote and new entries. The commit index alone need not be persisted, because the next leader sends it
-    /// again, unless it commits a membership change: the previous voters may be unable to elect that leader.
+    /// Logs the term, the vote and new entries. The commit index alone need not be persisted, because the next leader
+    /// sends it again. The exception is a commit index that covers a membership change. If it were lost, the node would
+    /// revert to the previous voters, which may be unable to elect a leader.
     fn write_records(
         &mut self,
         ready: &mut Ready,

@@ -82,10 +82,14 @@ impl Workload {
         for node in (0..world.nodes()).map(NodeId).filter(|node| world.is_alive(*node)) {
             let names = &world.shard(node, CoreId(0)).names;
             if names.len() > self.longest_list.len() {
-                assert_eq!(names[..self.longest_list.len()], self.longest_list, "{node:?} has another order");
+                assert_eq!(
+                    names[..self.longest_list.len()],
+                    self.longest_list,
+                    "the list of {node:?} diverged"
+                );
                 self.longest_list.clone_from(names);
             } else if let Some(last) = names.last() {
-                assert_eq!(*last, self.longest_list[names.len() - 1], "{node:?} has another order");
+                assert_eq!(*last, self.longest_list[names.len() - 1], "the list of {node:?} diverged");
             }
         }
     }
@@ -177,7 +181,7 @@ impl Workload {
         self.check_prefixes(world);
         for node in nodes {
             let names = &world.shard(node, CoreId(0)).names;
-            assert_eq!(names[..], self.longest_list[..names.len()], "{node:?} ends with another order");
+            assert_eq!(names[..], self.longest_list[..names.len()], "the final list of {node:?} diverged");
         }
         self.check_answers();
     }
@@ -194,7 +198,7 @@ impl Workload {
             match operation.kind {
                 Request::Append => {
                     let position = position(operation.number);
-                    assert_eq!(position, Some(value), "{operation:?} was acknowledged and is not there");
+                    assert_eq!(position, Some(value), "{operation:?} is not at its acknowledged position");
                     done.push((operation.began, at, 2 * value + 1));
                 }
                 Request::Read => done.push((operation.began, at, 2 * value)),
