@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn crc16_by_eight_bytes_agrees_with_one_bit_at_a_time() {
+    fn table_driven_crc16_matches_the_bitwise_algorithm() {
         let mut stream = Seed::new(1).stream("bytes");
         for len in 0..70 {
             let mut bytes = vec![0; len];

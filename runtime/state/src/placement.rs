@@ -259,8 +259,8 @@ impl Plan {
     }
 
     /// Moves slots from the fullest remaining core to the emptiest joining core, choosing the slot that most closely
-    /// precedes one of the joiner's ring points. It stops when every joiner has an even share, and either no core
-    /// exceeds the bound or the joiners are full.
+    /// precedes one of the joiner's ring points. It continues until every joiner has an even share. After that, it
+    /// continues only while a core exceeds the bound and a joiner has room.
     fn fill_joiners(&mut self, joined: &[Member]) {
         let share = Slot::COUNT / self.members.len();
         let mut donors: BinaryHeap<(usize, Reverse<usize>)> = (0..self.members.len())

@@ -19,7 +19,7 @@ fn check_step(before: &Placement, joined: &[Member], left: &[Member]) -> Placeme
     let after = before.with(joined, left).expect("a legal change");
     let count = after.members().len();
     let loads = loads(&after);
-    assert_eq!(loads.iter().sum::<usize>(), Slot::COUNT, "every slot has one owner, a member");
+    assert_eq!(loads.iter().sum::<usize>(), Slot::COUNT, "every slot must be owned by exactly one member");
     let fullest = loads.into_iter().max().unwrap();
     assert!(fullest <= bound(count), "{fullest} slots on one of {count} cores");
     for (slot, from, to) in before.moves(&after) {
@@ -32,10 +32,17 @@ fn check_step(before: &Placement, joined: &[Member], left: &[Member]) -> Placeme
     }
     if left.is_empty() {
         let share = Slot::COUNT / count;
-        assert!(moves <= joined.len() * bound(count), "a join moves {moves} to {} of {count}", joined.len());
+        assert!(
+            moves <= joined.len() * bound(count),
+            "{moves} slots moved when {} of {count} cores joined",
+            joined.len()
+        );
         for member in joined {
             let load = after.slots_of(*member).count();
-            assert!((share..=bound(count)).contains(&load), "a joiner got {load} of a share of {share}");
+            assert!(
+                (share..=bound(count)).contains(&load),
+                "a joiner got {load} slots, but its share is {share}"
+            );
         }
     }
     assert_eq!(after.epoch(), before.epoch() + 1);
@@ -115,7 +122,7 @@ fn long_histories_of_joins_and_leaves_follow_the_rules() {
 /// Checks rule 5. The worst valid placement has as many full cores as possible, and a single joiner must be able to
 /// take all their slots above the new bound.
 #[test]
-fn one_join_can_always_keep_the_bound_up_to_the_stated_number() {
+fn single_join_preserves_the_bound_up_to_certain_members_max() {
     let suffices = |before: usize| {
         let (old, new) = (bound(before).min(Slot::COUNT), bound(before + 1));
         let full = before.min(Slot::COUNT / old);
@@ -123,12 +130,12 @@ fn one_join_can_always_keep_the_bound_up_to_the_stated_number() {
         full * old.saturating_sub(new) + rest.saturating_sub(new) <= new
     };
     assert!((1..CERTAIN_MEMBERS_MAX).all(suffices));
-    assert!(!suffices(CERTAIN_MEMBERS_MAX), "the stated number could be higher");
+    assert!(!suffices(CERTAIN_MEMBERS_MAX), "CERTAIN_MEMBERS_MAX could be higher");
 }
 
 /// Builds that worst placement and checks that a joiner takes more than its even share to preserve the bound.
 #[test]
-fn a_joiner_takes_more_than_its_share_where_the_bound_asks_for_it() {
+fn joiner_takes_more_than_its_share_if_the_bound_requires_it() {
     let mut forced = 0;
     for count in 2..CERTAIN_MEMBERS_MAX {
         let members: Vec<Member> = (0..count).map(|index| member(index, 0)).collect();
@@ -187,9 +194,9 @@ fn serialization_round_trips_and_rejects_malformed_input() {
         numbers[at] = number;
         Placement::from_numbers(&numbers).is_none()
     };
-    assert!(broken(2, 0) && broken(2, u32::MAX) && broken(2, 6), "a wrong count of members");
-    assert!(broken(4, numbers[3]), "members not in order");
-    assert!(broken(10, 7) && broken(10, 7 << 16), "an owner that is no member");
+    assert!(broken(2, 0) && broken(2, u32::MAX) && broken(2, 6), "a wrong member count was accepted");
+    assert!(broken(4, numbers[3]), "unsorted members were accepted");
+    assert!(broken(10, 7) && broken(10, 7 << 16), "an owner that is not a member was accepted");
     assert!(!broken(10, 6 << 16 | 6));
 }
 
@@ -200,7 +207,7 @@ fn ranges_cover_all_slots_in_order() {
     let mut last_owner = None;
     for (first, last, owner) in placement.ranges() {
         assert_eq!(first.index(), next);
-        assert_ne!(Some(owner), last_owner, "two ranges that could be one");
+        assert_ne!(Some(owner), last_owner, "adjacent ranges have the same owner");
         for slot in Slot::all().skip(first.index()).take(last.index() - first.index() + 1) {
             assert_eq!(placement.owner(slot), owner);
         }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_is_the_nearest_point_at_or_after() {
+    fn owner_has_the_first_point_at_or_after_the_position() {
         let members: Vec<_> = (0..5).map(|node| member(node, node % 2)).collect();
         let ring = Ring::new(&members);
         let mut stream = Seed::new(1).stream("places");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_leaves_changes_only_its_own_places() {
+    fn removing_a_member_reassigns_only_its_own_positions() {
         let members: Vec<_> = (0..8).map(|node| member(node, 0)).collect();
         let (before, after) = (Ring::new(&members), Ring::new(&members[1..]));
         let mut stream = Seed::new(2).stream("places");

@@ -1,6 +1,6 @@
 //! Keys are divided into 16,384 slots, which are the unit of migration, replication, counting and scanning. The mapping
-//! is that of Redis Cluster, so ordinary cluster clients compute the same slots. A client can put several keys into one
-//! slot by giving them the same hash tag.
+//! is the same as in Redis Cluster, so ordinary cluster clients compute the same slots. A client can put several keys
+//! into one slot by giving them the same hash tag.
 
 use crate::hash::crc16;
 
@@ -63,8 +63,8 @@ impl FromIterator<Slot> for SlotSet {
     }
 }
 
-/// Returns the part of a key that determines its slot. This is the text between the first `{` and the next `}` if that
-/// is not empty, and otherwise the whole key (Redis Cluster specification, "Hash tags").
+/// Returns the part of a key that determines its slot. This is the text between the first `{` and the next `}`. If that
+/// text is missing or empty, it is the whole key (Redis Cluster specification, "Hash tags").
 #[must_use]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = find(b'{', key) else { return key };
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_fall_where_cluster_clients_expect() {
+    fn slots_of_keys_match_redis_cluster() {
         #[track_caller]
         fn check(key: &str, expected: u16) {
             assert_eq!(Slot::of(key.as_bytes()).number(), expected, "{key}");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_tag_is_the_first_pair_that_is_not_empty() {
+    fn hash_tag_is_the_text_in_the_first_braces_unless_it_is_empty() {
         #[track_caller]
         fn check(key: &str, expected: &str) {
             assert_eq!(hash_tag(key.as_bytes()), expected.as_bytes(), "{key}");
@@ -139,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn a_set_has_the_slots_it_was_made_of() {
+    fn slot_set_contains_exactly_the_collected_slots() {
         let is_in = |slot: &Slot| slot.number() % 7 == 3 || slot.number() > 16_380;
         let set: SlotSet = Slot::all().filter(is_in).collect();
         assert!(Slot::all().all(|slot| set.contains(slot) == is_in(&slot)));
     }
 
     #[test]
-    fn a_number_past_the_last_is_no_slot() {
+    fn out_of_range_slot_number_is_rejected() {
         assert_eq!(Slot::new(16_384), None);
         assert_eq!(Slot::new(16_383), Slot::all().next_back());
         assert_eq!(Slot::all().len(), Slot::COUNT);

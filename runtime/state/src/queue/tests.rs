@@ -26,22 +26,22 @@ fn groups_take_turns_and_keep_their_order() {
 fn a_late_result_changes_nothing() {
     let mut queue: Queue<u8> = Queue::new();
     let item = queue.add(1, 7);
-    let first = queue.take(0).expect("it is ready");
+    let first = queue.take(0).expect("the item should be ready");
     assert_eq!(queue.lost(item, first.attempt, 0, &POLICY, at(0)), Lost::Again(at(10)));
-    assert!(!queue.done(item, first.attempt, 0), "its lease had ended");
+    assert!(!queue.done(item, first.attempt, 0), "a result for an ended lease was accepted");
     assert_eq!(queue.take(1), None);
     queue.wake(at(10));
-    let second = queue.take(1).expect("its pause is over");
+    let second = queue.take(1).expect("the item should be ready after its backoff");
     assert_eq!(second.attempt, 2);
-    assert!(!queue.done(item, first.attempt, 0), "an old attempt");
-    assert!(!queue.done(item, second.attempt, 0), "another holder");
+    assert!(!queue.done(item, first.attempt, 0), "a result for an old attempt was accepted");
+    assert!(!queue.done(item, second.attempt, 0), "the wrong holder was accepted");
     assert!(queue.done(item, second.attempt, 1));
-    assert!(!queue.done(item, second.attempt, 1), "a second time");
+    assert!(!queue.done(item, second.attempt, 1), "the item was completed twice");
     assert_eq!(queue.counts(), Counts::default());
 }
 
 #[test]
-fn an_item_without_attempts_is_dead_until_revived() {
+fn item_that_used_all_attempts_is_dead_until_revived() {
     let mut queue: Queue<u8> = Queue::new();
     let item = queue.add(1, 7);
     for attempt in 1..=3 {
@@ -63,7 +63,11 @@ fn resume_restores_attempt_counters() {
     queue.resume(item, 5, 2);
     assert_eq!(queue.tried(item), 2);
     assert_eq!(queue.take(0).map(|lease| lease.attempt), Some(6));
-    assert_eq!(queue.lost(item, 6, 0, &POLICY, at(0)), Lost::Dead, "the third that counts");
+    assert_eq!(
+        queue.lost(item, 6, 0, &POLICY, at(0)),
+        Lost::Dead,
+        "the third counted attempt should be the last"
+    );
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn a_higher_priority_goes_first_and_groups_take_turns_within_each() {
 }
 
 #[test]
-fn a_line_that_is_passed_over_keeps_its_turn() {
+fn passed_line_is_served_again_after_end_passes() {
     let mut queue: Queue<u8> = Queue::new();
     let first = queue.add(1, 10);
     queue.add(1, 11);
@@ -101,7 +105,7 @@ fn postponing_does_not_use_up_attempts() {
     for attempt in 1..=5 {
         queue.wake(at(100 * u64::from(attempt)));
         assert_eq!(queue.take(0).map(|lease| lease.attempt), Some(attempt));
-        assert!(!queue.postpone(item, attempt, 1, at(0)), "another holder");
+        assert!(!queue.postpone(item, attempt, 1, at(0)), "the wrong holder was accepted");
         assert!(queue.postpone(item, attempt, 0, at(100 * u64::from(attempt) + 50)));
         assert_eq!((queue.take(0), queue.tried(item)), (None, 0));
     }
@@ -111,13 +115,13 @@ fn postponing_does_not_use_up_attempts() {
 }
 
 #[test]
-fn keys_are_forgotten_by_age_and_by_number() {
+fn keys_are_removed_by_age_and_by_count() {
     let mut keys = Keys::new();
     for second in 0..5u64 {
         keys.put(&[second as u8], second, WallTime::from_millis(second * 1000));
     }
     keys.put(&[0], 99, WallTime::from_millis(9000));
-    assert_eq!(keys.get(&[0]), Some(0), "the first value is kept");
+    assert_eq!(keys.get(&[0]), Some(0), "the first value should be kept");
     keys.forget(WallTime::from_millis(6000), Duration::from_secs(5), 10);
     assert_eq!((keys.get(&[1]), keys.get(&[2])), (None, Some(2)));
     keys.forget(WallTime::from_millis(6000), Duration::from_secs(5), 1);
@@ -340,7 +344,7 @@ fn agree(seed: u64, accept_late: bool) -> Result<(), String> {
 }
 
 #[test]
-fn agrees_with_a_list_over_random_work() {
+fn matches_the_model_under_random_operations() {
     for seed in 0..300 {
         agree(seed, false).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }

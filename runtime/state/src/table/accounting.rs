@@ -101,7 +101,7 @@ impl Table {
             && let Some(sibling) = table.sparse_sibling(segment)
         {
             let (kept, removed) = (segment.min(sibling), segment.max(sibling));
-            // The last segment takes the index of the removed one.
+            // The merge moves the last segment to the index of the removed segment.
             let last = table.segments() as u32 - 1;
             for segment in [kept, removed, last] {
                 self.unregister(SegmentName { slot, segment });
@@ -132,7 +132,7 @@ impl Table {
         self.list(name, |_, _| 0);
     }
 
-    /// Moves a segment to the level of each index that suits `count` entries.
+    /// In each segment index, moves a segment to the level that matches the number of entries that `count` returns.
     fn list(&mut self, name: SegmentName, count: fn(&Segment, Scope) -> usize) {
         for (scope, index) in Scope::BOTH.into_iter().zip(&mut self.indexes) {
             let segment = named_mut(&mut self.slots, name);

@@ -20,7 +20,7 @@ type Chunk = Box<[u8; CHUNK]>;
 #[repr(C)]
 pub(super) struct Chunks {
     first: [Option<Chunk>; FIRST_CHUNKS],
-    /// Boxed because few segments have them.
+    /// The remaining chunks. They are boxed because few segments have any.
     #[expect(clippy::box_collection, reason = "sixteen bytes less in each segment")]
     more: Option<Box<Vec<Chunk>>>,
     /// The number of used bytes in the last chunk.

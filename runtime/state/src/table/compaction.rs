@@ -15,16 +15,16 @@ use crate::slot::Slot;
 /// A pass starts when the waste exceeds this many bytes plus [`WASTE_SHARE`].
 const WASTE_MIN: usize = 2 << 20;
 
-/// The tolerated waste as a fraction of the data: one part in this many.
+/// The tolerated waste is the size of the data divided by this number.
 const WASTE_SHARE: usize = 16;
 
 /// The classes are summed again when the tables have grown or shrunk by this many bytes.
 const SURVEY_TURNOVER: usize = 128 << 10;
 
-/// The work of a step while the waste is at its threshold: about this many blocks or KiB.
+/// The work budget of a step while the waste is at its threshold. One unit is about one block or one KiB.
 const STEP_WORK_MIN: usize = 1024;
 
-/// The work of a step once the waste is twice its threshold. Steps grow so that they keep up with fast writers.
+/// The work budget of a step once the waste is twice its threshold. Steps grow so that they keep up with fast writers.
 const STEP_WORK_MAX: usize = 32 * STEP_WORK_MIN;
 
 type ByClass = [usize; CLASSES];
@@ -86,7 +86,7 @@ impl Compactor {
         self.pass.as_ref().map(|pass| pass.table)
     }
 
-    /// Compacts a bounded part of the table that [`next_table`](Self::next_table) named.
+    /// Compacts a bounded part of the table that [`next_table`](Self::next_table) selected.
     ///
     /// No entry changes, and every [`Place`](super::Place) stays valid.
     pub fn step(&mut self, table: &mut Table) {
@@ -120,7 +120,7 @@ impl Compactor {
 }
 
 impl Table {
-    /// Relocates entries from `cursor` on until the step is exhausted. Returns true at the end of the table.
+    /// Relocates entries from `cursor` on until the step's work budget is used up. Returns true at the end of the table.
     fn relocate(&mut self, cursor: &mut Cursor, relocator: &mut Relocator) -> bool {
         while let Some(slot) = Slot::new(cursor.slot).and_then(|from| self.occupied_from(from))
             && let Some(table) = of_slot_mut(&mut self.slots, slot)

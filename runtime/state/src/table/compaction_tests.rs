@@ -1,4 +1,4 @@
-//! Tests of compaction under the allocator of the programs. They count the pages in which the values lie.
+//! Tests of compaction with mimalloc, the allocator that the programs use. They count the pages that contain values.
 
 use super::*;
 use crate::table::place_tests::{List, put};
@@ -25,7 +25,7 @@ fn pages<'a>(values: impl Iterator<Item = &'a [u8]>) -> usize {
     values.map(|value| value.as_ptr().addr() >> 16).collect::<BTreeSet<_>>().len()
 }
 
-/// Checks the values of these keys, and returns the number of their pages.
+/// Checks the values of these keys, and returns the number of pages that the values occupy.
 fn value_pages(table: &Table, numbers: impl Iterator<Item = usize>, len: usize) -> usize {
     pages(numbers.map(|number| {
         let value = table.peek(slot_of(number), &number.to_le_bytes(), START).unwrap().as_bytes();

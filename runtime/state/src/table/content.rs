@@ -1,4 +1,4 @@
-//! Values with a type tag, and entries that have left their table.
+//! Values with a type tag, and entries that are detached from their table.
 
 use super::entry::{Object, Value};
 use super::usage::Usage;

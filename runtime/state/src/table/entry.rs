@@ -75,20 +75,22 @@ impl<'a> View<'a> {
 
 /// A value with a structure of its own, such as a large collection. The table owns it and accounts for its memory.
 pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
-    /// The memory that it uses, in bytes. The result may change only within [`Table::edit_object`](super::Table::edit_object).
+    /// Returns the object's memory use in bytes. The result may change only within
+    /// [`Table::edit_object`](super::Table::edit_object).
     fn bytes(&self) -> usize;
 
     /// Returns an independent copy.
     fn duplicate(&self) -> Box<dyn Object>;
 
-    /// The typical size of its heap blocks, in bytes. Compaction counts the whole object in that size class, so a
-    /// change can start a pass and should be rare. Like [`bytes`](Self::bytes), it may change only during an edit.
+    /// Returns the typical size of the object's heap blocks, in bytes. Compaction counts the whole object in that size
+    /// class, so a different result can start a compaction pass. The result should therefore change rarely and, like
+    /// [`bytes`](Self::bytes), only during an edit.
     fn block_bytes(&self) -> usize {
         0
     }
 
-    /// Passes its heap blocks to `relocator`, beginning at the position `from`, which is 0 at first. If the relocator
-    /// is exhausted before the end, it returns a later position at which to continue.
+    /// Passes the object's heap blocks to `relocator`, starting at position `from`, which is 0 in the first call. If
+    /// the relocator's work budget runs out before the end, returns a later position at which to continue.
     ///
     /// The object may change between calls, so every position must be accepted. [`bytes`](Self::bytes) must not change.
     fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {

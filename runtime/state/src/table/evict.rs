@@ -1,7 +1,7 @@
 //! Eviction: which entry is removed when memory is full.
 //!
 //! LRU and LFU are approximated as in Redis: the victim is the best of a few random entries, so no list has to be
-//! kept. The entry that expires first needs no sampling, because the hints name its segment.
+//! kept. The entry that expires first needs no sampling, because the expiry hints identify its segment.
 
 use super::Table;
 use super::entry::Entry;
@@ -10,8 +10,9 @@ use super::segment_index::{Scope, SegmentName};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
 
-/// The most empty places that a draw skips before it falls back to another entry of the drawn segment. More than a
-/// quarter of all listed places hold an entry, so fewer than one draw in a million gets that far.
+/// The maximum number of times that sampling retries after it picks an empty position. It then uses another entry of
+/// the segment that it picked. More than a quarter of all positions in the index hold an entry, so fewer than one
+/// sample in a million reaches this limit.
 const REDRAWS_MAX: usize = 48;
 
 /// Selects the entries to evict when memory is full. The names in parentheses are those of the Redis configuration.
@@ -112,7 +113,7 @@ impl Table {
     }
 }
 
-/// Returns the place of a segment's `nth` entry of this scope.
+/// Returns the position of a segment's `nth` entry of this scope.
 fn place(scope: Scope, segment: &Segment, nth: usize) -> usize {
     match scope {
         Scope::All => nth,

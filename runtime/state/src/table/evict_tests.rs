@@ -55,7 +55,7 @@ fn sampling_terminates_on_empty_and_sparse_tables() {
     let mut one = table(&[(1, 5_000)], 0);
     one.expire_at(slot(1), &77u32.to_le_bytes(), Some(later(5)), START);
     let found = (0..100).filter(|_| one.sample_expiring(&mut rng).is_some()).count();
-    assert_eq!(found, 100, "the one that expires is found");
+    assert_eq!(found, 100, "every sample should find the only expiring entry");
     sparse.clear();
     assert!(sparse.sample(&mut rng).is_none());
 }
@@ -68,7 +68,7 @@ fn repeated_eviction_removes_every_eligible_entry() {
         let mut rng = Seed::new(1).stream("samples");
         let mut bytes = table.bytes();
         while let Some((slot, key)) = table.evict_candidate(policy, &mut rng, START, 5) {
-            assert!(table.remove(slot, &key, START), "the candidate exists");
+            assert!(table.remove(slot, &key, START), "the eviction candidate is not in the table");
             assert!(table.bytes() <= bytes);
             bytes = table.bytes();
         }

@@ -1,6 +1,6 @@
 //! Large entries, which do not fit into a record and have their own allocation. A value of at least [`BLOB_MIN`] bytes
 //! is stored as a reference-counted blob. The record holds only an index into the segment's list of large entries. Free
-//! indexes are reused, so the list never needs more places than a segment has records.
+//! indexes are reused, so the list never needs more elements than a segment has records.
 
 use super::content::Body;
 use super::entry::{Object, Value, View};
@@ -101,7 +101,8 @@ impl Large {
         }
     }
 
-    /// Relocates its blocks. Returns the position at which an unfinished object continues.
+    /// Relocates the entry's heap blocks. If an object was only partly relocated, returns the position at which to
+    /// continue.
     pub(super) fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
         match self {
             Self::Bytes { bytes, .. } => relocator.boxed(bytes),

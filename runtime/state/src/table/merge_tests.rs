@@ -17,7 +17,7 @@ fn filled(numbers: impl Iterator<Item = u32>, expiry: impl Fn(u32) -> Expiry) ->
 }
 
 #[test]
-fn a_table_that_shrank_is_about_as_small_as_one_that_never_grew() {
+fn shrunken_table_uses_about_as_much_memory_as_a_fresh_one() {
     let expiry = |number: u32| if number.is_multiple_of(100) { Expiry::Never } else { LATER };
     let fresh = filled((0..50_000).step_by(100), expiry);
     let mut expired = filled(0..50_000, expiry);
@@ -34,7 +34,7 @@ fn a_table_that_shrank_is_about_as_small_as_one_that_never_grew() {
 }
 
 #[test]
-fn a_scan_shows_each_remaining_entry_once_while_segments_merge() {
+fn scan_returns_each_remaining_entry_once_while_segments_merge() {
     let mut table = filled(0..20_000, |_| LATER);
     let mut doomed = (0..20_000u32).filter(|number| !number.is_multiple_of(20)).peekable();
     let mut shown = BTreeSet::new();
@@ -67,7 +67,7 @@ fn sparse() -> Table {
 }
 
 #[test]
-fn a_quarter_of_the_listed_places_of_a_sparse_table_hold_an_entry() {
+fn over_a_quarter_of_draws_from_a_sparse_table_hit_an_entry() {
     let table = sparse();
     let mut rng = Seed::new(1).stream("draws");
     for scope in Scope::BOTH {

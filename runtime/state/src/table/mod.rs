@@ -56,9 +56,9 @@ use size_classes::SizeClasses;
 use slot_table::SlotTable;
 use usage::Usage;
 
-/// The most entries that one call moves. For [`Table::expire_some`], the limit applies to each segment that it visits.
-/// About 64 keys whose hashes share their leading 24 bits would break the limit, but the keyed hash keeps clients from
-/// finding such keys.
+/// The maximum number of entries that one call moves. For [`Table::expire_some`], the limit applies to each segment
+/// that it visits. About 64 keys whose hashes share their leading 24 bits would break the limit, but the keyed hash
+/// keeps clients from finding such keys.
 pub const MOVES_MAX: usize = SEGMENT_ENTRIES_MAX;
 
 /// An empty slot table with at most this many segments is freed immediately, which takes about ten microseconds. Larger
@@ -95,7 +95,7 @@ pub struct Table {
     slots: Box<Slots>,
     hasher: RandomState,
     hints: Hints,
-    /// One for each [`segment_index::Scope`].
+    /// One segment index for each [`segment_index::Scope`].
     indexes: [SegmentIndex; 2],
     track: Track,
     /// Decides whether an access increments the frequency counter.

@@ -1,6 +1,6 @@
 //! Access to an entry that was looked up once, for callers that handle expiry and value types themselves.
 //!
-//! Nothing here removes an expired entry, so a caller can log each removal.
+//! These methods never remove an expired entry implicitly, so the caller can log each removal.
 
 use super::content::{Content, Detached};
 use super::entry::{Entry, Object, Value, View};
@@ -15,7 +15,7 @@ use machine::{Blob, WallTime};
 
 /// The position of an existing entry. It is valid until an entry is added to or removed from the table.
 ///
-/// A method that is given an outdated place uses another entry or panics.
+/// Passing an outdated place to a method accesses the wrong entry or panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     slot: Slot,
@@ -79,7 +79,7 @@ impl Table {
         });
     }
 
-    /// Returns the bytes of a value for a change in place, or `None` for a blob or an object.
+    /// Returns the bytes of a value for modification in place, or `None` for a blob or an object.
     #[inline]
     pub fn bytes_mut(&mut self, place: Place) -> Option<&mut [u8]> {
         let table = of_slot_mut(&mut self.slots, place.slot).expect(OUTDATED);
@@ -125,7 +125,7 @@ impl Table {
         Detached { content, expiry: entry.expiry, usage: entry.usage }
     }
 
-    /// Stores a detached entry with its expiry and its record of use. The key must not be in the table.
+    /// Stores a detached entry with its expiry and its usage data. The key must not be in the table.
     pub fn attach(&mut self, location: EntryLocation, key: &[u8], entry: Detached) {
         debug_assert!(self.place_of(location, key).is_none(), "a key has one entry");
         self.insert(location, key, entry.content, entry.expiry.map_or(NEVER, WallTime::micros), entry.usage);
@@ -146,7 +146,7 @@ impl Table {
         });
     }
 
-    /// Replaces a value and keeps its record of use. Bytes of the same length are overwritten in place.
+    /// Replaces a value and keeps its usage data. Bytes of the same length are overwritten in place.
     #[inline]
     pub(super) fn replace(
         &mut self,

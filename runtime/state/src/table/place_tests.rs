@@ -164,7 +164,7 @@ fn only_unshared_bytes_can_be_changed_in_place() {
 }
 
 #[test]
-fn the_bytes_of_a_table_follow_an_edited_object() {
+fn editing_an_object_updates_the_memory_accounting() {
     let mut table = table(1);
     let place = put(&mut table, b"list", List::content(10, 1_000), None);
     let before = table.bytes();
@@ -212,7 +212,7 @@ fn detaching_copies_neither_a_blob_nor_an_object() {
 }
 
 #[test]
-fn take_expired_passes_on_each_key_once_with_its_object() {
+fn take_expired_reports_each_key_once_with_its_object() {
     let mut table = table(1);
     let mut expected = BTreeMap::new();
     for (number, kind) in (0..300u32).zip(kinds().iter().cycle()) {

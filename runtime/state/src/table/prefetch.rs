@@ -9,7 +9,7 @@
 use super::segment::Segment;
 use super::{EntryLocation, Table, of_slot};
 
-/// The most keys prefetched in one batch. Their data fits into a 32 KiB L1 cache.
+/// The maximum number of keys prefetched in one batch. Their data fits into a 32 KiB L1 cache.
 pub const PREFETCH_MAX: usize = 32;
 
 /// The progress of prefetching a batch: the number of keys that each stage has handled.

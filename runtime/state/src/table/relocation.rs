@@ -1,9 +1,9 @@
 //! Moves blocks out of sparse allocator pages, with ordinary allocations only.
 //!
-//! mimalloc serves each size class from one page until that page is full. So a page that has received a copy during
-//! a pass is full, or soon will be, and its other blocks can stay. Every other block is copied, which fills the holes
-//! of some pages and empties the rest. Copying all blocks would cost more and gain less, because it would open new
-//! holes in the pages that were just filled.
+//! mimalloc serves each size class from one page until that page is full. A page that has received a copied block
+//! during a pass is therefore full or soon will be, so its other blocks need not move. Every other block is copied,
+//! which fills the holes of some pages and empties the rest. Copying all blocks would cost more and gain less, because
+//! it would open new holes in the pages that were just filled.
 //!
 //! Addresses only decide whether a block is copied. The work that a step is charged does not depend on them, so
 //! simulations stay deterministic. With another allocator, relocation is harmless but may free less.
@@ -18,11 +18,11 @@ pub(super) const SHARED_PAGE_BLOCK_MAX: usize = 512 * KIB;
 /// The smallest allocator page.
 const PAGE_MIN: usize = 64 * KIB;
 
-/// Bits in the set of filled pages. They cover 64 GiB of addresses; beyond that, pages share a bit, and some blocks
-/// stay that could have moved.
+/// The size of the bitmap of filled pages, in bits. It covers 64 GiB of addresses. Beyond that, several pages share a
+/// bit, so some blocks are not moved although they could be.
 const PAGE_BITS: usize = 1 << 20;
 
-/// A block costs one unit of work, and one more for this many bytes.
+/// A block costs one unit of work, plus one unit for every `BYTES_PER_WORK` bytes of its size.
 const BYTES_PER_WORK: usize = KIB;
 
 /// Moves heap blocks during one pass of a [`Compactor`](super::Compactor), and limits the work of each step.
@@ -46,7 +46,7 @@ impl Relocator {
         self.work_left = self.work_left.saturating_sub(work);
     }
 
-    /// Whether the current step has used up its work, so that the caller should return.
+    /// Whether the current step has used up its work budget, in which case the caller should return.
     #[must_use]
     pub const fn is_exhausted(&self) -> bool {
         self.work_left == 0
@@ -65,7 +65,8 @@ impl Relocator {
         );
     }
 
-    /// Moves counted bytes to a new allocation, if that helps to empty a page. Bytes with several owners stay.
+    /// Moves reference-counted bytes to a new allocation, if that helps to empty a page. Bytes with several owners are
+    /// not moved.
     pub fn counted(&mut self, bytes: &mut Arc<[u8]>) {
         if Arc::strong_count(bytes) > 1 {
             return self.charge(1);
@@ -81,7 +82,8 @@ impl Relocator {
         self.relocate(items, bytes, address, |items| super::room::moved(items, items.capacity()));
     }
 
-    /// Replaces the owner of a block of `bytes` with its `copy`, unless the block lies in a filled page.
+    /// Replaces `owner` with the result of `copy`, unless its heap block is in a filled page. `bytes` is the size of
+    /// that block.
     pub(super) fn relocate<T>(
         &mut self,
         owner: &mut T,
@@ -104,7 +106,8 @@ impl Relocator {
     }
 }
 
-/// The size and alignment of the pages in which mimalloc 3 keeps such blocks, or `None` if they share no page.
+/// Returns the size and alignment of the pages in which mimalloc 3 keeps blocks of `block` bytes, or `None` if such
+/// blocks do not share a page.
 fn page_size(block: usize) -> Option<usize> {
     match block {
         0 => None,
@@ -114,9 +117,9 @@ fn page_size(block: usize) -> Option<usize> {
     }
 }
 
-/// Makes the allocator return the pages that have been free for its purge delay to the operating system.
+/// Makes the allocator return free pages to the operating system, if they have been free for at least its purge delay.
 ///
-/// mimalloc does that only when it takes or frees a page, so a process that becomes idle would keep them.
+/// mimalloc purges only when it allocates or frees a page, so an idle process would otherwise keep its free pages.
 pub fn purge_free_pages() {
     // Each allocation purges at least a quarter of the allocator's arenas. The memory is never touched.
     for _ in 0..4 {

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_those_of_the_allocator() {
+    fn size_classes_match_the_allocator() {
         let check = |bytes, expected| assert_eq!(size_class_bytes(bytes), expected, "{bytes} bytes");
         check(0, 0);
         check(1, 16);

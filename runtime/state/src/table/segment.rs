@@ -57,9 +57,9 @@ pub(super) struct Segment {
     large_entries: Option<Box<LargeEntries>>,
     /// A bitmap of the positions whose entries have an expiry.
     pub(super) expiring: u64,
-    /// Its position in the index of each [`Scope`].
+    /// The segment's position in the index of each [`Scope`].
     pub(super) listings: [Listing; 2],
-    /// The leading `depth` bits of its hashes. The other bits are zero.
+    /// The leading `depth` bits that all hashes in the segment share. The other bits are zero.
     pub(super) prefix: u32,
 }
 
@@ -402,7 +402,7 @@ impl Segment {
         (count, if count > 0 { self.maybe_compact() } else { 0 })
     }
 
-    /// Removes its entries from the size classes, before it is dropped.
+    /// Subtracts the segment's entries from the size classes. Call this before the segment is dropped.
     pub(super) fn remove_from_size_classes(&self, sizes: &mut SizeClasses) {
         self.large_entries
             .iter()
@@ -415,7 +415,8 @@ impl Segment {
         bits(self.expiring).map(|at| self.record(at).deadline()).min().unwrap_or(NEVER)
     }
 
-    /// Not inlined: every look-up would read `large_entries` ahead of need, and wait for a cache line that is not prefetched.
+    /// Not inlined, because every lookup would then read `large_entries` speculatively and wait for a cache line that
+    /// is not prefetched.
     #[inline(never)]
     fn large(&self, place: usize) -> &Large {
         self.large_entries.as_ref().expect("the record refers to a large entry").get(place)

@@ -1,8 +1,8 @@
 //! The segment index: the list of segments from which random entries are drawn.
 //!
-//! A draw picks a segment and one of its places, and repeats until the place holds an entry. Every entry then has the
-//! same probability. To keep the repetitions few in a sparse table, segments are listed by level: a segment on level
-//! `n` offers only `2^n` places, and more than a quarter of them hold an entry.
+//! A draw picks a random segment and a random position in it, and retries until the position holds an entry. Every
+//! entry then has the same probability. To limit the retries in a sparse table, segments are listed by level. For a
+//! segment on level `n`, only `2^n` positions can be picked, and more than a quarter of them hold an entry.
 
 use crate::slot::Slot;
 use machine::Rng;
@@ -18,7 +18,7 @@ pub(super) struct SegmentName {
 /// A segment with this many entries is split before it takes another.
 pub(super) const SEGMENT_ENTRIES_MAX: usize = 64;
 
-/// The memory of one hint in a tree whose nodes are two thirds full, in bytes.
+/// The memory that one expiry hint uses, in bytes, assuming B-tree nodes that are two thirds full.
 pub(super) const HINT_BYTES: usize = size_of::<(u64, SegmentName)>() * 3 / 2;
 
 /// The entries that an index covers.
@@ -35,10 +35,11 @@ impl Scope {
 const LEVELS: usize = SEGMENT_ENTRIES_MAX.ilog2() as usize;
 const LEVEL_BITS: u32 = 3;
 
-/// Names per allocation, so that adding a name never copies many.
+/// The number of segment names per allocation. It limits how many names are copied when the list grows.
 const CHUNK_NAMES: usize = 4096;
 
-/// The level and index of a segment in an index. Level 0, the default, means that the segment is not listed.
+/// A segment's level in a [`SegmentIndex`], and its position within that level. Level 0, the default, means that the
+/// segment is not listed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Listing(u32);
 
@@ -52,7 +53,7 @@ impl Listing {
     }
 
     /// Whether a segment with `count` entries may keep this listing. The ranges of the levels overlap, so that a
-    /// segment does not change its level whenever one entry comes and goes.
+    /// segment does not change its level each time one entry is added and removed.
     #[inline]
     pub(super) const fn suits(self, count: usize) -> bool {
         let places = 1 << self.level();
@@ -78,12 +79,12 @@ impl SegmentIndex {
         Listing(u32::try_from(index << LEVEL_BITS | level).expect("a core has fewer than 2^29 segments"))
     }
 
-    /// Removes a listing. Returns the segment that takes it over, if there is one.
+    /// Removes a listing. Returns the segment that was moved into the freed position, if any.
     pub(super) fn remove(&mut self, listing: Listing) -> Option<SegmentName> {
         self.levels[listing.level().checked_sub(1)?].swap_remove(listing.index())
     }
 
-    /// Returns a uniformly random place and its segment, or `None` if no segment is listed. The place may be empty.
+    /// Returns a uniformly random position and its segment, or `None` if no segment is listed. The position may be empty.
     pub(super) fn draw(&self, rng: &mut Rng) -> Option<(SegmentName, usize)> {
         let levels = (1..).zip(&self.levels);
         let places: usize = levels.clone().map(|(level, names)| names.len << level).sum();
@@ -130,11 +131,11 @@ impl Names {
         self.len - 1
     }
 
-    /// Removes a name. Returns the last name if that moved to `index`.
+    /// Removes a name. If the last name was moved to `index` to fill the gap, returns that name.
     fn swap_remove(&mut self, index: usize) -> Option<SegmentName> {
         self.len -= 1;
         let last = self.chunks[self.len / CHUNK_NAMES].pop()?;
-        // One empty chunk stays, so that a list that shrinks and grows by one name does not allocate.
+        // One empty chunk is kept, so that a list that shrinks and grows by one name does not allocate.
         self.chunks.truncate(self.len / CHUNK_NAMES + 1);
         (index < self.len).then(|| {
             self.chunks[index / CHUNK_NAMES][index % CHUNK_NAMES] = last;

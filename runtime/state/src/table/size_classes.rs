@@ -3,10 +3,10 @@
 
 use super::relocation::SHARED_PAGE_BLOCK_MAX;
 
-/// Entries with an allocation of their own are longer than this.
+/// Every entry that has its own allocation is longer than this many bytes.
 const BLOCK_MIN: usize = 128;
 
-/// Everything that has no other class. Most of it is chunks.
+/// The class for all memory that belongs to no other class, which is mostly chunks.
 const STRUCTURE: usize = 0;
 
 /// The number of classes.
@@ -27,7 +27,7 @@ const fn class_of(block: usize) -> usize {
 /// The memory of one entry outside the chunks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Footprint {
-    /// The size of the blocks that make up most of it.
+    /// The size in bytes of the heap blocks that hold most of the entry.
     pub(super) block: usize,
     pub(super) bytes: usize,
 }

@@ -2,8 +2,9 @@
 //! Nievergelt, Pippenger, Strong 1979).
 //!
 //! The table grows by splitting one full segment, so no call moves more than 64 entries. Only two other things are ever
-//! copied: the directory when it doubles, at four bytes for about thirty entries, and up to 64 segments, without their
-//! records, when their vector grows. A small directory is stored inline, which saves a cache miss per lookup.
+//! copied. The directory is copied when it doubles; it takes four bytes for about thirty entries. Up to 64 segments are
+//! copied, without their records, when their vector grows. A small directory is stored inline, which saves a cache miss
+//! per lookup.
 
 use super::cache_line::prefetch_line;
 use super::relocation::Relocator;
@@ -24,7 +25,7 @@ const NEAR_DEPTH_MAX: u8 = 5;
 const CHUNK_SEGMENTS: usize = 64;
 
 /// Sibling segments are merged when they have at most this many entries together. It is half of the number at which
-/// they are split, so a slot of steady size does neither.
+/// they are split, so a slot of steady size neither splits nor merges segments.
 const MERGED_ENTRIES_MAX: usize = SEGMENT_ENTRIES_MAX / 2;
 
 /// The entries of one slot. The fields that a lookup reads come first and share one cache line.
@@ -166,11 +167,11 @@ impl SlotTable {
         (new, moved)
     }
 
-    /// Returns the other half of the split that made this segment, if the two should be merged again.
+    /// Returns the segment's sibling (the other half of the split that created it), if the two should be merged again.
     #[inline]
     pub(super) fn sparse_sibling(&self, index: u32) -> Option<u32> {
         let segment = self.segment(index);
-        // At the greatest depth, segments may be chained by index, and a merge changes indexes.
+        // Never merge at the maximum depth. Overflow segments are linked by index there, and a merge changes indexes.
         if segment.len() > MERGED_ENTRIES_MAX / 2 || segment.depth == 0 || self.depth == DEPTH_MAX {
             return None;
         }
@@ -289,7 +290,7 @@ impl SlotTable {
         index as u32 + 1
     }
 
-    /// Directs all hashes that have the prefix of a segment to that segment.
+    /// Points all directory entries for a segment's hash prefix at that segment.
     fn point_directory_at(&mut self, index: u32) {
         let segment = self.segment(index);
         let start = (u64::from(segment.prefix) >> (32 - self.depth)) as usize;

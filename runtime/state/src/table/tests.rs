@@ -32,7 +32,7 @@ pub(super) fn audit(table: &Table) {
     let mut sizes = SizeClasses::default();
     for slot in Slot::all() {
         let Some(of_slot) = super::of_slot(&table.slots, slot) else { continue };
-        assert!(of_slot.len > 0, "an empty slot table is released");
+        assert!(of_slot.len > 0, "an empty slot table was not released");
         let mut sums = (0, 0, 0);
         for index in 0..of_slot.segments() as u32 {
             let segment = of_slot.segment(index);
@@ -65,7 +65,7 @@ pub(super) fn audit(table: &Table) {
     }
     assert_eq!((len, expiring, bytes), (table.len(), table.expiring(), table.bytes));
     assert_eq!(listed, table.indexes.each_ref().map(SegmentIndex::len));
-    assert_eq!(hints, table.hints.len(), "one hint for each segment in which something expires");
+    assert_eq!(hints, table.hints.len(), "each segment with expiring entries must have one hint");
     if table.pending_free.is_empty() {
         assert_eq!(sizes.with_structure(bytes), table.sizes.with_structure(bytes));
     }
@@ -223,7 +223,10 @@ impl Trial {
         while let Some(slot) = from.and_then(|from| self.table.occupied_from(from)) {
             for (key, value) in scan_all(&self.table, slot, at(self.now)) {
                 let expiry = self.table.peek(slot, &key, at(self.now)).unwrap().expiry;
-                assert!(seen.insert((slot, key), (value, deadline(expiry))).is_none(), "shown twice");
+                assert!(
+                    seen.insert((slot, key), (value, deadline(expiry))).is_none(),
+                    "the scan returned a key twice"
+                );
             }
             from = Slot::new(slot.number() + 1);
         }
@@ -250,7 +253,7 @@ fn agrees_with_a_sorted_map_while_time_passes() {
 }
 
 #[test]
-fn no_call_moves_more_than_the_stated_number() {
+fn no_call_moves_more_than_moves_max_entries() {
     let mut table = table(1);
     let mut most = 0;
     let count = 200_000u32;
@@ -260,14 +263,14 @@ fn no_call_moves_more_than_the_stated_number() {
         most = most.max(table.moved() - before);
     }
     assert_eq!(table.slot_len(slot(7)), count as usize);
-    assert_eq!(most, 64, "a full segment was split, and nothing more");
+    assert_eq!(most, 64, "the largest move should be the split of one full segment");
     for number in 0..count {
         let before = table.moved();
         assert!(table.remove(slot(7), &number.to_le_bytes(), START));
         assert!(table.moved() - before <= MOVES_MAX as u64);
     }
     assert!(table.is_empty() && table.bytes() == 0);
-    assert!(table.pending_free.is_empty(), "the segments were merged and freed one by one");
+    assert!(table.pending_free.is_empty(), "the segments should have been merged and freed one by one");
 }
 
 #[test]
@@ -295,7 +298,7 @@ fn entries_with_equal_hashes_use_overflow_segments() {
     assert_eq!(places.len(), 300);
     let (first, at) = table.find(HASH, &7u32.to_le_bytes()).unwrap();
     table.change(first, |segment| segment.remove(at, sizes));
-    assert_eq!(table.open_index(HASH), first, "room in the first one is used again");
+    assert_eq!(table.open_index(HASH), first, "free space in the first segment should be reused");
     assert_eq!(table.find(HASH + 1, &8u32.to_le_bytes()), None);
     assert_eq!(table.bytes, recount(&table));
 }
@@ -336,7 +339,7 @@ fn a_scan_returns_stable_keys_once_despite_concurrent_changes() {
             assert!(calls < 100_000, "a scan does not terminate");
         }
         let stayed = shown.iter().filter(|(key, _)| key.starts_with(b"stays"));
-        assert!(stayed.clone().all(|(_, times)| *times == 1), "shown twice");
+        assert!(stayed.clone().all(|(_, times)| *times == 1), "the scan returned a key twice");
         assert_eq!(stayed.count(), stays);
         assert!(stays < 3_000 || shown.len() > stays, "the table must grow during the scan");
     }
@@ -358,11 +361,11 @@ fn a_scan_repeats_no_key_after_the_slot_was_emptied() {
     assert_eq!(table.scan(slot(3), cursor, START, |entry| shown.push(entry.key.to_vec())), 0);
     let distinct: BTreeSet<&Vec<u8>> = shown.iter().collect();
     assert_eq!(distinct.len(), shown.len());
-    assert!(keys[..60].iter().all(|key| distinct.contains(key)), "every reinserted key was returned once");
+    assert!(keys[..60].iter().all(|key| distinct.contains(key)), "the scan missed a reinserted key");
 }
 
 #[test]
-fn the_order_of_a_scan_follows_from_the_seed() {
+fn scan_order_is_determined_by_the_seed() {
     let order = |seed| {
         let mut table = table(seed);
         for number in 0..500u32 {
@@ -396,7 +399,7 @@ fn the_representation_of_a_value_depends_only_on_its_length() {
     let blob = Blob::from(vec![1; BLOB_MIN]);
     table.set(slot(0), b"key", blob.clone().into(), Expiry::Never, START);
     let View::Blob(kept) = table.peek(slot(0), b"key", START).unwrap().value else { panic!("no blob") };
-    assert_eq!(kept.as_ptr(), blob.as_ptr(), "a blob is not copied");
+    assert_eq!(kept.as_ptr(), blob.as_ptr(), "the blob was copied");
 }
 
 #[test]
@@ -406,7 +409,7 @@ fn an_entry_expires_exactly_at_its_deadline() {
     set(&mut table, slot(0), b"a", b"1", Expiry::At(at(now + 10)));
     assert!(table.get(slot(0), b"a", at(now + 9)).is_some());
     assert!(table.peek(slot(0), b"a", at(now + 10)).is_none());
-    assert_eq!((table.len(), table.expired()), (1, 0), "a peek changes nothing");
+    assert_eq!((table.len(), table.expired()), (1, 0), "peek changed the table");
     assert!(table.get(slot(0), b"a", at(now + 10)).is_none());
     assert_eq!((table.len(), table.expired(), table.bytes()), (0, 1, 0));
     assert_eq!(table.next_expiry(), None);
@@ -429,7 +432,7 @@ fn each_expiry_call_does_bounded_work() {
         if !done.more {
             break;
         }
-        assert!(done.removed > 0, "every call makes progress");
+        assert!(done.removed > 0, "an expiry call made no progress");
     }
     assert_eq!(left, 0);
 }
@@ -449,12 +452,12 @@ fn cleared_entries_vanish_immediately_and_are_freed_incrementally() {
     table.clear();
     assert_eq!((table.len(), table.expiring(), table.bytes()), (0, 0, 0));
     fill(&mut table, b"new");
-    assert!(table.free_some(10), "there is more to free");
+    assert!(table.free_some(10), "there should be more to free");
     assert_eq!(table.peek(slot(1), &1u32.to_le_bytes(), START).unwrap().as_bytes(), b"new");
     let due = at(START.millis() + 5);
     let mut gone = 0;
     while table.expire_some(due, 64, |_, _| gone += 1).more {}
-    assert_eq!(gone, 3_000, "cleared entries are not reported as expired");
+    assert_eq!(gone, 3_000, "cleared entries must not be reported as expired");
     while table.free_some(10) {}
     audit(&table);
     assert_eq!(table.next_expiry(), None);
@@ -471,7 +474,7 @@ fn bytes_tracks_allocations_and_returns_to_zero() {
     set(&mut table, slot(0), b"key", &[0; 1000], Expiry::Never);
     assert!((1000..1300).contains(&(table.bytes() - small)), "{}", table.bytes() - small);
     set(&mut table, slot(0), b"key", b"small", Expiry::Never);
-    assert!(table.bytes() <= small, "only half of a hole is counted");
+    assert!(table.bytes() <= small, "only half of a hole should be counted");
     assert!(table.remove(slot(0), b"key", START));
     assert_eq!((table.bytes(), table.len()), (0, 0));
 }
@@ -485,7 +488,10 @@ fn every_removal_lowers_bytes_immediately() {
     for number in (0..5_000u32).step_by(3) {
         let before = table.bytes();
         assert!(table.remove(slot(number as u16 % 9), &number.to_le_bytes(), START));
-        assert!(before - table.bytes() >= 32, "eviction relies on this to know when to stop");
+        assert!(
+            before - table.bytes() >= 32,
+            "a removal must lower `bytes`, so that eviction knows when to stop"
+        );
     }
     audit(&table);
 }

@@ -1,7 +1,7 @@
 //! The three bytes of usage data in each entry, on which eviction is based. They hold either the time of the last use
 //! or a frequency counter, as selected by [`Track`]. Storing both in full would not be worth the memory.
 //!
-//! The frequency counter is that of Redis ("LFU mode" in its documentation on eviction; Morris 1978). It grows
+//! The frequency counter is the same as in Redis ("LFU mode" in its documentation on eviction; Morris 1978). It grows
 //! logarithmically, saturates after about a million uses, and decreases by one for each idle minute.
 
 use machine::{Rng, WallTime};

@@ -1,8 +1,8 @@
 //! Incremental operations on a table: expiry, scanning and clearing. Each call handles one or a few segments.
 //!
-//! The position of expiry and clearing is kept in the table. A scan's cursor is a hash, below which all entries have
+//! The table itself records the progress of expiry and clearing. A scan's cursor is a hash, below which all entries have
 //! been visited. An entry's hash never changes, so growth or removals between calls cannot make a scan miss or repeat
-//! it.
+//! an entry.
 
 use super::entry::{Entry, Object};
 use super::entry_location::EntryLocation;
@@ -19,14 +19,14 @@ use machine::WallTime;
 pub struct Expired {
     /// How many entries were removed.
     pub removed: usize,
-    /// Whether more may be due already.
+    /// Whether more entries may have expired already.
     pub more: bool,
 }
 
 impl Table {
     /// Removes entries that have expired at `now`, and passes the slot and key of each to `on_expired`. It visits whole
-    /// segments of at most [`MOVES_MAX`](super::MOVES_MAX) entries until it has examined `budget` entries, and always
-    /// visits one segment if any is due.
+    /// segments, of at most [`MOVES_MAX`](super::MOVES_MAX) entries each, until it has examined `budget` entries. If
+    /// any segment is due, at least one is visited.
     pub fn expire_some(
         &mut self,
         now: WallTime,
@@ -36,7 +36,7 @@ impl Table {
         self.take_expired(now, budget, |slot, key, _| on_expired(slot, key))
     }
 
-    /// Does the same as [`expire_some`](Self::expire_some), and also passes on each value that is an object.
+    /// Does the same as [`expire_some`](Self::expire_some), and also passes the value to `on_expired` if it is an object.
     pub fn take_expired(
         &mut self,
         now: WallTime,
@@ -117,7 +117,7 @@ impl Table {
         self.free_later(slot)
     }
 
-    /// Empties all slots at once: O([`Slot::COUNT`]). [`Table::free_some`] frees the memory.
+    /// Empties all slots, in O([`Slot::COUNT`]) time. [`Table::free_some`] frees the memory.
     pub fn clear(&mut self) {
         self.hints = Hints::default();
         self.indexes = Default::default();

@@ -4,7 +4,7 @@ use super::Segment;
 use crate::table::record::{self, Record};
 use crate::table::relocation::Relocator;
 
-/// The work that is charged for reaching a segment, which usually misses the cache.
+/// The work units that are charged for visiting a segment, which usually misses the cache.
 const VISIT_WORK: usize = 4;
 
 /// The position of a relocation within a segment.
@@ -39,8 +39,8 @@ impl Segment {
         whole.len()
     }
 
-    /// Takes over the entries and the hashes of its sibling. Neither segment may have a hint or a listing. Returns how
-    /// many entries moved, which is the smaller number of the two.
+    /// Takes over the entries and the hash range of `sibling`. Neither segment may have a hint or a listing. Returns
+    /// the number of entries moved, which is the length of the smaller segment.
     pub(in crate::table) fn merge(&mut self, mut sibling: Self) -> usize {
         if sibling.len() > self.len() {
             core::mem::swap(self, &mut sibling);
@@ -53,7 +53,7 @@ impl Segment {
         sibling.len()
     }
 
-    /// Relocates its blocks from `cursor` on. Returns true if it is finished.
+    /// Relocates the segment's heap blocks, starting at `cursor`. Returns true if the segment is finished.
     pub(in crate::table) fn relocate(
         &mut self,
         cursor: &mut SegmentCursor,
