@@ -55,7 +55,8 @@ pub(crate) enum FromLink {
 /// An event waiting to be delivered to the service. These events are delivered in the order in which they occurred.
 #[derive(Debug)]
 pub(crate) enum CoreReport {
-    /// A start event carries the child's pipes, which must be opened even if the child has died before the delivery.
+    /// An event from a child. `Started` comes with the child's pipes, which must be opened even if the child has died
+    /// before the event is delivered.
     Child(ChildId, ChildEvent, Vec<(PipeKind, Key)>),
     Stored(StorageEvent),
     BlobStore(BlobEvent),
@@ -76,13 +77,13 @@ pub(crate) enum Request {
     Gather(Ticket),
     BlobStore(BlobRequest),
     Resolve(Ticket, Box<str>),
-    /// The service closed a connection. Holds its end of the wire and the output that is not yet flushed.
+    /// The service closed a connection. The fields are the service's end of the wire and the output that is not yet flushed.
     Close(Option<Ends>, Vec<u8>),
     Abort(Option<Ends>),
     Fail(String),
 }
 
-/// One end of a wire.
+/// One end of a wire, which is a simulated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ends {
     pub(crate) wire: Key,
@@ -113,12 +114,12 @@ pub(crate) struct Conn {
     pub(crate) kept: Vec<u8>,
     pub(crate) need: usize,
     pub(crate) paused: bool,
-    /// Bytes that may still come although it is paused.
+    /// The number of bytes that may still be delivered while the connection is paused.
     pub(crate) slack: usize,
     /// Whether `kept` must be delivered again.
     pub(crate) again: bool,
     pub(crate) read_closed_reported: bool,
-    /// The reason for a pending `on_close`, at which the connection is removed.
+    /// The reason to pass to a pending `on_close`. The connection is removed when that event is delivered.
     pub(crate) gone: Option<DisconnectReason>,
     pub(crate) received_at: Instant,
     pub(crate) sent_at: Option<Instant>,
@@ -149,7 +150,7 @@ pub(crate) struct SimContext<M> {
     pub(crate) backlog: bool,
     /// Received messages, by sending core.
     pub(crate) inbox: Vec<VecDeque<MessageBytes>>,
-    /// With causal delivery, the senders of those messages in the order of their publication.
+    /// With causal delivery, the sender of each message in `inbox`, in the order in which the messages were published.
     pub(crate) published: VecDeque<CoreId>,
     pub(crate) sends: Vec<(NodeId, CoreId, MessageBytes)>,
     pub(crate) from_links: BTreeMap<NodeId, VecDeque<FromLink>>,
@@ -160,7 +161,7 @@ pub(crate) struct SimContext<M> {
     pub(crate) children: u64,
     pub(crate) drained: bool,
     pub(crate) draining: bool,
-    /// Messages that the current event has sent.
+    /// The number of messages sent during the current event.
     pub(crate) fanout: usize,
     /// The call from another core that the current event delivers.
     pub(crate) forwarded_call: Option<ForwardedCall>,

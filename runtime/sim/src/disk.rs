@@ -39,7 +39,7 @@ pub(crate) struct Log {
     /// The service has received `DiskFull` and must not append records.
     pub(crate) known_full: bool,
     pub(crate) failed: bool,
-    /// The position last reported as durable. It is ahead of `durable` after a lying commit.
+    /// The position last reported as durable. It is ahead of `durable` after a commit with `lying` set.
     claimed: LogPosition,
 }
 
@@ -134,9 +134,9 @@ impl Log {
 
     /// Returns the log that survives a crash, and whether any records were lost.
     ///
-    /// With `power`, the machine loses power too, and each sector that was not yet durable may be lost. Otherwise the
-    /// kernel may still write a prefix of the submitted data. With `unchecked`, recovery ignores checksums and accepts
-    /// torn records.
+    /// If `power` is set, the machine loses power too, and each sector that was not yet durable may be lost. Otherwise
+    /// the kernel may still write a prefix of the submitted data. If `unchecked` is set, recovery ignores checksums and
+    /// accepts torn records.
     pub(crate) fn cut(self, power: bool, unchecked: bool, disk: &mut Rng) -> (Self, bool) {
         let mut records = self.records;
         let mut survives = self.durable;

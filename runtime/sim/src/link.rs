@@ -1,7 +1,8 @@
 //! The state of the links between nodes: which nodes are connected, and which messages are in flight.
 //!
-//! A link lasts from its `Up` event to its `Down` event, and messages in flight at its end are lost. A link can also be
-//! cut in one direction only. That is the harder case for a service, because one side keeps receiving for a while.
+//! A link lasts from its `Up` event to its `Down` event, and messages that are in flight when it goes down are lost. A
+//! link can also be cut in one direction only. That is the harder case for a service, because one side keeps receiving
+//! for a while.
 
 use crate::context::MessageBytes;
 use machine::{CoreId, Instant, NodeId};

@@ -1,5 +1,6 @@
 //! The state of simulated byte streams. Bytes are queued at the sender, then in flight, then unread at the receiver.
-//! The window limits the sum of the last two, so a receiver that does not read blocks its sender, as in TCP.
+//! The window limits the sum of the in-flight and unread bytes, so a receiver that does not read blocks its sender, as
+//! in TCP.
 
 use machine::{
     Address, ChildId, Closing, ConnId, CoreId, DisconnectReason, Instant, NodeId, PipeKind, Progress,
@@ -19,7 +20,8 @@ pub(crate) enum Owner {
     Closed,
     /// The end has no owner.
     Nobody,
-    /// A core that has not been notified yet, so input is buffered. A child can print before its start is reported.
+    /// The end belongs to a core that has not been notified yet, so input is buffered. A child can print before its
+    /// start is reported.
     Coming,
 }
 
@@ -70,7 +72,7 @@ impl Flow {
         Progress { is_delivered, taken: self.taken, unread }
     }
 
-    /// Takes at most `count` bytes that have arrived.
+    /// Moves at most `count` received bytes to `into`, and returns the number moved.
     pub(crate) fn take(&mut self, count: usize, into: &mut Vec<u8>) -> usize {
         let count = count.min(self.arrived.len());
         move_front(&mut self.arrived, count, into);

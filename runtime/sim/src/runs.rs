@@ -6,7 +6,7 @@ use machine::Service;
 
 /// Prepares a test run for the seeds `0..count`. By default, the simulation has one node, one core and no faults.
 ///
-/// `RINGWISE_SEED` selects a single seed and `RINGWISE_SEEDS` a different range. See [`for_seeds`].
+/// `RINGWISE_SEED` selects a single seed and `RINGWISE_SEEDS` selects a different range. See [`for_seeds`].
 #[must_use]
 pub fn seeds(count: u64) -> Runs {
     Runs { count, setup: Setup::new(()).all_logs() }

@@ -8,9 +8,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 ///
 /// - `RINGWISE_SEED` runs a single seed, given in decimal or in hexadecimal with `0x`. Only the first 16 hexadecimal
 ///   digits are used, so a commit hash works.
-/// - `RINGWISE_SEEDS` is a different count, or a half-open range `FROM..TO` for splitting a long run. The suffix `x`
-///   multiplies a number by `count`, which each test chooses according to its cost. For example, `1x..3x` runs twice
-///   the usual number of seeds, starting after the usual ones.
+/// - `RINGWISE_SEEDS` sets the number of seeds, or a half-open range `FROM..TO` for splitting a long run. The suffix
+///   `x` multiplies a number by `count`, which each test chooses according to its cost. For example, `1x..3x` runs
+///   twice the usual number of seeds, starting after the usual ones.
 ///
 /// A failure prints the seed and the command that repeats it. Any live `Simulation` also prints its last steps.
 ///

@@ -14,7 +14,7 @@ pub struct Setup<C> {
     pub cores: u16,
     /// The configuration passed to every shard.
     pub config: C,
-    /// The limits of each core, which mirror those of the reactor.
+    /// The limits of each core, which mirror the reactor's limits.
     pub limits: Limits,
     /// The faults to inject.
     pub faults: Faults,
@@ -79,25 +79,25 @@ impl<C> Setup<C> {
     }
 }
 
-/// The limits of each core. The defaults match those of the reactor.
+/// The limits of each core. The defaults are the same as the reactor's.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Bytes that may wait to be sent on a connection before it ends with `BufferLimit`.
+    /// The maximum queued output of a connection, in bytes. Exceeding it ends the connection with `BufferLimit`.
     pub output_max: usize,
     /// The high watermark for a connection's queued output, in bytes. At this level, no more bytes are writable.
     pub output_high: usize,
     /// The low watermark for queued output, in bytes. Falling below it after the high watermark triggers `on_writable`.
     pub output_low: usize,
-    /// The most unconsumed input bytes that a connection may hold before it ends with `BufferLimit`. A large value that
-    /// the service is waiting for does not count.
+    /// The maximum unconsumed input of a connection, in bytes. Exceeding it ends the connection with `BufferLimit`. A
+    /// large value that the service is waiting for does not count.
     pub input_max: usize,
-    /// The most connections per core. A client is refused when all listening cores are at the limit.
+    /// The maximum number of connections per core. A client is refused when all listening cores are at the limit.
     pub connections_max: usize,
     /// A core stops reading from sockets when its queue to any core reaches this many bytes.
     pub lane_high: usize,
-    /// Reading resumes when all of those queues are below this many bytes.
+    /// Reading resumes when all of the core's queues to other cores are below this many bytes.
     pub lane_low: usize,
-    /// Bytes that may wait for another node before its link is cut.
+    /// The maximum number of bytes queued for another node. Exceeding it closes the link to that node.
     pub link_max: usize,
     /// The capacity of a node's disk in bytes.
     pub disk_max: u64,
@@ -127,7 +127,7 @@ impl Default for Limits {
 pub struct Faults {
     /// The minimum and maximum one-way delay of a packet between hosts.
     pub delay: (Duration, Duration),
-    /// The probability, per packet or read, that it is cut down to a few bytes.
+    /// The probability that a packet or a read is shortened to a few bytes.
     pub cut: u64,
     /// The probability that a packet, and all packets after it, are delayed by up to `stall_max`.
     pub stall: u64,
@@ -141,8 +141,7 @@ pub struct Faults {
     pub lose_dial: u64,
     /// The probability that bytes which have already arrived are still delivered after a connection is paused.
     pub slack: u64,
-    /// The probability that input which the service was waiting for is delivered in its own buffer although it is
-    /// small.
+    /// The probability that a small input which the service was waiting for is delivered in its own buffer, like a large one.
     pub hold: u64,
     /// The probability that a core is descheduled after a turn, for up to `slow_turn_max`.
     pub slow_turn: u64,

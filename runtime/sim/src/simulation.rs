@@ -62,7 +62,7 @@ pub struct Simulation<S: Service> {
     counts: Counts,
     rngs: RandomStreams,
     faults_stopped: bool,
-    /// Whether the test fails when a service ignores advice that the reactor does not enforce.
+    /// Whether the test fails when a service breaks a rule that the reactor does not enforce, such as `FANOUT_MAX`.
     pub(crate) is_strict: bool,
 }
 
@@ -139,7 +139,7 @@ struct Core<S: Service> {
 impl<S: Service> Simulation<S> {
     /// Creates a simulation in which every core has started and every listener requested during startup is bound.
     ///
-    /// Unlike [`seeds`](crate::seeds()) and the reactor, it panics when one event sends more than
+    /// Unlike [`seeds`](crate::seeds()) and the reactor, this simulation panics when one event sends more than
     /// [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
@@ -294,7 +294,7 @@ impl<S: Service> Simulation<S> {
         !self.faults_stopped && self.inject(per_mille, name)
     }
 
-    /// Like `inject_fault`, but also active after `stop_faults`, as broken guarantees are.
+    /// Like `inject_fault`, but ignores `stop_faults`. Broken guarantees use this, because they stay in effect.
     fn inject(&mut self, per_mille: u64, name: &'static str) -> bool {
         if per_mille == 0 || !self.rngs.faults.chance_per_mille(per_mille) {
             return false;

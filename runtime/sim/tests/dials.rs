@@ -5,7 +5,7 @@ use sim::{Client, Faults, Say};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Dials `app` when a client sends anything, and keeps the outcome.
+/// Dials `app` when a client sends a line, and stores the outcome.
 #[derive(Default)]
 struct Dialler {
     dialled: Option<ConnId>,
@@ -34,11 +34,11 @@ impl Service for Dialler {
     }
 
     fn on_close(&mut self, _: ConnId, reason: DisconnectReason, _: &mut impl Context<Message = ()>) {
-        assert!(self.outcome.replace(Err(reason)).is_none(), "a dial has one outcome");
+        assert!(self.outcome.replace(Err(reason)).is_none(), "the dial had more than one outcome");
     }
 }
 
-/// `hosts` has a word for each address of the name: it `serves`, `refuses` or `hangs`.
+/// Checks the outcome of a dial. `hosts` gives the behaviour of each address of the name: `serves`, `refuses` or `hangs`.
 fn check(hosts: &str, expected: Result<&[u8], DisconnectReason>) {
     sim::seeds(20).faults(Faults::rough()).run::<Dialler>((), |sim| {
         let addresses: Vec<IpAddr> =

@@ -49,14 +49,15 @@ impl Service for Broadcaster {
     }
 
     fn on_recover(&mut self, what: Recovered<'_>) {
-        let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
+        let number =
+            |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("the number should have eight bytes"));
         match what {
             Recovered::SnapshotPart(part) => {
-                assert_eq!(self.replayed, (0, 0), "parts come first, and this snapshot has one");
+                assert_eq!(self.replayed, (0, 0), "the snapshot's only part should be replayed first");
                 self.replayed = (number(part), number(part));
             }
             Recovered::Record(record) => {
-                assert_eq!(number(record), self.replayed.1 + 1, "records follow the snapshot without a gap");
+                assert_eq!(number(record), self.replayed.1 + 1, "the replayed records have a gap");
                 self.replayed.1 += 1;
             }
         }
@@ -102,7 +103,7 @@ impl Service for Broadcaster {
     fn on_link(&mut self, node: NodeId, link: LinkEvent, _: &mut impl Context<Message = u64>) {
         let up = matches!(link, LinkEvent::Up { .. });
         let was = self.up.insert(node, up).unwrap_or(false);
-        assert_ne!(was, up, "up and down events alternate");
+        assert_ne!(was, up, "up and down events should alternate");
         self.ups += u64::from(up);
         self.downs += u64::from(!up);
         // A restarted node counts from the beginning again.
@@ -120,11 +121,11 @@ impl Service for Broadcaster {
         _: &mut impl Context<Message = u64>,
     ) {
         let Peer::Node(node, core) = from else { return };
-        assert!(self.up[&node], "nothing comes before a link is up, or after it is down");
+        assert!(self.up[&node], "a message arrived while the link was down");
         let number = message.to_native();
         assert_eq!(blob[..], number.to_le_bytes());
         if let Some(last) = self.received.insert((node, core), number) {
-            assert_eq!(number, last + 1, "in order and without a gap while the link lives");
+            assert_eq!(number, last + 1, "a message was lost or reordered while the link was up");
         }
     }
 
@@ -164,7 +165,7 @@ fn links_keep_order_and_recover_from_all_faults() {
             simulation.stop_faults();
             simulation.run_until(all_linked);
             simulation.run_for(Duration::from_secs(1));
-            assert!(all_linked(&simulation), "links stay up without faults");
+            assert!(all_linked(&simulation), "a link went down after the faults had stopped");
             counts.add(simulation.counts());
             *hash = simulation.trace_hash();
         }
@@ -184,7 +185,7 @@ fn a_one_way_cut_is_reported_on_both_sides() {
             |simulation: &Simulation<Broadcaster>, node| simulation.shard(NodeId(node), CoreId(0)).downs == 1;
         simulation.run_until(|simulation| down(simulation, 0) && down(simulation, 1));
         simulation.run_for(Duration::from_secs(5));
-        assert!(!simulation.linked(NodeId(0), NodeId(1)), "no link while one way is cut");
+        assert!(!simulation.linked(NodeId(0), NodeId(1)), "the link is up although one direction is cut");
         simulation.heal_link(NodeId(0), NodeId(1));
         simulation.run_until(all_linked);
     });

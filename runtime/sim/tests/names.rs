@@ -34,7 +34,7 @@ impl Service for Resolver {
         found: Result<Vec<IpAddr>, Box<str>>,
         _: &mut impl Context<Message = ()>,
     ) {
-        assert!(self.0.insert(ticket.0, found.ok()).is_none(), "a ticket has one answer");
+        assert!(self.0.insert(ticket.0, found.ok()).is_none(), "a ticket was answered twice");
     }
 }
 

@@ -140,7 +140,7 @@ fn sockets_wait_while_a_lane_is_full_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_transcript_names_the_line_that_differs() {
+fn transcript_mismatch_reports_its_line_number() {
     let check = |text: &str, expected: Result<(), usize>| {
         let mut simulation = Simulation::<Echo>::new(1, Setup::new(()).cores(2).faults(Faults::rough()));
         let transcript = Transcript::parse("echo", text).unwrap();

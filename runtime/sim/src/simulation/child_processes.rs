@@ -17,7 +17,7 @@ use machine::{
 const PIPE: usize = 64 * 1024;
 
 impl<S: Service> Simulation<S> {
-    /// Sets the function that chooses the behaviour of each spawned command. Without it, every spawn fails.
+    /// Sets the function that chooses the behaviour of each spawned command. Until this is called, every spawn fails.
     pub fn children(&mut self, script: impl FnMut(&Command, &mut Rng) -> ChildScript + 'static) {
         self.scripts = Some(Box::new(script));
     }

@@ -40,7 +40,7 @@ impl From<SocketAddr> for Listener {
     }
 }
 
-/// How far a connection has ended, as its client sees it.
+/// Whether a connection is half-closed or fully closed, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The service will send nothing more.
@@ -179,7 +179,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Limits the client's read rate, to no less than 10 bytes per second. Unread bytes fill its receive window.
+    /// Limits the client's read rate. The minimum is 10 bytes per second. Unread bytes fill the client's receive window.
     pub fn slow_down(&mut self, client: Client, bytes_per_second: usize) {
         self.note(None, "client slows down", client.0 as u64, bytes_per_second as u64);
         self.clients[client.0].pace = Some(bytes_per_second);

@@ -11,7 +11,7 @@ use machine::{
     Service, StorageEvent,
 };
 
-/// The most bytes that a connection reads in one turn.
+/// The maximum number of bytes that a connection reads in one turn.
 const RECEIVE_MAX: u64 = 64 * 1024;
 
 impl<S: Service> Simulation<S> {

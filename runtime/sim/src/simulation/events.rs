@@ -30,7 +30,7 @@ pub(super) enum Event {
     Link(NodeId, NodeId),
     /// Two nodes try to connect.
     LinkTry(NodeId, NodeId),
-    /// A cut link times out, if it is still in this generation.
+    /// A cut link times out. The event is ignored if the link's generation has changed.
     LinkDies(NodeId, NodeId, u64),
     /// The first node learns that its link to the second is down.
     LinkDown(NodeId, NodeId, DisconnectReason),
@@ -53,19 +53,19 @@ pub(super) enum NodeEvent {
     Turn(CoreId),
     /// A dial fails.
     DialFails(CoreId, ConnId, DisconnectReason),
-    /// The next attempt of a dial to a name, or its deadline, may be due.
+    /// A dial to a host name checks whether its next attempt is due or its deadline has passed.
     AdvanceRace(CoreId, ConnId),
     /// A batch arrives on a lane.
     Lane(CoreId, CoreId),
-    /// The second core reports its metrics to the first, which requested them with this ticket.
+    /// A core reports its metrics. The fields are the requesting core, its ticket and the reporting core.
     Count(CoreId, Ticket, CoreId),
-    /// The addresses of a name that a core has asked for arrive.
+    /// A core's lookup of a host name completes.
     Resolved(CoreId, Ticket, Box<str>),
-    /// A request of the blob store is carried out.
+    /// The blob store carries out a request.
     BlobStore(CoreId, BlobRequest),
     /// A commit ends.
     Commit(CoreId),
-    /// A full disk is tried again.
+    /// A commit that found the disk full is retried.
     Retry(CoreId),
     /// The next three events start, wake and terminate a child.
     ChildStarts(ChildId),

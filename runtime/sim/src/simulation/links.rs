@@ -10,7 +10,7 @@ use machine::{CoreId, DisconnectReason, LinkEvent, NodeId, Service};
 
 /// The protocol version of all simulated nodes.
 const VERSION: u32 = 1;
-/// The range of the timeout for a silent link, in nanoseconds.
+/// The range of the timeout for a link on which nothing arrives, in nanoseconds.
 const SILENCE: (u64, u64) = (500_000_000, 3_000_000_000);
 /// The range of the delay before a reconnection attempt, in nanoseconds.
 const RETRY: (u64, u64) = (20_000_000, 500_000_000);

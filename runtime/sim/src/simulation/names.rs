@@ -7,8 +7,7 @@ use machine::{CoreId, NodeId, Service, Ticket, distinct_addresses};
 use std::net::IpAddr;
 
 impl<S: Service> Simulation<S> {
-    /// Sets the addresses of a host name for lookups and dials. A name without addresses, the default, fails to
-    /// resolve.
+    /// Sets the addresses of a host name for lookups and dials. By default, a name has no addresses and fails to resolve.
     pub fn set_addresses(&mut self, host: &str, addresses: Vec<IpAddr>) {
         self.names.insert(host.into(), distinct_addresses(addresses));
     }

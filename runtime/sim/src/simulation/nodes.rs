@@ -229,8 +229,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Returns whether the node's process would have exited. Every core must have completed its shutdown, and either
-    /// the output of all closed connections has been delivered or the deadline has passed.
+    /// Returns whether the node's process would have exited. Every core must have completed its shutdown. In addition,
+    /// the output of all closed connections must have been delivered, unless the deadline has passed.
     #[must_use]
     pub fn drained(&self, node: NodeId) -> bool {
         let of = self.node(node);

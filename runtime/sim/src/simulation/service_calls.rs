@@ -6,7 +6,7 @@ use crate::context::{CoreReport, Ends, Request, SimContext};
 use crate::setup::Faults;
 use machine::{CoreId, DisconnectReason, EventTiming, FANOUT_MAX, Instant, Metrics, NodeId, Service, Ticket};
 
-/// The range of the duration that is normally reported for an event, in nanoseconds.
+/// The minimum and maximum duration reported for an event that is not slow, in nanoseconds.
 const EVENT_NANOS_MIN: u64 = 200;
 const EVENT_NANOS_MAX: u64 = 20_000;
 

@@ -1,6 +1,6 @@
 //! One turn of a core's event loop. The steps run in the reactor's order: due timers, peer messages, completions,
-//! flushing the lanes, the log and the writes, and sleep. Timers and messages are limited by a random bound in each
-//! turn, and any excess waits for the next turn.
+//! flushing the lanes, the log and the writes, and sleep. Each turn handles a random maximum number of timers and
+//! messages, and the rest wait for the next turn.
 
 use super::Simulation;
 use super::events::NodeEvent;

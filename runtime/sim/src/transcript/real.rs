@@ -47,7 +47,7 @@ impl Target for Real<'_> {
     fn leave(&mut self, conn: usize) -> Result<(), String> {
         let deadline = self.deadline;
         let stream = self.stream(conn);
-        stream.set_read_timeout(Some(deadline)).expect("a deadline is not zero");
+        stream.set_read_timeout(Some(deadline)).expect("the deadline must not be zero");
         let peeked = stream.peek(&mut [0]);
         self.streams[conn] = None;
         match peeked {
@@ -59,7 +59,7 @@ impl Target for Real<'_> {
     fn read_more(&mut self, conn: usize, received: &mut Vec<u8>, span: Option<Duration>) -> ReadOutcome {
         let span = span.unwrap_or(self.deadline);
         let stream = self.stream(conn);
-        stream.set_read_timeout(Some(span)).expect("a span is not zero");
+        stream.set_read_timeout(Some(span)).expect("the timeout must not be zero");
         let mut bytes = [0; 64 * 1024];
         match stream.read(&mut bytes) {
             Ok(0) => ReadOutcome::Ended,

@@ -36,7 +36,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 /// Returns the names of all transcripts.
 fn promises() -> Vec<String> {
-    let files = std::fs::read_dir(PROMISES).expect("the transcript directory is readable").flatten();
+    let files = std::fs::read_dir(PROMISES).expect("cannot read the transcript directory").flatten();
     let names = files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".txt")?.to_owned()));
     let mut names: Vec<String> = names.collect();
     names.sort();
@@ -44,7 +44,7 @@ fn promises() -> Vec<String> {
 }
 
 fn transcript(name: &str) -> Transcript {
-    let text = std::fs::read_to_string(format!("{PROMISES}/{name}.txt")).expect("the transcript exists");
+    let text = std::fs::read_to_string(format!("{PROMISES}/{name}.txt")).expect("cannot read the transcript");
     Transcript::parse(name, &text).unwrap_or_else(|mismatch| panic!("{mismatch}"))
 }
 
@@ -81,13 +81,13 @@ fn real(name: &str) {
     let scratch = Scratch::new(name);
     let mut server = Server::start("probe", &[&scratch.0.display().to_string()]);
     run_real(&transcript(name), &server.addresses, DEADLINE).unwrap_or_else(|mismatch| panic!("{mismatch}"));
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server did not exit successfully");
 }
 
 pub(crate) fn serve(data: Option<PathBuf>) -> ! {
     let nobody = {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        listener.local_addr().expect("the listener is bound")
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind failed");
+        listener.local_addr().expect("local_addr failed")
     };
     let config = |at: &[_]| Addresses { control: at[0], data: at[1], nobody };
     crate::real::serve::<Probe>("probe", CORES, 2, data, config)

@@ -17,11 +17,11 @@ const CLIENTS: usize = 6;
 // A request is one of these bytes and a number. A reply is one byte.
 /// Stores the number on every core, and replies without waiting for them.
 const WRITE: u8 = b'w';
-/// Replies with this core's number.
+/// Replies with the number stored on this core.
 const READ: u8 = b'r';
-/// Like `WRITE`, but replies with the number of a third core, which is asked by way of a second one.
+/// Like `WRITE`, but a message is relayed through a second core to a third. The reply is the third core's stored number.
 const RELAY: u8 = b'y';
-/// Sends that many messages and parcels to the next core, and replies with how many arrived in order.
+/// Sends the given number of messages and parcels to the next core, and replies with how many arrived in order.
 const MIX: u8 = b'm';
 
 #[derive(Default)]
@@ -121,7 +121,7 @@ impl<const IS_CAUSAL: bool> Service for Courier<IS_CAUSAL> {
     }
 }
 
-/// Whether every reply to requests of this kind is right. `ask` sends a request on a connection and returns the reply.
+/// Returns whether every reply to requests of this kind is correct. `ask` sends a request on a connection and returns the reply.
 fn holds(request: u8, rounds: usize, mut ask: impl FnMut(usize, [u8; 2]) -> u8) -> bool {
     (0..rounds).all(|round| {
         let number = 1 + (round % 30) as u8;
@@ -145,14 +145,14 @@ fn holds_in_simulation<const IS_CAUSAL: bool>(seed: u64, request: u8) -> bool {
 fn holds_on_the_reactor(request: u8) -> bool {
     let server = Server::start("courier", &[]);
     let mut streams =
-        [(); CLIENTS].map(|()| TcpStream::connect(server.addresses[0]).expect("the server listens"));
+        [(); CLIENTS].map(|()| TcpStream::connect(server.addresses[0]).expect("connect failed"));
     streams
         .iter()
         .for_each(|stream| stream.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero"));
     holds(request, 1000, |client, bytes| {
         let mut reply = [0];
-        streams[client].write_all(&bytes).expect("the connection is open");
-        streams[client].read_exact(&mut reply).expect("the server replies");
+        streams[client].write_all(&bytes).expect("write failed");
+        streams[client].read_exact(&mut reply).expect("the server did not reply");
         reply[0]
     })
 }
@@ -175,7 +175,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             assert_eq!(
                 holds_anyway,
                 request == MIX,
-                "only the order of parcels holds without causal delivery"
+                "without causal delivery, only the order of parcels should hold"
             );
         }));
         trials.push(trial(format!("real::core_messages::{name}"), move || {

@@ -204,7 +204,10 @@ fn full_simulated() {
         }
         simulation.stop_faults();
         simulation.run_until(|simulation| echoed(simulation, client).flatten().count() >= expected.len());
-        assert!(echoed(&simulation, client).flatten().eq(&expected), "every line once, in order");
+        assert!(
+            echoed(&simulation, client).flatten().eq(&expected),
+            "every line should be echoed once, in order"
+        );
     });
 }
 
@@ -218,15 +221,15 @@ pub(crate) fn serve(data: PathBuf) -> ! {
 /// Reads one line from the server.
 fn read_reply(reader: &mut BufReader<TcpStream>) -> String {
     let mut line = String::new();
-    reader.read_line(&mut line).expect("the read completes before the timeout");
-    assert!(!line.is_empty(), "the server is gone");
+    reader.read_line(&mut line).expect("read failed or timed out");
+    assert!(!line.is_empty(), "the server closed the connection");
     line.trim_end().to_owned()
 }
 
 fn connect(server: &Server) -> (TcpStream, BufReader<TcpStream>) {
-    let stream = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    let stream = TcpStream::connect(server.addresses[0]).expect("connect failed");
     stream.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
-    let reader = BufReader::new(stream.try_clone().expect("the stream can be cloned"));
+    let reader = BufReader::new(stream.try_clone().expect("try_clone failed"));
     (stream, reader)
 }
 
@@ -241,12 +244,12 @@ fn full_real() {
     let filler = PathBuf::from(format!("/proc/{}/root{}/filler", server.id(), scratch.0.display()));
     let (mut stream, mut reader) = connect(&server);
     let fill = "x".repeat(60_000);
-    stream.write_all(b"before\n").expect("the write succeeds");
+    stream.write_all(b"before\n").expect("write failed");
     assert_eq!(read_reply(&mut reader), "before");
-    let mut file = std::fs::File::create(&filler).expect("the server's disk is accessible");
+    let mut file = std::fs::File::create(&filler).expect("cannot create a file on the server's disk");
     while file.write_all(&[0; 4096]).is_ok() {}
     for number in 0..20 {
-        stream.write_all(format!("{number} {fill}\n").as_bytes()).expect("the write succeeds");
+        stream.write_all(format!("{number} {fill}\n").as_bytes()).expect("write failed");
     }
     // The server may reply until the last page of its log is full. It then sends FULL and stops replying.
     let mut next = 0;
@@ -254,23 +257,23 @@ fn full_real() {
         match read_reply(&mut reader) {
             full if full == "FULL" => break,
             line => {
-                assert!(line.starts_with(&format!("{next} ")), "in order");
+                assert!(line.starts_with(&format!("{next} ")), "a line was echoed out of order");
                 next += 1;
             }
         }
     }
     drop(file);
-    std::fs::remove_file(&filler).expect("the filler file exists");
+    std::fs::remove_file(&filler).expect("cannot remove the filler file");
     while next < 20 {
         match read_reply(&mut reader) {
             words if words == "ROOM" || words == "FULL" => {}
             line => {
-                assert!(line == format!("{next} {fill}"), "every line once, in order");
+                assert!(line == format!("{next} {fill}"), "every line should be echoed once, in order");
                 next += 1;
             }
         }
     }
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server did not exit successfully");
 }
 
 /// Kills the server five times under load, and checks that every echoed line is in the log files.
@@ -282,7 +285,7 @@ fn killed_real() {
         let server = Server::start("echolog", &[&data]);
         let (mut stream, mut reader) = connect(&server);
         for number in 0..200 {
-            stream.write_all(format!("{round}.{number}\n").as_bytes()).expect("the write succeeds");
+            stream.write_all(format!("{round}.{number}\n").as_bytes()).expect("write failed");
         }
         for _ in 0..round * 40 + 1 {
             acknowledged.insert(read_reply(&mut reader));
@@ -300,12 +303,12 @@ fn killed_real() {
 /// Returns the concatenated contents of all files under a directory.
 fn read_all_files(folder: &std::path::Path) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("the log directory exists").flatten() {
+    for entry in std::fs::read_dir(folder).expect("cannot read the log directory").flatten() {
         let path = entry.path();
         bytes.extend(if path.is_dir() {
             read_all_files(&path)
         } else {
-            std::fs::read(path).expect("the file is readable")
+            std::fs::read(path).expect("cannot read a log file")
         });
     }
     bytes

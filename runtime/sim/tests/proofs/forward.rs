@@ -106,7 +106,7 @@ fn at(port: u16) -> SocketAddr {
 }
 
 pub(crate) fn setup(faults: Faults) -> Setup<Config> {
-    // A forwarder that respects backpressure never exceeds the high watermark by more than twice the slack.
+    // A forwarder that respects backpressure never exceeds the high watermark by more than twice `READ_SLACK`.
     let limits = Limits { output_max: (256 << 10) + 2 * machine::READ_SLACK, ..Limits::default() };
     let listen = SocketAddr::from(([127, 0, 0, 1], 1));
     Setup { limits, ..Setup::new(Config { listen, to: at(2) }).faults(faults) }
@@ -151,10 +151,13 @@ pub(crate) fn transfer(seed: u64, setup: Setup<Config>) -> Counts {
     simulation.run_until(gone);
     let expected = pattern(bytes);
     for end in [client, origin] {
-        assert!(simulation.received(end) == expected, "what arrived is what was sent, {bytes} bytes");
+        assert!(
+            simulation.received(end) == expected,
+            "the received data differs from the {bytes} bytes sent"
+        );
     }
     simulation.run_for(Duration::from_secs(2));
-    assert_eq!(simulation.metrics(NodeId(0)).number("connections"), 0, "all connections were released");
+    assert_eq!(simulation.metrics(NodeId(0)).number("connections"), 0, "some connections were not released");
     simulation.counts().clone()
 }
 
@@ -178,7 +181,7 @@ fn refused_simulated() {
 // Tests with a real process.
 
 pub(crate) fn serve(to: &str) -> ! {
-    let to = to.parse().expect("an address to forward to");
+    let to = to.parse().expect("invalid forwarding address");
     crate::real::serve::<Forward>("forward", 1, 1, None, |at| Config { listen: at[0], to })
 }
 
@@ -188,10 +191,10 @@ fn send(mut stream: TcpStream, bytes: usize) {
     let mut left = bytes;
     while left > 0 {
         let count = left.min(block.len());
-        stream.write_all(&block[..count]).expect("the write succeeds");
+        stream.write_all(&block[..count]).expect("write failed");
         left -= count;
     }
-    stream.shutdown(Shutdown::Write).expect("the connection is open");
+    stream.shutdown(Shutdown::Write).expect("shutdown failed");
 }
 
 /// Reads and checks the pattern until the stream ends, stalling once halfway. Returns the number of bytes read.
@@ -201,12 +204,12 @@ fn receive(mut stream: TcpStream, expected: usize, stall: Duration) -> usize {
     let mut buffer = vec![0; 60_000];
     let (mut received, mut stalled) = (0, false);
     loop {
-        let count = stream.read(&mut buffer).expect("the read completes before the timeout");
+        let count = stream.read(&mut buffer).expect("read failed or timed out");
         if count == 0 {
             return received;
         }
         let from = received % 65_521;
-        assert!(buffer[..count] == twice[from..from + count], "what arrived is what was sent");
+        assert!(buffer[..count] == twice[from..from + count], "the received data differs from the data sent");
         received += count;
         if !stalled && received > expected / 2 {
             stalled = true;
@@ -217,23 +220,23 @@ fn receive(mut stream: TcpStream, expected: usize, stall: Duration) -> usize {
 
 /// Transfers the given number of bytes in both directions at once. Each receiver stalls for its given duration.
 fn exchange(server: &Server, origin: &TcpListener, bytes: [usize; 2], stalls: [Duration; 2]) {
-    let client = TcpStream::connect(server.addresses[0]).expect("the server listens");
-    let (accepted, _) = origin.accept().expect("the forwarder connects");
-    let copy = |stream: &TcpStream| stream.try_clone().expect("the stream can be cloned");
+    let client = TcpStream::connect(server.addresses[0]).expect("connect failed");
+    let (accepted, _) = origin.accept().expect("accept failed");
+    let copy = |stream: &TcpStream| stream.try_clone().expect("try_clone failed");
     let (one, other) = (copy(&client), copy(&accepted));
     std::thread::scope(|scope| {
         scope.spawn(move || send(one, bytes[0]));
         scope.spawn(move || send(other, bytes[1]));
         let there = scope.spawn(move || receive(accepted, bytes[0], stalls[0]));
         let back = scope.spawn(move || receive(client, bytes[1], stalls[1]));
-        assert_eq!(there.join().expect("the receiver finished"), bytes[0]);
-        assert_eq!(back.join().expect("the receiver finished"), bytes[1]);
+        assert_eq!(there.join().expect("the receiver panicked"), bytes[0]);
+        assert_eq!(back.join().expect("the receiver panicked"), bytes[1]);
     });
 }
 
 fn start() -> (Server, TcpListener) {
-    let origin = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let to = origin.local_addr().expect("the listener is bound").to_string();
+    let origin = TcpListener::bind("127.0.0.1:0").expect("bind failed");
+    let to = origin.local_addr().expect("local_addr failed").to_string();
     (Server::start("forward", &[&to]), origin)
 }
 
@@ -247,7 +250,7 @@ fn both_ways_real() {
     exchange(&server, &origin, [1 << 30; 2], [stall; 2]);
     let grown = server.memory_peak() - before;
     assert!(grown < PAIR_MAX, "one pair of connections used {grown} bytes");
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server did not exit successfully");
 }
 
 fn halves_real() {
@@ -255,15 +258,15 @@ fn halves_real() {
     for bytes in [[0, 1 << 20], [1 << 20, 0], [1, 16 << 20], [16 << 20, 1]] {
         exchange(&server, &origin, bytes, [Duration::from_millis(20); 2]);
     }
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server did not exit successfully");
 }
 
 fn refused_real() {
     let (mut server, origin) = start();
     drop(origin);
-    let mut client = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    let mut client = TcpStream::connect(server.addresses[0]).expect("connect failed");
     client.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     // The connection may end with either a close or a reset.
     assert!(matches!(client.read(&mut [0]), Ok(0) | Err(_)));
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server did not exit successfully");
 }

@@ -61,7 +61,7 @@ impl Service for Pipe {
         let Some(reader) = self.reader else {
             // The input is not consumed, so it will be delivered again.
             self.unread = input.bytes().len();
-            assert!(self.unread <= READ_SLACK, "at most READ_SLACK comes after a pause");
+            assert!(self.unread <= READ_SLACK, "more than READ_SLACK bytes arrived after a pause");
             return;
         };
         cx.write(reader, input.bytes());
@@ -138,10 +138,13 @@ fn simulated() {
         simulation.unstall(reader);
         simulation.run_until(|simulation| simulation.received(reader).len() > ENOUGH);
         let mut lines = simulation.received(reader).chunks(2);
-        assert!(lines.all(|line| b"y\n".starts_with(line)), "what the child printed, in order");
+        assert!(
+            lines.all(|line| b"y\n".starts_with(line)),
+            "the received data differs from the child's output"
+        );
         simulation.reset(reader);
         simulation.run_until(|simulation| simulation.drained(NodeId(0)));
-        assert_eq!(simulation.children_of(NodeId(0)), 0, "the child was ended");
+        assert_eq!(simulation.children_of(NodeId(0)), 0, "the child is still running");
         counts.add(simulation.counts());
     });
     counts.assert_all(&["on_open pipe", "on_room", "on_child killed", "fault: slack after a pause"]);
@@ -157,13 +160,13 @@ fn real() {
     let mut server = Server::start("pipe", &[]);
     // Without backpressure, the child could print gigabytes during this wait.
     std::thread::sleep(Duration::from_millis(500));
-    let mut reader = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    let mut reader = TcpStream::connect(server.addresses[0]).expect("connect failed");
     reader.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     let mut buffer = vec![0; 1 << 16];
     let (mut received, mut warm) = (0, None);
     while received < ENOUGH {
         let even = buffer.len() - received % 2;
-        let count = reader.read(&mut buffer[..even]).expect("the read completes before the timeout");
+        let count = reader.read(&mut buffer[..even]).expect("read failed or timed out");
         assert!(count > 0, "the stream ended early");
         let first = received % 2;
         assert!(buffer[..count].iter().enumerate().all(|(at, byte)| *byte == b"y\n"[(at + first) % 2]));
@@ -173,8 +176,8 @@ fn real() {
             std::thread::sleep(Duration::from_millis(300));
         }
     }
-    let grown = server.memory_peak() - warm.expect("the warm-up finished");
+    let grown = server.memory_peak() - warm.expect("the warm-up never finished");
     assert!(grown < 4 << 20, "memory grew during a stall by {grown} bytes");
     drop(reader);
-    assert!(server.ends(), "the child was killed, and the server ended by itself");
+    assert!(server.ends(), "the server should kill the child and then exit successfully");
 }

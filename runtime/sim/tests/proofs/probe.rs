@@ -3,7 +3,7 @@
 //!
 //! Commands are lines sent to the first listener. Events from the second listener, dials, timers, children and the log
 //! are recorded as *facts*, and `await FACT` replies once that fact is recorded. Connections to the second listener are
-//! named d0, d1 and so on, dials e0, e1 and so on, and pipes after their kind.
+//! named d0, d1 and so on. Dials are named e0, e1 and so on. Pipes are named `input`, `output` and `error`.
 //!
 //! The probe also asserts what a transcript cannot observe: no timer fires early, at most `READ_SLACK` bytes arrive
 //! after a pause, log positions increase, and messages between cores stay in order.
@@ -106,7 +106,7 @@ impl Service for Probe {
             }
             Opened::Dialled => {
                 let name = self.name_of(conn);
-                assert!(!self.data[&name].open, "a dial opens once");
+                assert!(!self.data[&name].open, "a dial was opened twice");
                 name
             }
             Opened::Pipe(_, PipeKind::Input) => "input".to_owned(),
@@ -118,7 +118,7 @@ impl Service for Probe {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
-        assert!(!input.bytes().is_empty(), "on_bytes is never called with empty input");
+        assert!(!input.bytes().is_empty(), "on_bytes was called with empty input");
         if Some(conn) == self.control {
             while let Some(end) = input.bytes().iter().position(|byte| *byte == b'\n') {
                 let line = String::from_utf8_lossy(&input.bytes()[..end]).trim_end().to_owned();
@@ -128,8 +128,8 @@ impl Service for Probe {
             return;
         }
         let name = self.name_of(conn);
-        let data = self.data.get_mut(&name).expect("bytes come on connections that opened");
-        assert!(data.open, "nothing comes before the open, or after the end");
+        let data = self.data.get_mut(&name).expect("bytes arrived on an unknown connection");
+        assert!(data.open, "bytes arrived before on_open or after on_close");
         if data.need > 0 {
             if input.bytes().len() < data.need {
                 input.require(data.need);
@@ -159,14 +159,14 @@ impl Service for Probe {
         if let Some(data) = self.data.get_mut(&name) {
             data.open = false;
         }
-        assert_eq!(cx.writable_bytes(conn), 0, "a closed connection is not writable");
+        assert_eq!(cx.writable_bytes(conn), 0, "a closed connection should not be writable");
         cx.write(conn, b"dropped without a word");
         self.fact(&format!("gone {name} {why:?}"), cx);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
         let name = self.name_of(conn);
-        assert!(cx.writable_bytes(conn) > 0, "the connection is writable in on_writable");
+        assert!(cx.writable_bytes(conn) > 0, "on_writable was called for a full connection");
         self.fact(&format!("room {name}"), cx);
     }
 
@@ -179,17 +179,17 @@ impl Service for Probe {
     ) {
         let Peer::Core(from) = from else { unreachable!("one node") };
         let (number, of) = (message.number.to_native(), message.of.to_native());
-        assert_eq!(blob[..], number.to_le_bytes(), "the blob matches its message");
+        assert_eq!(blob[..], number.to_le_bytes(), "the blob does not match its message");
         if message.back {
             let next = &mut self.returned[from.index()];
-            assert_eq!(number, *next, "all messages return in order");
+            assert_eq!(number, *next, "a message returned out of order");
             *next = (number + 1) % of;
             if number + 1 == of {
                 self.fact(&format!("counted {}", from.0), cx);
             }
         } else {
             let next = &mut self.next_count[from.index()];
-            assert_eq!(number, *next, "all messages arrive in order");
+            assert_eq!(number, *next, "a message arrived out of order");
             *next = (number + 1) % of;
             let blob = Blob::from(number.to_le_bytes().to_vec());
             cx.send_with_blob(Peer::Core(from), Message { number, of, back: true }, blob);
@@ -197,8 +197,8 @@ impl Service for Probe {
     }
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = Message>) {
-        let at = self.timers.remove(&timer.0).expect("a timer comes once, and only if it was asked for");
-        assert!(cx.now() >= at, "no timer is early");
+        let at = self.timers.remove(&timer.0).expect("a timer fired twice or without being set");
+        assert!(cx.now() >= at, "a timer fired early");
         self.fact(&format!("timer {}", timer.0), cx);
     }
 
@@ -214,10 +214,10 @@ impl Service for Probe {
     }
 
     fn on_child(&mut self, child: ChildId, what: ChildEvent, cx: &mut impl Context<Message = Message>) {
-        assert!(self.children.contains(&child), "a child of ours");
+        assert!(self.children.contains(&child), "received an event for an unknown child");
         match what {
             ChildEvent::Started { .. } => {
-                assert!(!self.has("open output"), "pipes open after the start event");
+                assert!(!self.has("open output"), "a pipe opened before the start event");
                 self.fact("started", cx);
             }
             ChildEvent::Unstarted(_) => self.fact("unstarted", cx),
@@ -247,12 +247,12 @@ impl Service for Probe {
     }
 
     fn on_metrics(&mut self, ticket: Ticket, gauges: &[Metrics], cx: &mut impl Context<Message = Message>) {
-        assert_eq!(gauges.len(), usize::from(self.shard_info.cores), "the gauges of every core");
+        assert_eq!(gauges.len(), usize::from(self.shard_info.cores), "every core should report metrics");
         for (core, gauges) in gauges.iter().enumerate() {
-            assert_eq!(gauges.number("probe_core"), core as i64, "metrics are ordered by core");
+            assert_eq!(gauges.number("probe_core"), core as i64, "metrics should be ordered by core");
         }
         let counted = gauges[self.shard_info.core.index()].number("probe_facts");
-        assert!(counted >= self.facts_at_request, "the metrics include all facts from before the request");
+        assert!(counted >= self.facts_at_request, "the metrics omit facts from before the request");
         self.fact(&format!("gathered {}", ticket.0), cx);
     }
 
@@ -283,7 +283,7 @@ impl Probe {
         let count = input.bytes().len();
         if let Some(since_pause) = &mut data.since_pause {
             *since_pause += count;
-            assert!(*since_pause <= READ_SLACK, "at most READ_SLACK comes after a pause");
+            assert!(*since_pause <= READ_SLACK, "more than READ_SLACK bytes arrived after a pause");
         }
         data.received.extend_from_slice(input.bytes());
         input.consume(count);
@@ -331,29 +331,29 @@ impl Probe {
                 let facts: Vec<_> = self.facts.iter().filter(|fact| fact.contains(about)).cloned().collect();
                 self.answer(&facts.join(", "), cx);
             }
-            ["count", number] => self.count(number.parse().expect("a number"), cx),
+            ["count", number] => self.count(number.parse().expect("invalid number"), cx),
             ["dial", "nobody"] => self.dial(self.addresses.nobody, cx),
             ["dial", "data"] => self.dial(self.addresses.data, cx),
             ["wake", timer, after] => {
-                let timer = timer.parse().expect("a timer");
+                let timer = timer.parse().expect("invalid timer ID");
                 let at = after.parse().ok().map(|millis| cx.now() + Duration::from_millis(millis));
-                assert!(at.is_some() || after == "never", "milliseconds");
+                assert!(at.is_some() || after == "never", "the delay must be milliseconds or `never`");
                 self.timers.remove(&timer);
                 self.timers.extend(at.map(|at| (timer, at)));
                 cx.set_timer_at(TimerId(timer), at);
             }
             ["log", text] => {
                 let log_position = cx.append_record(text.as_bytes());
-                assert!(log_position > self.log_position, "log positions increase");
+                assert!(log_position > self.log_position, "the log position did not increase");
                 self.log_position = log_position;
             }
             ["gather", ticket] => {
                 self.facts_at_request = self.facts.len() as i64;
-                cx.collect_metrics(Ticket(ticket.parse().expect("a ticket")));
+                cx.collect_metrics(Ticket(ticket.parse().expect("invalid ticket")));
             }
             ["signal", signal] => {
                 let signal = if signal == "kill" { Signal::Kill } else { Signal::Terminate };
-                cx.signal(*self.children.last().expect("a child"), signal);
+                cx.signal(*self.children.last().expect("no child was spawned"), signal);
             }
             ["spawn", program, ref args @ ..] => self.spawn(program, args, cx),
             [verb, name, ref rest @ ..] => self.act(verb, name, rest, cx),
@@ -364,14 +364,14 @@ impl Probe {
     fn await_heard(&mut self, name: &str, count: &str, cx: &mut impl Context<Message = Message>) {
         let line = format!("heard {name} {count}");
         let received = self.data.get(name).map_or(0, |data| data.received.len());
-        if received >= count.parse().expect("a count") {
+        if received >= count.parse().expect("invalid count") {
             self.answer(&line, cx);
         } else {
             self.awaited.push(line);
         }
     }
 
-    /// Sends `of` numbers to every core, including this one. Each core sends them back.
+    /// Sends the numbers `0..of` to every core, including this one. Each core sends them back.
     fn count(&mut self, of: u64, cx: &mut impl Context<Message = Message>) {
         for number in 0..of {
             for core in self.shard_info.all_cores() {

@@ -23,13 +23,13 @@ pub(crate) fn trials() -> Vec<Trial> {
 
 /// Returns a connection that the probe has written `BYTES` bytes to and then closed.
 fn closed(server: &Server) -> TcpStream {
-    let mut control = TcpStream::connect(server.addresses[0]).expect("the server listens");
+    let mut control = TcpStream::connect(server.addresses[0]).expect("connect failed");
     control.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
-    let data = TcpStream::connect(server.addresses[1]).expect("the server listens");
-    control.write_all(b"await open d0\r\n").expect("the command is sent");
-    control.read_exact(&mut [0; 9]).expect("the connection is known");
+    let data = TcpStream::connect(server.addresses[1]).expect("connect failed");
+    control.write_all(b"await open d0\r\n").expect("write failed");
+    control.read_exact(&mut [0; 9]).expect("the probe did not report the connection");
     let commands = format!("write d0 {BYTES}\r\nclose d0 flushed\r\n");
-    control.write_all(commands.as_bytes()).expect("the command is sent");
+    control.write_all(commands.as_bytes()).expect("write failed");
     data
 }
 
@@ -49,7 +49,7 @@ fn a_slow_reader_receives_everything() {
             }
             std::thread::sleep(PAUSE);
         }
-        assert!(ends.join().expect("the stopping thread finished"), "the server exits successfully");
+        assert!(ends.join().expect("the stopping thread panicked"), "the server did not exit successfully");
     });
     assert_eq!(received, BYTES);
 }
@@ -59,9 +59,9 @@ fn a_stalled_reader_is_reset() {
     let mut server = Server::start("probe", &[&scratch.0.display().to_string()]);
     let data = closed(&server);
     let until = Instant::now() + DEADLINE;
-    while data.take_error().expect("the socket error is readable").is_none() {
+    while data.take_error().expect("take_error failed").is_none() {
         assert!(Instant::now() < until, "a stalled reader was never disconnected");
         std::thread::sleep(PAUSE);
     }
-    assert!(server.stop(), "the server exits successfully");
+    assert!(server.stop(), "the server did not exit successfully");
 }

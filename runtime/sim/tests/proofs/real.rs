@@ -49,11 +49,11 @@ impl Server {
     }
 
     fn run(command: &mut Command) -> Self {
-        let mut process = command.spawn().expect("the server starts");
+        let mut process = command.spawn().expect("cannot start the server");
         let mut line = String::new();
         let output = process.stdout.take().expect("stdout is piped");
-        BufReader::new(output).read_line(&mut line).expect("the server prints its addresses");
-        let addresses = line.split_whitespace().map(|at| at.parse().expect("an address")).collect();
+        BufReader::new(output).read_line(&mut line).expect("cannot read the server's addresses");
+        let addresses = line.split_whitespace().map(|at| at.parse().expect("invalid address")).collect();
         assert!(!line.is_empty(), "the server ended before it listened");
         Self { process, addresses }
     }
@@ -66,11 +66,11 @@ impl Server {
     /// Returns the peak resident memory in bytes.
     pub(crate) fn memory_peak(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()));
-        let status = status.expect("the server is running");
+        let status = status.expect("cannot read the server's status file");
         let line =
             status.lines().find(|line| line.starts_with("VmHWM:")).expect("the status has a VmHWM line");
         let kilobytes: usize =
-            line.split_whitespace().nth(1).and_then(|word| word.parse().ok()).expect("a number");
+            line.split_whitespace().nth(1).and_then(|word| word.parse().ok()).expect("invalid VmHWM value");
         kilobytes * 1024
     }
 
@@ -100,7 +100,7 @@ pub(crate) struct Scratch(pub(crate) PathBuf);
 impl Scratch {
     pub(crate) fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("ringwise-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a directory can be made");
+        std::fs::create_dir_all(&path).expect("cannot create the temporary directory");
         Self(path)
     }
 }
