@@ -1,5 +1,5 @@
-//! Compares the time to parse a request head with that of bare httparse, for a short GET and a browser's request. The
-//! machine may be busy, so the parsers are interleaved and medians are printed. Compare the ratios.
+//! Compares how long our parser and bare httparse take to parse a request head, for a short GET and a browser's
+//! request. The machine may be busy, so the parsers are interleaved and medians are printed. Compare the ratios.
 //!
 //! To count the instructions per head, run one round with few heads under `valgrind --tool=callgrind
 //! --toggle-collect='*heads::whole*'`.

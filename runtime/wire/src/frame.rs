@@ -18,7 +18,7 @@ pub const HEADER: usize = 4;
 /// The room for a frame's text besides the key and value, such as `put ` and a space, or a reply's `FAILURE `.
 const TEXT_OVERHEAD: usize = 16;
 
-/// Returns a limit for a frame's text, in bytes, that admits the longest key together with the longest value.
+/// Returns the maximum length of a frame's text, in bytes. It has room for the longest key together with the longest value.
 pub const fn text_max(key_max: usize, value_max: usize) -> usize {
     key_max + value_max + TEXT_OVERHEAD
 }
@@ -152,7 +152,7 @@ pub fn read_reply(bytes: &[u8], text_max: usize) -> Outcome<Reply<'_>, ParseErro
 /// `length` exceeds `u32::MAX`, so the caller must have limited it.
 #[inline]
 pub fn header(length: usize) -> [u8; HEADER] {
-    assert!(length <= u32::MAX as usize, "a frame's text of {length} bytes");
+    assert!(length <= u32::MAX as usize, "a frame's text of {length} bytes is too long");
     (length as u32).to_be_bytes()
 }
 

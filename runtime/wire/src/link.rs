@@ -204,7 +204,7 @@ pub fn write_hello(into: &mut Vec<u8>, hello: &Hello<'_>) {
 /// Like [`write_hello`], but with an optional link number.
 pub fn write_numbered_hello(into: &mut Vec<u8>, hello: &Hello<'_>, number: Option<u64>) {
     let name = hello.system.as_bytes();
-    assert!((1..=SYSTEM_MAX).contains(&name.len()), "a system's name of {} bytes", name.len());
+    assert!((1..=SYSTEM_MAX).contains(&name.len()), "invalid system name length: {} bytes", name.len());
     into.extend_from_slice(&MAGIC);
     into.extend_from_slice(&hello.version.to_be_bytes());
     into.extend_from_slice(&hello.node.to_be_bytes());
@@ -315,7 +315,7 @@ pub fn header(to: u16, archive: usize, blob: Option<usize>) -> [u8; HEADER] {
     let blob_length = blob.unwrap_or(0);
     assert!(
         archive.max(blob_length) <= u32::MAX as usize,
-        "a link message of {archive} and {blob_length} bytes"
+        "link message too long: archive of {archive} bytes, blob of {blob_length} bytes"
     );
     let flags = if blob.is_some() { FLAG_BLOB } else { 0 };
     let mut bytes = [0; HEADER];

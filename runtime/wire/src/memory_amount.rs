@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_has_the_units_of_redis() {
+    fn parses_sizes_with_redis_units() {
         for (text, bytes) in [
             ("0", Some(0)),
             ("100", Some(100)),

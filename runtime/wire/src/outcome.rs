@@ -1,8 +1,8 @@
 //! The result type of all protocol readers. It lets every read loop have the same form, and keeps incomplete input
 //! distinct from invalid input.
 
-/// The size, in bytes, from which a value at the end of a message is worth receiving into its own buffer. For smaller
-/// values, a copy is cheaper than the bookkeeping for a separate receive.
+/// The minimum size, in bytes, at which a value at the end of a message is worth receiving into its own buffer. For
+/// smaller values, a copy is cheaper than the bookkeeping for a separate receive.
 pub const BLOB_MIN: usize = 16 * 1024;
 
 /// The result of reading one message from the start of the unconsumed input.

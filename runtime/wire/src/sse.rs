@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_line_is_a_field() {
+    fn each_data_line_is_written_as_its_own_field() {
         #[track_caller]
         fn check(kind: &str, data: &str, expected: &str) {
             let mut bytes = Vec::new();

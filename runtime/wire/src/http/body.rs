@@ -102,7 +102,7 @@ impl Body {
         }
     }
 
-    /// Tells the parser that the connection has closed.
+    /// Notifies the parser that the connection has closed.
     ///
     /// # Errors
     /// Returns [`ParseError::Truncated`] if the body is incomplete (RFC 9112 section 8).
@@ -229,7 +229,7 @@ impl Body {
     }
 }
 
-/// Splits `left` expected bytes into the number that is `available` now and the number still missing.
+/// Returns how many of the `left` expected bytes are among the `available` ones, and how many are still missing.
 #[inline]
 fn take(left: u64, available: usize) -> (usize, u64) {
     let now = usize::try_from(left).unwrap_or(usize::MAX).min(available);

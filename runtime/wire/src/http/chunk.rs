@@ -34,7 +34,7 @@ impl Head {
 #[inline]
 #[must_use]
 pub fn head(length: usize) -> Head {
-    assert!(length > 0, "a chunk of no bytes would end the body");
+    assert!(length > 0, "an empty chunk would end the body");
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut bytes = [0; HEAD_BYTES];
     let (mut start, mut left) = (HEAD_BYTES - 2, length);

@@ -63,7 +63,7 @@ faults! {
     NameByte => 400, 9110, "5.1", "a header name is not a token";
     /// White space between a field's name and its colon.
     SpaceBeforeColon => 400, 9112, "5.1", "a header has white space before its colon";
-    /// A line of a head without a colon.
+    /// A header line has no colon.
     ColonMissing => 400, 9112, "5", "a header line has no colon";
     /// NUL or another control byte in a field's value.
     ValueByte => 400, 9110, "5.5", "a header value contains a control byte";
@@ -81,29 +81,29 @@ faults! {
     LengthAndCoding => 400, 9112, "6.1", "both Content-Length and Transfer-Encoding are present";
     /// There is more than one Content-Length, or it holds a list. A response may repeat the same value.
     LengthRepeated => 400, 9112, "6.3", "Content-Length appears more than once";
-    /// A Content-Length that is not digits.
+    /// The Content-Length is not a decimal number.
     LengthInvalid => 400, 9110, "8.6", "Content-Length is not a number";
     /// A Content-Length over 2^63 - 1.
     LengthOverflow => 400, 9110, "8.6", "Content-Length is too large";
-    /// Transfer-Encoding in a message of HTTP/1.0.
+    /// An HTTP/1.0 message has a Transfer-Encoding header.
     CodingInOldVersion => 400, 9112, "6.1", "HTTP/1.0 has no Transfer-Encoding";
     /// The last transfer coding is not `chunked`.
     CodingNotChunked => 400, 9112, "6.3", "the last transfer coding is not chunked";
-    /// `chunked` more than once.
+    /// The `chunked` coding appears more than once.
     CodingRepeated => 400, 9112, "6.1", "chunked appears more than once";
     /// Another transfer coding precedes `chunked`, which is the only one supported.
     CodingUnknown => 501, 9112, "6.1", "the only supported transfer coding is chunked";
     /// An expectation other than `100-continue`.
     Expectation => 417, 9110, "10.1.1", "the only supported expectation is 100-continue";
-    /// A 101 response answers a request without an upgrade, or does not name the new protocol.
+    /// A 101 response answers a request that did not ask for an upgrade, or does not name the new protocol.
     SwitchUnasked => 400, 9110, "7.8", "the 101 response does not match an upgrade request";
     /// A body longer than `body_max`.
     BodyTooLong => 413, 9110, "15.5.14", "the body is too long";
-    /// A chunk size that is not hexadecimal digits.
+    /// A chunk size is not a hexadecimal number.
     ChunkSize => 400, 9112, "7.1", "a chunk size is not hexadecimal digits";
     /// A chunk size over 2^60.
     ChunkOverflow => 400, 9112, "7.1", "a chunk size is too large";
-    /// A chunk line longer than `chunk_line_max`, or more extensions than `extensions_max`.
+    /// A chunk line longer than `chunk_line_max`, or chunk extensions whose total size exceeds `extensions_max`.
     ChunkLineTooLong => 400, 9112, "7.1.1", "chunk extensions are too long";
     /// A control byte in a chunk extension.
     ChunkExtension => 400, 9112, "7.1.1", "a chunk extension contains an invalid byte";

@@ -149,9 +149,9 @@ impl<'a> Fields<'a> {
         self.connection
     }
 
-    /// Iterates over the fields that a proxy forwards. This excludes Connection, the fields that it names, the other
-    /// hop-by-hop fields (RFC 9110 section 7.6.1), and Content-Length, because the proxy writes its own framing. Host
-    /// is forwarded even if Connection names it.
+    /// Iterates over the fields that a proxy forwards. This excludes Connection, the fields that it names, and the
+    /// other hop-by-hop fields (RFC 9110 section 7.6.1). Content-Length is excluded too, because the proxy writes its
+    /// own framing. Host is forwarded even if Connection names it.
     #[must_use]
     pub fn end_to_end(&self) -> EndToEnd<'a, '_> {
         EndToEnd { fields: self, all: self.iter() }

@@ -105,7 +105,7 @@ struct Codings {
 }
 
 impl<'a> KnownHeaders<'a> {
-    /// Records a header if the parser interprets it. The length and first letter rule out nearly all others cheaply.
+    /// Records a header if the parser interprets it. The length and first letter rule out nearly all other headers cheaply.
     #[inline(always)]
     pub(super) fn note(&mut self, name: &'a [u8], value: &'a [u8]) {
         let first = name.first().map_or(0, |byte| byte | 0x20);
@@ -154,9 +154,9 @@ impl<'a> KnownHeaders<'a> {
         }
     }
 
-    /// Merges repeated Content-Length values, from several headers or a list, if all are equal. Returns whether they
-    /// were. Use this only for responses (RFC 9112 section 6.3), because a second length in a request is a smuggling
-    /// technique.
+    /// Merges repeated Content-Length values, from several headers or a list, if all are equal. Returns `true` if the
+    /// values were merged. Use this only for responses (RFC 9112 section 6.3), because a second length in a request is
+    /// a smuggling technique.
     pub(super) fn merge_lengths(&mut self, headers: impl Iterator<Item = &'a [u8]>) -> bool {
         let mut values = headers.flat_map(|value| value.split(|&byte| byte == b',')).map(trim);
         let Some(first) = values.next() else { return false };

@@ -10,8 +10,8 @@ pub const METHOD_MAX: usize = 32;
 /// The size limits for one message. Higher limits let an incomplete head hold more memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum size of a head in bytes, including any empty lines before it and the one that ends it. It is capped
-    /// at [`HEAD_CEILING`].
+    /// The maximum size of a head in bytes, including any leading empty lines and the final empty line. The limit is
+    /// capped at [`HEAD_CEILING`].
     pub head_max: usize,
     /// The maximum number of fields in a head. It is capped at [`FIELDS_CEILING`].
     pub fields_max: usize,
@@ -19,13 +19,12 @@ pub struct Limits {
     pub target_max: usize,
     /// The maximum length of a chunk's size line in bytes, excluding the line ending.
     pub chunk_line_max: usize,
-    /// The maximum total size of the chunk extensions in one body, in bytes. They are ignored, but must still be
-    /// scanned.
+    /// The maximum total size of the chunk extensions in one body, in bytes. Extensions are ignored, but must still be scanned.
     pub extensions_max: usize,
     /// The maximum size of the trailer section in bytes, including its final empty line.
     pub trailers_max: usize,
-    /// The maximum payload size of a body in bytes. A larger Content-Length is rejected with the head, and a chunked
-    /// body is rejected when it exceeds the limit.
+    /// The maximum payload size of a body in bytes. A larger Content-Length is rejected when the head is parsed, and a
+    /// chunked body is rejected when it exceeds the limit.
     pub body_max: u64,
 }
 

@@ -9,7 +9,7 @@ use super::error::ParseError;
 /// The parser's position within a section of field lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// At the beginning of a line, `true` for the first one.
+    /// At the beginning of a line. The flag is `true` for the first line.
     Start(bool),
     Name,
     Value,

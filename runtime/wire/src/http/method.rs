@@ -1,6 +1,6 @@
 //! Request methods, and the properties of a request that affect how its response is parsed.
 
-/// A request's method: RFC 9110 section 9.3 and PATCH (RFC 5789). Case matters.
+/// A request's method: RFC 9110 section 9.3 and PATCH (RFC 5789). Method names are case-sensitive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method<'a> {
     /// GET

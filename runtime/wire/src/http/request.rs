@@ -31,8 +31,8 @@ pub struct RequestHead<'a> {
     pub framing: Framing,
     /// Whether the client allows the connection to be reused (RFC 9112 section 9.3).
     pub persistent: bool,
-    /// Whether the client waits for a 100 response before it sends the body (RFC 9110 section 10.1.1). Do not send one
-    /// if the body has already started to arrive.
+    /// Whether the client waits for a 100 response before it sends the body (RFC 9110 section 10.1.1). Do not send that
+    /// response if the body has already started to arrive.
     pub expects_continue: bool,
     /// The authority from the target if it has one, and otherwise the Host header. It is `None` if an HTTP/1.0 client
     /// sent neither, and empty if the Host header was empty.

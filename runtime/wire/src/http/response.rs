@@ -33,8 +33,8 @@ pub struct ResponseHead<'a> {
 }
 
 impl<'a> ResponseHead<'a> {
-    /// Returns whether this is a 1xx response that precedes the final one. A 101 is not interim, because HTTP ends with
-    /// it.
+    /// Returns whether this is a 1xx response that precedes the final one. A 101 is not interim, because the connection
+    /// switches to another protocol after it.
     #[inline]
     #[must_use]
     pub fn is_interim(&self) -> bool {
@@ -84,8 +84,8 @@ fn framing(
 }
 
 /// Returns whether the end of the message is unambiguous, so that the connection can be reused. A 1xx or 204 response
-/// must not declare a body (RFC 9110 section 8.6, RFC 9112 section 6.1). If it does, it is parsed without one and the
-/// connection is not reused.
+/// must not declare a body (RFC 9110 section 8.6, RFC 9112 section 6.1). If it does, the response is parsed as having
+/// no body and the connection is not reused.
 fn is_unambiguous(framing: Framing, declared: Option<Framing>, status: u16) -> bool {
     match framing {
         Framing::UntilClose | Framing::Tunnel => false,
@@ -99,8 +99,8 @@ fn is_unambiguous(framing: Framing, declared: Option<Framing>, status: u16) -> b
 /// Parses response heads from a connection's input. Each connection needs its own reader.
 ///
 /// After `Partial`, the next call must pass the same bytes followed by new ones. After `Done`, it must pass the bytes
-/// that follow the head and its body. An interim response is followed by another head for the same request. Their
-/// number is unlimited, so the caller should apply a timeout.
+/// that follow the head and its body. An interim response is followed by another head for the same request. The number
+/// of interim responses is unlimited, so the caller should apply a timeout.
 #[derive(Debug)]
 pub struct ResponseReader {
     limits: Limits,

@@ -1,7 +1,7 @@
 //! Serializes request and response heads into an output buffer.
 //!
 //! Every name and value is validated before it is written, so that untrusted input cannot inject a header. The framing
-//! headers can be written only by one method, and only once per message.
+//! headers can be written only by [`HeadWriter::framing`], and only once per message.
 
 use super::byte::{is_all_token, is_value};
 use super::fields::Field;
@@ -163,7 +163,7 @@ pub(super) fn field_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) -> Result
 /// Checks a field as [`HeadWriter::field`] does, without writing it.
 ///
 /// # Errors
-/// Why the field cannot be written.
+/// Returns the reason why the field cannot be written.
 pub fn check_field(name: &[u8], value: &[u8]) -> Result<(), Unsayable> {
     if !is_all_token(name) {
         return Err(Unsayable::Name);

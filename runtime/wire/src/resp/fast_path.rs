@@ -55,10 +55,11 @@ impl<'a> Plain<'a> {
     }
 }
 
-/// Splits the request at the front of `bytes` into `words`, and returns their number and the length of the request.
+/// Splits the request at the front of `bytes` into `words`, and returns the word count and the request's length in bytes.
 ///
-/// Returns `None` unless the request is complete, is an array of at least one word, fits into `words`, and has no word of
-/// 1,000 bytes or more. The [`Reader`](super::Reader) handles all other input, and clients that have not authenticated.
+/// Returns `None` unless the request is complete, is an array of at least one word, fits into `words`, and has no word
+/// of 1,000 bytes or more. The [`Reader`](super::Reader) handles all other input. It also handles all input from
+/// unauthenticated clients.
 #[inline]
 #[must_use]
 pub fn split_short<'a>(bytes: &'a [u8], limits: &Limits, words: &mut [&'a [u8]]) -> Option<(usize, usize)> {
@@ -115,7 +116,7 @@ mod tests {
                 }
             }
         }
-        assert!(plain > 5_000, "few were plain: {plain}");
+        assert!(plain > 5_000, "too few inputs took the fast path: {plain}");
     }
 
     /// Compares the parsers on `bytes`. Returns 1 if the request is plain, and 0 otherwise.
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_whole_request_is_plain() {
+    fn short_complete_request_takes_the_fast_path() {
         let read = |text: &'static str| Plain::read(text.as_bytes(), &Limits::default());
         let get = Plain { name: *b"get", key: b"ab", value: None, used: 21 };
         assert_eq!(read("*2\r\n$3\r\nGET\r\n$2\r\nab\r\n"), Some(get));

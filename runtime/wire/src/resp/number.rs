@@ -62,7 +62,7 @@ impl<F> From<F> for ReadError<F> {
 pub(super) type Read<T, F> = Result<(T, usize), ReadError<F>>;
 
 /// Parses the number line that starts at `at`, including the `\r` and the byte after it. `faults` holds the errors for
-/// an invalid number and for a line longer than `line_max`. `seen` is as in [`line()`].
+/// an invalid number and for a line longer than `line_max`. `seen` has the same meaning as in [`line()`].
 #[inline]
 pub(super) fn number_line<F>(
     bytes: &[u8],
@@ -125,7 +125,7 @@ mod tests {
     use super::integer;
 
     #[test]
-    fn numbers_are_taken_only_as_redis_writes_them() {
+    fn only_canonical_integers_are_accepted() {
         let check =
             |text: &str, expected: Option<i64>| assert_eq!(integer(text.as_bytes()), expected, "{text:?}");
         check("0", Some(0));

@@ -44,11 +44,11 @@ pub enum ReplyFault {
     Kind(u8),
     /// The text of a line is invalid for the reply type with this prefix.
     Line(u8),
-    /// A bulk or a line does not end with `\r\n`.
+    /// A bulk string or a line does not end with `\r\n`.
     End,
     /// A line over `line_max`.
     LineTooLong,
-    /// A bulk over `bulk_max`, or a negative length.
+    /// A bulk string's length exceeds `bulk_max` or is negative.
     BulkLength,
     /// A list over `elements_max`, or a negative count.
     Count,

@@ -177,7 +177,7 @@ struct Progress {
     length: Option<usize>,
     /// The offset up to which the input has been parsed. It is 0 until the `*` line is complete.
     at: usize,
-    /// The offset up to which the search for a line ending has failed.
+    /// The offset up to which the input has been searched without finding a line ending.
     seen: usize,
     spans: Spans,
 }
@@ -269,8 +269,8 @@ impl Reader {
     }
 }
 
-/// The fast path for a complete request with a few short arguments. Returns `None` for any other input. All limits
-/// still hold: such a request is always within those for unauthenticated clients, and the others are checked.
+/// The fast path for a complete request with a few short arguments. Returns `None` for any other input. Such a request
+/// is too small to exceed the limits for unauthenticated clients, so only the other limits are checked.
 #[inline]
 fn parse_short(bytes: &[u8], limits: &Limits) -> Option<(Spans, usize)> {
     let (count, mut at) = short_number(bytes, 1)?;

@@ -51,7 +51,7 @@ pub(crate) fn shown(request: &resp::Request<'_>) -> String {
 pub(crate) fn tree(reply: &resp::Reply<'_>) -> String {
     let list = |name: &str, many: &resp::Many<'_>| {
         let elements: Vec<String> = many.iter().map(|element| tree(&element)).collect();
-        assert_eq!(elements.len(), many.len(), "iteration yields every element");
+        assert_eq!(elements.len(), many.len(), "iteration should yield every element");
         format!("{name}[{}]", elements.join(" "))
     };
     match reply {
@@ -77,12 +77,12 @@ pub(crate) fn tree(reply: &resp::Reply<'_>) -> String {
 pub(crate) fn files(folder: &str) -> Vec<(String, Vec<u8>)> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(folder);
     let mut files: Vec<(String, Vec<u8>)> = std::fs::read_dir(&path)
-        .expect("a corpus folder")
-        .map(|entry| entry.expect("a corpus entry").path())
-        .map(|path| (path.display().to_string(), std::fs::read(&path).expect("a corpus file")))
+        .expect("cannot read the corpus directory")
+        .map(|entry| entry.expect("cannot read a corpus entry").path())
+        .map(|path| (path.display().to_string(), std::fs::read(&path).expect("cannot read a corpus file")))
         .collect();
     files.sort();
-    assert!(!files.is_empty(), "{folder} has a corpus");
+    assert!(!files.is_empty(), "the corpus of {folder} is empty");
     files
 }
 

@@ -38,7 +38,7 @@ fn every_prefix_of_a_message_is_partial() {
     for Kind { folder, open } in KINDS {
         for (name, bytes) in files(folder) {
             let whole = drive(&mut open(), &bytes, &[], false);
-            assert_eq!((&whole.fault, whole.rest), (&None, 0), "{name} is whole");
+            assert_eq!((&whole.fault, whole.rest), (&None, 0), "{name} should parse completely");
             for length in 0..bytes.len() {
                 let prefix = drive(&mut open(), &bytes[..length], &[], false);
                 assert_eq!(prefix.fault, None, "{name} cut at {length}");
@@ -47,14 +47,17 @@ fn every_prefix_of_a_message_is_partial() {
                     whole.messages[..prefix.messages.len()],
                     "{name} cut at {length}"
                 );
-                assert!(prefix.messages.len() < whole.messages.len(), "{name} is whole at {length}");
+                assert!(
+                    prefix.messages.len() < whole.messages.len(),
+                    "{name} should be incomplete at {length}"
+                );
             }
         }
     }
 }
 
 #[test]
-fn every_cut_gives_the_same_messages() {
+fn splitting_input_does_not_change_the_messages() {
     for Kind { folder, open } in KINDS {
         for (name, bytes) in files(folder) {
             check_cuts(&name, bytes.len(), |ends, patient| drive(&mut open(), &bytes, ends, patient));
@@ -63,17 +66,17 @@ fn every_cut_gives_the_same_messages() {
 }
 
 #[test]
-fn every_cut_gives_the_same_fault() {
+fn splitting_input_does_not_change_the_error() {
     for (folder, bytes) in REFUSED {
-        let kind = KINDS.iter().find(|kind| kind.folder == folder).expect("a kind of that name");
+        let kind = KINDS.iter().find(|kind| kind.folder == folder).expect("unknown reader kind");
         let name = bytes.escape_ascii().to_string();
         let read = |ends: &[usize], patient| drive(&mut (kind.open)(), bytes, ends, patient);
-        assert!(check_cuts(&name, bytes.len(), read).fault.is_some(), "{name} is refused");
+        assert!(check_cuts(&name, bytes.len(), read).fault.is_some(), "{name} should have been refused");
     }
 }
 
 #[test]
-fn bytes_of_any_kind_never_panic_and_cuts_agree() {
+fn random_input_never_panics_and_parses_the_same_when_split() {
     const INPUTS: usize = 100_000;
     /// The bytes that readers branch on, so that random input gets past the first byte.
     const SIGNIFICANT: &[u8] = b"*$:+-_#,(!=~%>|\r\n\r\n\r\n0123456789 \"'\\xGETRWLK\0\0\0";

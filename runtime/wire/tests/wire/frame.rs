@@ -43,7 +43,7 @@ fn replies_round_trip() {
 }
 
 #[test]
-fn requests_written_are_read_back() {
+fn requests_round_trip() {
     for request in [
         Request::Put { key: b"k", value: b" v w" },
         Request::Get { key: b"k" },
@@ -57,7 +57,7 @@ fn requests_written_are_read_back() {
 }
 
 #[test]
-fn only_a_length_over_the_limit_is_a_fault() {
+fn only_a_length_over_the_limit_is_an_error() {
     assert_eq!(frame::read(b"\0\0\0\x08", 8), Outcome::Partial { need: 12 });
     assert_eq!(frame::read(b"\0\0\0\x09", 8), Outcome::Fault(ParseError { length: 9, text_max: 8 }));
     assert_eq!(frame::read(b"\0\0\0", 8), Outcome::Partial { need: 4 });

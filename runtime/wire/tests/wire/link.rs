@@ -35,7 +35,7 @@ fn a_hello_may_carry_a_link_number() {
 
 #[test]
 fn a_proof_is_valid_only_for_one_end_of_one_link() {
-    let key = Key::new(b"sixteen bytes or more\n").expect("long enough");
+    let key = Key::new(b"sixteen bytes or more\n").expect("the key is too short");
     let dialler = Hello { node: 4, core: 1, challenge: Some([1; 32]), ..OURS };
     let acceptor = Hello { node: 5, core: 0, challenge: Some([2; 32]), ..OURS };
     let proof = key.proof(End::Dialler, &dialler, &acceptor);
@@ -52,10 +52,14 @@ fn a_proof_is_valid_only_for_one_end_of_one_link() {
     check(End::Dialler, Hello { core: 0, ..dialler }, acceptor);
     check(End::Dialler, Hello { version: 2, ..dialler }, acceptor);
     check(End::Dialler, dialler, Hello { system: "waves", ..acceptor });
-    let other = Key::new(b"sixteen bytes or mere").expect("long enough");
+    let other = Key::new(b"sixteen bytes or mere").expect("the key is too short");
     assert!(!other.is_proved(End::Dialler, &dialler, &acceptor, &proof));
-    let spaced = Key::new(b"  sixteen bytes or more").expect("long enough");
-    assert_eq!(spaced.proof(End::Dialler, &dialler, &acceptor), proof, "white space around a key is ignored");
+    let spaced = Key::new(b"  sixteen bytes or more").expect("the key is too short");
+    assert_eq!(
+        spaced.proof(End::Dialler, &dialler, &acceptor),
+        proof,
+        "whitespace around a key should be ignored"
+    );
     assert!(Key::new(b" fifteen bytes! \n").is_none());
     assert_eq!(format!("{key:?}"), "Key(…)");
 }
@@ -101,7 +105,7 @@ fn a_message_and_its_blob_are_read_back() {
 }
 
 #[test]
-fn lengths_are_bounded_before_anything_is_awaited() {
+fn header_is_validated_before_the_body_arrives() {
     let limits = Limits { archive_max: 8, blob_max: 16 };
     let check = |header: [u8; link::HEADER], expected: Outcome<Message<'_>, ParseError>| {
         assert_eq!(link::read(&header, &limits), expected);

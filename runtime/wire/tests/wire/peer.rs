@@ -24,7 +24,8 @@ fn corpus() -> Vec<Probe> {
 }
 
 fn deserialize_probe(archived: &ArchivedProbe) -> Probe {
-    rkyv::deserialize::<Probe, rkyv::rancor::Failure>(archived).expect("a checked archive")
+    rkyv::deserialize::<Probe, rkyv::rancor::Failure>(archived)
+        .expect("a validated archive should deserialize")
 }
 
 fn written() -> Batch {
@@ -43,7 +44,7 @@ fn messages_round_trip_in_order() {
             .heard::<Probe>()
             .map(|result| result.map(|(message, blob)| (deserialize_probe(message), blob)))
             .collect::<Result<_, _>>()
-            .expect("a batch of our own");
+            .expect("a batch that was just written should parse");
         let expected: Vec<(Probe, bool)> =
             corpus().into_iter().enumerate().map(|(index, message)| (message, index % 2 == 1)).collect();
         assert_eq!(received, expected);
@@ -78,26 +79,28 @@ fn carry_realigns_archives_from_a_link() {
 }
 
 #[test]
-fn archives_at_odd_addresses_are_faults_not_panics() {
+fn misaligned_archive_is_an_error_and_does_not_panic() {
     let mut batch = Batch::new();
     Probe::Number(7).write(&mut batch, false);
-    let envelope = batch.envelopes().next().expect("a message");
+    let envelope = batch.envelopes().next().expect("the batch is empty");
     let mut shifted = Batch::new();
     shifted.carry(&[&[0; 1], envelope.archive].concat(), false);
-    let shifted = shifted.envelopes().next().expect("a message");
+    let shifted = shifted.envelopes().next().expect("the batch is empty");
     assert_eq!(Probe::access(&shifted.archive[1..]).map(deserialize_probe), Err(ParseError::Archive));
 }
 
 #[test]
 fn malformed_batches_are_rejected() {
     let batch = written();
-    let whole: Vec<_> = peer::envelopes(batch.bytes()).collect::<Result<_, _>>().expect("our own bytes");
+    let whole: Vec<_> = peer::envelopes(batch.bytes())
+        .collect::<Result<_, _>>()
+        .expect("a batch that was just written should parse");
     assert!(batch.envelopes().eq(whole.iter().copied()));
     for length in 0..batch.len() {
         let all: Vec<_> = peer::envelopes(&batch.bytes()[..length]).collect();
         let good = all.iter().take_while(|envelope| envelope.is_ok()).count();
         assert!(all[good..].iter().all(|envelope| *envelope == Err(ParseError::Cut)), "cut at {length}");
-        assert!(all.len() - good <= 1, "nothing follows a fault");
+        assert!(all.len() - good <= 1, "the iterator continued after an error");
         assert!(all.iter().flatten().eq(&whole[..good]), "cut at {length}");
     }
     let mut flagged = batch.bytes().to_vec();
@@ -136,9 +139,9 @@ fn damaged_archives_are_checked_before_they_are_read() {
 }
 
 #[test]
-fn a_number_costs_one_header_and_itself() {
+fn u64_message_occupies_a_header_and_one_aligned_block() {
     let mut batch = Batch::new();
     42_u64.write(&mut batch, false);
     assert_eq!(batch.len(), HEADER + ALIGN);
-    assert_eq!(batch.heard::<u64>().next().expect("a message"), Ok((&42_u64.into(), false)));
+    assert_eq!(batch.heard::<u64>().next().expect("the batch is empty"), Ok((&42_u64.into(), false)));
 }

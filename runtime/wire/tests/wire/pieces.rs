@@ -61,8 +61,8 @@ pub(crate) fn drive(reader: &mut Reader, bytes: &[u8], ends: &[usize], patient: 
 /// Inputs shorter than this are split at every position, and longer ones at a sample of positions.
 const CUT_EVERYWHERE: usize = 400;
 
-/// Checks that the result is the same when the input is split in two, in three if it is short, and into single bytes,
-/// both with and without `patient`. Returns that result.
+/// Checks that splitting the input does not change the result, and returns that result. The input is split in two and
+/// into single bytes, and short input is also split in three. Each split runs with and without `patient`.
 pub(crate) fn check_cuts(
     name: &str,
     length: usize,

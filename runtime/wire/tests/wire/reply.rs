@@ -88,7 +88,7 @@ fn one_reader_reads_many_replies() {
         while at < bytes.len() {
             let Outcome::Done { value, used } = Replies::new(ReplyLimits::default()).next(&bytes[at..])
             else {
-                panic!("a whole reply")
+                panic!("expected a complete reply")
             };
             expected.push(format!("{:?}", tree(&value)));
             at += used;
@@ -100,7 +100,7 @@ fn one_reader_reads_many_replies() {
 }
 
 #[test]
-fn a_long_list_in_small_pieces_is_read_once() {
+fn long_list_in_small_pieces_is_parsed_in_linear_time() {
     const COUNT: usize = 1_000_000;
     let mut input = format!("*{COUNT}\r\n").into_bytes();
     (0..COUNT).for_each(|_| input.extend_from_slice(b"$1\r\nx\r\n"));

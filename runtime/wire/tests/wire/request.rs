@@ -34,7 +34,7 @@ fn check(input: &str, expected: &[&str]) {
 }
 
 #[test]
-fn arrays_of_bulks_are_requests() {
+fn arrays_of_bulk_strings_parse_as_requests() {
     check("*1\r\n$4\r\nPING\r\n", &["PING"]);
     check("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n$4\r\nPING\r\n", &["GET|k", "PING"]);
     check("*2\r\n$0\r\n\r\n$2\r\n\r\n\r\n", &["|\\r\\n"]);
@@ -53,7 +53,7 @@ fn a_partial_request_reports_the_length_it_needs() {
 }
 
 #[test]
-fn inline_lines_are_cut_and_unquoted_as_in_redis() {
+fn inline_commands_are_split_and_unquoted_as_in_redis() {
     check("PING\r\n", &["PING"]);
     check("  get \t key  \n", &["get|key"]);
     check("a\x0bb \x0b c\n", &["a\\x0bb|c"]);
@@ -109,7 +109,7 @@ fn unauthenticated_clients_have_lower_limits() {
 }
 
 #[test]
-fn a_request_as_a_whole_is_bounded() {
+fn total_request_size_is_limited() {
     let limits = Limits { request_max: 100, ..Limits::default() };
     let mut input = Vec::new();
     write_request(&mut input, &[&[b'x'; 80], &[b'y'; 80]]);
@@ -118,7 +118,7 @@ fn a_request_as_a_whole_is_bounded() {
 }
 
 #[test]
-fn short_requests_keep_to_the_limits_too() {
+fn limits_also_apply_to_short_requests() {
     let limits = Limits { arguments_max: 2, bulk_max: 3, request_max: 25, ..Limits::default() };
     let check = |input: &str, expected: Result<&str, ParseError>| {
         let found = match Reader::new(limits).next(input.as_bytes()) {
@@ -145,15 +145,19 @@ fn fault<T: std::fmt::Debug>(outcome: Outcome<T, ParseError>) -> ParseError {
 }
 
 #[test]
-fn a_long_last_argument_can_be_taken_uncopied() {
+fn long_last_argument_is_available_without_a_copy() {
     let check = |arguments: &[&[u8]], pending: bool| {
         let mut input = Vec::new();
         write_request(&mut input, arguments);
         let mut reader = Reader::new(Limits::default());
         let cut = input.len() - 3;
-        let Outcome::Partial { need } = reader.next(&input[..cut]) else { panic!("a cut request") };
+        let Outcome::Partial { need } = reader.next(&input[..cut]) else {
+            panic!("expected a partial request")
+        };
         assert_eq!((need, reader.blob_pending()), (input.len(), pending));
-        let Outcome::Done { value, used } = reader.next(&input) else { panic!("a whole request") };
+        let Outcome::Done { value, used } = reader.next(&input) else {
+            panic!("expected a complete request")
+        };
         assert_eq!(used, input.len());
         assert_eq!(value.blob().map(|range| &input[range]), arguments.last().copied().filter(|_| pending));
         assert!(!reader.blob_pending());
@@ -172,7 +176,7 @@ fn a_long_last_argument_can_be_taken_uncopied() {
 fn arguments_are_ranges_of_the_input() {
     let input = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
     let Outcome::Done { value, .. } = Reader::new(Limits::default()).next(input) else {
-        panic!("a whole request")
+        panic!("expected a complete request")
     };
     assert_eq!((value.len(), value.is_empty()), (2, false));
     assert_eq!((value.range(0), value.range(1), value.range(2)), (Some(8..11), Some(17..18), None));
@@ -182,7 +186,7 @@ fn arguments_are_ranges_of_the_input() {
 }
 
 #[test]
-fn a_million_arguments_in_small_pieces_are_read_once() {
+fn million_arguments_in_small_pieces_are_parsed_in_linear_time() {
     // If each call started from the beginning, this would take 10^11 steps and the test would time out.
     const COUNT: usize = 1_000_000;
     let mut input = format!("*{COUNT}\r\n").into_bytes();
@@ -191,12 +195,12 @@ fn a_million_arguments_in_small_pieces_are_read_once() {
     for end in (0..input.len()).step_by(11) {
         assert!(matches!(reader.next(&input[..end]), Outcome::Partial { .. }));
     }
-    let Outcome::Done { value, used } = reader.next(&input) else { panic!("a whole request") };
+    let Outcome::Done { value, used } = reader.next(&input) else { panic!("expected a complete request") };
     assert_eq!((value.len(), used), (COUNT, input.len()));
 }
 
 #[test]
-fn a_long_line_byte_by_byte_is_read_once() {
+fn long_line_sent_byte_by_byte_is_parsed_in_linear_time() {
     const LINE: usize = 4 * 1024 * 1024;
     let limits = Limits { inline_max: LINE, ..Limits::default() };
     for start in ["", "*", "*1\r\n$"] {

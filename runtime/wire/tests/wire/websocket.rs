@@ -36,7 +36,7 @@ fn read(pieces: &[&[u8]]) -> (Vec<String>, Vec<u8>) {
                 Incoming::Closed => "over".to_owned(),
             });
         }
-        assert!(input.is_empty(), "all is read");
+        assert!(input.is_empty(), "some input was not consumed");
     }
     (events, output)
 }
@@ -56,7 +56,7 @@ fn check(input: &[u8], expected: &[&str], answer: &[u8]) {
 }
 
 #[test]
-fn a_key_is_answered_as_the_rfc_says() {
+fn accept_matches_the_rfc_example_and_rejects_invalid_keys() {
     assert_eq!(accept("dGhlIHNhbXBsZSBub25jZQ==").as_deref(), Some("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
     for wrong in
         ["", "dGhl", "not base64 at all!!!!!!!", "dGhlIHNhbXBsZSBub25jZQ", "dGhlIHNhbXBsZSBub25jZWE="]
@@ -66,13 +66,13 @@ fn a_key_is_answered_as_the_rfc_says() {
 }
 
 #[test]
-fn messages_come_whole_however_they_are_cut() {
+fn split_and_fragmented_messages_are_reassembled() {
     check(&frame(0x81, b"hello"), &["text hello"], b"");
     check(&frame(0x82, &[0, 255]), &["binary [0, 255]"], b"");
     check(&frame(0x81, &[b'a'; 200]), &[&format!("text {}", "a".repeat(200))], b"");
     let parts = [frame(0x01, b"he"), frame(0x00, b"l"), frame(0x89, b"!"), frame(0x80, b"lo")].concat();
     check(&parts, &["text hello"], &[0x8a, 1, b'!']);
-    // A character may be cut between two fragments (section 5.6).
+    // A character may be split between two fragments (section 5.6).
     let parts = [frame(0x01, &[0xe2, 0x82]), frame(0x80, &[0xac])].concat();
     check(&parts, &["text €"], b"");
 }

@@ -13,7 +13,7 @@ fn check(write: impl Fn(&mut Writer<'_>), two: &str, three: &str) {
 }
 
 #[test]
-fn each_reply_has_its_form_in_each_version() {
+fn replies_are_encoded_for_resp2_and_resp3() {
     check(|writer| writer.ok(), "+OK\r\n", "+OK\r\n");
     check(|writer| writer.simple("PONG"), "+PONG\r\n", "+PONG\r\n");
     check(|writer| writer.error("ERR a\r\nb"), "-ERR a  b\r\n", "-ERR a  b\r\n");
@@ -40,7 +40,7 @@ fn integers_of_every_length_are_written() {
 }
 
 #[test]
-fn doubles_are_short_and_exact() {
+fn doubles_use_the_shortest_exact_form() {
     let check = |value: f64, text: &str| {
         check(
             |writer| writer.double(value),
@@ -68,7 +68,7 @@ fn a_blob_is_sent_between_header_and_end() {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn nested_reply_round_trips() {
     let mut out = Vec::new();
     let mut writer = Writer::new(&mut out, Version::Three);
     writer.map(2);

@@ -24,7 +24,7 @@ pub struct Replies {
 struct Scan {
     /// The offset up to which the input has been parsed.
     at: usize,
-    /// The offset up to which the search for a line ending has failed.
+    /// The offset up to which the input has been searched without finding a line ending.
     seen: usize,
     /// The offset of the reply itself, after any attributes.
     head: usize,
@@ -108,7 +108,8 @@ impl Scan {
     }
 
     /// Pops the completed levels and returns whether the reply is complete. It is complete if no level is left and the
-    /// last item to end was not an attribute. `attribute` describes that item if no level ends.
+    /// last item to end was not an attribute. `attribute` is whether the piece just parsed was an attribute, and is
+    /// used only if no level is popped.
     fn close_levels(&mut self, mut attribute: bool) -> bool {
         while let Some(level) = self.levels.last()
             && level.left == 0

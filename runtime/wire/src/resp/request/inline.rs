@@ -95,7 +95,8 @@ fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r')
 }
 
-/// Returns whether a byte ends an unquoted word. As in Redis, this is a subset of the bytes skipped between words.
+/// Returns whether a byte ends an unquoted word. As in Redis, vertical tab and form feed are skipped between words but
+/// do not end a word.
 fn ends_word(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
 }

@@ -53,7 +53,7 @@ fn white_space_around_a_value_is_trimmed() {
 }
 
 #[test]
-fn a_target_may_hold_letters_over_ascii() {
+fn target_may_contain_non_ascii_characters() {
     check(
         "GET /caf\u{e9}?\u{fc} HTTP/1.1\r\nHost: x\r\n\r\n".as_bytes(),
         &[
@@ -63,7 +63,7 @@ fn a_target_may_hold_letters_over_ascii() {
 }
 
 #[test]
-fn values_may_hold_bytes_over_ascii_and_tabs() {
+fn values_may_contain_non_ascii_bytes_and_tabs() {
     check(
         b"GET / HTTP/1.1\r\nHost: x\r\nA: \xff\xc3\xa4\tb\r\n\r\n",
         &["GET / HTTP/1.1 host=x None path=/ query=None persists [Host=x;A=\\xff\\xc3\\xa4\\tb;]"],
@@ -71,7 +71,7 @@ fn values_may_hold_bytes_over_ascii_and_tabs() {
 }
 
 #[test]
-fn hosts_may_be_empty_and_odd() {
+fn empty_and_unusual_hosts_are_accepted() {
     for host in ["", "x", "a_b", "a.b.", "1.2.3.4:5", "[::1]", "[fe80::1]:80", "x:", "a%41", "a;b=c", ":80"] {
         let input = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
         let description =
@@ -145,7 +145,7 @@ fn persistence_depends_on_version_and_connection_header() {
 }
 
 #[test]
-fn an_upgrade_is_offered_only_if_connection_says_so() {
+fn upgrade_counts_only_if_the_connection_header_lists_it() {
     let is_offered = |version, connection: &str| {
         description_contains(
             version,

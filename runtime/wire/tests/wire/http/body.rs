@@ -1,4 +1,4 @@
-//! Bodies of every framing, in pieces of every size.
+//! Tests of parsing bodies with each kind of framing, split into pieces of every size.
 
 use wire::http::{Body, Framing, Limits, ParseError};
 
@@ -16,7 +16,7 @@ fn read(
             let input = &bytes[used..end];
             match body.next(input) {
                 Ok(piece) => {
-                    assert!(piece.used > 0, "every call consumes input");
+                    assert!(piece.used > 0, "a call consumed no input");
                     payload.extend_from_slice(&input[piece.payload]);
                     trailers.extend_from_slice(&input[piece.trailers]);
                     used += piece.used;
@@ -37,7 +37,7 @@ fn check(framing: Framing, bytes: &[u8], payload: &[u8], trailers: &[u8], used: 
 }
 
 #[test]
-fn a_body_ends_where_its_framing_says() {
+fn framing_determines_the_end_of_a_body() {
     check(Framing::None, b"next", b"", b"", 0);
     check(Framing::Length(0), b"next", b"", b"", 0);
     check(Framing::Length(3), b"abcnext", b"abc", b"", 3);
@@ -56,13 +56,13 @@ fn chunks_may_have_extensions_zeros_and_trailers() {
 }
 
 #[test]
-fn one_call_finds_one_payload_and_the_framing_around_it() {
+fn each_call_parses_one_chunk_with_its_framing() {
     let mut body = Body::new(Framing::Chunked, Limits::default());
     let bytes = b"3\r\nabc\r\n2\r\nde\r\n0\r\n\r\nnext";
-    let first = body.next(bytes).expect("well framed");
+    let first = body.next(bytes).expect("the framing should be valid");
     assert_eq!((first.payload, first.used), (3..6, 11));
     assert_eq!(body.ahead(), Some(2));
-    let second = body.next(&bytes[11..]).expect("well framed");
+    let second = body.next(&bytes[11..]).expect("the framing should be valid");
     assert_eq!((second.payload, second.used, body.is_done()), (0..2, 9, true));
     assert_eq!(body.ahead(), Some(0));
 }
@@ -92,13 +92,13 @@ fn a_truncated_body_is_an_error() {
 }
 
 #[test]
-fn a_body_of_many_small_chunks_costs_no_more_than_its_bytes() {
+fn many_small_chunks_need_one_call_each() {
     // The cost is measured in calls. There must be exactly one per chunk.
     let chunks = 10_000;
     let bytes = [b"1\r\na\r\n".repeat(chunks), b"0\r\n\r\n".to_vec()].concat();
     let (mut body, mut used, mut calls) = (Body::new(Framing::Chunked, Limits::default()), 0, 0);
     while !body.is_done() {
-        used += body.next(&bytes[used..]).expect("well framed").used;
+        used += body.next(&bytes[used..]).expect("the framing should be valid").used;
         calls += 1;
     }
     assert_eq!((used, calls), (bytes.len(), chunks));

@@ -38,7 +38,7 @@ fn response_framing_depends_on_the_request() {
 }
 
 #[test]
-fn a_length_that_a_response_repeats_is_one_length() {
+fn equal_content_lengths_in_a_response_are_merged() {
     for (fields, shown) in [
         ("Content-Length: 5\r\nContent-Length: 5", "Content-Length=5;Content-Length=5;"),
         ("Content-Length: 5, 5", "Content-Length=5, 5;"),
@@ -58,7 +58,7 @@ fn some_responses_never_have_a_body() {
         let unchanged = "HTTP/1.1 304 \r\nContent-Length: 9\r\n\r\n";
         check(asked, unchanged, "HTTP/1.1 304  None persists length=9 [Content-Length=9;]");
     }
-    // A body may follow a response that declares one anyway, so the connection is not reused.
+    // If such a response declares a body anyway, the server may send that body, so the connection is not reused.
     let announced = "HTTP/1.1 204 \r\nContent-Length: 9\r\n\r\n";
     check(Asked::Plain, announced, "HTTP/1.1 204  None ends length=9 [Content-Length=9;]");
     let zero = "HTTP/1.1 204 \r\nContent-Length: 0\r\n\r\n";
@@ -74,14 +74,14 @@ fn a_101_response_to_an_upgrade_starts_a_tunnel() {
 }
 
 #[test]
-fn the_reason_may_be_missing_or_odd() {
+fn reason_phrase_may_be_missing_or_unusual() {
     check(Asked::Head, "HTTP/1.1 200\r\n\r\n", "HTTP/1.1 200  None persists []");
     check(Asked::Head, "HTTP/1.0 600  \t\r\n\r\n", "HTTP/1.0 600  \\t None ends []");
     check(Asked::Head, "HTTP/1.1 999 \u{e9}\r\n\r\n", "HTTP/1.1 999 \\xc3\\xa9 None persists []");
 }
 
 #[test]
-fn a_length_over_the_bound_is_refused_with_the_head() {
+fn content_length_over_the_limit_is_refused_before_the_body() {
     let limits = Limits { body_max: 4, ..Limits::default() };
     let request = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n";
     let found = RequestReader::new(limits).next(request);
@@ -99,14 +99,14 @@ fn hop_by_hop_fields_are_not_forwarded() {
         TE: trailers\r\nx-mine: a\r\nX-Mine-Too: b\r\nUpgrade: c\r\nProxy-Connection: d\r\nContent-Length: 1\r\n\
         Proxy-Authorization: e\r\nCookie: f\r\nConnection: x-other\r\nX-Other: g\r\nTrailer: h\r\n\r\n";
     let Outcome::Done { value: head, .. } = RequestReader::new(Limits::default()).next(bytes) else {
-        panic!("a request")
+        panic!("expected a complete request")
     };
     let names: Vec<String> =
         head.fields.end_to_end().map(|field| field.name().escape_ascii().to_string()).collect();
     assert_eq!(names, ["Host", "X-Mine-Too", "Cookie", "Trailer"]);
     assert!(head.fields.connection().names_others && head.fields.connection().keep_alive);
     assert_eq!(head.fields.all("connection").count(), 2);
-    assert_eq!(head.asked(), Asked::Plain, "an Upgrade that Connection does not list is ignored");
+    assert_eq!(head.asked(), Asked::Plain, "an Upgrade that Connection does not list should be ignored");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn methods_are_classified_as_safe_or_idempotent() {
 }
 
 #[test]
-fn dates_have_one_form() {
+fn dates_use_the_http_format() {
     let check = |seconds: u64, expected: &str| {
         assert_eq!(std::str::from_utf8(&date(seconds)), Ok(expected));
     };
@@ -191,7 +191,7 @@ fn timestamps_follow_rfc_3339() {
 }
 
 #[test]
-fn statuses_we_answer_with_have_a_reason() {
+fn every_parse_error_has_a_reason_phrase_and_a_message() {
     for fault in ParseError::ALL {
         assert!(!reason(fault.status()).is_empty(), "{fault:?}");
         assert!(!fault.sentence().is_empty() && fault.to_string().contains("RFC "), "{fault:?}");

@@ -65,7 +65,7 @@ fn check(seed: u64, mut session: Reader, bytes: &[u8], cut: usize, expected: Str
 }
 
 #[test]
-fn requests_that_are_written_are_read() {
+fn random_requests_round_trip() {
     let mut chunked = 0;
     for seed in 0..SEEDS {
         let (mut random, mut out) = (Random::new(seed), Vec::new());
@@ -95,7 +95,7 @@ fn requests_that_are_written_are_read() {
 }
 
 #[test]
-fn responses_that_are_written_are_read() {
+fn random_responses_round_trip() {
     for seed in 0..SEEDS {
         let (mut random, mut out) = (Random::new(seed), Vec::new());
         let status = random.pick(&[200_u16, 201, 404, 503, 999]);

@@ -42,7 +42,8 @@ fn requests_are_refused_with_their_status_and_section() {
     for Row { columns, bytes } in rows {
         let [status, section, what] = &columns[..] else { panic!("{columns:?}") };
         let read = check_cuts(what, bytes.len(), |ends, patient| read_requests(&bytes, ends, patient));
-        let fault = read.fault.unwrap_or_else(|| panic!("{what} is refused: {:?}", read.messages));
+        let fault =
+            read.fault.unwrap_or_else(|| panic!("{what} should have been refused: {:?}", read.messages));
         assert!(fault.starts_with(&format!("{status} {section} ")), "{what}: {fault}");
     }
 }
@@ -53,13 +54,14 @@ fn responses_are_refused_with_their_section() {
         let [asked, section, what] = &columns[..] else { panic!("{columns:?}") };
         let read =
             check_cuts(what, bytes.len(), |ends, patient| read_responses(asked, &bytes, ends, patient));
-        let fault = read.fault.unwrap_or_else(|| panic!("{what} is refused: {:?}", read.messages));
+        let fault =
+            read.fault.unwrap_or_else(|| panic!("{what} should have been refused: {:?}", read.messages));
         assert!(fault[3..].starts_with(&format!(" {section} ")), "{what}: {fault}");
     }
 }
 
 #[test]
-fn every_fault_is_in_a_table() {
+fn refusal_tables_cover_every_parse_error() {
     let requests = rows(REQUESTS).into_iter().map(|row| read_requests(&row.bytes, &[], false));
     let responses =
         rows(RESPONSES).into_iter().map(|row| read_responses(&row.columns[0], &row.bytes, &[], false));
@@ -70,7 +72,7 @@ fn every_fault_is_in_a_table() {
 }
 
 #[test]
-fn a_row_with_one_byte_less_or_more_never_panics() {
+fn removing_or_duplicating_a_byte_never_panics() {
     for Row { bytes, .. } in rows(REQUESTS).into_iter().chain(rows(RESPONSES)) {
         for at in 0..bytes.len().min(400) {
             let mut less = bytes.clone();
@@ -88,7 +90,7 @@ fn a_row_with_one_byte_less_or_more_never_panics() {
 }
 
 #[test]
-fn the_limits_are_met_exactly() {
+fn limits_are_enforced_at_their_exact_values() {
     let head = b"GET /abc HTTP/1.1\r\nHost: x\r\nA: b\r\n\r\n";
     let check = |limits: Limits, expected: Result<(), ParseError>| {
         for cut in [0, 1, 20, head.len() - 1] {
@@ -107,10 +109,10 @@ fn the_limits_are_met_exactly() {
 }
 
 #[test]
-fn fields_are_told_apart_by_their_whole_name() {
+fn field_lookup_matches_the_whole_name() {
     let mut reader = RequestReader::new(Limits::default());
     let bytes = b"GET / HTTP/1.1\r\nHost: x\r\nHosts: y\r\nXHost: z\r\nContent-Lengths: a\r\n\r\n";
-    let Outcome::Done { value: head, .. } = reader.next(bytes) else { panic!("a request") };
+    let Outcome::Done { value: head, .. } = reader.next(bytes) else { panic!("expected a complete request") };
     let found = ["HOST", "host", "hos"].map(|name| head.fields.get(name));
     assert_eq!(found, [Some(&b"x"[..]), Some(&b"x"[..]), None]);
 }

@@ -1,4 +1,4 @@
-//! Which trailers are passed on.
+//! Tests which trailers a proxy forwards.
 
 use wire::http::trailers;
 

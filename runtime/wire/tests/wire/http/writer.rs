@@ -4,7 +4,7 @@ use wire::Outcome;
 use wire::http::{Framing, HeadWriter, Limits, Method, RequestReader, Unsayable, Version, chunk};
 
 #[test]
-fn a_request_is_written_as_it_is_read() {
+fn request_head_is_serialized() {
     let mut out = Vec::new();
     let mut head = HeadWriter::request(&mut out, Method::Post, "/a?b").expect("the input is valid");
     head.known("Host", "x");
@@ -18,7 +18,7 @@ fn a_request_is_written_as_it_is_read() {
 }
 
 #[test]
-fn a_response_is_written_with_its_reason_or_the_usual_one() {
+fn response_uses_the_given_or_standard_reason_phrase() {
     let check = |version, status, reason: &str, framing, persists, expected: &str| {
         let mut out = Vec::new();
         let mut head = HeadWriter::response(&mut out, version, status, reason);
@@ -56,7 +56,7 @@ fn a_field_cannot_inject_a_line() {
         assert_eq!(head.field(name, "1"), Err(Unsayable::Framing), "{name}");
     }
     head.end();
-    assert_eq!(out, b"HTTP/1.1 200 OK\r\n\r\n", "nothing of it was written");
+    assert_eq!(out, b"HTTP/1.1 200 OK\r\n\r\n", "a rejected field was written");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_target_cannot_inject_a_line() {
 }
 
 #[test]
-fn a_target_is_ascii() {
+fn non_ascii_target_is_percent_encoded() {
     let mut out = Vec::new();
     HeadWriter::request(&mut out, Method::Get, "/caf\u{e9}?a=%20").expect("the input is valid").end();
     assert_eq!(out, b"GET /caf%C3%A9?a=%20 HTTP/1.1\r\n\r\n");
@@ -91,7 +91,7 @@ fn framing_cannot_be_written_twice() {
 fn parsed_fields_are_forwarded_except_for_framing() {
     let bytes = b"GET / HTTP/1.1\r\nHost: x\r\nA:  \xff b \r\nContent-Length: 0\r\n\r\n";
     let Outcome::Done { value: read, .. } = RequestReader::new(Limits::default()).next(bytes) else {
-        panic!("a request")
+        panic!("expected a complete request")
     };
     let mut out = Vec::new();
     let mut head = HeadWriter::request(&mut out, read.method, read.target).expect("the input is valid");
