@@ -17,20 +17,20 @@ fuzz_target!(|data: &[u8]| {
         let count = selection.count;
         let added = control::add(selection.clone(), &PRESENT, slots_left, wall, &mut rng);
         if let Ok(added) = &added {
-            assert_eq!(added.len() as i64, count, "the count matches the request");
+            assert_eq!(added.len() as i64, count, "the number of replicas should match the request");
             assert!(added.iter().all(|name| replica_names::is_hostname(name) && !PRESENT.contains(&&**name)));
         }
         let removed = control::remove(selection, &PRESENT, &mut rng);
         if let Ok(removed) = &removed {
-            assert_eq!(removed.len() as i64, count, "the count matches the request");
+            assert_eq!(removed.len() as i64, count, "the number of replicas should match the request");
             assert!(removed.iter().all(|name| PRESENT.contains(&&**name)));
         }
         added.and(removed)
     });
     if let Err(ControlError(sentence)) = outcome {
         let body = control::error_body(&sentence);
-        assert_eq!(body.find('\n'), Some(body.len() - 1), "one line: {body:?}");
-        let body: serde_json::Value = serde_json::from_str(&body).expect("the error body is JSON");
+        assert_eq!(body.find('\n'), Some(body.len() - 1), "the error body should be one line: {body:?}");
+        let body: serde_json::Value = serde_json::from_str(&body).expect("the error body should be JSON");
         assert_eq!(body["status"], "failure");
     }
 });

@@ -127,9 +127,9 @@ fuzz_target!(|data: &[u8]| {
         session.take_events();
     }
     for id in starts {
-        assert_eq!(session.started.get(&id), Some(&1), "start {id} has one result");
+        assert_eq!(session.started.get(&id), Some(&1), "start {id} should have exactly one result");
     }
     for id in removals {
-        assert_eq!(session.removed.get(&id), Some(&1), "removal {id} has one result");
+        assert_eq!(session.removed.get(&id), Some(&1), "removal {id} should have exactly one result");
     }
 });

@@ -28,6 +28,6 @@ fuzz_target!(|data: &[u8]| {
         left.drain(..left.len() - rest);
     }
     results += usize::from(probes.on_close(conn, &mut cx).is_some());
-    assert_eq!(results, 1, "a check has exactly one result");
+    assert_eq!(results, 1, "a check should have exactly one result");
     assert!(!probes.has(conn) && cx.open.is_empty());
 });

@@ -1,6 +1,6 @@
 //! Fuzzes the messages between three members of a consensus group. Messages are corrupted, duplicated, dropped,
 //! reordered and forged. Each must be accepted or refused without a panic. Agreement is not checked, because a node
-//! that has the cluster's key and forges messages can break it.
+//! that has the cluster's key and forges messages can make the members disagree.
 #![no_main]
 
 use consensus::{Config, Effect, Group, Message, ParseError};

@@ -27,7 +27,8 @@ fn read(bytes: &[u8], ends: &[usize]) -> ParsedBody {
                     parsed.trailers.extend_from_slice(&available[piece.trailers]);
                     parsed.used += piece.used;
                 }
-                // The parser does not return the part of a piece before an error, so only the error is compared.
+                // On an error, the parser does not return the data that preceded it in the same call, so only the error
+                // is compared.
                 Err(fault) => {
                     let (payload, trailers) = Default::default();
                     return ParsedBody { payload, trailers, used: 0, end: Err(fault) };

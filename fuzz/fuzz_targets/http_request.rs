@@ -1,5 +1,5 @@
 //! Checks that HTTP requests and their bodies parse the same whether they arrive whole or in two pieces. Whole and
-//! split heads take different code paths, so this also compares those.
+//! split heads take different code paths, so this also compares the two paths.
 #![no_main]
 
 #[path = "../src/limits.rs"]

@@ -84,11 +84,16 @@ impl Session {
                     }
                 }
                 HttpEvent::BodyPart(id, bytes) => {
-                    assert_eq!(self.parts.map(|(known, _)| known), Some(id), "parts follow their request");
+                    assert_eq!(
+                        self.parts.map(|(known, _)| known),
+                        Some(id),
+                        "a body part arrived for the wrong request"
+                    );
                     assert!(!bytes.is_empty());
                 }
                 HttpEvent::BodyEnd(id) => {
-                    let (known, number) = self.parts.take().expect("a body ends only once");
+                    let (known, number) =
+                        self.parts.take().expect("BodyEnd arrived while no body was being streamed");
                     assert_eq!(known, id);
                     self.answer((id, number));
                 }
@@ -127,11 +132,14 @@ impl Session {
         let written = String::from_utf8_lossy(&self.cx.written);
         let numbers: Vec<u64> =
             written.split("<ask ").skip(1).filter_map(|rest| rest.split('>').next()?.parse().ok()).collect();
-        assert!(numbers.is_sorted_by(|one, next| one < next), "responses are in request order: {numbers:?}");
+        assert!(
+            numbers.is_sorted_by(|one, next| one < next),
+            "responses are out of request order: {numbers:?}"
+        );
         self.server.on_close(CONN, DisconnectReason::Reset, &mut self.cx);
         assert!(
             self.server.is_empty() && !self.server.has_listeners(1),
-            "no state remains for the connection"
+            "the server kept state for a closed connection"
         );
     }
 }

@@ -22,8 +22,8 @@ fn read(archive: &[u8], blob: bool) {
     batch.carry(archive, blob);
     for (probe, received_blob) in batch.heard::<Probe>().flatten() {
         assert_eq!(blob, received_blob);
-        let probe: Probe =
-            rkyv::deserialize::<Probe, rkyv::rancor::Failure>(probe).expect("a checked archive");
+        let probe: Probe = rkyv::deserialize::<Probe, rkyv::rancor::Failure>(probe)
+            .expect("a validated archive should deserialize");
         let mut again = Batch::new();
         probe.write(&mut again, blob);
         assert!(again.heard::<Probe>().all(|heard| heard.is_ok()));
