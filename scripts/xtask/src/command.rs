@@ -42,7 +42,7 @@ pub fn program(path: &str) -> Command {
     limited(TEST_SECONDS_MAX, path)
 }
 
-/// `--foreground` keeps the program in our process group, so that Ctrl-C stops it too.
+/// Wraps a program in `timeout`. `--foreground` keeps the program in our process group, so that Ctrl-C stops it too.
 fn limited(seconds: u32, path: &str) -> Command {
     let mut command = Command::new("timeout");
     command.args(["--foreground", "--kill-after=10", &seconds.to_string(), path]);

@@ -1,8 +1,8 @@
 //! Development tasks for this repository.
 //!
 //! `tidy` checks the rules of the source tree, `test` runs the parts of the test suite, and `new-system` generates a
-//! small system to start from. `scripts/test` cannot start until this crate is built, so it must stay small and depends
-//! on no other crate of the workspace. Benchmarks are in `scripts/measure`.
+//! small system to start from. `scripts/test` cannot start until this crate is built, so the crate must stay small and
+//! must not depend on any other crate of the workspace. Benchmarks are in `scripts/measure`.
 
 #![forbid(unsafe_code)]
 
@@ -22,7 +22,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Check the rules of the tree: imports, layers, names, unsafe, sizes, paths named in ARCHITECTURE.md
+    /// Check the source tree: imports, layers, names, unsafe code, file lengths and the paths in ARCHITECTURE.md
     Tidy,
     /// Run the parts of the test suite in sequence and print a summary
     Test {
@@ -33,11 +33,11 @@ enum Task {
         #[arg(long)]
         only: Option<String>,
     },
-    /// Format, clippy, tests (tidy among them), documents and deny
+    /// Run rustfmt, clippy, the tests (including tidy), rustdoc and cargo-deny
     Ci,
     /// Generate systems/NAME, a small working system to start from
     NewSystem {
-        /// Lower-case letters, digits and underscores, beginning with a letter
+        /// The system's name: lower-case letters, digits and underscores, beginning with a letter
         name: String,
     },
 }

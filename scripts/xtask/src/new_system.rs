@@ -134,13 +134,13 @@ mod tests {
     use super::*;
 
     fn manifest(path: &str) -> String {
-        std::fs::read_to_string(xtask::root().join(path)).expect("our own manifest")
+        std::fs::read_to_string(xtask::root().join(path)).expect("cannot read the manifest")
     }
 
     #[test]
     fn workspace_manifest_gains_the_system_and_keeps_its_comments() {
         let before = manifest("Cargo.toml");
-        let after = workspace(&before, "tally").expect("the edit applies");
+        let after = workspace(&before, "tally").expect("the edit failed");
         assert!(after.contains("    \"systems/tally\",\n    \"systems/serve\","), "{after}");
         assert!(after.contains("\ntally = { path = \"systems/tally\" }\n"), "{after}");
         assert_eq!(after.lines().count(), before.lines().count() + 2);
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn serve_manifest_gains_the_system() {
-        let after = serve(&manifest("systems/serve/Cargo.toml"), "tally").expect("the edit applies");
+        let after = serve(&manifest("systems/serve/Cargo.toml"), "tally").expect("the edit failed");
         for line in
             ["tally = { workspace = true, optional = true }", "tally = [\"dep:tally\"]", "name = \"tally\""]
         {

@@ -25,11 +25,11 @@ use xtask::command::{self, cargo, combined, program};
 pub(crate) enum Which {
     /// The quick check to run before and after a change
     Fast,
-    /// Format, clippy, tests, documents and deny
+    /// Run rustfmt, clippy, the tests, rustdoc and cargo-deny
     Ci,
     /// Everything that continuous integration runs
     All,
-    /// Simulations with ten times the seeds of their tests
+    /// The simulation tests, with ten times their usual number of seeds
     Simulations,
 }
 

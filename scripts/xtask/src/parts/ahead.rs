@@ -9,7 +9,8 @@ use std::process::Command;
 use std::thread::JoinHandle;
 use xtask::process::output;
 
-/// Each build, with the part that needs it. None uses target/debug, which only one cargo can use at a time.
+/// Each build, with the part that needs it. These builds avoid target/debug, because only one cargo process can use
+/// that directory at a time.
 const BUILDS: [(&str, fn(&Path) -> Result<String, String>); 3] =
     [("released", released::prepare), ("deny", deny::tool), ("fuzz", fuzz::build)];
 
@@ -26,7 +27,7 @@ impl Builds {
 
     pub(super) fn wait_for(&mut self, part: &str) {
         for (_, thread) in self.0.extract_if(.., |(of, _)| *of == part) {
-            thread.join().expect("the build thread does not panic");
+            thread.join().expect("the build thread panicked");
         }
     }
 }

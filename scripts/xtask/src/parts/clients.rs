@@ -1,10 +1,11 @@
 //! Tests our servers with third-party clients: redis-cli, curl, a browser, client libraries for Python, Node and Rust,
 //! and a plain socket. It also compares `dht` with redis-server and runs `loadgen` against third-party web servers.
 //!
-//! Each Python file in scripts/clients/ that is not a helper is a test script. Its argument is the program that its
-//! name begins with, or `dht` by default, and it exits with status 0 if all its checks pass. Scripts start their own
-//! servers on free ports and mostly wait, so several run in parallel. Clients in other languages have their own
-//! directories there. They are built under target/, and a helper starts a server for them.
+//! Each Python file in scripts/clients/ that is not a helper is a test script. A script takes the program under test as
+//! its argument. The prefix of the script's name selects that program, and the default is `dht`. A script exits with
+//! status 0 if all its checks pass. Scripts start their own servers on free ports and mostly wait, so several run in
+//! parallel. Clients in other languages have their own directories there. They are built under target/, and a helper
+//! starts a server for them.
 
 use super::python;
 use super::test_run::{Output, TestRun, processors, run_parallel};
@@ -46,7 +47,7 @@ const NODE: &[&str] = &[
     "--any-address node node_redis.js",
 ];
 
-/// The seeds for the comparison with redis-server in the long run. They follow those of the short run.
+/// The seeds for the comparison with redis-server in the long run. The range starts after the short run's seeds.
 const LONG_SEEDS: &str = "3..15";
 
 /// The programs that the long run needs, each with its Debian package.
@@ -100,8 +101,8 @@ pub(super) fn build(root: &Path) -> Result<(), String> {
     build_with(root, &[])
 }
 
-/// Like [`build`], with additional targets. Building those in a separate call would select other features, because only
-/// the examples enable the features of dev-dependencies.
+/// Like [`build`], with additional targets. All targets are built in one cargo call, because only the examples enable
+/// the features of dev-dependencies. A separate call without the examples would select different features.
 fn build_with(root: &Path, targets: &[&str]) -> Result<(), String> {
     // Binaries are listed by name so that xtask is not rebuilt. `--workspace` selects the same features as the tests.
     const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \

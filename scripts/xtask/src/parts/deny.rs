@@ -28,7 +28,7 @@ pub(super) fn tool(root: &Path) -> Result<String, String> {
     let prefix = root.join("target/tools/deny");
     let installed = prefix.join("bin/cargo-deny");
     if !installed.exists() && in_path("micromamba").is_some() {
-        // The download takes seconds and a build takes minutes. If it fails, the tool is built.
+        // Downloading takes seconds, whereas building takes minutes. If the download fails, the tool is built.
         let create =
             ["create", "--quiet", "--yes", "--channel", "conda-forge", "cargo-deny>=0.19", "--prefix"];
         let _ = run(with(program("micromamba"), |command| command.args(create).arg(&prefix)));

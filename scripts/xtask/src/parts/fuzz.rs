@@ -9,13 +9,14 @@ use std::process::Command;
 use xtask::command::{cargo, program};
 use xtask::process::output;
 
-/// Seconds for each target.
+/// How long each target runs, in seconds.
 const SECONDS: u32 = 10;
 
 /// Builds cargo-fuzz and all targets, and returns the path of cargo-fuzz.
 pub(super) fn build(root: &Path) -> Result<String, String> {
     let tool = super::tool::path(root, "cargo-fuzz", "cargo-fuzz@0.13.2")?;
-    // cargo-fuzz would silently update a stale lock file, which would hide it from the `deny` part.
+    // cargo-fuzz would silently update a stale lock file, and the `deny` part would then not report it. Fetch with
+    // `--locked` first.
     output(&mut cargo(&root.join("fuzz"), &["fetch", "--locked"]))?;
     output(&mut fuzz(root, &tool, "build"))?;
     Ok(tool)
@@ -28,7 +29,7 @@ pub(super) fn run_all(root: &Path) -> Result<(), String> {
     run_parallel(runs?, processors())
 }
 
-/// Returns a cargo-fuzz command. It uses 16 codegen units, because the default of one builds on a single core.
+/// Returns a cargo-fuzz command. It uses 16 codegen units, because the default, one unit, compiles on a single core.
 fn fuzz(root: &Path, tool: &str, action: &str) -> Command {
     let mut command = program(tool);
     command.args(["fuzz", action, "--sanitizer", "none", "--codegen-units", "16"]);

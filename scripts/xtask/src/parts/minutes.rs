@@ -47,7 +47,7 @@ mod tests {
     fn cpu_time_of_a_child_is_counted_when_it_has_ended() {
         let clock = clock();
         let words = ["-c", "i=0; while [ $i -lt 200000 ]; do i=$((i + 1)); done"];
-        std::process::Command::new("sh").args(words).status().expect("a shell");
+        std::process::Command::new("sh").args(words).status().expect("cannot run sh");
         assert!(clock()[1] > 0.0);
     }
 }

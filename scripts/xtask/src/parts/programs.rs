@@ -90,8 +90,8 @@ fn contains(source: &Utf8Path, word: &str) -> bool {
     files.any(|file| std::fs::read_to_string(file).is_ok_and(|text| text.contains(word)))
 }
 
-/// Extracts the name from a package ID of the form `path+file:///FOLDER#NAME@VERSION`. Cargo omits `NAME@` if the name
-/// equals the directory's.
+/// Extracts the name from a package ID of the form `path+file:///FOLDER#NAME@VERSION`. Cargo omits `NAME@` if the
+/// package has the same name as its directory.
 fn package_name(id: &str, folder: &Utf8Path) -> Option<String> {
     let named = id.rsplit('#').next().and_then(|end| end.split_once('@')).map(|(name, _)| name);
     named.or(folder.file_name()).map(str::to_owned)
@@ -140,15 +140,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_package_is_named_by_its_id_or_by_its_folder() {
+    fn package_name_comes_from_the_id_or_the_directory() {
         let check = |id, name| assert_eq!(package_name(id, Utf8Path::new("/a/wire")).as_deref(), Some(name));
         check("path+file:///a/wire#0.1.0", "wire");
         check("path+file:///a/wire#letters@0.1.0", "letters");
     }
 
     #[test]
-    fn packages_with_real_cores_are_known() {
-        let real = real_packages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).expect("a workspace");
+    fn finds_the_packages_that_depend_on_the_reactor() {
+        let real = real_packages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
+            .expect("cargo metadata failed");
         let expected = |name: &str| real.contains(name);
         assert!(
             expected("reactor") && expected("serve") && expected("loadgen") && !expected("dht"),

@@ -13,14 +13,14 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
         script(root, &python, &["tests/released/servers.py", "target/debug"]),
         script(root, &python, &["tests/released/python_client.py"]),
         script(root, &python, &["tests/released/rust_api.py", &tool]),
-        // The crate in tests/released/names compiles only while its names exist.
+        // The crate in tests/released/names compiles only if the released names that it uses still exist.
         cargo(root, &["check", "--workspace", "--lib", "--locked", "--quiet"]),
         script(root, "tests/released/library", &[]),
     ];
     combined(checks.into_iter().map(run))
 }
 
-/// Builds cargo-semver-checks and documents the release, neither of which uses target/debug. Returns the tool's path.
+/// Builds cargo-semver-checks and the release's API documentation. Neither build uses target/debug. Returns the tool's path.
 pub(super) fn prepare(root: &Path) -> Result<String, String> {
     run(script(root, "python3", &["tests/released/rust_api.py", "--prepare"]))?;
     super::tool::path(root, "cargo-semver-checks", "cargo-semver-checks@0.51.0")

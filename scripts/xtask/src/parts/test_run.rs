@@ -15,10 +15,10 @@ use xtask::command::{check_status, combined, command_line};
 const LINES_MAX: usize = 120;
 
 /// The number of trailing lines shown when a program fails without naming a test. A traceback through a client's
-/// threads takes about thirty.
+/// threads takes about thirty lines.
 const LAST_MAX: usize = 60;
 
-/// Repeated lines are truncated to this many characters.
+/// The maximum length, in characters, of each output line in the error message.
 const CHARACTERS_MAX: usize = 1000;
 
 /// How long to wait for another line of output after the program has exited.
@@ -73,7 +73,7 @@ pub(super) fn run_parallel(runs: Vec<TestRun>, at_a_time: usize) -> Result<(), S
     let worker = || combined(std::iter::from_fn(next).map(TestRun::run));
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..at_a_time).map(|_| scope.spawn(worker)).collect();
-        combined(workers.into_iter().map(|worker| worker.join().expect("the worker does not panic")))
+        combined(workers.into_iter().map(|worker| worker.join().expect("a worker thread panicked")))
     })
 }
 
@@ -82,7 +82,7 @@ pub(super) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Runs a program and collects the lines of both its streams.
+/// Runs a program and collects the lines of its standard output and standard error.
 fn capture(mut command: Command, lines: &mut Vec<String>) -> std::io::Result<ExitStatus> {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let (sender, receiver) = mpsc::channel();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_cut() {
+    fn long_line_is_truncated() {
         assert_eq!(shortened(&"ä".repeat(CHARACTERS_MAX + 1)), "ä".repeat(CHARACTERS_MAX) + " …");
     }
 }

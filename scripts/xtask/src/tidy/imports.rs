@@ -55,8 +55,8 @@ const TABLE: &[Row] = &[
 const SYSTEM: Row =
     Row { name: "a system", may: &["machine", "state", "wire", "web", "consensus"], in_tests: &["sim"] };
 
-/// The only crate that may depend on both the reactor and the systems, which are all allowed implicitly. Its tests use
-/// `sim` to replay transcripts against a real process.
+/// The row for `serve`, the only crate that may depend on both the reactor and the systems. Every system is allowed
+/// without being listed. Its tests use `sim` to replay transcripts against a real process.
 const SERVE: Row = Row { name: "serve", may: &["machine", "manual", "wire", "reactor"], in_tests: &["sim"] };
 
 /// Crates for sockets, rings and threads. Only the reactor may depend on them.
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_outside_the_reactor_is_found() {
+    fn channel_dependency_outside_the_reactor_is_reported() {
         let found = violations(&workspace_with(&dependency("flume", "null")));
         assert_eq!(found, ["tally: depends on flume, which only the reactor may use"]);
     }

@@ -110,22 +110,22 @@ mod tests {
 
     #[test]
     fn layer_may_import_only_earlier_layers() {
-        // A part may use those before it.
+        // A layer may import earlier layers.
         check(&["c", "b", "d"], FILES, &[]);
-        // A part may not use a later one.
+        // A layer may not import a later layer.
         check(&["b", "c", "d"], FILES, &["a/src/b/e.rs:2: uses c.rs"]);
         check(&["c", "d", "b"], FILES, &["a/src/d.rs:1: uses b.rs"]);
-        // A file of a folder can have a layer of its own.
+        // A file inside a directory can have its own layer.
         check(&["b", "c", "b/e", "d"], FILES, &[]);
         // `*` matches the remaining files.
         check(&["*", "d"], FILES, &[]);
         check(&["*", "c"], FILES, &["a/src/b/e.rs:2: uses c.rs", "a/src/d.rs:1: uses c.rs"]);
-        // A file without a layer is found.
+        // A file without a layer is reported.
         check(&["c", "d"], FILES, &["a/src/b.rs:1: has no layer", "a/src/b/e.rs:1: has no layer"]);
     }
 
     #[test]
-    fn folders_are_chosen_by_name_or_star() {
+    fn directory_patterns_match_names_and_wildcards() {
         assert!(matches_pattern("systems/*/src", "systems/dht/src"));
         assert!(!matches_pattern("systems/*/src", "systems/serve/src/bin"));
         assert!(!matches_pattern("systems/*/src", "runtime/web/src"));

@@ -39,10 +39,10 @@ mod tests {
     }
 
     #[test]
-    fn paths_in_backticks_are_found_outside_of_drawings() {
+    fn finds_paths_in_backticks_outside_fenced_blocks() {
         // A path in backticks is found.
         check("see `runtime/machine` and `Cargo.toml`.", &["runtime/machine", "Cargo.toml"]);
-        // Code and drawings are not paths.
+        // Inline code and fenced blocks are not paths.
         check("`Shard` `tell(core)` `&[u8]`\n```\n`a/b`\n```\n`c/d`", &["c/d"]);
     }
 }

@@ -11,7 +11,7 @@ const HOPS_MAX: usize = 8;
 
 /// One crate: its files, each named by its path under `folder`.
 pub(super) struct Crate<'a> {
-    /// Such as `systems/dht/src`.
+    /// The source directory, such as `systems/dht/src`.
     pub(super) folder: &'a str,
     modules: Vec<Module<'a>>,
     pub(super) imports: Vec<Import>,
@@ -30,7 +30,7 @@ pub(super) struct Import {
 struct Module<'a> {
     file: &'a str,
     text: &'a str,
-    /// The root is its own parent.
+    /// The index of the parent module. The root is its own parent.
     parent: usize,
     children: Vec<(&'a str, usize)>,
     content: Content<'a>,
@@ -39,9 +39,9 @@ struct Module<'a> {
 /// The declarations and paths of a file.
 #[derive(Default)]
 struct Content<'a> {
-    /// Names in `mod name;`.
+    /// The modules that the file declares with `mod name;`.
     children: Vec<&'a str>,
-    /// Names of its other items.
+    /// The names of the file's other items.
     items: Vec<&'a str>,
     paths: Vec<Path<'a>>,
 }
@@ -54,7 +54,7 @@ struct Path<'a> {
     at: usize,
 }
 
-/// Every crate whose root is among the files.
+/// Returns every crate whose root file is in `sources`.
 pub(super) fn crates<'a>(sources: &Sources<'a>) -> Vec<Crate<'a>> {
     let is_root = |file: &&&str| match file.rsplit_once('/') {
         Some((folder, "lib.rs" | "main.rs")) => folder.ends_with("/src"),
@@ -165,8 +165,8 @@ impl<'a> Crate<'a> {
         if let Some(import) = content.paths.iter().find(|path| path.name == name) {
             return self.resolve(module, &import.parts, hops);
         }
-        // Follow glob imports, but only those within this crate. Resolving an external one would search all the other
-        // globs again.
+        // Follow glob imports, but only those within this crate. Resolving a glob of another crate would search all the
+        // other globs again.
         let is_ours = |path: &&Path<'_>| match path.parts.first() {
             Some(first) if path.name == "*" => {
                 matches!(*first, "crate" | "self" | "super")

@@ -13,7 +13,7 @@ const FOLDERS: [&str; 4] = ["runtime/", "systems/", "loadgen/", "scripts/"];
 /// Maps each old identifier to its rows.
 type Names = BTreeMap<&'static str, Vec<Row>>;
 
-/// A name that is refused in a file or folder.
+/// A name that may not be declared in a given file or directory.
 struct Row {
     /// `name()`, `name.rs` or `Name`.
     old: &'static str,
@@ -54,7 +54,7 @@ fn declared(names: &Names, file: &str, source: &Source<'_>) -> Vec<String> {
             b"fn" => "()",
             b"mod" => ".rs",
             b"struct" | b"enum" | b"trait" | b"type" => "",
-            // Not `*const Name`, a pointer.
+            // Skip `*const Name`, which is a pointer type.
             b"const" if index == 0 || source.tokens[index - 1].text != "*" => "",
             _ => continue,
         };
@@ -96,8 +96,8 @@ systems/dht
     }
 
     #[test]
-    fn declared_old_names_are_found_with_the_new_ones() {
-        // An old name is found with the new one.
+    fn old_names_are_reported_with_their_replacements() {
+        // The report names both the old name and its replacement.
         check(
             "loadgen/src/a.rs",
             "//!\npub enum What {}",
@@ -133,7 +133,7 @@ systems/dht
         let mut seen = BTreeSet::new();
         for row in names(TABLE).values().flatten() {
             assert!(!row.new.is_empty() && row.new != row.old, "{}", row.old);
-            assert!(seen.insert((row.folder, row.old)), "{} is there twice", row.old);
+            assert!(seen.insert((row.folder, row.old)), "{} is listed twice", row.old);
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct Source<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Token<'a> {
     pub(super) text: &'a str,
-    /// Its first byte in the file.
+    /// The byte offset of the token in the file.
     pub(super) at: usize,
 }
 
@@ -27,7 +27,7 @@ impl<'a> Source<'a> {
         Self { text, tokens: tokens(text) }
     }
 
-    /// The tokens outside of items that are marked `#[cfg(test)]`.
+    /// Returns the tokens outside items that are marked `#[cfg(test)]`.
     pub(super) fn tokens_without_tests(&self) -> Vec<Token<'a>> {
         let mut kept = Vec::with_capacity(self.tokens.len());
         let mut rest = &self.tokens[..];

@@ -4,7 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// A longer file probably covers more than one concept. Tests do not count, because a table of cases may be long.
+/// The maximum number of lines in a file. A longer file probably covers more than one concept. Tests do not count,
+/// because a table of cases may be long.
 const LINES_MAX: usize = 600;
 
 /// Crates whose root file must forbid unsafe code. The rule also applies to every system.
@@ -40,7 +41,7 @@ pub(super) fn files(root: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Every Rust file with its text.
+/// Returns the path and the text of every Rust file.
 pub(super) fn texts(root: &Path, files: &[PathBuf]) -> Vec<(String, String)> {
     let sources = files.iter().filter(|file| file.extension().is_some_and(|end| end == "rs"));
     let text =
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_do_not_count_as_length() {
+    fn tests_do_not_count_towards_the_line_limit() {
         let body = "//! A value.\n".repeat(LINES_MAX);
         let tests = format!("#[cfg(test)]\nmod tests {{\n{}}}\n", "// one\n".repeat(LINES_MAX));
         check("a/src/value.rs", &format!("{body}{tests}"), &[]);
