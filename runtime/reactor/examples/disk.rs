@@ -31,8 +31,9 @@ enum Sync {
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
-    let directory = PathBuf::from(arguments.next().expect("a directory"));
-    let rounds: usize = arguments.next().map_or(3, |text| text.parse().expect("a number"));
+    let directory = PathBuf::from(arguments.next().expect("the first argument must be a directory"));
+    let rounds: usize =
+        arguments.next().map_or(3, |text| text.parse().expect("the number of rounds must be an integer"));
     for round in 0..rounds {
         println!("round {round}, microseconds per 4 KiB group: p50 p99");
         measure_own_ring(
@@ -75,33 +76,33 @@ fn main() {
 }
 
 fn prepare_file(path: &Path, is_written: bool) {
-    let file = File::create(path).expect("a file");
+    let file = File::create(path).expect("cannot create the file");
     if is_written {
         let zeros = vec![0; 1 << 20];
         (0..FILE / zeros.len())
-            .for_each(|at| file.write_all_at(&zeros, (at * zeros.len()) as u64).expect("room"));
+            .for_each(|at| file.write_all_at(&zeros, (at * zeros.len()) as u64).expect("write failed"));
     }
-    file.sync_all().expect("synced");
+    file.sync_all().expect("sync failed");
 }
 
 fn measure_own_ring(directory: &Path, name: &str, is_written: bool, is_direct: bool, sync: Sync) {
     let path = directory.join("disk-example");
     prepare_file(&path, is_written);
     let flags = if is_direct { libc::O_DIRECT } else { 0 };
-    let file = OpenOptions::new().write(true).custom_flags(flags).open(&path).expect("the file");
+    let file = OpenOptions::new().write(true).custom_flags(flags).open(&path).expect("cannot open the file");
     let fd = types::Fd(file.as_raw_fd());
     let mut ring: IoUring = IoUring::builder()
         .setup_single_issuer()
         .setup_defer_taskrun()
         .setup_coop_taskrun()
         .build(8)
-        .expect("io_uring");
+        .expect("cannot create the io_uring");
     let block = Box::new(Block([7; GROUP]));
     let mut submit = |entry: io_uring::squeue::Entry| {
         // SAFETY: the block and the file outlive the request, because we wait for its completion.
-        unsafe { ring.submission().push(&entry) }.expect("there is room");
-        ring.submit_and_wait(1).expect("it is done");
-        let result = ring.completion().next().expect("a completion").result();
+        unsafe { ring.submission().push(&entry) }.expect("the submission queue is full");
+        ring.submit_and_wait(1).expect("submit failed");
+        let result = ring.completion().next().expect("the request did not complete").result();
         assert!(result >= 0, "{}", std::io::Error::from_raw_os_error(-result));
     };
     let mut took = Vec::new();
@@ -118,7 +119,7 @@ fn measure_own_ring(directory: &Path, name: &str, is_written: bool, is_direct: b
         took.push(begun.elapsed().as_micros());
     }
     print_percentiles(name, took);
-    std::fs::remove_file(path).expect("it was there");
+    std::fs::remove_file(path).expect("cannot remove the file");
 }
 
 fn measure_glommio(directory: &Path, name: &str) {
@@ -128,16 +129,19 @@ fn measure_glommio(directory: &Path, name: &str) {
         .spawn({
             let path = path.clone();
             move || async move {
-                let file =
-                    glommio::io::OpenOptions::new().write(true).dma_open(&path).await.expect("the file");
+                let file = glommio::io::OpenOptions::new()
+                    .write(true)
+                    .dma_open(&path)
+                    .await
+                    .expect("cannot open the file");
                 write_all(&file).await
             }
         })
-        .expect("an executor")
+        .expect("cannot spawn the executor")
         .join()
-        .expect("it ran");
+        .expect("the executor failed");
     print_percentiles(name, took);
-    std::fs::remove_file(path).expect("it was there");
+    std::fs::remove_file(path).expect("cannot remove the file");
 }
 
 async fn write_all(file: &DmaFile) -> Vec<u128> {
@@ -146,8 +150,8 @@ async fn write_all(file: &DmaFile) -> Vec<u128> {
         let begun = Instant::now();
         let mut buffer = file.alloc_dma_buffer(GROUP);
         buffer.as_bytes_mut().fill(7);
-        file.write_at(buffer, (group * GROUP) as u64).await.expect("written");
-        file.fdatasync().await.expect("synced");
+        file.write_at(buffer, (group * GROUP) as u64).await.expect("write failed");
+        file.fdatasync().await.expect("sync failed");
         took.push(begun.elapsed().as_micros());
     }
     took

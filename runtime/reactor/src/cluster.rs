@@ -5,8 +5,8 @@
 //! fails. The service is notified, and the link is redialled with exponential backoff.
 //!
 //! A network partition produces no error. Links with data in flight are therefore checked every second ([`liveness`]),
-//! and idle links use TCP keep-alive. Messages from a failed link may also be read after those from its replacement, if
-//! different cores accepted the two links. Links are numbered to detect this ([`link_order`]).
+//! and idle links use TCP keep-alive. Messages from a failed link may also be read after messages from the link that
+//! replaced it, if different cores accepted the two links. Links are numbered to detect this ([`link_order`]).
 
 mod connect;
 mod handshake;

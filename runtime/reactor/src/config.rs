@@ -21,14 +21,14 @@ pub struct RuntimeConfig<C> {
     pub config: C,
     /// The ID of this node.
     pub node: NodeId,
-    /// The kernel's numbers of the CPUs to run on, one thread each. If empty, [`default_cores`](crate::default_cores)
-    /// is used.
+    /// The CPUs to run on, as numbered by the kernel. Each gets one thread. If empty,
+    /// [`default_cores`](crate::default_cores) is used.
     pub cores: Vec<usize>,
     /// Whether each thread is pinned to its CPU. A mostly idle program can leave placement to the kernel.
     pub pinned: bool,
     /// The seed of all random numbers. By default it comes from the operating system.
     pub seed: u64,
-    /// Ports reserved before start.
+    /// The listen addresses that were reserved before startup.
     pub listen: ListenAddresses,
     /// The data directory. Without one, a service that appends a record gets `DiskFailed`.
     pub data: Option<PathBuf>,
@@ -36,9 +36,9 @@ pub struct RuntimeConfig<C> {
     pub log_version: u32,
     /// Options for the write-ahead logs.
     pub wal_options: WalOptions,
-    /// Which logs a core recovers at the start.
+    /// Which logs a core recovers at startup.
     pub recovery: RecoveryScope,
-    /// Starts child processes; forked before any thread.
+    /// The supervisor that starts child processes. It must be forked before any thread is spawned.
     pub supervisor: Option<ProcessSupervisor>,
     /// The state and sockets inherited from the previous process in a hot upgrade.
     pub handover: Option<UpgradeHandover>,
@@ -72,12 +72,12 @@ pub struct RuntimeConfig<C> {
     pub on_ready: Box<dyn FnOnce() + Send>,
     /// Collects metrics from the running cores. Clone it before calling `run`.
     pub metrics: MetricsCollector,
-    /// A period and a function that the main thread calls at that period with every core's metrics. It is meant for
-    /// continuous displays, and wakes every core each time.
+    /// An interval and a hook. The main thread calls the hook at that interval with every core's metrics. The hook is
+    /// meant for live displays, and each call wakes every core.
     pub metrics_hook: Option<(Duration, MetricsHook)>,
 }
 
-/// Beyond this, a core's other clients have been delayed enough to warrant investigation.
+/// The default stall threshold. A longer event delays the core's other clients enough to warrant investigation.
 const STALL_THRESHOLD: Duration = Duration::from_millis(10);
 
 /// Reloads the configuration. It runs on the main thread.
@@ -144,7 +144,7 @@ pub struct Limits {
     /// The high-water mark, in bytes, for messages queued for another core. Above it this core stops reading from
     /// sockets.
     pub lane_high: usize,
-    /// The low-water mark for those messages. Below it this core resumes reading.
+    /// The low-water mark, in bytes, for messages queued for another core. Below it this core resumes reading.
     pub lane_low: usize,
     /// The maximum unsent bytes on a link to another node. Exceeding it closes the link.
     pub link_max: usize,
@@ -153,8 +153,8 @@ pub struct Limits {
     /// After the service closes a connection, how long the peer may go without reading any of the remaining output. The
     /// connection is then reset. A client that keeps reading, however slowly, receives everything.
     pub flush: Duration,
-    /// The idle time after which an accepted connection is probed with TCP keep-alive. A client that does not answer
-    /// for the same time again is disconnected. The minimum is one second, and zero disables the probes.
+    /// The idle time after which an accepted connection is probed with TCP keep-alive. A client that then answers no
+    /// probe for another such period is disconnected. The minimum is one second, and zero disables the probes.
     pub keepalive: Duration,
     /// The number of receive buffers, a power of two. While all are in use, sockets are not read.
     pub buffers: u16,

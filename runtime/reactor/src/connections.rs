@@ -67,7 +67,7 @@ impl Connections {
         self.table.keys().into_iter().map(ConnId)
     }
 
-    /// Returns the service's connections that it has not closed.
+    /// Returns the connections that the service owns and has not closed.
     pub(crate) fn of_service(&self) -> Vec<ConnId> {
         let known = self.table.iter().filter(|(_, conn)| conn.owner == Owner::Service && conn.is_known());
         known.map(|(key, _)| ConnId(key)).collect()
@@ -77,7 +77,7 @@ impl Connections {
         self.table.key_at(tag.index).filter(|key| key.generation & 0x00ff_ffff == tag.generation).map(ConnId)
     }
 
-    /// A connection that its owner may still use.
+    /// Returns the connection if its owner may still use it.
     fn usable(&mut self, id: ConnId) -> Option<&mut Connection> {
         self.table.get_mut(id.0).filter(|conn| conn.is_usable())
     }
@@ -99,7 +99,7 @@ impl Connections {
         self.table.get(id.0).map_or(0, |conn| conn.output.waiting())
     }
 
-    /// Returns how many more bytes can be queued before `most` are unsent, or 0 if the connection has ended.
+    /// Returns how many more bytes can be queued before the unsent output reaches `most` bytes, or 0 if the connection has ended.
     pub(crate) fn writable_bytes(&self, id: ConnId, most: usize) -> usize {
         let conn = self.table.get(id.0).filter(|conn| conn.is_usable());
         conn.map_or(0, |conn| most.saturating_sub(conn.output.waiting()))

@@ -31,7 +31,7 @@ pub(crate) struct CoreContext<M> {
     pub(crate) shard: ShardInfo,
     pub(crate) seed: Seed,
     pub(crate) limits: Limits,
-    /// The clocks, read once for the current batch of events.
+    /// The current time, which is read once per batch of events.
     pub(crate) now: Now,
     // Declared before the connections and the log, so that the ring is dropped before the memory that its requests use.
     pub(crate) ring: Ring,
@@ -50,7 +50,7 @@ pub(crate) struct CoreContext<M> {
     pub(crate) lifecycle: CoreLifecycle,
     pub(crate) counters: Counters,
     pub(crate) stall_detector: StallDetector,
-    /// The call from another core that the current event delivers.
+    /// The call that another core forwarded, if the current event delivers one.
     pub(crate) forwarded_call: Option<ForwardedCall>,
     pub(crate) message: PhantomData<fn(M)>,
 }

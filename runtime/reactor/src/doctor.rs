@@ -87,7 +87,11 @@ impl From<Finding> for ExitError {
 pub(crate) fn refused(setup: CoreSetup) -> ExitError {
     let findings =
         evaluate(&Needs { cores: 0, open_files: 0 }, &Facts { setup: Some(setup), ..Facts::gather() });
-    findings.into_iter().find(|finding| !finding.ok).expect("the core setup failed").into()
+    findings
+        .into_iter()
+        .find(|finding| !finding.ok)
+        .expect("a failed core setup always produces a failed check")
+        .into()
 }
 
 /// Raises the soft limit on open files to the hard limit, and returns it. Child processes keep the original limit.

@@ -113,7 +113,7 @@ mod tests {
         make_files_private(&folder);
         private_file().write(true).create(true).truncate(true).open(&new).unwrap();
         assert_eq!((mode(&folder), mode(&old), mode(&new)), (0o700, 0o600, 0o600));
-        assert_eq!(mode(&shared), 0o1777, "a shared directory is left unchanged");
+        assert_eq!(mode(&shared), 0o1777, "a shared directory should keep its permissions");
         fs::remove_dir_all(&shared).unwrap();
     }
 }

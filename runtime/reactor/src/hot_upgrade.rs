@@ -3,9 +3,9 @@
 //! until the old process exits.
 //!
 //! The old process starts the new one ([`child`]) and sends it its resources and state over a socket ([`protocol`]).
-//! This file is the new process's side. Either process may be killed between any two messages, so the old process gives
-//! nothing up. Sockets are duplicated, children get a second owner, and the old process keeps serving until the new one
-//! reports that it is serving.
+//! This file is the new process's side. Either process may be killed between any two messages, so the old process keeps
+//! all its resources during the handover. Sockets are duplicated, children get a second owner, and the old process
+//! keeps serving until the new one reports that it is serving.
 
 pub(crate) mod child;
 mod protocol;

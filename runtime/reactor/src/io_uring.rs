@@ -39,11 +39,11 @@ const WORK_PER_CALL: usize = 20;
 /// connection has to buffer. Without a bound, one call fills 32 buffers on Linux 6, and twenty times as many on Linux
 /// 7.3.
 const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
-/// The offset of that bound in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does not expose
-/// it.
+/// The offset of the receive byte limit in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does
+/// not expose it.
 const RECEIVE_BOUND_OFFSET: usize = 44;
-/// The maximum number of calls, up to a millisecond apart, for completing a batch of sends. The sends' buffers must
-/// stay valid until then.
+/// The maximum number of system calls that are made to complete a batch of sends. The calls are up to a millisecond
+/// apart. The sends' buffers must stay valid until the batch completes.
 const SEND_CALLS_MAX: u32 = 5_000;
 /// Runs deferred work and flushes overflowed completions (linux/io_uring.h, IORING_ENTER_GETEVENTS).
 const ENTER_GETEVENTS: u32 = 1;
@@ -131,7 +131,7 @@ impl Ring {
         self.push(opcode::PollAdd::new(types::Fd(fd), u32::from(events as u16)).multi(true).build(), tag);
     }
 
-    /// Connects; the address must live until the completion.
+    /// Submits a connect request. `address` must stay valid until the completion.
     pub(crate) fn connect(&mut self, fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag) {
         self.push(opcode::Connect::new(types::Fd(fd), address, len).build(), tag);
     }
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn submit_sends_returns_every_result() {
-        let pair = || UnixStream::pair().expect("two ends");
+        let pair = || UnixStream::pair().expect("cannot create a socket pair");
         let (open, mut reader) = pair();
         let (broken, gone) = pair();
         drop(gone);
@@ -318,12 +318,16 @@ mod tests {
         sent.sort_by_key(|(tag, _)| tag.index);
         let results: Vec<i32> = sent.iter().map(|(_, result)| *result).collect();
         assert_eq!(results[..3], [5, -libc::EPIPE, -libc::EAGAIN]);
-        assert!(results[3] > 0 && results[3] < large.len() as i32, "a part was taken: {}", results[3]);
+        assert!(
+            results[3] > 0 && results[3] < large.len() as i32,
+            "expected a partial send, got {}",
+            results[3]
+        );
         let mut received = [0; 5];
         reader.read_exact(&mut received).unwrap();
         assert_eq!(&received, b"hello");
 
-        assert!(!ring.is_quiet(), "other completions are still there");
+        assert!(!ring.is_quiet(), "the poll's completion should still be queued");
         let mut others = Vec::new();
         ring.take_completions(&mut others, 10);
         assert_eq!(others.iter().map(|other| other.tag).collect::<Vec<_>>(), [ready]);
@@ -332,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_batch_of_sends_may_exceed_the_queue_sizes() {
-        let (near, mut far) = UnixStream::pair().expect("two ends");
+        let (near, mut far) = UnixStream::pair().expect("cannot create a socket pair");
         let mut ring = Ring::new().unwrap();
         let count = 2 * COMPLETIONS as usize;
         for index in 0..count {
@@ -353,7 +357,9 @@ mod tests {
     #[test]
     fn enter_repeats_until_deferred_work_is_done() {
         let mut ring = Ring::new().unwrap();
-        let pairs: Vec<_> = (0..COMPLETIONS_ENOUGH).map(|_| UnixStream::pair().expect("two ends")).collect();
+        let pairs: Vec<_> = (0..COMPLETIONS_ENOUGH)
+            .map(|_| UnixStream::pair().expect("cannot create a socket pair"))
+            .collect();
         for (index, (near, _)) in pairs.iter().enumerate() {
             ring.poll_once(near.as_raw_fd(), libc::POLLIN, Tag::new(Op::Readable, index as u32, 1));
         }

@@ -103,8 +103,8 @@ where
     })
 }
 
-/// `during_recovery` runs on the main thread once the cores have begun. It must return when its second argument returns
-/// true, because a signal or a report then waits for the main thread.
+/// `during_recovery` runs on the main thread once the core threads have started. Its second argument returns true when
+/// a signal or a report is waiting for the main thread. `during_recovery` must then return.
 fn run_cores<S>(
     mut config: RuntimeConfig<S::Config>,
     during_recovery: impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection>,
@@ -181,8 +181,9 @@ where
     };
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
-    // Dropping the configuration closes the handover socket, so the previous process learns if this one failed. It also
-    // closes the caller's sockets to the supervisor, which would otherwise keep it from exiting below.
+    // Dropping the configuration closes the handover socket, so the previous process notices if this process has
+    // failed. It also closes the caller's sockets to the supervisor, which would otherwise keep the supervisor from
+    // exiting below.
     drop(config);
     // Join all threads before returning an error, because the caller may run another configuration.
     let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();

@@ -3,10 +3,10 @@
 //!
 //! Its overhead must be negligible. It reads the CPU's timestamp counter (about 10 ns) once after each event, which may
 //! contain many requests, and after each step that did work. The runtime's work between two events is charged to the
-//! later one.
+//! second event.
 //!
 //! Time during which the thread was preempted counts as a stall too, because clients cannot tell the difference. A
-//! warning is logged only if the program itself was slow, because only that can be fixed in the program.
+//! warning is logged only if the program itself was slow, because preemption cannot be fixed in the program.
 
 mod run_delay;
 mod tsc_clock;

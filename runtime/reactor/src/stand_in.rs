@@ -12,19 +12,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The stand-in waits this long before it answers, so it is never involved in a quick start.
+/// The stand-in waits this long before it answers, so it serves no clients if startup is quick.
 const QUICK_START: Duration = Duration::from_millis(100);
 
-/// The longest wait for a socket, and so the longest delay that the stand-in adds to the start.
+/// The poll timeout in milliseconds. It bounds the delay that the stand-in adds to startup.
 const POLL_MS: u8 = 2;
 
-/// The maximum number of connections, which leaves descriptors for the recovery. A further one closes the oldest.
+/// The maximum number of connections, which leaves descriptors for the recovery. At this limit, accepting a new
+/// connection closes the oldest one.
 const CLIENTS_MAX: usize = 512;
 
 /// The maximum size of an incomplete request in bytes. A connection that exceeds it is closed.
 const INPUT_MAX: usize = 1024 * 1024;
 
-/// Bytes that are read from a connection at once.
+/// The maximum number of bytes per read from a connection.
 const READ_SIZE: usize = 16 * 1024;
 
 /// Answers clients in place of a service that is recovering its data. See [`run_with_stand_in`](crate::run_with_stand_in).
@@ -32,11 +33,11 @@ pub trait StandIn {
     /// The state of one connection.
     type Session: Default;
 
-    /// Called every few milliseconds, with the time since the start and the bytes of stored data that have been read.
+    /// Called every few milliseconds, with the time since startup and the number of bytes recovered so far.
     fn on_progress(&mut self, elapsed: Duration, bytes: u64);
 
     /// Removes the complete requests from `input`, and appends their replies to `output`. Returns false to close the
-    /// connection. It is also closed if its socket has no room for the replies.
+    /// connection. The connection is also closed if its socket has no room for the replies.
     fn on_bytes(&self, session: &mut Self::Session, input: &mut Vec<u8>, output: &mut Vec<u8>) -> bool;
 
     /// Returns whether the service can treat the connection as a new one when the recovery ends. If not, the connection
@@ -47,7 +48,7 @@ pub trait StandIn {
 /// The state of the recovery, which the cores share with the main thread.
 #[derive(Default)]
 pub(crate) struct Recovery {
-    /// The bytes that core 0 has read.
+    /// The number of bytes that core 0 has recovered.
     pub(crate) bytes: AtomicU64,
     /// A core sets this before it accepts. The stand-in holds the lock while it accepts, so no core can take a
     /// connection that the stand-in has seen, and `accept` never blocks.
@@ -75,7 +76,7 @@ struct Client<S> {
 }
 
 /// Serves the connections of `listeners`, which are from `ListenAddresses::listen_early`, until the recovery is over or
-/// `is_interrupted`. Returns the connections that the service can take over.
+/// `is_interrupted` returns true. Returns the connections that the service can take over.
 pub(crate) fn serve<T: StandIn>(
     stand_in: &mut T,
     listeners: &[(SocketAddr, Socket)],

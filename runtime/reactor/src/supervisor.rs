@@ -9,7 +9,8 @@
 //! is killed when its last owner disconnects. No child is left without an owner, whichever process is killed.
 //!
 //! The supervisor uses a signalfd and waitid(2) instead of a pidfd per child, because it must also reap orphaned
-//! grandchildren, for which it has no pidfd. As the only reaper, it can rely on a PID until it reaps that process.
+//! grandchildren, for which it has no pidfd. As the only reaper, it knows that a child's PID is not reused until it has
+//! reaped that child.
 
 pub(crate) mod children;
 mod client;
@@ -96,11 +97,11 @@ impl ProcessSupervisor {
     /// Forks a supervisor for `cores` cores.
     ///
     /// Call this at the start of `main`. No other thread may exist yet, because a fork would copy the locks that it
-    /// holds. The program must not have pinned itself, because children inherit the CPU affinity, nor have opened
-    /// anything.
+    /// holds. The program must not have pinned itself to a CPU, because children inherit the affinity. It must not have
+    /// opened any files or sockets either.
     ///
-    /// `cleanup` runs after the program and all its children have exited, for whatever reason. It can release external
-    /// resources that the program no longer can. It is killed after [`CLEANUP_MAX`].
+    /// `cleanup` runs after the program and all its children have exited, for whatever reason. Use it to release
+    /// external resources that the program left behind. It is killed after [`CLEANUP_MAX`].
     ///
     /// # Errors
     /// Returns exit status 3 if the process or its sockets cannot be created, and status 2 if `cores` is 0 or exceeds

@@ -10,7 +10,7 @@ pub(crate) fn check(result: libc::c_int) -> io::Result<libc::c_int> {
 /// Returns the soft and hard limits of a resource (see getrlimit(2)).
 pub(crate) fn limit_of(resource: libc::__rlimit_resource_t) -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: getrlimit writes one rlimit, into `limit`.
+    // SAFETY: `getrlimit` writes only to `limit`.
     check(unsafe { libc::getrlimit(resource, &raw mut limit) })?;
     Ok(limit)
 }

@@ -97,7 +97,8 @@ impl<S: Service> Core<S> {
         self.cx.stall_detector.begin_turn(self.cx.now.at);
         let mut busy = self.step(Step::Timers, Self::fire_timers);
         busy |= self.step(Step::Commands, Self::handle_commands);
-        // Input is taken first and handled last, so it cannot overtake a message that was sent before it arrived.
+        // Take socket completions before receiving messages, but handle them afterwards. Input then cannot overtake a
+        // message that was sent before the input arrived.
         self.take_completions();
         busy |= self.receive_messages();
         busy |= self.step(Step::Completions, Self::handle_completions);

@@ -246,8 +246,8 @@ impl Log {
         self.background.retry();
     }
 
-    /// Returns the next operation of a queue. Returns `None` if one is already in flight, the disk is full, the log has
-    /// failed, or there is nothing to do.
+    /// Returns the next operation of a queue. Returns `None` if an operation is already in flight, the disk is full,
+    /// the log has failed, or there is nothing to do.
     pub fn next_operation(&mut self, queue: DiskQueue) -> Option<Operation<'_>> {
         if self.has_failed {
             return None;
@@ -371,7 +371,7 @@ fn reopen_segment(directory: &LogDirectory, segment: &FoundSegment) -> io::Resul
     File::open(directory.source.path.join(&segment.name))?.read_exact_at(&mut last, segment.last_from)?;
     // Count only whole blocks as prewritten, because writing a partial one would extend the file.
     let file = directory.open_file(&segment.name, segment.size / BLOCK as u64 * BLOCK as u64)?;
-    debug_assert!(segment.length >= HEADER as u64, "it has a header");
+    debug_assert!(segment.length >= HEADER as u64, "a reopened segment must have a header");
     Ok(CurrentSegment::reopened(segment, file, last))
 }
 

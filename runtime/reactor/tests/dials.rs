@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::process::Command;
 use std::time::Duration;
 
-/// Nothing listens on 127.0.0.2 and 127.0.0.5, 127.0.0.3 never answers, and 127.0.0.4 serves.
+/// The hosts file. 127.0.0.2 and 127.0.0.5 refuse connections, 127.0.0.3 never answers, and 127.0.0.4 runs an echo server.
 const HOSTS: &str = "127.0.0.2 refusing-first refusing\n127.0.0.3 hanging-first hanging\n\
                      127.0.0.4 refusing-first hanging-first\n127.0.0.5 refusing hanging\n";
 const NAMES: [(&str, Result<(), DisconnectReason>); 4] = [
@@ -64,7 +64,7 @@ impl Service for Dialler {
 }
 
 #[test]
-fn a_dial_tries_every_address_of_a_name() {
+fn dial_tries_every_address_of_a_host_name() {
     if std::env::var_os(IN_NAMESPACE).is_some() {
         return dial_names();
     }

@@ -6,7 +6,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// More than the kernel buffers for a connection that is not being read.
+/// The size of the large reply. It exceeds the kernel's buffers for a connection that is not being read.
 const BYTES: usize = 16 << 20;
 /// The length of an idle period.
 const STILL: Duration = Duration::from_millis(200);
@@ -65,7 +65,11 @@ fn idle_half_closed_client_lets_the_core_sleep() {
         let before = turns();
         std::thread::sleep(STILL);
         let took = turns() - before;
-        assert!(took < TURNS_MAX, "{took} turns while nothing moves after {:?}", request.escape_ascii());
+        assert!(
+            took < TURNS_MAX,
+            "the core ran {took} turns while idle after request {:?}",
+            request.escape_ascii()
+        );
         if request == b"w" {
             // The rest arrives once the client reads.
             stream.read_exact(&mut vec![0; BYTES - 1]).unwrap();

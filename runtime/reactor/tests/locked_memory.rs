@@ -1,5 +1,5 @@
-//! Tests how many cores can run under a limit on locked memory. The usual 8 MiB must be enough for 24. If the limit is
-//! too low, the doctor and a real start must report the same message, including the command that fixes it.
+//! Tests how many cores can run under a limit on locked memory. The usual 8 MiB must be enough for 24 cores. If the
+//! limit is too low, the doctor and a real startup must report the same message, including the command that fixes it.
 //!
 //! The kernel sums locked memory over all of a user's processes. Each case therefore runs in a new process, which
 //! switches to an otherwise unused user ID if it is started by root.
@@ -18,7 +18,7 @@ fn main() {
     if let [_, word, user, limit, cores] = &words[..]
         && word == "try"
     {
-        let number = |text: &str| text.parse().expect("it is a number");
+        let number = |text: &str| text.parse().expect("the argument is not a number");
         return try_cores(number(user) as u32, number(limit), number(cores) as usize);
     }
     let test = |name: &str, run: fn() -> Result<(), Failed>| Trial::test(name, run);
@@ -48,7 +48,8 @@ fn expect(holds: bool, what: &str) -> Result<(), Failed> {
     if holds { Ok(()) } else { Err(what.into()) }
 }
 
-/// Returns the message of the doctor and of a real start, or `None` if the cores fit. Fails if the two disagree.
+/// Returns the error message that both the doctor and a real startup report, or `None` if the cores fit. Fails if the
+/// two disagree.
 fn tried(limit: u64, cores: usize) -> Result<Option<String>, Failed> {
     use std::sync::atomic::{AtomicU32, Ordering};
     static USERS: AtomicU32 = AtomicU32::new(0);
@@ -67,7 +68,7 @@ fn tried(limit: u64, cores: usize) -> Result<Option<String>, Failed> {
     }
 }
 
-/// Prints one line with the doctor's result and one with the result of a real start.
+/// Prints one line with the doctor's result and one with the result of a real startup.
 fn try_cores(user: u32, limit: u64, cores: usize) {
     let limit = libc::rlimit { rlim_cur: limit, rlim_max: limit };
     // SAFETY: the calls take integers and read one `rlimit`.

@@ -80,7 +80,7 @@ fn line(stream: &mut TcpStream) -> String {
 }
 
 #[test]
-fn words_cross_cores_and_values_come_back_whole() {
+fn messages_visit_every_core_and_large_values_are_echoed_intact() {
     let server = Running::start();
     let cores = reactor::allowed_cores().len();
 
@@ -197,7 +197,7 @@ fn median_after_silence(mut ask: impl FnMut()) -> Duration {
 /// A regression test. If a completion is caused by another core's eventfd write, io_uring signals its own eventfd only
 /// after an RCU grace period. Sleeping on that eventfd made hops take 30 ms.
 #[test]
-fn a_core_that_sleeps_is_woken_by_another_at_once() {
+fn sleeping_core_is_woken_promptly_by_another_core() {
     let server = Running::start();
     let mut stream = server.connect();
     stream.set_nodelay(true).unwrap();
@@ -218,7 +218,7 @@ fn a_core_that_sleeps_is_woken_by_another_at_once() {
 }
 
 #[test]
-fn a_taken_port_is_an_error() {
+fn reserving_a_port_that_is_in_use_fails() {
     let free = reactor::ListenAddresses::default().reserve(SocketAddr::from(([127, 0, 0, 1], 0)));
     assert_ne!(free.unwrap().port(), 0);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

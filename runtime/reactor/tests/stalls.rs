@@ -17,8 +17,13 @@ struct Worker {
 
 /// Returns this thread's CPU time.
 fn cpu_time() -> Duration {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("the kernel counts it");
-    Duration::from_nanos(text.split(' ').next().and_then(|nanos| nanos.parse().ok()).expect("it is a number"))
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("cannot read schedstat");
+    Duration::from_nanos(
+        text.split(' ')
+            .next()
+            .and_then(|nanos| nanos.parse().ok())
+            .expect("schedstat does not start with a number"),
+    )
 }
 
 impl Service for Worker {
@@ -76,9 +81,9 @@ fn slow_event_is_timed_counted_and_logged() {
     }
     let core = &metrics.gather()[0];
     assert!(core.number("reactor_stalls_total") >= 1);
-    assert!(core.number("reactor_events_total") >= 4, "an open and three bytes");
+    assert!(core.number("reactor_events_total") >= 4, "expected one open event and three input events");
     let longest = core.entries().iter().find(|entry| entry.name.starts_with("reactor_longest_us{"));
-    let longest = longest.expect("there is one").name.clone();
+    let longest = longest.expect("the `reactor_longest_us` metric is missing").name.clone();
     assert!(core.number(&longest) >= 40_000, "{longest}");
     assert!(core.number("process_resident_memory_bytes") > 1_000_000);
     drop(stream);

@@ -1,7 +1,7 @@
-//! Tests failed starts. One core cannot be set up, panics or hangs while the others wait for it at the recovery
+//! Tests startup failures. One core cannot be set up, panics or hangs while the others wait for it at the recovery
 //! barrier. The process must still exit, with a message and a status.
 //!
-//! Each start runs in a new process, so that it has its own signals and limits.
+//! Each case runs in a new process, so that it has its own signals and limits.
 
 use libtest_mimic::{Arguments, Trial};
 use machine::{ConnId, Context, Input, Service};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// A generous timeout for every wait.
 const WAIT_MAX: Duration = Duration::from_secs(20);
-/// More descriptors than a start takes.
+/// An upper bound on the number of descriptors that startup needs.
 const DESCRIPTORS_MAX: u32 = 200;
 
 /// A service that exits immediately. Depending on the configuration, the last core panics or hangs in `start`.
@@ -114,7 +114,7 @@ impl Started {
     fn end(mut self) -> (Option<i32>, String) {
         let began = Instant::now();
         while !self.has_ended() {
-            assert!(began.elapsed() < WAIT_MAX, "it does not end");
+            assert!(began.elapsed() < WAIT_MAX, "the process did not exit");
             std::thread::sleep(Duration::from_millis(2));
         }
         let mut written = String::new();
@@ -155,7 +155,7 @@ fn hangs() {
     assert!(written.any(|line| line.unwrap().ends_with("waits")));
     let began = Instant::now();
     while !started.has_ended() {
-        assert!(began.elapsed() < WAIT_MAX, "it does not react to signals");
+        assert!(began.elapsed() < WAIT_MAX, "the process did not exit after SIGTERM");
         let pid = started.child.id().cast_signed();
         // SAFETY: the process is our unreaped child, so its PID has not been reused.
         assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);

@@ -43,7 +43,7 @@ fn main() {
             "write_to_stderr" => return write_to_stderr(),
             _ => {}
         }
-        let (_, run) = PARTS.iter().find(|(name, _)| *name == part).expect("a part of that name");
+        let (_, run) = PARTS.iter().find(|(name, _)| *name == part).expect("unknown test name");
         return run();
     }
     let mut trials: Vec<Trial> =
@@ -112,7 +112,7 @@ impl Updates {
             }
             match event.what {
                 ChildEvent::Started { pid } => assert!(self.started.insert(event.child, pid).is_none()),
-                end => assert!(self.ends.insert(event.child, end).is_none(), "an exit is reported only once"),
+                end => assert!(self.ends.insert(event.child, end).is_none(), "an exit was reported twice"),
             }
         }
     }
@@ -134,7 +134,7 @@ impl Updates {
 
     fn take(&mut self, child: ChildId, kind: PipeKind) -> Pipe {
         Pipe {
-            file: File::from(self.pipes.remove(&(child, kind)).expect("the pipe asked for")),
+            file: File::from(self.pipes.remove(&(child, kind)).expect("the requested pipe is missing")),
             unread: Vec::new(),
         }
     }
@@ -269,12 +269,12 @@ fn inherits_nothing() {
     let field = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name)).unwrap().trim().to_owned();
     assert_eq!(field("SigBlk:").trim_start_matches('0'), "");
     assert_eq!(field("SigIgn:").trim_start_matches('0'), "");
-    assert_eq!(field("Cpus_allowed_list:"), all, "the program's original affinity");
+    assert_eq!(field("Cpus_allowed_list:"), all, "the child should have the program's original affinity");
     let last = numbers.last().unwrap();
     assert_eq!(
         lines.iter().filter(|line| line.trim() == last.to_string()).count(),
         2,
-        "leads its group: {output}"
+        "the child should lead its process group: {output}"
     );
 }
 
@@ -374,7 +374,7 @@ fn tree_ends() {
             client.signal(child, Signal::Kill);
         }
         assert_eq!(updates.wait_end(&mut client, child), end);
-        assert!(!exists(first) && !exists(second), "they outlived it");
+        assert!(!exists(first) && !exists(second), "the descendants outlived the child");
     }
 }
 
@@ -412,7 +412,7 @@ fn memory_is_watched() {
 
 fn signal_reaches_grandchildren() {
     let (_supervisor, mut client) = fork_one();
-    // "exec", because a shell that waits in vfork for a child that was stopped is not itself seen as stopped.
+    // Use `exec`, because a shell that is waiting in vfork for a stopped child does not itself appear as stopped.
     let script = "sleep 1000 & echo $!; sh -c 'echo $$; exec sleep 1000' & wait";
     let (mut updates, child, _) = start(&mut client, &shell(script));
     let mut output = updates.take(child, PipeKind::Output);
@@ -473,7 +473,7 @@ fn two_hundred() {
         updates.receive_all(&mut client);
         (updates.started.len() == children.len()).then_some(())
     });
-    assert!(updates.started.values().all(|pid| exists(*pid)), "all live at once");
+    assert!(updates.started.values().all(|pid| exists(*pid)), "all children should be running at once");
     updates.pipes.clear();
     for child in &children {
         assert_eq!(updates.wait_end(&mut client, *child), ChildEvent::Exited(5));
@@ -481,7 +481,7 @@ fn two_hundred() {
     let left: Vec<_> = processes()
         .filter(|pid| state_of(*pid).is_some_and(|(_, parent)| parent == supervisor.process()))
         .collect();
-    assert_eq!(left, [] as [u32; 0], "the supervisor has no child left, not even a dead one");
+    assert_eq!(left, [] as [u32; 0], "the supervisor should have no children or zombies left");
 }
 
 fn two_cores() {
@@ -536,7 +536,7 @@ fn adopted_is_reaped() {
     unsafe { libc::kill(orphan.cast_signed(), libc::SIGKILL) };
     wait_gone(orphan);
     updates.receive_all(&mut client);
-    assert!(updates.ends.is_empty(), "a grandchild's exit is not reported");
+    assert!(updates.ends.is_empty(), "a grandchild's exit should not be reported");
 }
 
 fn clean_end() {
@@ -588,7 +588,7 @@ fn killed_leaves_nothing() -> Result<(), Failed> {
             Err(_) => break,
         }
     }
-    assert_eq!(pids.len(), 7, "the supervisor, and two trees of three");
+    assert_eq!(pids.len(), 7, "expected the supervisor and two trees of three processes");
     assert!(pids.iter().all(|pid| exists(*pid)));
     program.kill().unwrap();
     program.wait().unwrap();

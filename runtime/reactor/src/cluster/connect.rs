@@ -103,7 +103,7 @@ impl<M: Message> CoreContext<M> {
         let link = &mut self.links.dialled[index];
         link.conn = None;
         let wait = REDIAL_FIRST.saturating_mul(1 << link.failures.min(10)).min(REDIAL_MAX);
-        // A refused link will keep being refused until the operator intervenes.
+        // An untrusted link is refused until the operator intervenes, so redial it at the maximum interval.
         let wait = if reason == DisconnectReason::Untrusted { REDIAL_MAX } else { wait };
         link.failures += 1;
         link.redial_at = Some(self.now.at + wait);

@@ -2,8 +2,8 @@
 //! received a message over a newer link, it drops messages from older links, so they cannot arrive out of order.
 //!
 //! Numbers are derived from the wall clock, so a restarted process uses higher numbers than its predecessor. If the
-//! clock was set back in between, the new link would look like an old one. The newest number is therefore forgotten
-//! once its link has been silent for a while.
+//! clock was set back in between, the new link would look like an old one, and its messages would be dropped. The
+//! receiver therefore forgets the highest number once that link has been silent for `REMEMBER_FOR`.
 
 use machine::{DisconnectReason, Instant, Peer, WallTime};
 use std::collections::BTreeMap;
@@ -40,8 +40,8 @@ impl LinkOrder {
 }
 
 /// Whether the next handshake should include a link number. A node that closes the connection during a numbered
-/// handshake may be running the first release, which refuses numbers. In that case attempts alternate between both
-/// forms.
+/// handshake may be running the first release, which refuses numbers. In that case attempts alternate between numbered
+/// and unnumbered handshakes.
 pub(super) fn is_next_numbered(was_numbered: bool, was_up: bool, ended: DisconnectReason) -> bool {
     was_up || !was_numbered || !matches!(ended, DisconnectReason::Reset | DisconnectReason::Closed)
 }
@@ -52,7 +52,7 @@ mod tests {
     use machine::{CoreId, NodeId};
 
     #[test]
-    fn only_after_a_refusal_a_link_is_dialled_without_a_number() {
+    fn link_number_is_omitted_only_after_the_peer_closes_a_numbered_handshake() {
         let check = |was_numbered, was_up, why, expected| {
             let is_next = is_next_numbered(was_numbered, was_up, why);
             assert_eq!(is_next, expected, "{was_numbered} {was_up} {why:?}");

@@ -12,8 +12,8 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A link is closed after this many consecutive silent checks. This is long enough to tolerate a machine that is
-/// swapping, and shorter than users are willing to wait.
+/// A link is closed after this many consecutive checks that find no recent acknowledgement. This is long enough to
+/// tolerate a machine that is swapping, and shorter than users are willing to wait.
 const SILENT_MAX: u32 = 3;
 /// Replaces `SILENT_MAX` while the peer's window is closed. The peer is alive as long as it answers the kernel's window
 /// probes, which are sent at increasing intervals.

@@ -45,7 +45,7 @@ impl<M> CoreContext<M> {
             conn.write_half = WriteHalf::Closed;
             shut_down_write(conn.raw());
         }
-        // Once both sides have sent a FIN, the kernel can deliver the rest by itself. That does not hold during
+        // Once both sides have sent a FIN, the kernel can deliver the rest by itself. We cannot rely on that during
         // shutdown, because the network namespace may disappear with the process.
         let kernel_can_finish = conn.read_half != ReadHalf::Open && !self.lifecycle.is_shutting_down();
         if conn.kind == Kind::Pipe || kernel_can_finish {

@@ -82,7 +82,7 @@ pub(super) enum SendRoom {
 }
 
 pub(super) struct Connection {
-    /// None until a dial has succeeded.
+    /// The descriptor. For a dialled connection, it is `None` until the dial succeeds.
     pub(super) fd: Option<OwnedFd>,
     pub(super) kind: Kind,
     pub(super) owner: Owner,
@@ -103,9 +103,9 @@ pub(super) struct Connection {
     pub(super) has_rx_timestamps: bool,
     pub(super) sent_at: Option<Instant>,
     pub(super) sent_bytes: u64,
-    /// The attempts of its dial that are in flight.
+    /// The connect attempts that are in flight for this connection.
     pub(super) attempts: Vec<Key>,
-    /// The addresses of the name that is being dialled.
+    /// The candidate addresses of a dial that is in progress.
     pub(super) race: Option<Box<AddressRace>>,
 }
 
@@ -138,7 +138,7 @@ impl Connection {
         self.fd.as_ref().map_or(-1, AsRawFd::as_raw_fd)
     }
 
-    /// Whether its owner may still use it.
+    /// Whether the owner may still use this connection.
     pub(super) fn is_usable(&self) -> bool {
         matches!(self.state, State::Connecting | State::Open)
     }

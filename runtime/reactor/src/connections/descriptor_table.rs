@@ -4,7 +4,8 @@
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 
-/// Enough for a proxy with ten thousand clients. Each takes 8 bytes of the kernel's memory.
+/// The number of table entries to reserve, which is enough for a proxy with ten thousand clients. Each entry takes 8
+/// bytes of kernel memory.
 const RESERVED: libc::c_long = 32_768;
 
 /// Grows the table. Call this before the core threads start. If it fails, the table grows on demand.

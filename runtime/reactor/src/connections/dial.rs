@@ -126,7 +126,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Starts an attempt.
+    /// Starts a connect attempt to one address.
     fn connect(&mut self, id: ConnId, to: &SockAddr, from: Option<SocketAddr>) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let socket = match new_client_socket(to, from) {

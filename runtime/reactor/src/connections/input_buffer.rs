@@ -48,7 +48,8 @@ impl InputBuffer {
 pub(super) struct UnconsumedInput {
     /// The input that follows `large`, or all input if there is no large value.
     pub(super) rest: InputBuffer,
-    /// The beginning of a value that the service [requires](machine::Input::require) whole, with room for all of it.
+    /// The bytes received so far of a value that the service [requires](machine::Input::require) in one piece. The
+    /// buffer has capacity for the whole value.
     pub(super) large: Option<Vec<u8>>,
     pub(super) required: usize,
     /// Whether some of the input has never been delivered.
@@ -96,7 +97,7 @@ impl UnconsumedInput {
     }
 
     /// Allocates the buffer for a large value once part of the value has arrived. A short header that announces a large
-    /// value must not cost that much memory, and even the first write can fault in a huge page.
+    /// value must not be enough to allocate it, because even the first write to the buffer can fault in a huge page.
     fn allocate_large(&mut self) {
         let (required, here) = (self.required, self.rest.len());
         let has_arrived = here >= LARGE_AT.min(required / LARGE_PART);

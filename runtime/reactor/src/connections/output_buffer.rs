@@ -127,7 +127,11 @@ mod tests {
             output.consume(1000);
         }
         assert_eq!(output.waiting(), 1000);
-        assert!(output.tail.capacity() < 8000, "{} bytes for 1,000 that wait", output.tail.capacity());
+        assert!(
+            output.tail.capacity() < 8000,
+            "the buffer grew to {} bytes for 1,000 unsent bytes",
+            output.tail.capacity()
+        );
         assert!(output.complete().is_empty());
         assert_eq!((output.waiting(), output.has_capacity()), (0, false));
     }

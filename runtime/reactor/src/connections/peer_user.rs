@@ -11,7 +11,7 @@ use std::mem::size_of;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
-/// Linux, linux/sock_diag.h.
+/// The netlink message type of a socket diagnostics request (linux/sock_diag.h).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// The size of a request: the netlink header plus `inet_diag_req_v2` (linux/inet_diag.h).
 const REQUEST: usize = size_of::<libc::nlmsghdr>() + 56;
@@ -128,24 +128,24 @@ mod tests {
         // SAFETY: `geteuid` has no preconditions.
         let own = Some(unsafe { libc::geteuid() });
         for (listen, connect) in [("127.0.0.1:0", "127.0.0.1"), ("[::1]:0", "::1"), ("[::]:0", "127.0.0.1")] {
-            let listener = TcpListener::bind(listen).expect("a free port");
-            let port = listener.local_addr().expect("it is bound").port();
-            let client = TcpStream::connect((connect, port)).expect("it listens");
-            let (server, _) = listener.accept().expect("it connected");
+            let listener = TcpListener::bind(listen).expect("bind failed");
+            let port = listener.local_addr().expect("the listener has no local address").port();
+            let client = TcpStream::connect((connect, port)).expect("connect failed");
+            let (server, _) = listener.accept().expect("accept failed");
             let at = |address: io::Result<SocketAddr>| {
-                let address = address.expect("it is connected");
+                let address = address.expect("the client should be connected");
                 SocketAddr::new(address.ip().to_canonical(), address.port())
             };
             let (at, to) = (at(client.local_addr()), at(client.peer_addr()));
             assert_eq!(find_in_table(at, to), own, "{connect}");
             assert_eq!(ask_kernel(at, to).ok().flatten().or(own), own, "{connect}");
             assert_eq!(user_of(server.as_fd()), User::Own, "{connect}");
-            client.shutdown(Shutdown::Write).expect("it is connected");
+            client.shutdown(Shutdown::Write).expect("the client should be connected");
             assert_eq!(user_of(server.as_fd()), User::Own, "the client is only half-closed");
             drop(client);
             assert_eq!(user_of(server.as_fd()), User::Other, "the client has closed its socket");
         }
-        let (one, _other) = std::os::unix::net::UnixStream::pair().expect("a pair");
+        let (one, _other) = std::os::unix::net::UnixStream::pair().expect("cannot create a socket pair");
         assert_eq!(user_of(one.as_fd()), User::Own);
     }
 }

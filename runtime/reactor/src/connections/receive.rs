@@ -76,7 +76,7 @@ impl<S: Service> Core<S> {
     pub(crate) fn received(&mut self, id: ConnId, completion: Completion) {
         let Completion { mut result, buffer, more, .. } = completion;
         let connections = &mut self.cx.connections;
-        let conn = connections.table.get_mut(id.0).expect("looked up by the caller");
+        let conn = connections.table.get_mut(id.0).expect("the caller has already looked up the connection");
         if !more {
             conn.receive = Receive::Nothing;
         }
@@ -106,7 +106,8 @@ impl<S: Service> Core<S> {
     }
 
     pub(crate) fn received_large(&mut self, id: ConnId, result: i32) {
-        let conn = self.cx.connections.table.get_mut(id.0).expect("looked up by the caller");
+        let conn =
+            self.cx.connections.table.get_mut(id.0).expect("the caller has already looked up the connection");
         let Receive::Large(mut large) = std::mem::replace(&mut conn.receive, Receive::Nothing) else {
             unreachable!("a large receive always has a buffer");
         };
@@ -130,7 +131,8 @@ impl<S: Service> Core<S> {
     }
 
     pub(crate) fn pipe_readable(&mut self, id: ConnId, result: i32) {
-        let conn = self.cx.connections.table.get_mut(id.0).expect("looked up by the caller");
+        let conn =
+            self.cx.connections.table.get_mut(id.0).expect("the caller has already looked up the connection");
         conn.receive = Receive::Nothing;
         if result >= 0 && conn.wants_input() {
             let bytes = &mut self.pipe_buffer;

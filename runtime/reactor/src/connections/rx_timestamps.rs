@@ -3,8 +3,8 @@
 //!
 //! TCP provides the timestamp only in a control message, which a plain io_uring receive cannot return. When timestamps
 //! are enabled, dialled connections therefore use multishot `recvmsg`, whose buffers start with a header and the
-//! control message. The timestamp comes from the wall clock, which can jump. It is converted to a delay before the
-//! current time, and an implausible delay is treated as zero.
+//! control message. The timestamp comes from the wall clock, which can jump. The timestamp is therefore converted to an
+//! age relative to the current time, and an implausible age is treated as zero.
 
 use super::socket::enable_option;
 use ::io_uring::types::RecvMsgOut;
@@ -91,7 +91,11 @@ mod tests {
     fn wall_clock_jumps_are_ignored() {
         let now = Now { at: Instant::from_nanos(100_000_000), wall: WallTime::from_micros(5_000_000_000) };
         assert_eq!(instant_of(4_999_999_980, now), Some(Instant::from_nanos(99_980_000)));
-        assert_eq!(instant_of(5_000_000_009, now), Some(now.at), "a clock set back");
-        assert_eq!(instant_of(1_000_000_000, now), None, "a clock set forward by an hour");
+        assert_eq!(
+            instant_of(5_000_000_009, now),
+            Some(now.at),
+            "a future timestamp should be treated as the current time"
+        );
+        assert_eq!(instant_of(1_000_000_000, now), None, "a timestamp that is an hour old should be ignored");
     }
 }

@@ -1,8 +1,8 @@
 //! Reads a container's CPU and memory limits from its control groups.
 //!
 //! Some machines use cgroup v1 and v2 side by side, and a limit may be set in any directory from the process's own up
-//! to the root. The path in /proc is the host's. Inside a container most of its directories are missing, and the root
-//! directory is the container's own group.
+//! to the root. The cgroup path in /proc is the path on the host. Inside a container most of its directories are
+//! missing, and the root directory is the container's own group.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -33,8 +33,8 @@ impl ContainerLimits {
         for line in groups.lines() {
             let mut parts = line.splitn(3, ':').skip(1);
             let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-            // The order of controllers may differ from the directory's name, so prefer the link for the single
-            // controller.
+            // The order of controllers may differ from the directory's name, so prefer the symlink that is named after
+            // the single controller.
             let mount = |one: &str| {
                 let alone = mounts.join(one);
                 if alone.exists() { alone } else { mounts.join(controllers) }
@@ -114,8 +114,9 @@ mod tests {
         let root = std::env::temp_dir().join(format!("ringwise-cgroup-{}-{line}", std::process::id()));
         let write = |name: &str, text: &str| {
             let path = root.join(name);
-            fs::create_dir_all(path.parent().expect("it is in a folder")).expect("a folder can be made");
-            fs::write(path, text).expect("a file can be written");
+            fs::create_dir_all(path.parent().expect("the path has no parent"))
+                .expect("cannot create the directory");
+            fs::write(path, text).expect("cannot write the file");
         };
         write("proc/self/cgroup", groups);
         files.iter().for_each(|(name, text)| write(&format!("sys/fs/cgroup/{name}"), text));

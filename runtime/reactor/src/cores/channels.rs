@@ -30,7 +30,7 @@ pub(crate) struct CoreDelivery {
     pub(crate) blobs: Vec<Blob>,
     /// Parcels in order, each with the number of messages that precede it.
     pub(crate) parcels: Vec<(usize, Parcel)>,
-    /// The sender's publication that includes this delivery, or 0 if it needs none.
+    /// The number of the sender's publication that includes this delivery, or 0 if the receiver need not wait for one.
     publication: u64,
     /// The amount that was added to the receiver's `queued_bytes`.
     bytes: usize,
@@ -43,7 +43,7 @@ pub(crate) struct SharedState {
     pub(crate) wakeup: Wakeup,
     /// The bytes queued for this core.
     queued_bytes: AtomicUsize,
-    /// The number of this core's latest complete publication.
+    /// The sequence number of the last group of deliveries that this core has published.
     published: AtomicU64,
     /// The number of connections on this core, which is used to balance accepted connections.
     pub(crate) connections: AtomicUsize,
@@ -185,7 +185,7 @@ impl CoreChannels {
 
     /// Sends a call, in order with the messages to that core.
     pub(crate) fn forward(&mut self, to: CoreId, call: ForwardedCall) {
-        // The calls of a delivery come first, so earlier messages need a delivery of their own.
+        // A delivery's calls are handled before its messages. Flush any earlier messages, so that this call cannot overtake them.
         let Outgoing { batch, parcels, .. } = &self.outgoing[to.index()];
         if !batch.is_empty() || !parcels.is_empty() {
             self.flush(false);

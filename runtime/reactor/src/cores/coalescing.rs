@@ -10,25 +10,25 @@ use std::time::Duration;
 
 /// The longest delay, in nanoseconds.
 const DELAY_MAX: u64 = 150_000;
-/// The delay is at most the clients' own time divided by this.
+/// The delay is the clients' average time between a reply and their next request, divided by this number.
 const DELAY_SHARE: u64 = 3;
-/// A delay must be expected to collect this many inputs.
+/// The core delays only if at least this many inputs are expected to arrive during the delay.
 const INPUTS_MIN: u64 = 2;
-/// The averages follow about this many inputs.
+/// The approximate number of inputs that the moving averages cover.
 const SAMPLES: u64 = 32;
 
 /// Moving averages over the recent inputs of one core, in nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Coalescing {
     last_input_at: Instant,
-    /// The time between two inputs of any connections.
+    /// The time between consecutive inputs, across all connections.
     interval: u64,
     /// The time from a send to the next input of the same connection.
     client_time: u64,
 }
 
 impl Coalescing {
-    /// Records an input on a connection that was last sent to at `sent_at`.
+    /// Records an input. `sent_at` is the time of the last send on the same connection.
     #[inline]
     pub(crate) fn on_input(&mut self, now: Instant, sent_at: Option<Instant>) {
         let add = |average: &mut u64, since: Instant| {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn many_busy_clients_are_delayed_by_a_share_of_their_own_time() {
+    fn delay_for_many_busy_clients_is_a_fraction_of_their_request_period() {
         assert_eq!(delay_us(50, 150, 0), Some(50));
         assert_eq!(delay_us(1000, 10_000, 0), Some(150));
     }

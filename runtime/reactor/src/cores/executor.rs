@@ -2,8 +2,8 @@
 //!
 //! Locked memory is the scarce resource. Linux 6.14 to 7.2 charges every page of a ring to the user's locked memory,
 //! summed over all processes, and most systems allow 8 MiB. The pages are released only about 50 ms after a ring is
-//! closed. We therefore keep rings as small as possible, unregister the executor's unused buffers immediately, let only
-//! one process per user set up cores at a time, and retry for a while if the limit is reached.
+//! closed. We therefore keep rings as small as possible, and unregister the executor's unused buffers immediately. Only
+//! one process per user sets up cores at a time, and it retries for a while if the limit is reached.
 
 use super::pinning::pin_this_thread;
 use crate::config::Limits;
@@ -18,20 +18,22 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// The submission entries of each of an executor's three rings. This many fit in one page, the minimum allocation.
+/// The number of submission entries in each of an executor's three rings. They fill one page, which is the minimum allocation.
 const EXECUTOR_ENTRIES: usize = 64;
 /// The buffer memory that an executor registers for file I/O. This is the minimum that it accepts.
 const EXECUTOR_FILE_MEMORY: usize = 64 * 1024;
 /// The bytes that a running core keeps locked: the executor's rings, the core's own ring, and 16 bytes for each of the
 /// default 1,024 receive buffers.
 pub(crate) const LOCKED_PER_CORE: u64 = EXECUTOR_LOCKED as u64 + LOCKED_BYTES + 1024 * 16;
-/// A long preempt timer: with a short one an executor can park while a task is runnable (measured).
+/// The executor's preemption interval. It is long, because with a short interval an executor can park while a task is
+/// runnable (measured).
 const PREEMPT: Duration = Duration::from_secs(10);
 
 /// The memory locked by an executor's three rings, at two pages each.
 const EXECUTOR_LOCKED: usize = 3 * 2 * 4096;
-/// The first executor of a process creates an extra ring to probe the kernel's features. If that fails for lack of
-/// memory, the executor permanently treats the features as missing.
+/// The locked memory that must be available before an executor is created. The first executor of a process creates an
+/// extra ring to probe the kernel's features. If that fails for lack of memory, the executor permanently treats the
+/// features as missing.
 const EXECUTOR_LOCKED_AT_FIRST: usize = EXECUTOR_LOCKED + 2 * 4096;
 
 /// How long to retry locking memory, which another process may be about to release.

@@ -6,7 +6,7 @@ use crate::config::RuntimeConfig;
 use crate::lifecycle::fatal::ExitError;
 use core_affinity::CoreId;
 
-/// The cores this process may run on, by kernel number.
+/// Returns the CPUs that this process may run on, as numbered by the kernel.
 #[must_use]
 pub fn allowed_cores() -> Vec<usize> {
     let mut cores: Vec<usize> =
@@ -71,8 +71,8 @@ pub fn has_cpu_quota() -> bool {
 }
 
 impl<C> RuntimeConfig<C> {
-    /// Configures a single core: the one at index `number`, modulo the length, in `named`, or in the allowed cores if
-    /// `named` is empty. This spreads single-core programs over the machine.
+    /// Configures a single core. The candidates are `named`, or the allowed cores if `named` is empty. The core at
+    /// index `number`, modulo the number of candidates, is chosen. This spreads single-core programs over the machine.
     pub fn use_one_core(&mut self, named: &[usize], number: usize) {
         let cores = if named.is_empty() { allowed_cores() } else { named.to_vec() };
         self.cores = cores.get(number % cores.len().max(1)).copied().into_iter().collect();

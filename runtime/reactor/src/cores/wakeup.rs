@@ -42,7 +42,7 @@ impl Wakeup {
         true
     }
 
-    /// This core is about to sleep. It must check its channels once more before it does.
+    /// Marks this core as asleep. The core must check its channels once more before it actually sleeps.
     pub(super) fn sleep(&self) {
         self.is_asleep.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);

@@ -15,7 +15,8 @@ use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// How long the new process may take to start serving after it receives the state. It misses any changes in between.
+/// How long the new process may take to start serving after it receives the state. The new process misses any state
+/// changes that happen during that time.
 const SERVING_MAX: Duration = Duration::from_secs(30);
 /// The interval between checks that the new process is still alive.
 const CHECK_EVERY: Duration = Duration::from_millis(50);

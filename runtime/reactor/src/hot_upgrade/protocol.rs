@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_round_trip_and_truncation_changes_them() {
+    fn messages_round_trip_and_truncated_ones_do_not() {
         let at: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let messages = [
             Message::Hello(1, 2),
@@ -224,6 +224,6 @@ mod tests {
         }
         sending.unwrap().join().unwrap();
         assert_eq!(received, long);
-        assert!(new.receive().is_err(), "the other end is gone");
+        assert!(new.receive().is_err(), "receive should fail after the peer has closed its socket");
     }
 }

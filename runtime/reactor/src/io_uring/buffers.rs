@@ -37,16 +37,16 @@ impl ReceiveBuffers {
     /// Returns the first `len` bytes of a buffer that a completion reported.
     pub(crate) fn bytes(&self, buffer: u16, len: usize) -> &[u8] {
         assert!(buffer < self.count && len <= self.size, "buffer ID or length out of range");
-        // SAFETY: within the mapping by the assertion; the kernel does not write to a buffer between its
-        // completion and its return by `give_back`, which needs `&mut self`.
+        // SAFETY: the assertion above keeps the slice within the mapping. The kernel does not write to a buffer between
+        // its completion and its return by `give_back`, which needs `&mut self`.
         unsafe { std::slice::from_raw_parts(self.bytes.add(buffer as usize * self.size), len) }
     }
 
-    /// Returns a buffer; the kernel sees it with the next [`publish`](Self::publish).
+    /// Returns a buffer to the pool. The kernel sees it after the next [`publish`](Self::publish).
     pub(crate) fn give_back(&mut self, buffer: u16) {
         assert!(buffer < self.count, "buffer ID out of range");
         let slot = self.tail & (self.count - 1);
-        // SAFETY: `slot` is within the mapped entries; the kernel reads an entry only once the tail passed it.
+        // SAFETY: `slot` is within the mapped entries. The kernel reads an entry only after the tail has passed it.
         unsafe {
             let entry = &mut *self.entries.add(slot as usize);
             entry.set_addr(self.bytes.add(buffer as usize * self.size) as u64);
@@ -74,7 +74,7 @@ impl Drop for ReceiveBuffers {
 }
 
 pub(super) fn map(len: usize, sharing: i32) -> io::Result<*mut u8> {
-    // SAFETY: a new anonymous mapping; the result is checked.
+    // SAFETY: this creates a new anonymous mapping, and the result is checked below.
     let at = unsafe {
         libc::mmap(
             std::ptr::null_mut(),

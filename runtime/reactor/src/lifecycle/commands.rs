@@ -16,7 +16,7 @@ pub(crate) enum CoreCommand {
     StopAccepting,
     /// Shut down by this deadline.
     ShutDown(Instant),
-    /// Replace the deadline of the current shutdown with this earlier one.
+    /// Replace the deadline of the current shutdown with this earlier deadline.
     ShortenShutdown(Instant),
     /// The configuration was reloaded. The new value is in this core's configuration channel.
     Reload,
@@ -38,7 +38,7 @@ pub(crate) enum CoreCommand {
 /// The recipient of a lookup's result.
 #[derive(Clone, Copy)]
 pub(crate) enum Requester {
-    /// A connection that is dialled, with its local address, if any, and its deadline.
+    /// A connection that is being dialled, with its local address, if any, and its deadline.
     Dial(ConnId, Option<SocketAddr>, Instant),
     /// The service, with its ticket.
     Service(Ticket),

@@ -1,5 +1,5 @@
-//! Fatal errors. An operational error prints one sentence for the operator and exits with a specific status. A bug
-//! prints the details to report and exits with 101.
+//! Fatal errors. An operational error prints a one-line message for the operator and exits with a specific status. A
+//! bug prints the details to report and exits with 101.
 //!
 //! A panic in any thread ends the whole process, because running with a dead core is worse than not running at all.
 
@@ -27,7 +27,7 @@ pub const STATUS_BUG: u8 = 101;
 pub struct ExitError {
     /// The exit status: one of the `STATUS_` constants.
     pub status: u8,
-    /// One sentence, without the program's name. It needs no final full stop.
+    /// The error message: one sentence without the program's name. It needs no final full stop.
     pub sentence: String,
 }
 
@@ -94,7 +94,7 @@ pub fn install(name: &'static str) {
     }));
 }
 
-/// Writes the sentence to standard error as `NAME: sentence` and ends the process with its status.
+/// Writes the error to standard error as `NAME: message`, and exits with the error's status.
 pub fn exit(error: ExitError) -> ! {
     eprintln!("{}: {}", name(), error.sentence);
     std::process::exit(i32::from(error.status))
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_writes_the_name_and_the_sentence() {
+    fn exit_prints_the_program_name_and_the_message() {
         assert_eq!(run_helper("exit"), (Some(4), "tally: port 7000 is taken\n".to_owned()));
     }
 

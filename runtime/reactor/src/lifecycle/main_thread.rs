@@ -39,7 +39,7 @@ pub(crate) struct MainThread<'a, C> {
     pub(crate) generations: Option<&'a Generations>,
     /// A channel to each core for reloaded configurations.
     pub(crate) configs: Vec<Sender<C>>,
-    /// The cores get these when all of them have started.
+    /// Connections that the stand-in accepted during recovery. They are passed to the cores once all cores have started.
     pub(crate) early_connections: Vec<EarlyConnection>,
 }
 
@@ -192,7 +192,7 @@ impl<C: Clone> MainThread<'_, C> {
         ControlFlow::Continue(())
     }
 
-    /// Distributes the connections among the cores that listen at their addresses.
+    /// Distributes the connections that the stand-in accepted. Each goes to a core that listens at its address.
     fn hand_over_early_connections(&mut self) {
         for (index, (at, fd)) in self.early_connections.drain(..).enumerate() {
             let mut cores = (0..self.cores.len()).map(|offset| (index + offset) % self.cores.len());
@@ -301,7 +301,8 @@ impl<C: Clone> MainThread<'_, C> {
     }
 
     /// Waits for all cores to exit, and returns those whose service had not finished. An unresponsive core must not
-    /// block termination, so the second signal exits the process, or the first signal if a core has failed.
+    /// block termination, so the second termination signal exits the process. If a core has failed, the first signal is
+    /// enough.
     fn wait_for_cores(&self, failure: Option<&ExitError>, mut was_signalled: bool) -> Vec<CoreId> {
         let mut unfinished = Vec::new();
         loop {

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 /// The minimum interval between delivery checks, each of which queries the kernel about many connections.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
-/// The interval grows to the elapsed shutdown time divided by this, so a shutdown ends at most that fraction late.
+/// The interval between delivery checks grows to the elapsed shutdown time divided by this number. The checks thus
+/// prolong a shutdown by at most that fraction.
 const CHECK_DIVISOR: u32 = 8;
 /// How long a stopped core keeps sending, within the shutdown deadline. A client that does not read cannot delay the
 /// exit any further.

@@ -25,7 +25,7 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
     if let Some(arrived) = &*shared {
         return Ok(arrived.clone());
     }
-    // SAFETY: sets are initialised before use; masks and dispositions are the process's own.
+    // SAFETY: the signal set is initialised before use, and the calls change only this process's signal mask and dispositions.
     let set = unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut set);

@@ -49,8 +49,8 @@ struct Reserved {
     /// A socket that is bound but not listening. It holds the port while no core listens on it.
     holder: Socket,
     shared_by: Arc<SharedBy>,
-    /// The number of sockets inherited in a hot upgrade. `untaken` holds those that no core has taken, with their
-    /// indices.
+    /// The number of sockets inherited in a hot upgrade. `untaken` holds the inherited sockets that no core has taken,
+    /// with their indices.
     inherited: usize,
     untaken: Vec<(usize, Socket)>,
     /// A socket that listens before any core does. The first core that joins takes it.
@@ -94,7 +94,8 @@ impl ListenAddresses {
     /// Returns exit status 4 if the port is in use or privileged, or the address does not belong to this machine.
     pub fn reserve(&self, at: SocketAddr) -> Result<SocketAddr, ExitError> {
         let mut reserved = self.reserved();
-        // Every joining core calls this, and must not be refused because of our own reservation.
+        // Every core that listens at the address calls this, so an address that this process has already reserved is
+        // not an error.
         if reserved.contains_key(&at) {
             return Ok(at);
         }
@@ -114,19 +115,20 @@ impl ListenAddresses {
     /// listens there. The service receives a `Listening::Bound` with the path. If `at` has not been
     /// [reserved](Self::reserve), the Unix socket replaces it, and no TCP port is opened.
     ///
-    /// `mode` sets the permissions of the file; without it, the umask does. A stale socket file is replaced. The file is
-    /// removed when the program stops accepting connections. A hot upgrade does not hand the socket over.
+    /// `mode` sets the file's permissions. If it is `None`, the umask determines them. A stale socket file is replaced.
+    /// The file is removed when the program stops accepting connections. A hot upgrade does not hand the socket over.
     ///
     /// # Errors
-    /// Status 4 when another program listens at `path`, the path is not a socket, or the file cannot be created.
+    /// Returns exit status 4 if another program listens at `path`, the path is not a socket, or the file cannot be created.
     pub fn reserve_unix(&self, path: &str, mode: Option<u32>, at: SocketAddr) -> Result<(), ExitError> {
         let socket = retry_while_in_use(|| UnixSocket::listen(path, mode));
         self.unix().insert(at, (socket.map_err(|error| unix_refusal(path, &error))?, SharedBy::no_cores()));
         Ok(())
     }
 
-    /// Listens at reserved addresses before the cores do, and returns duplicates of their TCP and Unix sockets. The cores
-    /// use the same sockets later. An address with inherited sockets is skipped, because the earlier program serves it.
+    /// Listens at reserved addresses before the cores do, and returns duplicates of their TCP and Unix sockets. The
+    /// cores use the same sockets later. An address with inherited sockets is skipped, because the previous process is
+    /// still serving it.
     pub(crate) fn listen_early(
         &self,
         addresses: &[SocketAddr],
@@ -196,7 +198,7 @@ impl ListenAddresses {
         self.unix().clear();
     }
 
-    /// Opens one more core's sockets for an address. TCP clients that are idle for `keepalive` are probed.
+    /// Adds a core to an address and opens that core's sockets. TCP clients that are idle for `keepalive` are probed.
     pub(super) fn join(
         &self,
         at: SocketAddr,
@@ -317,24 +319,31 @@ mod tests {
 
     fn reserved() -> (ListenAddresses, SocketAddr) {
         let addresses = ListenAddresses::default();
-        let at = addresses.reserve(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let at = addresses.reserve(([127, 0, 0, 1], 0).into()).expect("cannot reserve a port");
         (addresses, at)
     }
 
     #[test]
     fn reserved_port_is_unavailable_before_any_core_listens() {
         let (addresses, at) = reserved();
-        assert_eq!(claim(at).expect_err("the port is reserved").kind(), io::ErrorKind::AddrInUse);
-        assert_eq!(addresses.reserve(at).expect("we reserved the port"), at);
+        assert_eq!(
+            claim(at).expect_err("claiming a reserved port should fail").kind(),
+            io::ErrorKind::AddrInUse
+        );
+        assert_eq!(addresses.reserve(at).expect("our own reservation should be usable"), at);
     }
 
     #[test]
     fn port_is_free_while_the_process_drains() {
         let (addresses, at) = reserved();
-        let joined = addresses.join(at, (CoreId(0), 1), Duration::ZERO).expect("we reserved the port");
-        assert_eq!(claim(at).expect_err("the port is reserved").kind(), io::ErrorKind::AddrInUse);
+        let joined =
+            addresses.join(at, (CoreId(0), 1), Duration::ZERO).expect("our own reservation should be usable");
+        assert_eq!(
+            claim(at).expect_err("claiming a reserved port should fail").kind(),
+            io::ErrorKind::AddrInUse
+        );
         drop(joined);
         addresses.close_duplicates();
-        assert_eq!(ListenAddresses::default().reserve(at).expect("the port is free"), at);
+        assert_eq!(ListenAddresses::default().reserve(at).expect("the port should be free again"), at);
     }
 }

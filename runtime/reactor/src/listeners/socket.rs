@@ -64,7 +64,7 @@ fn new_socket(at: SocketAddr) -> io::Result<Socket> {
 }
 
 /// Enables keep-alive, which accepted sockets inherit. After `silence` without traffic, the kernel sends three probes
-/// within the same time again. As in Redis, a vanished client is thus detected after twice `silence`.
+/// over another period of that length. As in Redis, a vanished client is thus detected after twice `silence`.
 pub(super) fn set_keepalive(socket: &Socket, silence: Duration) -> io::Result<()> {
     if silence.is_zero() {
         return socket.set_keepalive(false);

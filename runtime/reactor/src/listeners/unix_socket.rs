@@ -22,7 +22,7 @@ impl UnixSocket {
     /// Listens at `path`. Without a `mode`, the umask determines the file's permissions.
     pub(super) fn listen(path: &str, mode: Option<u32>) -> io::Result<Self> {
         let this = Self { socket: bind(path)?, path: path.into(), file_id: file_id(path)? };
-        // No client can connect before `listen`, so none gets in under the initial permissions.
+        // No client can connect before `listen`, so no client can take advantage of the initial permissions.
         if let Some(mode) = mode {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
@@ -34,7 +34,7 @@ impl UnixSocket {
 impl Drop for UnixSocket {
     fn drop(&mut self) {
         if file_id(&self.path).is_ok_and(|id| id == self.file_id) {
-            // The next start replaces a file that cannot be removed now.
+            // If the removal fails, the stale file is replaced at the next startup.
             let _ = fs::remove_file(&*self.path);
         }
     }

@@ -1,11 +1,11 @@
-//! The runtime's own metrics, which are added to those of the service.
+//! The runtime's own metrics, which are added to the service's metrics.
 
 use super::Counters;
 use crate::context::CoreContext;
 use machine::Metrics;
 
 impl<M> CoreContext<M> {
-    /// Writes this core's metrics. Core 0 also writes those of the process.
+    /// Writes this core's metrics. Core 0 also writes the process-wide metrics.
     pub(crate) fn write_metrics(&self, into: &mut Metrics) {
         let Counters { turns, completions, sleeps, idle_sleeps, idle_nanos, .. } = self.counters;
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;

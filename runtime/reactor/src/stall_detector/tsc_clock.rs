@@ -126,15 +126,19 @@ mod tests {
     #[test]
     fn converts_ticks_to_nanoseconds_after_calibration() {
         let mut clock = TscClock::starting(true, pair(1_000, 5_000));
-        assert_eq!(clock.at(6_000), None, "no rate is known");
-        // Two and a half ticks a nanosecond, measured over 20 ms.
+        assert_eq!(clock.at(6_000), None, "the TSC should not be used before calibration");
+        // Calibrate to 2.5 ticks per nanosecond, measured over 20 ms.
         clock.measure(pair(20_001_000, 50_005_000));
         clock.turn = pair(20_001_000, 50_005_000);
         assert_eq!(clock.at(50_005_000), Some(Instant::from_nanos(20_001_000)));
         let later = clock.at(50_005_000 + 2_500).map(|at| at.nanos_since(Instant::from_nanos(20_001_000)));
         assert!(later.is_some_and(|nanos| nanos.abs_diff(1_000) <= 1), "{later:?}");
-        assert_eq!(clock.at(50_005_000 + TURN_TICKS_MAX), None, "too long after the start of the turn");
-        assert_eq!(clock.at(50_004_999), None, "before it");
+        assert_eq!(
+            clock.at(50_005_000 + TURN_TICKS_MAX),
+            None,
+            "a reading long after the start of the turn should be rejected"
+        );
+        assert_eq!(clock.at(50_004_999), None, "a reading before the start of the turn should be rejected");
     }
 
     #[test]
@@ -144,9 +148,9 @@ mod tests {
         assert_eq!(clock.at(8), None);
         clock.measure(pair(60_000_000, 75_000_007));
         clock.turn = clock.since;
-        assert!(clock.at(75_000_009).is_some(), "it runs again");
+        assert!(clock.at(75_000_009).is_some(), "the TSC should be used once it advances again");
         clock.measure(pair(2_000_000_000, 3));
-        assert_eq!(clock.at(9), None, "it went back");
+        assert_eq!(clock.at(9), None, "a TSC that went backwards should not be used");
     }
 
     #[test]

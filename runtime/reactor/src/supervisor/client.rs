@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
-/// The maximum bytes of unsent requests. A spawn that would exceed it is `Unstarted`. The supervisor is hundreds of
-/// spawns behind by then.
+/// The maximum bytes of unsent requests. A spawn that would exceed this limit fails with `Unstarted`. At that point the
+/// supervisor is hundreds of spawns behind.
 pub(super) const UNSENT_MAX: usize = 16 * 1024 * 1024;
 
 /// An event for a child process, and any pipes that came with it.
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_too_long_for_a_packet_is_refused_here() {
+    fn oversized_command_is_refused_without_being_sent() {
         let (mut client, supervisor) = client();
         let child = client.next_child();
         client.spawn(child, &command("x".repeat(MESSAGE_MAX)));
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(update.child, child);
         assert!(sentence.contains("131"), "{sentence}");
         assert!(client.receive().is_none());
-        assert!(packet_socket::receive(&supervisor, &mut [0; 16]).is_err(), "nothing was sent");
+        assert!(packet_socket::receive(&supervisor, &mut [0; 16]).is_err(), "nothing should have been sent");
     }
 
     #[test]
@@ -340,7 +340,7 @@ mod tests {
         report(&supervisor, child, ChildEvent::Started { pid: NOBODY }, vec![PipeKind::Output]);
         assert!(matches!(client.receive().unwrap().what, ChildEvent::Unstarted(_)));
         report(&supervisor, child, ChildEvent::Killed(9), Vec::new());
-        assert!(client.receive().is_none(), "nothing follows");
+        assert!(client.receive().is_none(), "no event should follow `Unstarted`");
         let mut buffer = [0; 256];
         packet_socket::receive(&supervisor, &mut buffer).unwrap();
         let packet = packet_socket::receive(&supervisor, &mut buffer).unwrap();

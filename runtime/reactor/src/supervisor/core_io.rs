@@ -45,7 +45,7 @@ impl<M> CoreContext<M> {
     }
 
     /// Queues the supervisor's updates for the service. Children that died with the supervisor are not reported,
-    /// because their death says nothing about their work and this process is about to exit.
+    /// because they did not fail on their own and this process is about to exit.
     fn take_child_updates(&mut self) {
         while let Some(update) = self.children.client.as_mut().and_then(SupervisorClient::receive) {
             if self.children.are_lost() {

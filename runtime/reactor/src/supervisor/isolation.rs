@@ -17,14 +17,15 @@ use std::path::{Path, PathBuf};
 /// The number of user IDs that are assigned to children before the first is reused.
 const USERS: u32 = 65_536;
 
-/// User IDs start above those of people, services and containers. Each program uses its own range, as `faas` does.
+/// Children's user IDs start above the IDs of login users, services and containers. Each program uses its own range, as
+/// `faas` does.
 const FIRST_USER: u32 = 1_000_000_000;
 const RANGES: u32 = 16_384;
 
 /// The permission bits for other users.
 const OTHERS_MODE_BITS: u32 = 0o007;
 
-/// The mode of a child's folder and of the files that it is given.
+/// The permissions of a child's directory and of the files that are written there for the child.
 const FOR_OWNER: u32 = 0o700;
 
 /// The number of names to try for a child's directory.
@@ -45,7 +46,8 @@ pub struct Isolation {
 
 impl Isolation {
     /// Creates a sandbox in which the `hidden` paths appear empty. When running as root, each child gets its own user
-    /// ID. Only paths that other users can access are then hidden, because a container may lack the privilege to mount.
+    /// ID. Permissions then already protect private paths, so only paths that other users can access are hidden. This
+    /// avoids needless mounts, for which a container may lack the privilege.
     ///
     /// A hidden file that is replaced while a child is running becomes visible to that child. A hidden directory stays
     /// hidden regardless of changes inside it.
@@ -175,10 +177,10 @@ fn chown_pipes(user: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts an empty folder over a folder, and an empty file over a file.
+/// Hides `path` by mounting an empty directory over a directory, or an empty file over a file.
 fn cover(path: &CStr) -> io::Result<()> {
     let (nothing, size) = (c"/dev/null".as_ptr(), c"size=4k,mode=0555".as_ptr());
-    // SAFETY: plain system calls, with names that outlive them.
+    // SAFETY: plain system calls whose string arguments outlive them.
     let covered = unsafe {
         let folder =
             libc::mount(c"none".as_ptr(), path.as_ptr(), c"tmpfs".as_ptr(), libc::MS_RDONLY, size.cast());
@@ -273,17 +275,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_among_the_variables_are_written_to_the_folder() {
+    fn file_entries_in_the_environment_are_written_to_the_directory() {
         let name = u64::from(std::process::id());
-        let folder = create_folder(&std::env::temp_dir(), name, None).expect("it can be made");
+        let folder = create_folder(&std::env::temp_dir(), name, None).expect("cannot create the directory");
         let env: [(Box<str>, Box<str>); 2] =
             [("=.program".into(), "print(1)".into()), ("db.url".into(), "here".into())];
-        write_files(&folder, &env, None).expect("it can be written");
+        write_files(&folder, &env, None).expect("cannot write the files");
         let [file, variable] = [".program", "db.url"].map(|name| fs::read_to_string(folder.join(name)).ok());
-        assert!(is_small(&folder), "a job that writes nothing costs no further process");
-        fs::create_dir(folder.join("deep")).expect("it can be made");
+        assert!(is_small(&folder), "a directory with one small file should be removable without a fork");
+        fs::create_dir(folder.join("deep")).expect("cannot create the directory");
         assert!(!is_small(&folder));
-        fs::remove_dir_all(&folder).expect("it is ours");
+        fs::remove_dir_all(&folder).expect("cannot remove the directory");
         assert_eq!((file.as_deref(), variable), (Some("print(1)"), None));
     }
 }

@@ -53,8 +53,8 @@ impl MemoryLimit {
             tree.extend(families.get(&pid).into_iter().flatten());
             next += 1;
         }
-        // Shared pages, such as those of a fork, should count once. That takes longer to measure, so try the upper
-        // bound first.
+        // Shared pages, such as those of a fork, should count once. Measuring that (PSS) is slow, so first check the
+        // sum of the RSS values, which is an upper bound.
         if tree.iter().map(|pid| used(*pid)).sum::<u64>() > self.bytes {
             self.used = Some(used_together(&tree, used_proportionally)).filter(|used| *used > self.bytes);
         }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_do_not_count() {
+    fn file_backed_pages_do_not_count_as_used_memory() {
         let status = "Name:\tx\nVmRSS:\t 900 kB\nRssAnon:\t 100 kB\nRssFile:\t 799 kB\nRssShmem:\t 1 kB\nVmSwap:\t 2 kB\n";
         assert_eq!(sum_of(status, &["RssAnon:", "RssShmem:", "VmSwap:"]), 103 << 10);
     }
@@ -113,7 +113,10 @@ mod tests {
     fn shared_pages_count_once_if_processes_exit_during_the_scan() {
         // Four processes share 120 bytes, and all but the first exit after they have been read.
         let mut parts = [30, 30, 40, 60, 120, 0, 0, 0].into_iter();
-        assert_eq!(used_together(&[1, 2, 3, 4], |_| parts.next().expect("each is read twice")), 30);
+        assert_eq!(
+            used_together(&[1, 2, 3, 4], |_| parts.next().expect("a process was read more than twice")),
+            30
+        );
         assert_eq!(used_together(&[1, 2, 3, 4], |_| 30), 120);
     }
 

@@ -25,7 +25,7 @@ impl MemoryGroups {
     fn find(root: &Path) -> Option<Self> {
         let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
         let above = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::/"))?).parent()?;
-        // Slices belong to systemd, even if root could write to them.
+        // Use only a service or scope. Slices are managed by systemd, even though root could write to them.
         let is_unit = above.extension().is_some_and(|kind| kind == "service" || kind == "scope");
         if !is_unit || !above.components().all(|part| matches!(part, Component::Normal(_))) {
             return None;
@@ -99,19 +99,20 @@ mod tests {
         let line = std::panic::Location::caller().line();
         let root = std::env::temp_dir().join(format!("ringwise-groups-{}-{line}", std::process::id()));
         let unit = root.join("sys/fs/cgroup/user.slice/a.service");
-        fs::create_dir_all(&unit).expect("a folder can be made");
-        fs::create_dir_all(root.join("proc/self")).expect("a folder can be made");
-        fs::write(root.join("proc/self/cgroup"), groups).expect("a file can be written");
-        fs::write(unit.join("cgroup.controllers"), controllers).expect("a file can be written");
+        fs::create_dir_all(&unit).expect("cannot create the directory");
+        fs::create_dir_all(root.join("proc/self")).expect("cannot create the directory");
+        fs::write(root.join("proc/self/cgroup"), groups).expect("cannot write the file");
+        fs::write(unit.join("cgroup.controllers"), controllers).expect("cannot write the file");
         let found = MemoryGroups::find(&root);
         assert_eq!(found.as_ref().map(|groups| &groups.folder), expected.then_some(&unit));
         if let Some(groups) = found {
-            let group = groups.create(7, 4096).expect("it can be made");
-            let read = |file| fs::read_to_string(group.folder.join(file)).expect("it was written");
+            let group = groups.create(7, 4096).expect("cannot create the group");
+            let read =
+                |file| fs::read_to_string(group.folder.join(file)).expect("cannot read the group's file");
             assert_eq!((read("memory.max"), read("memory.swap.max")), ("4096".into(), "0".into()));
             let mut events = "low 0\noom 1\noom_kill 0\n".to_owned();
             for expected in [None, Some(4096)] {
-                fs::write(group.folder.join("memory.events"), &events).expect("a file can be written");
+                fs::write(group.folder.join("memory.events"), &events).expect("cannot write the file");
                 assert_eq!(group.usage_at_oom_kill(4096), expected);
                 events = events.replace("oom_kill 0", "oom_kill 2");
             }

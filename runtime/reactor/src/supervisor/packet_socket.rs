@@ -85,7 +85,8 @@ pub(crate) fn receive(socket: &OwnedFd, buffer: &mut [u8]) -> io::Result<Packet>
 fn descriptors_of(header: &libc::msghdr) -> Vec<OwnedFd> {
     let mut descriptors = Vec::new();
     // SAFETY: the kernel has filled `msg_control` up to `msg_controllen` with whole control messages, and the CMSG
-    // functions stay inside them. Each descriptor found was installed for us by this call and is named once.
+    // functions stay inside them. Each descriptor was newly installed by `recvmsg` and appears only once, so it has no
+    // other owner.
     unsafe {
         let mut next = libc::CMSG_FIRSTHDR(header);
         while !next.is_null() {

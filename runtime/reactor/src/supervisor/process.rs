@@ -21,8 +21,8 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Instant;
 
-/// A client's requests are not read while this many reports are queued for it. Exit reports are still added, which is
-/// at most [`CHILDREN_MAX`] more.
+/// A client's requests are not read while this many reports are queued for it. Exit reports are still queued, which
+/// adds at most [`CHILDREN_MAX`] entries.
 const REPORTS_MAX: usize = 256;
 
 /// The number of requests handled for one client before moving to the next. A spawn takes about half a millisecond.
@@ -169,7 +169,7 @@ impl Supervisor {
         let is_watched = |owned: &OwnedChild| owned.memory.as_ref().is_some_and(MemoryLimit::is_watched);
         let watched: Vec<_> = self.children.iter_mut().filter(|(_, owned)| is_watched(owned)).collect();
         let Some(oldest) = watched.iter().map(|(_, owned)| owned.started_at).min() else { return -1 };
-        // A check lists all of /proc, so delay the first one until short-lived programs have exited.
+        // A check lists all of /proc, which is slow, so delay the first check until short-lived programs have exited.
         self.next_watch = self.next_watch.max(oldest + WATCH_EVERY);
         let began = Instant::now();
         if began >= self.next_watch {

@@ -20,7 +20,7 @@ pub(super) fn kill_group(group: libc::pid_t, signal: i32) {
 
 /// Returns the status of an exited child without reaping it. Fails if no child matches `kind` and `id`.
 fn peek_exited(kind: libc::idtype_t, id: libc::id_t) -> io::Result<libc::siginfo_t> {
-    // SAFETY: a siginfo of zeros is valid, and waitid writes one, into `info`.
+    // SAFETY: an all-zero `siginfo_t` is valid, and `waitid` writes only to `info`.
     unsafe {
         let mut info: libc::siginfo_t = std::mem::zeroed();
         check(libc::waitid(kind, id, &raw mut info, libc::WEXITED | libc::WNOHANG | libc::WNOWAIT))?;
@@ -99,7 +99,7 @@ impl ProcessTable {
     }
 }
 
-/// Reads one of a process's files in /proc. Decoding is lossy, because its name may be truncated within a character.
+/// Reads one of a process's files in /proc. Decoding is lossy, because the process name may be truncated within a character.
 pub(super) fn read_proc_file(pid: libc::pid_t, file: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/{file}")).ok()?).into_owned())
 }

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const END: libc::c_int = libc::SIGQUIT;
 
 /// How long descendants may keep running after the program exits. A script that pipes its output through `tee` or a
-/// filter exits before these have written its last lines.
+/// filter exits before that filter has written the script's last lines.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The pause between rounds of killing, which is about as long as a process takes to die.

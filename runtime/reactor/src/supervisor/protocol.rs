@@ -22,7 +22,8 @@ const ADD_CLIENT: u8 = 8;
 pub(super) const PIPE_KINDS: [PipeKind; 3] = [PipeKind::Input, PipeKind::Output, PipeKind::Error];
 
 /// Encodes [`Limit::StandardError`] among the pipe bits instead of as a limit. After a hot upgrade the supervisor may
-/// be older than its client. It ignores unknown bits, but an unknown limit would make it kill that client's children.
+/// be older than its client. An older supervisor ignores unknown bits. An unknown limit would make it disconnect the
+/// client and kill that client's children.
 const STANDARD_ERROR_BIT: u8 = 8;
 
 /// A message to the supervisor.
@@ -242,7 +243,7 @@ impl Reader<'_> {
 
     fn read_command(&mut self) -> Option<Command> {
         let mut command = Command { program: self.read_str()?, ..Command::default() };
-        // Each element consumes at least one byte, so a bogus count cannot loop for longer than the message is.
+        // Each element consumes at least one byte, so the message's length bounds these loops even if a count is bogus.
         for _ in 0..self.read_count()? {
             command.args.push(self.read_str()?);
         }
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_read_as_they_were_written() {
+    fn requests_round_trip() {
         for command in [full_command(), Command { program: "true".into(), ..Command::default() }] {
             let bytes = write_spawn(ChildId(5), &command);
             assert_eq!(read_request(&bytes), Some(Request::Spawn(ChildId(5), command)));
@@ -333,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_they_were_written() {
+    fn reports_round_trip() {
         for report in reports() {
             assert_eq!(read_report(&write_report(&report)), Some(report));
         }

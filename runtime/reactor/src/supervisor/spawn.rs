@@ -25,7 +25,7 @@ const SIGNAL_MAX: libc::c_int = 64;
 pub(super) struct ChildDefaults {
     env: Vec<(&'static str, OsString)>,
     files: libc::rlimit,
-    /// PATH for children with users of their own.
+    /// The PATH for children that run under their own user IDs.
     open_path: OsString,
     isolation: Isolation,
     isolated: u32,
@@ -49,7 +49,7 @@ pub(super) struct Child {
     /// The program's PID. It differs from `pid` if the program runs in a [process tree](process_tree).
     pub(super) program: libc::pid_t,
     pub(super) memory: Option<MemoryLimit>,
-    /// Our ends of its pipes, in the order of [`PIPE_KINDS`](super::protocol::PIPE_KINDS).
+    /// Our ends of the child's pipes, in the order of [`PIPE_KINDS`](super::protocol::PIPE_KINDS).
     pub(super) pipes: Vec<(PipeKind, OwnedFd)>,
     /// The child's private directory, to be removed when it exits.
     pub(super) folder: Option<PathBuf>,
@@ -57,7 +57,7 @@ pub(super) struct Child {
 
 /// Starts a child, or returns the message for `Unstarted`. It blocks for the fork and exec, about half a millisecond.
 pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults) -> Result<Child, String> {
-    // Without this, a missing directory would read like a missing program.
+    // Check the directory first. Otherwise a missing directory would produce the same error as a missing program.
     if let Some(dir) = command.dir.as_deref()
         && !Path::new(dir).is_dir()
     {

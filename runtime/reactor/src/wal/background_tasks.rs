@@ -22,10 +22,10 @@ pub(super) struct BackgroundTasks {
     is_in_flight: bool,
     /// Set if the disk had no space for a spare at the last attempt. Snapshots continue meanwhile.
     is_spare_paused: bool,
-    /// The last snapshot's file could not be created. The next one waits for a retry, so that a service that starts
-    /// another at once does not spin.
+    /// Set if the last snapshot's file could not be created. The next snapshot then waits for `retry`, so that a
+    /// service that immediately starts another snapshot does not cause a busy loop.
     is_snapshot_paused: bool,
-    /// Why a snapshot's file could not be created, until the service has been notified.
+    /// The error from creating a snapshot's file. It is kept until the service has been notified.
     pub(super) create_error: Option<io::Error>,
     /// Set if a snapshot failed while the service was still writing it. Its further parts are dropped until the service
     /// aborts it.

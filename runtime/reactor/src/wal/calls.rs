@@ -69,7 +69,7 @@ impl Calls {
         self.entry.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
         self.entry.extend_from_slice(name.as_bytes());
         self.entry.extend_from_slice(bytes);
-        self.file.write_all(&self.entry).expect("the journal of disk calls can be written");
+        self.file.write_all(&self.entry).expect("cannot write the journal of disk operations");
     }
 }
 
@@ -79,8 +79,8 @@ pub fn read(journal: &[u8]) -> Option<(Call<'_>, usize)> {
     const HEAD: usize = 14;
     let head: &[u8; HEAD] = journal.first_chunk()?;
     let name_end = HEAD + usize::from(head[1]);
-    let number = u64::from_le_bytes(head[2..10].try_into().expect("eight bytes"));
-    let length = u32::from_le_bytes(head[10..14].try_into().expect("four bytes"));
+    let number = u64::from_le_bytes(head[2..10].try_into().expect("the slice is eight bytes long"));
+    let length = u32::from_le_bytes(head[10..14].try_into().expect("the slice is four bytes long"));
     let name = std::str::from_utf8(journal.get(HEAD..name_end)?).ok()?;
     let end = name_end.checked_add(length as usize)?;
     let bytes = journal.get(name_end..end)?;
@@ -116,13 +116,13 @@ mod tests {
             Call::Sync(""),
             Call::Remove("b"),
         ];
-        let mut calls = Calls::append_to(&path).expect("a file");
+        let mut calls = Calls::append_to(&path).expect("cannot open the journal");
         all.iter().for_each(|call| calls.note(call));
-        let journal = std::fs::read(&path).expect("it is there");
-        std::fs::remove_file(&path).expect("it was there");
+        let journal = std::fs::read(&path).expect("cannot read the journal");
+        std::fs::remove_file(&path).expect("cannot remove the journal");
         let mut rest = &journal[..];
         for call in &all {
-            let (found, used) = read(rest).expect("an entry");
+            let (found, used) = read(rest).expect("the journal should contain another entry");
             assert_eq!(found, *call);
             (0..used).for_each(|cut| assert_eq!(read(&rest[..cut]), None, "cut at {cut}"));
             rest = &rest[used..];

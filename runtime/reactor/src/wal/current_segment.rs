@@ -16,7 +16,7 @@ pub(super) const KEPT_RECORD_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct CurrentSegment {
     pub(super) file: LogFile,
-    /// The position of its first record.
+    /// The log position of the segment's first record.
     pub(super) base: u64,
     pub(super) number: u32,
     /// The salt for the next record's checksum.
@@ -45,7 +45,7 @@ impl CurrentSegment {
         self.length / BLOCK as u64 * BLOCK as u64
     }
 
-    /// The position after its last record.
+    /// Returns the log position after the segment's last record.
     pub(super) fn end(&self) -> u64 {
         self.base + self.length.saturating_sub(HEADER as u64)
     }

@@ -65,7 +65,7 @@ pub(super) struct Segment {
 /// Options for the write-ahead log.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
-    /// The size of a segment in bytes. Each core prewrites two segments at its first start. A group that does not fit
+    /// The size of a segment in bytes. Each core prewrites two segments on first startup. A group that does not fit
     /// extends its segment.
     pub segment_bytes: u64,
     /// The path of a journal of disk operations, for tests.

@@ -123,7 +123,8 @@ impl Header {
 pub(super) enum Kind {
     /// A record or a part of a snapshot.
     Data,
-    /// Marks where the log was reopened, so everything before it was durable. Its payload is the salt of later records.
+    /// Marks where the log was reopened. Everything before this record was durable when it was written. Its payload is
+    /// the salt of later records.
     Reopened,
     /// Ends a group. Everything before the position in its payload was durable when it was written.
     Notice,
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_read_as_it_was_written() {
+    fn header_round_trips() {
         assert_eq!(Header::read(&header().write(), FileKind::Segment), ReadHeader::Header(header()));
     }
 
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_that_holds_a_byte_is_found() {
+    fn record_at_finds_the_record_that_contains_a_byte() {
         let mut bytes = Vec::new();
         append(&mut bytes, Kind::Data, b"");
         append(&mut bytes, Kind::Data, b"abc");
@@ -329,7 +330,7 @@ mod tests {
         }
         assert_eq!(record_at(&bytes, bytes.len()), bytes.len());
         assert_eq!(replaced_serial(&bytes[3 * PREFIX + 3..]), Some(7));
-        assert_eq!(replaced_serial(&[0; 12]), None, "padding does not name a file");
+        assert_eq!(replaced_serial(&[0; 12]), None, "padding should not parse as a replacement notice");
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //!
 //! A *generation* is a directory of logs written by a fixed number of cores, such as `era-0003-of-8`. Starting with a
 //! different number of cores or a newer log version begins a new generation. If a service's records are not specific to
-//! the core that wrote them, each core recovers all logs: first those of earlier generations, then those of the other
-//! cores, and finally its own. Earlier generations are removed once every core has written a snapshot in the current
+//! the core that wrote them, each core recovers all logs: first the logs of earlier generations, then the other cores'
+//! logs, and finally its own log. Earlier generations are removed once every core has written a snapshot in the current
 //! one.
 //!
 //! Cores recover concurrently, and a log must not be modified while another core is reading it. All cores therefore
@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Which logs a core recovers at the start.
+/// Which logs a core recovers at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RecoveryScope {
     /// Only its own log. Starting with a different number of cores is refused.
@@ -66,7 +66,8 @@ impl Generations {
             create_private_folder(data).map_err(wrong)?;
             lock = Some(lock_directory(data)?);
             let mut generations = list(data).map_err(wrong)?;
-            // A process with a different number of cores holds its locks in another generation.
+            // Check every generation, because a running process with a different number of cores holds its locks in a
+            // different one.
             generations.iter().try_for_each(Generation::refuse_if_in_use)?;
             remove_superseded(&mut generations, data).map_err(wrong)?;
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
@@ -151,9 +152,9 @@ impl Generations {
         self.all_have_read.give_up(ExitError::machine(why)).is_some()
     }
 
-    /// Records a core's first snapshot since the start. After the last core's, the earlier generations are removed.
-    /// That runs on a separate thread, because they may be gigabytes. If the process is killed, the next start finishes
-    /// the removal.
+    /// Records a core's first snapshot since startup. Once every core has written one, the earlier generations are
+    /// removed. The removal runs on a separate thread, because they may hold gigabytes. If the process is killed, the
+    /// removal is finished at the next startup.
     pub(super) fn core_has_snapshot(self: Arc<Self>) {
         if self.without_snapshot.fetch_sub(1, Ordering::AcqRel) == 1 {
             let work = move || remove(&self.earlier, &self.data);
@@ -169,7 +170,7 @@ impl Generations {
 /// A summary of one core's log.
 #[derive(Debug)]
 pub struct LogSummary {
-    /// The name of its generation's directory.
+    /// The directory name of the log's generation.
     pub era: String,
     /// The core.
     pub core: u16,
@@ -292,10 +293,11 @@ fn remove_superseded(generations: &mut Vec<Generation>, data: &Path) -> io::Resu
     Ok(())
 }
 
-/// The extension given to a generation during its removal, so that its remains are not mistaken for a complete one.
+/// The extension that a generation's directory gets during removal, so that a partly removed generation is not mistaken
+/// for a complete one.
 const REMOVED: &str = "removed";
 
-/// Removes generations. Any that cannot be removed now are removed at the next start.
+/// Removes generations. Any that cannot be removed now are removed at the next startup.
 fn remove(generations: &[Generation], data: &Path) {
     for Generation { path, .. } in generations {
         drop(fs::rename(path, path.with_extension(REMOVED)));

@@ -46,8 +46,8 @@ pub(super) struct GroupCommit {
     gave_up: bool,
     /// The serial number of the last abandoned segment, until a notice for it has been appended.
     replaced: Option<u32>,
-    /// The header of a replacement segment, which is withheld until the rest of the group is durable. Recovery ignores
-    /// a file without a header, and reads the repeated records from the old segment.
+    /// The header of a replacement segment, which is withheld until the rest of the group is durable. Until then,
+    /// recovery ignores the headerless file, and reads the copied records from the old segment.
     header: Option<[u8; HEADER]>,
     /// The position after the last record that is too long to be rewritten to another segment.
     long_end: u64,
@@ -244,7 +244,7 @@ impl GroupCommit {
         );
         assert!(self.noticed <= self.durable, "a notice must not claim more than is durable");
         if current.length == 0 {
-            // A segment that replaces an abandoned one starts earlier, because it repeats durable records.
+            // A segment that replaces an abandoned one starts earlier, because it holds copies of durable records.
             assert!(current.base <= self.durable, "a new segment must not leave a gap in the log");
         } else {
             assert_eq!(current.end(), self.durable, "the segment must end at the durable position");
@@ -330,7 +330,7 @@ impl GroupCommit {
         self.old = 0;
         self.step = Step::Idle;
         self.health = Health::Good;
-        // If this fails, the next start removes the file, because the log marks it as replaced.
+        // If this fails, the file is removed at the next startup, because the log marks it as replaced.
         drop(self.segments.remove_replaced(directory));
         Some(StorageEvent::LogDurable(LogPosition(self.durable)))
     }

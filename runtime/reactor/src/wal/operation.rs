@@ -39,7 +39,7 @@ impl Operation<'_> {
             Self::Write { fd, offset, bytes, is_synced } => {
                 let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
                 let flags = if *is_synced { libc::RWF_DSYNC } else { 0 };
-                // SAFETY: reads exactly `bytes`, and the log holds the descriptor open.
+                // SAFETY: the kernel reads only `bytes`, and the log holds the descriptor open.
                 unsafe { libc::pwritev2(*fd, &raw const part, 1, offset.cast_signed(), flags) }
             }
             // SAFETY: the log holds the descriptor open.

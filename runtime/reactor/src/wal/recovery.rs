@@ -1,6 +1,6 @@
 //! Recovery reads the last snapshot and then the later records, up to the first invalid one. An invalid record after
-//! the last durable group is a torn tail, which is normal after a power cut. An earlier one is damage, and recovery
-//! fails.
+//! the last durable group is a torn tail, which is normal after a power cut. An invalid record before that point means
+//! that the log is damaged, and recovery fails.
 
 use super::aligned_blocks::BLOCK;
 use super::disk_format::{self, FileKind, HEADER, Header, Kind, NOTICE, PREFIX, Prefix, ReadHeader};
@@ -267,8 +267,8 @@ fn is_torn_at(path: &Path, length: u64, size: u64) -> io::Result<bool> {
     Ok(rest.iter().any(|byte| *byte != 0))
 }
 
-/// Searches the rest of the file for a notice that proves that the invalid record had been durable, and reports damage
-/// if there is one.
+/// Searches the rest of the file for a notice whose durable position lies beyond the invalid record. Such a notice
+/// proves that the record had been durable, so the file is reported as damaged.
 fn refuse_if_was_durable(
     path: &Path,
     length: u64,

@@ -21,12 +21,13 @@ impl Segments {
         !self.spares.is_empty()
     }
 
-    /// Makes a spare the current segment. If the old one was abandoned, the new one starts at its endangered records.
+    /// Makes a spare the current segment. If the old segment was abandoned, the new one starts at the first record that
+    /// the failure may have damaged.
     ///
     /// # Panics
     /// Panics if there is no spare.
     pub(super) fn change(&mut self, is_given_up: bool) {
-        let spare = self.spares.pop().expect("the caller checked");
+        let spare = self.spares.pop().expect("the caller has checked that there is a spare");
         let base = if is_given_up { self.current.endangered_from() } else { self.current.end() };
         assert!(base >= self.current.base, "a segment must not start before its predecessor");
         let new = CurrentSegment::new(spare, base, self.current.number + 1);
@@ -54,7 +55,7 @@ impl Segments {
             let is_wanted = self.spares.len() < SPARES_MAX && !first.is_given_up;
             match directory.open_file(&first.name, directory.segment_bytes) {
                 Ok(file) if is_wanted => self.spares.push(file),
-                // If this fails, the next start treats the file as a spare.
+                // If this fails, the file is treated as a spare at the next startup.
                 Ok(_) | Err(_) => drop(directory.remove(&first.name)),
             }
             self.earlier.pop_front();

@@ -88,9 +88,9 @@ impl Storage {
         SNAPSHOT_BYTES_HIGH.saturating_sub(self.log.as_ref().map_or(0, Log::waiting_snapshot_bytes))
     }
 
-    /// Whether too much data is queued for the disk to read more input. While the disk is full, only records appended
-    /// since it filled up count. A service that refuses writes can then keep serving reads, and memory use stays
-    /// bounded for a service that does not.
+    /// Whether the core must stop reading input because too much data is queued for the disk. While the disk is full,
+    /// only records appended since it filled up count. A service that refuses writes can then keep serving reads, and
+    /// memory use stays bounded for a service that keeps writing.
     pub(crate) fn is_full(&self) -> bool {
         let Some(log) = &self.log else { return false };
         let record_bytes = if log.is_full() { self.appended_while_full } else { log.waiting_record_bytes() };

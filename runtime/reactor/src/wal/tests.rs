@@ -149,7 +149,7 @@ fn run_disk(log: &mut Log) -> Vec<StorageEvent> {
     }
 }
 
-/// An empty directory, and its log.
+/// Creates an empty directory and opens a new log in it.
 fn new_log() -> (TestDirectory, Log) {
     let directory = TestDirectory::new();
     let (log, ..) = directory.open();
@@ -176,7 +176,7 @@ fn step(log: &mut Log) -> (bool, Option<StorageEvent>) {
 }
 
 fn step_of(log: &mut Log, queue: DiskQueue) -> (bool, Option<StorageEvent>) {
-    let operation = log.next_operation(queue).expect("there is something to do");
+    let operation = log.next_operation(queue).expect("the queue should have an operation");
     let is_write = matches!(operation, Operation::Write { .. });
     let result = operation.perform();
     (is_write, log.completed(queue, result))

@@ -1,6 +1,6 @@
 //! Tests of links between real processes. Messages must arrive in order and without gaps while a link is up. A failed
-//! link must be reported and must reconnect. A wrong key must be refused with a message, and a network partition
-//! detected.
+//! link must be reported and must reconnect. A wrong key must be refused with a message, and a network partition must
+//! be detected.
 //!
 //! Each node is another run of this binary. The last test partitions network namespaces that are joined by a bridge, so
 //! it needs root and `ip` (Debian: iproute2).
@@ -118,10 +118,10 @@ fn outdated() {
         let hello = Hello { system: "sender", version: 1, node: 1, core: 0, challenge: None };
         let mut bytes = Vec::new();
         link::write_numbered_hello(&mut bytes, &hello, Some(number));
-        stream.write_all(&bytes).expect("it listens");
+        stream.write_all(&bytes).expect("write failed");
         let mut answer = Vec::new();
         link::write_hello(&mut answer, &hello);
-        stream.read_exact(&mut answer).expect("it answers");
+        stream.read_exact(&mut answer).expect("the node did not answer the hello");
         stream
     };
     // Encode messages as a node does, with a blob on every third.
@@ -130,7 +130,7 @@ fn outdated() {
         let blob = numbers[2].is_multiple_of(3).then(|| vec![numbers[2] as u8; 3000]);
         let header = link::header(0, archive.len(), blob.as_ref().map(Vec::len));
         let message = [&header[..], &archive, &blob.unwrap_or_default()].concat();
-        stream.write_all(&message).expect("it reads");
+        stream.write_all(&message).expect("write failed");
     };
     let (mut old, mut new) = (connect(7), connect(8));
     send(&mut old, [1, 1, 1]);
@@ -167,10 +167,21 @@ fn keys() {
     // Long enough for both cores to retry several times.
     std::thread::sleep(Duration::from_secs(4));
     let refusals = cluster.lines(0, "the link to node 2 was refused");
-    assert!((1..=2).contains(&refusals), "once for each core, and not for each try: {refusals}");
+    assert!(
+        (1..=2).contains(&refusals),
+        "expected one warning per core, not one per attempt, got {refusals}"
+    );
     for (node, other) in [(0, 2), (2, 0), (0, 3), (3, 0), (2, 3), (3, 2)] {
-        assert_eq!(cluster.lines(node, &format!("UP {other} ")), 0, "node {node} let {other} in");
-        assert_eq!(cluster.received(node, other), 0, "node {node} received from {other}");
+        assert_eq!(
+            cluster.lines(node, &format!("UP {other} ")),
+            0,
+            "node {node} should not have linked to node {other}"
+        );
+        assert_eq!(
+            cluster.received(node, other),
+            0,
+            "node {node} should not have received messages from node {other}"
+        );
     }
     cluster.stop_all();
 }
@@ -182,8 +193,8 @@ fn older() {
     cluster.await_links();
     let mut hello = Vec::new();
     link::write_hello(&mut hello, &Hello { system: "sender", version: 0, node: 1, core: 0, challenge: None });
-    let mut stream = std::net::TcpStream::connect(cluster.address(0)).expect("it listens");
-    stream.write_all(&hello).expect("it listens");
+    let mut stream = std::net::TcpStream::connect(cluster.address(0)).expect("connect failed");
+    stream.write_all(&hello).expect("write failed");
     cluster.wait_line(
         0,
         "sender: a link was refused: node 1 speaks version 0 and this one 1: upgrade that node, too",
@@ -203,23 +214,27 @@ fn strangers() {
     for bytes in
         [b"GET / HTTP/1.1\r\n\r\n".to_vec(), b"RWLK\0\x09\0\0\0\0\x06sender\0".to_vec(), message, proof]
     {
-        let mut stream = std::net::TcpStream::connect(at).expect("it listens");
-        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("not zero");
-        stream.write_all(&bytes).expect("it listens");
+        let mut stream = std::net::TcpStream::connect(at).expect("connect failed");
+        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("cannot set the read timeout");
+        stream.write_all(&bytes).expect("write failed");
         let mut answer = Vec::new();
         // A reset is as acceptable as an orderly close.
         let _ = stream.read_to_end(&mut answer);
-        assert!(answer.len() <= hello.len() + 32, "an answer of {} bytes to a stranger", answer.len());
+        assert!(
+            answer.len() <= hello.len() + 32,
+            "an unauthenticated client received {} bytes",
+            answer.len()
+        );
     }
     // A client that sends nothing or an incomplete handshake is disconnected after a few seconds.
     for bytes in [&b""[..], &hello[..20], &hello] {
-        let mut stream = std::net::TcpStream::connect(at).expect("it listens");
-        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("not zero");
-        stream.write_all(bytes).expect("it listens");
+        let mut stream = std::net::TcpStream::connect(at).expect("connect failed");
+        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("cannot set the read timeout");
+        stream.write_all(bytes).expect("write failed");
         let ended = stream.read_to_end(&mut Vec::new());
         let in_time =
             ended.as_ref().err().is_none_or(|error| error.kind() == std::io::ErrorKind::ConnectionReset);
-        assert!(in_time, "not cut off: {ended:?}");
+        assert!(in_time, "the client should have been disconnected: {ended:?}");
     }
     // Many silent connections must not disturb the real links.
     let silent: Vec<_> = (0..600).filter_map(|_| std::net::TcpStream::connect(at).ok()).collect();
@@ -259,7 +274,7 @@ struct Scratch(PathBuf);
 impl Scratch {
     fn new() -> Self {
         let path = std::env::temp_dir().join(format!("ringwise-links-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a directory can be made");
+        std::fs::create_dir_all(&path).expect("cannot create the directory");
         Self(path)
     }
 }

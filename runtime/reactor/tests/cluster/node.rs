@@ -131,23 +131,23 @@ const RESTART_MAX: Duration = Duration::from_secs(30);
 
 /// Runs one node. The arguments are `node NUMBER LINK_MAX KEY_FILE|- ADDRESS...`.
 pub(crate) fn run(words: &[String]) -> ! {
-    let own: u16 = words[0].parse().expect("a node's number");
-    let at: Vec<SocketAddr> = words[3..].iter().map(|at| at.parse().expect("an address")).collect();
+    let own: u16 = words[0].parse().expect("invalid node number");
+    let at: Vec<SocketAddr> = words[3..].iter().map(|at| at.parse().expect("invalid address")).collect();
     let nodes = (0..at.len() as u16).filter(|node| *node != own);
     let nodes: Vec<_> = nodes.map(|node| (NodeId(node), at[usize::from(node)])).collect();
     let key = (words[2] != "-").then(|| {
-        let bytes = std::fs::read(&words[2]).expect("the key is there");
-        ClusterKey::new(&bytes).expect("it is long enough")
+        let bytes = std::fs::read(&words[2]).expect("cannot read the key file");
+        ClusterKey::new(&bytes).expect("the key is too short")
     });
     let own_address = at[usize::from(own)];
     let mut config = RuntimeConfig::new("sender", nodes.iter().map(|(node, _)| *node).collect());
     config.node = NodeId(own);
     config.cores = reactor::allowed_cores()[..usize::from(CORES)].to_vec();
-    // Every node is first listed with an address at which it does not listen.
+    // List an unused address for every node before its real one, so that each dial has to try several addresses.
     let unused = nodes.iter().map(|(node, at)| (*node, SocketAddr::from(([127, 78, 0, 1], at.port()))));
     let nodes = unused.chain(nodes.iter().copied()).collect();
     config.cluster = Some(ClusterConfig { at: own_address, version: 1, nodes, key });
-    config.limits.link_max = words[1].parse().expect("bytes");
+    config.limits.link_max = words[1].parse().expect("invalid LINK_MAX");
     // A busy kernel can be slow to release a killed process's port.
     let until = Instant::now() + RESTART_MAX;
     while let Err(error) = config.listen.reserve(own_address) {

@@ -38,8 +38,8 @@ pub(crate) fn loopback(count: usize) -> Vec<SocketAddr> {
     // Use an IP address that is unique to this process, so that no other test takes a port before the node binds it.
     let [.., high, low] = std::process::id().to_be_bytes();
     let ip = IpAddr::V4(Ipv4Addr::new(127, 77, high, low));
-    let held: Vec<_> = (0..count).map(|_| TcpListener::bind((ip, 0)).expect("a port is free")).collect();
-    held.iter().map(|listener| listener.local_addr().expect("it is bound")).collect()
+    let held: Vec<_> = (0..count).map(|_| TcpListener::bind((ip, 0)).expect("bind failed")).collect();
+    held.iter().map(|listener| listener.local_addr().expect("the listener has no local address")).collect()
 }
 
 impl Cluster {
@@ -65,11 +65,11 @@ impl Cluster {
             || "-".to_owned(),
             |key| {
                 let file = self.scratch.0.join(format!("key-{node}"));
-                std::fs::write(&file, key).expect("it can be written");
+                std::fs::write(&file, key).expect("cannot write the key file");
                 file.display().to_string()
             },
         );
-        let own = std::env::current_exe().expect("a test has a file");
+        let own = std::env::current_exe().expect("cannot find the test executable");
         let mut command = match self.namespaces.get(node) {
             None => Command::new(own),
             Some(name) => {
@@ -81,11 +81,11 @@ impl Cluster {
         command.args(["node", &node.to_string(), &self.link_max.to_string(), &key]);
         command.args(self.at.iter().map(ToString::to_string));
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.spawn().expect("a node can be started");
+        let mut process = command.spawn().expect("cannot start the node");
         let lines = Lines::default();
         let outputs: [Box<dyn Read + Send>; 2] = [
-            Box::new(process.stdout.take().expect("it is piped")),
-            Box::new(process.stderr.take().expect("it is piped")),
+            Box::new(process.stdout.take().expect("the node's output should be piped")),
+            Box::new(process.stderr.take().expect("the node's output should be piped")),
         ];
         for output in outputs {
             let lines = lines.clone();
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     fn node(&self, node: usize) -> &Node {
-        self.nodes[node].as_ref().expect("it runs")
+        self.nodes[node].as_ref().expect("the node is not running")
     }
 
     pub(crate) fn running(&self) -> Vec<usize> {
@@ -115,7 +115,11 @@ impl Cluster {
                 return;
             }
             let tail = &lines[lines.len().saturating_sub(20)..];
-            assert!(Instant::now() < until, "node {node}: not seen: {what}; last:\n{}", tail.join("\n"));
+            assert!(
+                Instant::now() < until,
+                "node {node}: timed out waiting for {what}; last lines:\n{}",
+                tail.join("\n")
+            );
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -166,7 +170,7 @@ impl Cluster {
         let of_core = |core: u16| {
             let begins = format!("RECEIVED {other} {core} ");
             let line = lines.iter().rev().find_map(|line| line.strip_prefix(&begins));
-            line.map_or(0, |count| count.parse().expect("a count"))
+            line.map_or(0, |count| count.parse().expect("invalid message count"))
         };
         (0..CORES).map(of_core).sum()
     }
@@ -174,13 +178,13 @@ impl Cluster {
     pub(crate) fn signal(&self, node: usize, signal: &str) {
         let pid = self.node(node).process.id().to_string();
         let status = Command::new("kill").args([&format!("-{signal}"), &pid]).status();
-        assert!(status.is_ok_and(|status| status.success()), "node {node} is there");
+        assert!(status.is_ok_and(|status| status.success()), "cannot signal node {node}");
     }
 
     pub(crate) fn kill(&mut self, node: usize) {
-        let mut gone = self.nodes[node].take().expect("it runs");
-        gone.process.kill().expect("the process is our child");
-        gone.process.wait().expect("the process is our child");
+        let mut gone = self.nodes[node].take().expect("the node is not running");
+        gone.process.kill().expect("cannot kill the node");
+        gone.process.wait().expect("cannot wait for the node");
         let lines = gone.lines.lock().expect("the lock is not poisoned");
         self.gaps.extend(lines.iter().filter(|line| line.starts_with("GAP")).cloned());
     }
@@ -198,8 +202,12 @@ impl Cluster {
         self.assert_no_gaps();
         for node in self.running() {
             self.signal(node, "TERM");
-            let status =
-                self.nodes[node].as_mut().expect("it runs").process.wait().expect("the process is our child");
+            let status = self.nodes[node]
+                .as_mut()
+                .expect("the node is not running")
+                .process
+                .wait()
+                .expect("cannot wait for the node");
             assert!(status.success(), "node {node} ended with {status}");
             self.nodes[node] = None;
         }

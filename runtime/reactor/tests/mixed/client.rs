@@ -192,7 +192,7 @@ impl Service for Client {
 pub(crate) fn run(at: SocketAddr, connections: usize, span: Duration) -> Results {
     let config = reactor::RuntimeConfig::new("client", Config { at, connections, span });
     let mut sum = Results::default();
-    for client in reactor::run::<Client>(config).expect("the client can start") {
+    for client in reactor::run::<Client>(config).expect("the client failed to run") {
         sum.answers += client.results.answers;
         sum.failures += client.results.failures;
         sum.unanswered += client.results.unanswered;

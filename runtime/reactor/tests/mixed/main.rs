@@ -13,7 +13,8 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Longer than any response should take, but shorter than a core's longest sleep, so that a lost wake-up exceeds it.
+/// The latency above which a response counts as slow. It is longer than any response should take, but shorter than a
+/// core's longest sleep, so that a lost wake-up exceeds it.
 const SLOW: Duration = Duration::from_millis(100);
 
 fn main() {
@@ -33,7 +34,7 @@ fn mixed() -> Result<(), String> {
     let seconds = setting("RINGWISE_MIXED_SECONDS", 20);
     let connections = setting("RINGWISE_MIXED_CONNECTIONS", 1000) as usize;
     reactor::doctor::raise_open_files().map_err(|error| error.to_string())?;
-    let mut server = Command::new(std::env::current_exe().expect("a test has a file"))
+    let mut server = Command::new(std::env::current_exe().expect("cannot find the test executable"))
         .arg("serve")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) const FRAME: usize = 16;
 /// The kinds of requests, as given by their first byte.
 pub(crate) const KINDS: [u8; 4] = [b'E', b'H', b'T', b'L'];
-/// How long a `T` waits.
+/// The delay before a `T` request is answered.
 pub(crate) const TIMER: Duration = Duration::from_millis(10);
 
 const CHATTER_TIMER: TimerId = TimerId(0);
@@ -165,18 +165,18 @@ impl Service for Server {
 pub(crate) fn main() {
     let cores = reactor::allowed_cores();
     let supervisor = ProcessSupervisor::fork(cores.len()).unwrap_or_else(|error| fatal::exit(error));
-    reactor::doctor::raise_open_files().expect("a soft limit can be raised to the hard one");
+    reactor::doctor::raise_open_files().expect("cannot raise the limit on open files");
     let mut config = RuntimeConfig::new("mixed", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.config = config.listen.reserve(config.config).unwrap_or_else(|error| fatal::exit(error));
     config.supervisor = Some(supervisor);
     // Use a tmpfs, so that the disk's latency is not measured.
     let data = std::path::PathBuf::from(format!("/dev/shm/ringwise-mixed-{}", std::process::id()));
-    std::fs::create_dir_all(&data).expect("/dev/shm can be written");
+    std::fs::create_dir_all(&data).expect("cannot create the data directory in /dev/shm");
     config.data = Some(data.clone());
     let at = config.config;
     config.on_ready = Box::new(move || {
         println!("READY {at}");
-        std::io::stdout().flush().expect("the test reads stdout");
+        std::io::stdout().flush().expect("cannot flush stdout");
     });
     let services = reactor::run::<Server>(config).unwrap_or_else(|error| fatal::exit(error));
     let _ = std::fs::remove_dir_all(data);

@@ -11,7 +11,7 @@ struct Data(PathBuf);
 impl Data {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("generations-test-{}-{name}", std::process::id()));
-        fs::create_dir(&path).expect("it can be made");
+        fs::create_dir(&path).expect("cannot create the directory");
         Self(path)
     }
 
@@ -26,8 +26,8 @@ impl Data {
         version: u32,
         work: impl Fn(u8, &mut Log) + Sync,
     ) -> Vec<Vec<Vec<u8>>> {
-        let generations =
-            Generations::open(&self.0, cores, version, RecoveryScope::All).expect("it can be read");
+        let generations = Generations::open(&self.0, cores, version, RecoveryScope::All)
+            .expect("cannot open the generations");
         let core = |core| {
             let mut recovered = Vec::new();
             let shard = ShardInfo { node: NodeId(0), core: CoreId(core), cores };
@@ -37,7 +37,7 @@ impl Data {
             };
             let (mut log, _) = generations
                 .open_log(shard, "tally", version, &options, &mut on_recovered)
-                .expect("the log is intact");
+                .expect("cannot open the log");
             work(core as u8, &mut log);
             while !log.is_idle() {
                 for queue in DiskQueue::ALL {
@@ -50,7 +50,7 @@ impl Data {
         };
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..cores).map(|index| scope.spawn(move || core(index))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("it ran")).collect()
+            threads.into_iter().map(|thread| thread.join().expect("a core's thread panicked")).collect()
         })
     }
 
@@ -91,11 +91,11 @@ fn a_newer_log_version_begins_a_generation_that_is_recovered_last() {
         [[b"old\x00", b"old\x01", b"n\x01", b"n\x00"], [b"old\x00", b"old\x01", b"n\x00", b"n\x01"]];
     assert_eq!(recovered, expected);
     assert!(data.0.join("era-0002-of-2").exists());
-    assert!(!data.0.join("era-0003-of-2").exists(), "the same version continues its generation");
+    assert!(!data.0.join("era-0003-of-2").exists(), "the same version should not begin a new generation");
 }
 
 #[test]
-fn partly_removed_generation_does_not_prevent_a_start() {
+fn partly_removed_generation_does_not_prevent_startup() {
     let data = Data::new("half");
     data.append(2, b"a");
     let generation = data.0.join("era-0001-of-2");
@@ -104,38 +104,39 @@ fn partly_removed_generation_does_not_prevent_a_start() {
         log.commit_snapshot(log.end());
     });
     let files = fs::read_dir(&generation)
-        .expect("the generation still exists")
-        .map(|entry| entry.expect("a file").path());
-    let files: Vec<_> = files.map(|path| (fs::read(&path).expect("it can be read"), path)).collect();
+        .expect("the generation should still exist")
+        .map(|entry| entry.expect("cannot read the directory entry").path());
+    let files: Vec<_> = files.map(|path| (fs::read(&path).expect("cannot read the file"), path)).collect();
     assert!(files.len() > 3);
     // Files are removed in any order, so test each file as the only missing one and as the only remaining one.
     let missing =
         (0..files.len()).flat_map(|index| [vec![index], (0..files.len()).filter(|i| *i != index).collect()]);
     for missing in missing {
-        fs::create_dir_all(&generation).expect("it can be made");
+        fs::create_dir_all(&generation).expect("cannot create the directory");
         for (index, (bytes, path)) in files.iter().enumerate() {
             if !missing.contains(&index) {
-                fs::write(path, bytes).expect("it can be written");
+                fs::write(path, bytes).expect("cannot write the file");
             }
         }
         assert_eq!(data.start(1, |_, _| ()), [[b"all"]], "without {missing:?}");
-        assert!(!generation.exists(), "the obsolete generation is removed");
+        assert!(!generation.exists(), "the obsolete generation should have been removed");
     }
 }
 
 #[test]
-fn a_second_program_on_another_number_of_cores_is_refused() {
+fn second_process_with_a_different_core_count_is_refused() {
     let data = Data::new("two");
     data.start(2, |_, _| {
-        let refused =
-            Generations::open(&data.0, 1, 1, RecoveryScope::All).map(|_| ()).expect_err("it is in use");
+        let refused = Generations::open(&data.0, 1, 1, RecoveryScope::All)
+            .map(|_| ())
+            .expect_err("opening a directory that is in use should fail");
         assert!(refused.sentence.contains("stop it first"), "{refused}");
     });
 }
 
 /// Whether the file's first byte is in the page cache. Also false if the kernel cannot report it.
 fn is_cached(path: &Path) -> bool {
-    let file = File::open(path).expect("it is there");
+    let file = File::open(path).expect("cannot open the file");
     let mut byte = 0u8;
     let part = libc::iovec { iov_base: (&raw mut byte).cast(), iov_len: 1 };
     // SAFETY: the descriptor is open, and `byte` is valid for a one-byte write.
@@ -144,7 +145,7 @@ fn is_cached(path: &Path) -> bool {
 
 /// Whether `path` is on a tmpfs.
 fn is_memory(path: &Path) -> bool {
-    let path = std::ffi::CString::new(path.as_os_str().as_bytes()).expect("a path has no zeros");
+    let path = std::ffi::CString::new(path.as_os_str().as_bytes()).expect("the path contains a NUL byte");
     // SAFETY: an all-zero `statfs` is valid.
     let mut found: libc::statfs = unsafe { std::mem::zeroed() };
     // SAFETY: the path is a valid C string, and `found` is valid for writes.
@@ -159,15 +160,17 @@ fn start_evicts_logs_from_the_page_cache() {
     let data = Data::new("cached");
     data.append(1, b"a");
     let generation = data.0.join("era-0001-of-1");
-    let paths = fs::read_dir(&generation).expect("it is there").map(|entry| entry.expect("a file").path());
+    let paths = fs::read_dir(&generation)
+        .expect("cannot list the directory")
+        .map(|entry| entry.expect("cannot read the directory entry").path());
     let logs: Vec<_> = paths.filter(|path| path.extension().is_some_and(|word| word == "log")).collect();
-    logs.iter().for_each(|path| drop(fs::read(path).expect("it can be read")));
+    logs.iter().for_each(|path| drop(fs::read(path).expect("cannot read the file")));
     if is_memory(&data.0) || !is_cached(&logs[0]) {
         return;
     }
     // The kernel does not evict a page that is in use at that moment, so retry.
     let is_dropped = (0..TRIES).any(|_| {
-        drop(Generations::open(&data.0, 1, 1, RecoveryScope::All).expect("it can be read"));
+        drop(Generations::open(&data.0, 1, 1, RecoveryScope::All).expect("cannot open the generations"));
         !logs.iter().any(|path| is_cached(path))
     });
     assert!(is_dropped);

@@ -86,7 +86,11 @@ impl Work<'_> {
             assert_eq!(record[..expected.len()], expected, "record {}", in_snapshot + index);
         }
         let count = in_snapshot + records.len();
-        assert!(count >= self.durable, "{} records were durable and {count} are there", self.durable);
+        assert!(
+            count >= self.durable,
+            "{} records were durable, but only {count} were recovered",
+            self.durable
+        );
         let (log, ..) = self.directory.open();
         self.positions.truncate(count);
         Self { log, durable: count, writes: Vec::new(), ..self }

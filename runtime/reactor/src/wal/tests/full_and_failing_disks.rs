@@ -15,7 +15,7 @@ fn a_full_disk_is_reported_once_and_loses_nothing() {
                 && log.waiting_record_bytes() > 0
         );
         log.retry();
-        assert_eq!(fail_next(&mut log, errno), None, "reported once");
+        assert_eq!(fail_next(&mut log, errno), None, "the event should be reported only once");
         assert!(log.next_operation(DiskQueue::Records).is_none());
         append(&mut log, 20..30);
         log.retry();
@@ -26,7 +26,7 @@ fn a_full_disk_is_reported_once_and_loses_nothing() {
         assert_eq!(
             fail_next(&mut log, errno),
             Some(StorageEvent::DiskFull),
-            "a new occurrence is reported again"
+            "a disk that fills up again should be reported again"
         );
         log.retry();
         run_disk(&mut log);
@@ -73,7 +73,7 @@ fn spare_is_retried_after_its_sync_finds_the_disk_full() {
         step_of(&mut log, DiskQueue::Background);
     }
     assert_eq!(log.completed(DiskQueue::Background, -libc::ENOSPC), None);
-    assert!(log.wants_retry() && !log.is_full(), "records have room");
+    assert!(log.wants_retry() && !log.is_full(), "a failed spare should not block records");
     let files = directory.files().len();
     log.retry();
     run_disk(&mut log);
@@ -108,7 +108,7 @@ fn full_disk_grows_segments_and_aborts_snapshots() {
         }
         if log.next_operation(DiskQueue::Background).is_some() {
             assert_eq!(log.completed(DiskQueue::Background, -libc::ENOSPC), None);
-            assert!(log.wants_retry() && !log.is_full(), "records can still be written");
+            assert!(log.wants_retry() && !log.is_full(), "a failed spare should not block records");
         }
     }
     assert!(fs::metadata(directory.segments().last().unwrap()).unwrap().len() > SEGMENT);
@@ -121,7 +121,7 @@ fn full_disk_grows_segments_and_aborts_snapshots() {
     assert_eq!(log.completed(DiskQueue::Background, -libc::ENOSPC), Some(StorageEvent::SnapshotAborted));
     assert!(
         !directory.files().contains(&"core-1.snapshot.new".to_owned()),
-        "the partial snapshot is removed"
+        "the partial snapshot should have been removed"
     );
     assert_eq!(snapshot(&mut log, b"part"), [StorageEvent::SnapshotCommitted(log.end())]);
     assert_eq!(directory.reopen(log), [Found::Part(b"part".to_vec())]);
@@ -160,7 +160,7 @@ fn failed_group_is_rewritten_to_another_segment() {
 }
 
 #[test]
-fn without_a_spare_a_failed_group_waits_for_one_and_fails_with_it() {
+fn failed_group_waits_for_a_spare_and_log_fails_if_none_can_be_created() {
     for can_make in [true, false] {
         let (directory, mut log) = new_log();
         append(&mut log, 0..10);
@@ -169,7 +169,10 @@ fn without_a_spare_a_failed_group_waits_for_one_and_fails_with_it() {
         }
         append(&mut log, 10..20);
         assert_eq!(fail_next(&mut log, libc::EIO), None);
-        assert!(log.next_operation(DiskQueue::Records).is_none(), "there is nowhere to write");
+        assert!(
+            log.next_operation(DiskQueue::Records).is_none(),
+            "no write should be issued without a spare"
+        );
         if can_make {
             let events = run_disk(&mut log);
             assert_eq!(events, [StorageEvent::LogDurable(log.end())]);
@@ -184,7 +187,7 @@ fn without_a_spare_a_failed_group_waits_for_one_and_fails_with_it() {
 }
 
 #[test]
-fn a_failed_group_does_not_wait_for_a_spare_that_was_refused_before() {
+fn failed_group_fails_the_log_if_spare_creation_has_already_failed() {
     let (_directory, mut log) = new_log();
     append(&mut log, 0..10);
     while !log.groups_are_done() {
@@ -197,7 +200,7 @@ fn a_failed_group_does_not_wait_for_a_spare_that_was_refused_before() {
     assert_eq!(fail_next(&mut log, libc::EIO), None);
     assert!(DiskQueue::ALL.into_iter().all(|queue| log.next_operation(queue).is_none()));
     assert_eq!(log.fail_without_spare(), Some(StorageEvent::DiskFailed));
-    assert_eq!(log.fail_without_spare(), None, "reported once");
+    assert_eq!(log.fail_without_spare(), None, "the event should be reported only once");
 }
 
 #[test]
@@ -218,7 +221,7 @@ fn a_disk_that_fails_twice_is_reported_once_and_never_used_again() {
     log.retry();
     assert!(DiskQueue::ALL.into_iter().all(|queue| log.next_operation(queue).is_none()));
     assert_eq!((log.waiting_record_bytes(), log.is_idle()), (0, true));
-    assert!(append(&mut log, 30..31) >= position, "positions still grow");
+    assert!(append(&mut log, 30..31) >= position, "positions should keep growing after the failure");
     assert_eq!(directory.reopen(log)[..10], records(0..10));
 }
 
@@ -343,7 +346,7 @@ fn a_snapshot_whose_file_cannot_be_created_is_aborted_at_once() {
     fs::create_dir(&obstacle).unwrap();
     log.write_snapshot(b"never");
     assert!(log.next_operation(DiskQueue::Background).is_none());
-    let cause = log.take_snapshot_error().expect("the snapshot was aborted");
+    let cause = log.take_snapshot_error().expect("the snapshot should have been aborted");
     assert!(cause.contains("core-1.snapshot.new"), "{cause}");
     assert_eq!(log.waiting_snapshot_bytes(), 0);
     log.abort_snapshot();

@@ -24,8 +24,8 @@ fn records_are_recovered_in_order() {
         let (log, found, replayed) = directory.open();
         assert_eq!(found, records(0..100));
         assert_eq!(replayed, Replayed { records: 100, ..Replayed::default() });
-        assert!(log.end() >= durable, "positions continue after a reopen");
-        assert!(log.is_idle(), "reopening alone causes no write");
+        assert!(log.end() >= durable, "positions should continue after a reopen");
+        assert!(log.is_idle(), "reopening alone should cause no write");
     }
     let (mut log, ..) = directory.open();
     store(&mut log, 100..101);
@@ -38,7 +38,7 @@ fn records_appended_during_a_write_wait_for_the_next_group() {
     store(&mut log, 0..1);
     append(&mut log, 1..500);
     assert!(log.next_operation(DiskQueue::Records).is_some());
-    assert!(log.next_operation(DiskQueue::Records).is_none(), "one at a time");
+    assert!(log.next_operation(DiskQueue::Records).is_none(), "only one operation should be in flight");
     let late = append(&mut log, 500..600);
     log.completed(DiskQueue::Records, -libc::EINTR);
     let mut events = None;
@@ -46,7 +46,7 @@ fn records_appended_during_a_write_wait_for_the_next_group() {
         events = step(&mut log).1;
     }
     let Some(StorageEvent::LogDurable(upto)) = events else { panic!("{events:?}") };
-    assert!(upto < late, "records appended during the write are not durable yet");
+    assert!(upto < late, "records appended during the write should not be durable yet");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn torn_tail_loses_only_incomplete_records() {
         let (mut log, found, replayed) = directory.open();
         let kept = ends.iter().filter(|end| **end <= cut as u64).count();
         assert_eq!(found[..kept], records(0..kept), "cut at {cut}");
-        // A record that ends in zeros survives having them zeroed.
+        // One more record may survive, if the bytes that were zeroed in it were already zeros.
         assert!(found.len() <= kept + 1);
         let kept = found.len();
         assert_eq!(replayed.records, kept as u64);
@@ -124,7 +124,7 @@ fn torn_tail_loses_only_incomplete_records() {
         let (_, found, replayed) = directory.open();
         assert_eq!(found.len(), kept + 1, "cut at {cut}");
         assert_eq!(found[kept], Found::Record(b"after".to_vec()));
-        assert!(!replayed.is_torn, "the torn tail is gone");
+        assert!(!replayed.is_torn, "the torn tail should be gone");
     }
     let half = (ends[1] + ends[2]) as usize / 2;
     let mut torn = whole.clone();
@@ -227,11 +227,11 @@ fn segments_covered_by_a_snapshot_are_reused() {
             log = again;
         }
     }
-    assert!(names.len() < 30, "files are used again: {names:?}");
+    assert!(names.len() < 30, "segment files should have been reused: {names:?}");
 }
 
 #[test]
-fn an_unfinished_snapshot_changes_nothing() {
+fn unfinished_snapshot_is_ignored_by_recovery() {
     let (directory, mut log) = new_log();
     append(&mut log, 0..10);
     snapshot(&mut log, b"first");
@@ -244,7 +244,7 @@ fn an_unfinished_snapshot_changes_nothing() {
     assert_eq!(found, [&[Found::Part(b"first".to_vec())][..], &records(10..30)].concat());
     log.commit_snapshot(log.end());
     run_disk(&mut log);
-    assert_eq!(directory.reopen(log), [], "an empty snapshot replaces all records");
+    assert_eq!(directory.reopen(log), [], "an empty snapshot should replace all records");
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn long_snapshot_does_not_delay_records() {
     log.write_snapshot(&vec![1; 20 * WRITE_MAX]);
     log.append(b"x");
     assert!(log.next_operation(DiskQueue::Background).is_some());
-    assert!(commit_groups(&mut log) > 0, "records are written while a background task is in flight");
+    assert!(commit_groups(&mut log) > 0, "a background task should not block records");
 }
 
 fn commit_groups(log: &mut Log) -> usize {
@@ -283,7 +283,7 @@ fn a_second_snapshot_can_begin_before_the_first_is_durable() {
 }
 
 #[test]
-fn another_core_reads_a_log_and_changes_nothing() {
+fn reading_another_cores_log_does_not_modify_it() {
     let (directory, mut log) = new_log();
     store(&mut log, 0..30);
     drop(log);
