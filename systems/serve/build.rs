@@ -5,7 +5,7 @@
 
 use std::process::Command;
 
-/// The variable that supplies the commit when there is no repository, as in a build from a source archive.
+/// The environment variable that supplies the commit when there is no repository, as in a build from a source archive.
 const COMMIT: &str = "RINGWISE_COMMIT";
 
 fn main() {

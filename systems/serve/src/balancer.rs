@@ -22,8 +22,8 @@ use reload::Reloader;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long the READY line is delayed for the first replicas to become healthy, so that a client can send requests as
-/// soon as it appears. After this time, error responses report any missing replicas.
+/// The maximum time that the READY line waits for the first replicas to become healthy. Waiting lets a client send requests
+/// as soon as the line appears. If replicas are still missing after this time, error responses report them.
 const READY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The number of clients for which `doctor` checks the machine's limits.
@@ -100,8 +100,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         }
     };
     plan.on_ready = Box::new(move || {
-        // During an upgrade, the old process exits as soon as this callback returns. If this notification fails, the
-        // one for READY fails too and logs the error.
+        // During an upgrade, the old process exits as soon as this callback returns. An error can be ignored here, because
+        // the READY notification then fails too, and that failure is logged.
         let _ = service_manager::notify_main_process();
         access_log::start();
         let wait = move || {
@@ -119,7 +119,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         // If no thread can be started, the cores cannot start either, and that error is reported.
         let _ = std::thread::Builder::new().name("ready".into()).spawn(wait);
     });
-    // Cores hand over their last lines when they are dropped.
+    // Cores queue their last access log lines when they are dropped, so the log is finished after `run` returns.
     let result = reactor::run::<Balancer<Settings>>(plan).map(drop);
     access_log::finish();
     result

@@ -1,4 +1,5 @@
-//! Blocking connections for the command-line clients. The addresses of a name are tried as in the runtime's dials.
+//! Blocking connections for the command-line clients. If a host name has several addresses, they are tried in the same way
+//! as for the runtime's outgoing connections.
 
 use machine::address_race::AddressRace;
 use machine::{DisconnectReason, Instant};
@@ -11,7 +12,8 @@ use std::time::Duration;
 /// within `timeout`, so that an address that never answers does not hold up the others.
 ///
 /// # Errors
-/// `TimedOut` after `timeout`. If every attempt fails earlier: a refusal if there was one, or else the first error.
+/// `TimedOut` after `timeout`. If all attempts fail earlier, the error is `ConnectionRefused` if any attempt was refused,
+/// and otherwise the first error.
 pub(crate) fn to_any(
     addresses: impl IntoIterator<Item = SocketAddr>,
     timeout: Duration,
@@ -55,7 +57,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn an_address_that_refuses_or_hangs_does_not_hide_the_next_one() {
+    fn connects_to_the_next_address_if_one_refuses_or_hangs() {
         let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
         let (full, serving) = (listen(), listen());
         let [hangs, serves] = [&full, &serving].map(|listener| listener.local_addr().unwrap());

@@ -70,7 +70,7 @@ struct Serve {
 }
 
 impl Serve {
-    /// Returns the users of `--auth-file`, or else those of the redis.conf.
+    /// Returns the users from `--auth-file`, or from the redis.conf if that option is not given.
     fn users(&self) -> Result<Users, ExitError> {
         let mut users = self.limits.users()?;
         if self.limits.auth_file.is_none() {
@@ -131,7 +131,7 @@ impl Serve {
     }
 }
 
-/// Reads `yes` or `no`, or a truth value of the configuration file.
+/// Reads `yes` or `no`, or a boolean from the configuration file.
 fn yes_or_no(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "yes" | "true" => Ok(true),

@@ -34,8 +34,8 @@ pub struct Common {
     #[arg(long, env = "RINGWISE_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub listen: IpAddr,
-    /// Allow a listen address that other machines can reach, without --auth-file. Every client then has full access,
-    /// except that the balancer still refuses remote changes to itself (/add, /rm, /kill, /reload)
+    /// Allow listening on an address that other machines can reach, even without --auth-file. Every client then has full
+    /// access, except that the balancer still refuses control requests from other machines (/add, /rm, /kill, /reload)
     #[arg(long, env = "RINGWISE_INSECURE_OPEN")]
     pub insecure_open: bool,
     /// Additional host name to accept in HTTP requests for the program's own pages and API. localhost, IP addresses and
@@ -59,12 +59,12 @@ pub struct Common {
     /// Format of the log on standard error
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     pub log_format: logs::Format,
-    /// Time that requests in flight get to finish after SIGTERM. The program then exits, even if clients have not read
-    /// their responses. The balancer then stops its replicas, which can take --stop-timeout more
+    /// How long requests in flight may take to finish after SIGTERM. After this time the program exits, even if clients have
+    /// not read their responses. The balancer may need up to --stop-timeout longer, to stop its replicas
     #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
     pub drain_timeout: Duration,
-    /// Idle time before TCP keep-alive probes are sent to a client. A client that answers none for the same time again
-    /// is disconnected. 0 disables probes
+    /// Start sending TCP keep-alive probes when a client's connection has been idle for this long. If the client answers no
+    /// probe, it is disconnected after twice this time in total. 0 disables probes
     #[arg(long, env = "RINGWISE_TCP_KEEPALIVE", default_value = "300s", value_parser = values::span)]
     pub tcp_keepalive: Duration,
     /// Time that an idle core polls for work before it sleeps, in microseconds
@@ -79,7 +79,7 @@ impl Common {
         self.cores.clone().unwrap_or_default().0
     }
 
-    /// Returns the host names that HTTP pages accept: those of `--host-name` and the machine's own.
+    /// Returns the host names that HTTP pages accept: the values of `--host-name` and the machine's host name.
     #[must_use]
     pub fn host_names(&self) -> Vec<Box<str>> {
         let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -154,7 +154,7 @@ pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), Exit
     }
 }
 
-/// Parses the command line, with defaults from the file that `--config` or its variable names. For `--help`,
+/// Parses the command line, with defaults from the file that `--config` or `RINGWISE_CONFIG` names. For `--help`,
 /// `--version` and usage errors, clap prints its message and exits the process (with status 2 for an error).
 pub fn parse<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
     let args: Vec<OsString> = std::env::args_os().collect();

@@ -99,7 +99,7 @@ struct Work {
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// Run jobs as the node's user even with --auth-file. They can then read the tokens
+    /// Run jobs as the node's user, without isolation, even with --auth-file. Jobs can then read the token file
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
 }

@@ -15,7 +15,8 @@ use tempfile::TempDir;
 /// The file that is locked while a directory is in use. Directories without it are never removed.
 const LOCK: &str = ".in-use";
 
-/// How often creation is attempted. Another process's cleanup can remove a new directory before it is locked.
+/// The maximum number of attempts to create a directory. Another process's cleanup can remove a new directory before it is
+/// locked.
 const ATTEMPTS_MAX: usize = 10;
 
 /// A temporary directory that is removed with its contents on drop.

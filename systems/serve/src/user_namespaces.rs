@@ -1,4 +1,5 @@
-//! Finds the system setting that denies user namespaces, from which `faas` and `scheduler` build their sandbox unless they run as root.
+//! Finds the system setting that denies user namespaces. `faas` and `scheduler` need user namespaces for their sandbox,
+//! unless they run as root.
 //!
 //! The error number does not identify the cause. Under Ubuntu's AppArmor policy the namespace is even created, and a later call fails.
 

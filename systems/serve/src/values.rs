@@ -139,7 +139,7 @@ mod tests {
     const NO_NAME: &str = "a-name-that-is-too-long-to-be-one-a-name-that-is-too-long-to-be-one";
 
     #[test]
-    fn a_host_is_a_number_or_a_name() {
+    fn a_host_is_an_ip_address_or_a_name() {
         let check =
             |text: &str, expected: &str| assert_eq!(host(text), Ok(expected.parse().unwrap()), "{text}");
         check("0.0.0.0", "0.0.0.0");

@@ -86,7 +86,7 @@ fn idle_clients_get_keepalive_probes() {
         let client = TcpStream::connect(server.at("http")).expect("the server is listening");
         let until = Instant::now() + TIMEOUT;
         let due = loop {
-            // Right after the handshake the timer may still be another one.
+            // Right after the handshake the socket may still have a timer other than keep-alive.
             match timer_of(&client) {
                 Some((2, due)) => break due,
                 other => assert!(Instant::now() < until, "{options:?}: {other:?}"),
@@ -194,7 +194,7 @@ fn check_reads_a_file_as_serve_does() {
 }
 
 #[test]
-fn the_variable_of_a_former_option_name_still_works() {
+fn environment_variable_of_a_former_option_name_still_works() {
     let folder = folder_with(&[]);
     let file = folder.path().join("balancer.toml");
     std::fs::write(&file, "").expect("the directory is writable");

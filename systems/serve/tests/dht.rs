@@ -63,7 +63,7 @@ fn info_counts_sent_bytes() {
 }
 
 #[test]
-fn ready_lists_every_listener_and_each_core_has_its_own() {
+fn ready_line_lists_the_resp_port_the_pid_and_a_working_core_port() {
     let server = start(&["--cores", "0"]);
     assert!(server.ready.starts_with("READY dht resp=127.0.0.1:"), "{:?}", server.ready);
     assert_eq!(server.value("pid"), server.child.id().to_string());
@@ -133,7 +133,7 @@ fn users_are_read_from_the_auth_file() {
 }
 
 #[test]
-fn a_node_that_hides_its_cores_owns_every_slot() {
+fn cluster_announce_node_assigns_every_slot_to_the_main_port() {
     let server = start(&["--cluster-announce", "node", "--cores", "0"]);
     assert!(!server.ready.contains("cores="), "{:?}", server.ready);
     let port = server.at("resp").port();

@@ -42,7 +42,7 @@ fn acknowledged_writes_survive_a_kill_and_a_change_of_cores() {
             }
         }
         let eras = fs::read_dir(scratch.path()).expect("the path exists").count();
-        assert_eq!(eras, 1, "a snapshot on the new cores removes the old era");
+        assert_eq!(eras, 1, "a snapshot on the new cores should have removed the old era");
     }
 }
 
@@ -75,7 +75,7 @@ fn a_kill_during_the_first_start_on_other_cores_loses_nothing() {
             let mut child =
                 command(&data, &options).stdout(Stdio::null()).spawn().expect("the program is built");
             std::thread::sleep(Duration::from_micros(rng.below(startup_us)));
-            child.kill().expect("it can be killed");
+            child.kill().expect("kill failed");
             child.wait().expect("the process exits");
         }
         let began = Instant::now();
@@ -212,7 +212,7 @@ fn shutdown_with_save_leaves_a_snapshot_and_a_short_log() {
         }
         use std::io::Write as _;
         connection.stream.write_all(b"SHUTDOWN SAVE\r\n").expect("the write succeeds");
-        assert_eq!(connection.line(), None, "SHUTDOWN has no reply");
+        assert_eq!(connection.line(), None, "SHUTDOWN should not have replied");
         assert_eq!(server.child.wait().expect("the process exits").code(), Some(0));
         let summary = check_output(scratch.path().to_str().expect("the path is UTF-8"));
         assert!(summary.contains("100 keys"), "{summary}");
@@ -224,7 +224,7 @@ fn shutdown_with_save_leaves_a_snapshot_and_a_short_log() {
 }
 
 #[test]
-fn a_last_snapshot_that_cannot_be_written_is_an_error() {
+fn failed_shutdown_snapshot_gives_a_nonzero_exit_status() {
     let scratch = scratch();
     let mut server = start(scratch.path(), &["--durability", "memory"]);
     assert_eq!(Connection::to(&server).ask("SET a 1"), "+OK");

@@ -99,7 +99,7 @@ fn check_replay(server: &Program, commands: &str, summary: &str, keys: &[&str]) 
 }
 
 #[test]
-fn a_snapshot_gives_its_strings_hashes_and_lists_and_reports_everything_else() {
+fn snapshot_import_loads_strings_hashes_and_lists_and_reports_other_types() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
     let expected = "imported 9 keys, and left out 1 function libraries, 2 keys of database 20 (ERR DB index is \
@@ -123,7 +123,7 @@ fn directories_of_redis_8_and_valkey_9_import_as_those_servers_load_them() {
         [("redis-8", format!("2 arrays, {both}, 1 values of modules")), ("valkey-9", both.to_owned())]
     {
         let directory = Path::new(FIXTURES).join(name);
-        let expected = keys_of(&fs::read(directory.with_extension("resp")).expect("it is committed"));
+        let expected = keys_of(&fs::read(directory.with_extension("resp")).expect("the fixture is readable"));
         assert!(expected.contains(&"0 renamed renewed PXAT 33333333333333".to_owned()));
         assert!(expected.contains(&"0 copied-hash a=1@33333333333333 b=2 c=3".to_owned()));
         for part in ["", "appendonly.aof.manifest", "appendonly.aof.2.incr.aof"] {
@@ -144,7 +144,7 @@ fn invalid_input_changes_no_key() {
     let server = start(scratch.path(), &[]);
     let many = requests("SET a 1").repeat(1000);
     let mut changed = SNAPSHOT.to_vec();
-    *changed.last_mut().expect("it has a checksum") ^= 1;
+    *changed.last_mut().expect("the snapshot ends with a checksum") ^= 1;
     for (bytes, expected) in [
         (Vec::new(), "is empty"),
         (SNAPSHOT[..SNAPSHOT.len() - 1].to_vec(), "is truncated"),
@@ -185,14 +185,14 @@ fn a_directory_needs_all_its_files_and_only_the_last_may_be_truncated() {
 }
 
 #[test]
-fn an_export_without_its_end_is_refused_and_one_of_an_earlier_release_is_not() {
+fn missing_end_marker_is_refused_except_in_exports_of_earlier_releases() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
     check_contains(&import(&export(&server), &server, 0), "imported 0 keys");
     let released = requests("SET a 1; SELECT 5; SET b 2 PXAT 33333333333333");
     check_contains(&import(&released, &server, 0), "has no markers");
     let whole = export(&server);
-    let cut = &whole[..whole.iter().rposition(|byte| *byte == b'*').expect("it has commands")];
+    let cut = &whole[..whole.iter().rposition(|byte| *byte == b'*').expect("the export has commands")];
     assert!(cut.ends_with(&released));
     assert_eq!(Connection::to(&server).ask("FLUSHALL"), "+OK");
     check_contains(&import(cut, &server, 5), "has no end marker");
@@ -216,7 +216,7 @@ fn an_export_that_cannot_be_written_fails() {
 }
 
 #[test]
-fn a_log_neither_builds_on_nor_removes_the_keys_of_the_server() {
+fn replayed_commands_neither_read_nor_delete_existing_keys() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
     import(&requests("SET count 100; SET mine 1; SET also 2"), &server, 0);
@@ -312,7 +312,7 @@ fn commands_that_servers_log_in_another_form_are_replayed() {
 }
 
 #[test]
-fn collections_replace_the_keys_of_the_server_from_every_kind_of_export() {
+fn collections_from_server_and_directory_exports_replace_existing_keys() {
     let (scratch, other) = (scratch(), scratch());
     let source = start(scratch.path(), &[]);
     let elements: String = (0..3000).map(|number| format!(" {number}")).collect();
@@ -346,7 +346,7 @@ fn collections_replace_the_keys_of_the_server_from_every_kind_of_export() {
 }
 
 #[test]
-fn a_truncated_export_gives_no_part_of_a_collection() {
+fn truncated_export_does_not_import_a_partial_collection() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
     let mut begin = Vec::new();

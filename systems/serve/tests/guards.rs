@@ -69,7 +69,7 @@ fn probe(name: &str) -> (&'static [u8], &'static str) {
         "waves http" | "unit" => (b"GET /state HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
         "client" => (b"GET /api/v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
         "scheduler http" => (b"GET /stop HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
-        // A node with a key responds to a greeting without one with a challenge.
+        // This greeting has no key, so a node that has a key responds with a challenge.
         "link" => (b"RWLK\0\x01\0\x01\0\0\x09scheduler\0", "scheduler\u{1}"),
         other => panic!("there is no unauthenticated request for the port {other:?}: add it here"),
     }

@@ -17,7 +17,7 @@ const KEYS_MIN: usize = 200_000;
 const KEYS_MAX: usize = 32 * KEYS_MIN;
 const KEYS_PER_REQUEST: usize = 1000;
 
-/// A server that has logged its first line of progress.
+/// A server that has logged its first progress message.
 struct Starting {
     server: Program,
     log: BufReader<ChildStderr>,
@@ -77,7 +77,7 @@ fn ask(stream: &mut BufReader<impl Read + Write>, requests: &[&str]) -> String {
                 break used;
             }
             assert!(
-                stream.read_until(b'\n', &mut received).expect("it replies") > 0,
+                stream.read_until(b'\n', &mut received).expect("the server replies") > 0,
                 "the connection was closed"
             );
         };

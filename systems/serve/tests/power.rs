@@ -124,7 +124,8 @@ fn under_batch_a_power_cut_loses_at_most_the_last_groups() {
     let recording = record(scratch.path(), "batch");
     let groups = groups(&recording.journal);
     // When a write is acknowledged, one group may be on its way to the disk and a second may wait for it. The sequencer may
-    // close a third before the effects arrive from their core. The fourth group holds them.
+    // close a third group before the write's effects arrive from their core. The write is therefore in the fourth group at
+    // the latest.
     let is_old = |length: u64, moment: usize| {
         let next = groups.partition_point(|end| *end < length as usize);
         groups.get(next + 3).is_some_and(|end| *end <= moment)
@@ -157,7 +158,7 @@ fn groups(journal: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn a_sync_that_was_left_out_is_noticed() {
+fn power_cut_check_detects_a_skipped_sync() {
     let scratch = scratch();
     let recording = record(scratch.path(), "sync");
     // Simulate a disk that falsely reports every fifth group as durable.

@@ -37,7 +37,7 @@ fn wait_for_start(mut child: Child) -> Program {
 }
 
 #[test]
-fn of_programs_that_start_at_the_same_moment_one_gets_the_port() {
+fn exactly_one_of_several_simultaneous_programs_gets_the_port() {
     for servers in [[DHT; 4], [BALANCER; 4], [FAAS; 4], [WAVES; 4], [DHT, BALANCER, FAAS, WAVES]] {
         let port = free_port();
         let started = servers.map(|server| spawn(server, port)).map(wait_for_start);

@@ -30,7 +30,7 @@ fn matches_the_transcript_of_classic_messages() {
 
 /// The main port serves the page too, so the program starts even if the page's own port is taken.
 #[test]
-fn a_page_port_that_is_taken_is_a_notice() {
+fn starts_even_if_the_page_port_is_taken() {
     let taken = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
     let port = taken.local_addr().expect("the socket has an address").port().to_string();
     let server = start(&["--page-port", &port, "--unit-ports", "0"]);
@@ -55,7 +55,7 @@ fn a_generated_topology_can_be_run() {
     let server = start(&["--topology", named, "--unit-ports", "0"]);
     assert!(server.ready.contains("units=none"), "{}", server.ready);
     drop(server);
-    // As `>` writes it in Windows PowerShell.
+    // Write the file as UTF-16 with a byte order mark, as `>` does in Windows PowerShell.
     let text = format!("\u{feff}{}", String::from_utf8_lossy(&generated.stdout));
     let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&file, bytes).expect("a file");

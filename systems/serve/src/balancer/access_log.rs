@@ -24,7 +24,8 @@ use std::time::Duration;
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The interval between warnings about dropped lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the program waits at exit for the last lines to be written. A stalled reader does not receive them.
+/// How long the program waits at exit for the last lines to be written. If the reader of the log is stalled, these lines are
+/// lost.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(1);
 
 type Sink = dyn Fn(&[u8]) + Send + Sync;
@@ -43,7 +44,7 @@ struct Writer {
     queue: Arc<Queue>,
     /// Held here until the thread starts and takes it.
     output: Option<Output>,
-    /// Disconnected when its thread has ended.
+    /// This channel is disconnected when the writer thread has ended.
     ended: Option<Receiver<()>>,
 }
 
@@ -70,7 +71,7 @@ pub(super) fn container_sink() -> Result<LogSink, ExitError> {
         .map_err(|error| ExitError::machine(format!("cannot duplicate standard error: {error}")))
 }
 
-/// Returns the sink that warnings call `name`, and opens its output if the sink does not exist yet.
+/// Returns the sink named `name`, and opens its output if the sink does not exist yet. The name appears in warnings.
 fn register(name: &str, open: impl FnOnce() -> io::Result<Output>) -> io::Result<LogSink> {
     let mut writers = lock(&WRITERS);
     writers.all.retain(|writer| writer.sink.strong_count() > 0);
@@ -116,7 +117,7 @@ impl Writer {
         self.ended = Some(ended);
         let queue = self.queue.clone();
         let write = move || {
-            // Dropped with the thread.
+            // This sender is dropped when the thread ends, which disconnects `ended`.
             let _alive = alive;
             while let Some(lines) = queue.next() {
                 output.write(&lines, &queue);
@@ -299,7 +300,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn lines_are_written_to_the_end_and_a_name_has_one_sink() {
+    fn finish_flushes_all_lines_and_the_same_name_returns_the_same_sink() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("access.log");
         let name = path.display().to_string();

@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between rounds. A container that was being created when the balancer was killed appears a moment later.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often containers and networks are listed before the sweep gives up on those that remain.
+/// The number of times that containers and networks are listed before the sweep gives up on those that remain.
 const ROUNDS_MAX: usize = 25;
 
 /// Containers that appear after this many rounds belong to a balancer that is running.
@@ -41,8 +41,8 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Removes every container and every network that has the label, and returns their numbers. A failure does not keep the
-    /// others from being removed.
+    /// Removes every container and every network that has the label, and returns how many of each were removed. If one
+    /// removal fails, the other objects are still removed.
     ///
     /// # Errors
     /// Status 3 when there is no engine, or when a container or network remains.
@@ -57,7 +57,7 @@ impl Sweep {
         Ok((containers?, networks?))
     }
 
-    /// Deletes the objects that appear in `list` during the first `open_rounds` rounds, and returns their number.
+    /// Deletes the objects that appear in `list` during the first `open_rounds` rounds, and returns how many there were.
     ///
     /// The engine answers 409 while a container is already being removed, and refuses to remove a network that such a container
     /// is still attached to. A refusal therefore counts only if the object is still there in the last round.
@@ -139,9 +139,9 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::os::unix::net::UnixListener;
 
-    /// Sweeps a mock engine with the containers `a1`, `a2` and the network `b1`. Each object is refused with 409 as many times
-    /// as `refusals` says. When `b1` is gone, another balancer creates the network `b2`. Returns the outcome and the objects
-    /// that remain.
+    /// Sweeps a mock engine with the containers `a1`, `a2` and the network `b1`. `refusals` gives, for each object, the
+    /// number of DELETE requests that fail with 409. When `b1` is gone, another balancer creates the network `b2`. Returns
+    /// the outcome and the objects that remain.
     fn sweep(refusals: [usize; 3]) -> (Result<(usize, usize), ExitError>, Vec<&'static str>) {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("engine");

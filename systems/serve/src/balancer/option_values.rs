@@ -12,10 +12,10 @@ pub(super) const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// Shorter intervals would keep replicas and name servers busy with checks and lookups.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// Hardly any request fits into fewer bytes.
+/// The lowest value of `--head-max`. Hardly any request head is smaller.
 const HEAD_MIN: usize = 64;
 
-/// Reads a duration for which 0 means no time at all.
+/// Reads a duration for which 0 means no delay.
 pub(super) fn delay(text: &str) -> Result<Duration, String> {
     values::span(text).map(|span| span.min(NEVER))
 }
@@ -25,7 +25,7 @@ pub(super) fn timeout(text: &str) -> Result<Duration, String> {
     delay(text).map(|span| if span.is_zero() { NEVER } else { span })
 }
 
-/// Reads a duration that cannot be 0.
+/// Reads a duration of at least `INTERVAL_MIN`.
 pub(super) fn interval(text: &str) -> Result<Duration, String> {
     match delay(text)? {
         span if span < INTERVAL_MIN => Err(format!("it must be at least {INTERVAL_MIN:?}")),

@@ -99,13 +99,13 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub(super) admin_listen: IpAddr,
-    /// File of bearer tokens, one per line, that authorize other machines to change the balancer, such as adding and
-    /// removing replicas. Proxied requests never need a token
+    /// File of bearer tokens, one per line. Clients on other machines must send one of them to change the balancer, for
+    /// example to add or remove replicas. Proxied requests never need a token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub(super) auth_file: Option<PathBuf>,
-    /// Trusted proxies in front of the balancer, by address, name or network (10.0.0.0/8). Their headers about the
-    /// client, protocol and host (X-Forwarded-..., Forwarded, Via) are passed to replicas; those from other senders are
-    /// replaced
+    /// Trusted proxies in front of the balancer, by address, name or network (10.0.0.0/8). Forwarding headers
+    /// (X-Forwarded-..., Forwarded, Via) from these proxies are passed to replicas. Forwarding headers from any other sender
+    /// are replaced
     #[arg(long, env = "RINGWISE_TRUSTED_PROXY", value_name = "CIDR", value_delimiter = ',',
           value_parser = network)]
     pub(super) trusted_proxy: Vec<Network>,
@@ -122,18 +122,19 @@ pub(super) struct Serve {
     /// Which hash functions --ring slots512 uses: 0, 1 or 2
     #[arg(long, env = "RINGWISE_SLOTS512_PAIR", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..3))]
     pub(super) slots512_pair: u8,
-    /// Maximum load of a replica, as a multiple of the mean; further requests go to other replicas, whatever their key.
-    /// 0 for no limit [default: 0 with --key client-ip or header:NAME, otherwise 1.25]
+    /// Maximum load of a replica, as a multiple of the mean load. Further requests go to other replicas, regardless of their
+    /// key. 0 for no limit [default: 0 with --key client-ip or header:NAME, otherwise 1.25]
     #[arg(long, env = "RINGWISE_LOAD_FACTOR", value_parser = factor)]
     pub(super) load_factor: Option<u32>,
     /// Initial number of replicas, up to 1024
     #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
     pub(super) replicas: usize,
-    /// Maximum number of requests in flight to one replica. Each core gets an equal part, at least 1, and queues
-    /// further requests
+    /// Maximum number of requests in flight to one replica. The limit is divided equally among the cores, so it must be at
+    /// least the number of cores. Further requests are queued
     #[arg(long, env = "RINGWISE_REPLICA_MAX", default_value_t = 256, value_name = "COUNT")]
     pub(super) replica_max: u32,
-    /// Maximum number of replicas that start at once, and that stop at once. A shutdown stops all replicas together
+    /// Maximum number of replicas that are started at the same time. The same limit applies to stopping replicas, except at
+    /// shutdown, which stops all replicas together
     #[arg(long, env = "RINGWISE_START_BATCH", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) start_batch: u16,
     #[command(flatten)]
@@ -162,7 +163,7 @@ pub(super) struct ReplicaOptions {
     /// Range of ports to assign to replicas
     #[arg(long, env = "RINGWISE_REPLICA_PORTS", default_value = "20000-29999", value_parser = ports)]
     pub(super) replica_ports: (u16, u16),
-    /// Address of an externally managed replica. Each address that a host name resolves to is a replica. Repeatable
+    /// Address of an externally managed replica. If a host name resolves to several addresses, each one is a replica. Repeatable
     #[arg(long, env = "RINGWISE_REPLICA_ADDRESS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) replica_address: Vec<String>,
     /// Interval at which host names in --replica-address are resolved again; at least 10ms
@@ -201,24 +202,24 @@ pub(super) struct HealthOptions {
     /// Interval between health checks; at least 10ms
     #[arg(long, alias = "heartbeat-interval", env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = interval)]
     pub(super) health_interval: Duration,
-    /// Timeout of a health check; at least 10ms [default: --health-interval, but at least 3s except for demo replicas]
+    /// Timeout of a health check; at least 10ms. For the built-in demo replicas, the default is always --health-interval
+    /// [default: 3s, or --health-interval if that is longer]
     #[arg(long, env = "RINGWISE_HEALTH_TIMEOUT", value_parser = interval)]
     pub(super) health_timeout: Option<Duration>,
-    /// Time that a process or container may stay unhealthy before it is restarted; 0 for never [default:
-    /// --response-timeout, but at least 60s; 1s for demo replicas]
+    /// Time that a process or container may stay unhealthy before it is restarted; 0 for never. For the built-in demo
+    /// replicas, the default is 1s [default: 60s, or --response-timeout if that is longer]
     #[arg(long, env = "RINGWISE_RESTART_AFTER", value_parser = timeout)]
     pub(super) restart_after: Option<Duration>,
-    /// Consecutive failed health checks after which a replica is unhealthy and gets no new requests
+    /// Number of consecutive failed health checks after which a replica is unhealthy and gets no new requests
     #[arg(long, env = "RINGWISE_MAX_FAIL", default_value_t = 2, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) max_fail: u32,
-    /// Consecutive connection failures on one core after which a replica is temporarily ejected; 0 for never
+    /// Temporarily eject a replica after this many consecutive connection failures, counted per core; 0 for never
     #[arg(long, env = "RINGWISE_EJECT_AFTER", default_value_t = 5, value_name = "COUNT")]
     pub(super) eject_after: u32,
-    /// Consecutive responses with status 500 or higher on one core after which a replica is temporarily ejected; 0 for
-    /// never
+    /// Temporarily eject a replica after this many consecutive responses with status 500 or higher, counted per core; 0 for never
     #[arg(long, env = "RINGWISE_EJECT_AFTER_5XX", default_value_t = 0, value_name = "COUNT")]
     pub(super) eject_after_5xx: u32,
-    /// Duration of a replica's first ejection; at least 10ms. The nth ejection lasts n times as long, up to 30 times
+    /// Duration of a replica's first ejection; at least 10ms. The nth ejection lasts n times this duration, with n capped at 30
     #[arg(long, env = "RINGWISE_EJECT_TIME", default_value = "10s", value_parser = interval)]
     pub(super) eject_time: Duration,
 }
@@ -242,7 +243,7 @@ pub(super) struct TimeoutOptions {
     #[arg(long, env = "RINGWISE_IDLE_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) idle_timeout: Duration,
     /// Maximum time that a request is queued while its replica is at --replica-max, or while all replicas are busy or
-    /// starting; with 0, such a request gets status 503 immediately
+    /// starting. With 0, such a request gets status 503 immediately
     #[arg(long, env = "RINGWISE_QUEUE_TIMEOUT", default_value = "30s", value_parser = delay)]
     pub(super) queue_timeout: Duration,
     /// Time that a new replica gets to become healthy; at least 10ms [default: 60s with your own command or image,
@@ -274,8 +275,8 @@ pub(super) struct HeaderOptions {
     /// Add the Via header to requests and responses
     #[arg(long, env = "RINGWISE_VIA", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) via: bool,
-    /// Maximum size of a request head including its URL, from 64 bytes to 64kb; a larger one gets status 431, or 414
-    /// if the URL alone is too long
+    /// Maximum size of a request head including its URL, from 64 bytes to 64kb. A larger head gets status 431, or 414 if the
+    /// URL alone is too long
     #[arg(long, env = "RINGWISE_HEAD_MAX", default_value = "16kb", value_name = "BYTES", value_parser = head_size)]
     pub(super) head_max: usize,
     /// Maximum number of request headers, from 1 to 1024; a request with more gets status 431

@@ -2,7 +2,7 @@
 //! current configuration file.
 //!
 //! Most settings change immediately. Settings that belong to sockets, threads or the way replicas are started keep their
-//! values, and each of those that the file changes is reported as held back.
+//! values. If the file changes such a setting, a warning reports that the change is held back.
 
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use crate::logs;
@@ -65,7 +65,7 @@ impl Reloader {
         config.needs_restart = held_back;
         // This comes last, because it opens a file.
         config.access_log = args.access_log()?;
-        // These addresses stay if the next reload asks for another driver.
+        // Remember these addresses, so that they stay in use if the next reload selects another driver.
         first.replica.replica_address = args.replica.replica_address;
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);

@@ -29,7 +29,8 @@ const HEALTHY: (u16, u16) = (200, 399);
 /// The shortest default timeout of an application's health check. A health page may query a database.
 const HEALTH_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-/// The default of `--restart-after` for demo replicas. They have no slow requests, so an unhealthy one hangs.
+/// The default of `--restart-after` for demo replicas. They have no slow requests, so a demo replica that fails its health
+/// checks is hung rather than busy.
 const DEMO_RESTART_AFTER: Duration = Duration::from_secs(1);
 
 /// The part of a shutdown that is left after the stop timeout, for SIGKILL and for removing containers.
@@ -38,8 +39,8 @@ const KILL_TIME: Duration = Duration::from_secs(2);
 /// The default start timeouts of a demo replica and of an application, which may have much to load.
 const START_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
-/// The prefix of the variables that set Ringwise options. Replicas do not inherit them, because a replica may be a
-/// Ringwise program itself.
+/// The prefix of the environment variables that set Ringwise options. Replicas do not inherit them, because a replica may be
+/// a Ringwise program itself.
 const OWN_VARIABLES: &str = "RINGWISE_";
 
 impl DriverName {
@@ -92,7 +93,7 @@ impl Serve {
         }
     }
 
-    /// Returns the replica addresses, skipping the empty string that an empty list or variable is parsed as.
+    /// Returns the replica addresses. An empty list or environment variable is parsed as one empty string, which is skipped.
     pub(super) fn addresses(&self) -> impl Iterator<Item = &str> {
         self.replica.replica_address.iter().map(String::as_str).filter(|text| !text.is_empty())
     }
@@ -216,7 +217,7 @@ impl Serve {
         }
     }
 
-    /// Refuses a number of replicas that the ring, the ports or the balancer have no room for.
+    /// Checks that the number of replicas fits the ring, the port range and the balancer's own limit.
     fn check_replica_count(&self, driver: &Driver) -> Result<(), ExitError> {
         let (option, count) = match driver {
             Driver::Static(addresses) => ("--replica-address", addresses.len()),
@@ -283,7 +284,8 @@ impl Serve {
         config.host_names = self.common.host_names();
         config.key = self.key.clone();
         config.algorithm = self.algorithm();
-        // A load limit would move a client with several open requests away from its session.
+        // If the key identifies a client, a load limit could send some of its concurrent requests to a replica that does not
+        // hold its session.
         let default_factor = if self.key.identifies_client() { 0 } else { config.load_factor };
         config.load_factor = self.load_factor.unwrap_or(default_factor);
         config.replicas = self.replicas;

@@ -3,8 +3,8 @@
 mod allocator;
 
 fn main() -> ! {
-    // While value sizes change, resident memory exceeds the data by what is freed in this time. A shorter delay would
-    // cost a steady server more page faults, because its buffers would be returned too.
+    // Freed pages stay resident for this delay, so resident memory exceeds the size of the data while value sizes change. A
+    // shorter delay would cause more page faults under steady load, because the pages of buffers would be returned too.
     allocator::set_purge_delay_ms(25);
     serve::dht::main()
 }

@@ -113,7 +113,8 @@ struct Up {
     /// Number of units that get their own port
     #[arg(long, env = "RINGWISE_UNIT_PORTS", default_value_t = 256)]
     unit_ports: usize,
-    /// The units and links, as a tree or a graph [default: topology.json, if there is one and no --family]
+    /// File that describes the units and links, as a tree or a graph [default: topology.json, if it exists and neither
+    /// --family nor --units is given]
     #[arg(long, env = "RINGWISE_TOPOLOGY", value_name = "FILE.json", conflicts_with = "family")]
     topology: Option<PathBuf>,
     /// File that sets max_cpu, task_time and rebalance_interval [default: config.json, if there is one]
@@ -130,10 +131,12 @@ struct Up {
     /// Other origins whose pages may start waves and read responses (CORS)
     #[arg(long, env = "RINGWISE_ORIGINS", value_delimiter = ',', default_value = "http://localhost:3000")]
     origins: Vec<String>,
-    /// Hosts, by name or address, to which results of waves may be sent; local clients may always name this machine
+    /// Hosts, by name or address, to which results of waves may be sent. Local clients may always have results sent to this
+    /// machine
     #[arg(long, env = "RINGWISE_RECEIVER_HOSTS", value_delimiter = ',', value_name = "HOST,…")]
     receiver_hosts: Vec<String>,
-    /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN, or as a browser's password
+    /// File of tokens, one per line. Clients must send one of them, either as Authorization: Bearer TOKEN or as the password
+    /// in a browser's login prompt
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
     /// Time after which a wave continues without a neighbour that does not respond

@@ -43,7 +43,7 @@ pub struct Options {
     /// Use the nodes in this file instead of one server: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}
     #[arg(long, value_name = "FILE.json", conflicts_with_all = ["host", "port"])]
     nodes: Option<PathBuf>,
-    /// How keys are assigned to nodes
+    /// Rule that selects which of the n nodes in --nodes stores a key
     #[arg(long, default_value = "md5-mod", requires = "nodes", value_parser = values::one_of(PLACEMENTS))]
     placement: Rule,
     /// Credentials file in the server's format; the client authenticates with the first entry

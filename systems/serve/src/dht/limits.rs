@@ -28,15 +28,15 @@ pub struct LimitOptions {
     #[arg(long, env = "RINGWISE_MAX_MEMORY_POLICY", default_value = "noeviction", value_name = "POLICY",
           value_parser = policy)]
     pub max_memory_policy: EvictionPolicy,
-    /// Memory limit for the unread replies of all clients together: a size, a percentage of --max-memory such as 5%, or
-    /// 0 for no limit. Near the limit, the server stops reading requests from the clients with the most unread replies
-    /// until they catch up, and disconnects those that then read nothing for 10 s
+    /// Memory limit for the unread replies of all clients together: a size, a percentage of --max-memory such as 5%, or 0
+    /// for no limit. Near the limit, the server pauses the clients with the most unread replies: it reads no requests from
+    /// them until they catch up. A paused client that reads nothing for 10 s is disconnected
     #[arg(long, alias = "maxmemory-clients", env = "RINGWISE_MAX_MEMORY_CLIENTS", value_name = "BYTES|PERCENT",
           default_value = "256mb", value_parser = share)]
     pub max_memory_clients: MemoryShare,
-    /// Limits on one client's unread replies, by class (normal, replica for other nodes, pubsub). At HARD a client is
-    /// paused, and disconnected if it reads nothing for 10 s. It is also disconnected if it stays above SOFT for more than
-    /// SECONDS; 0 for no limit
+    /// Limits on one client's unread replies, for each CLASS of client: normal, replica (other nodes) or pubsub. A client
+    /// that reaches HARD is paused, and is disconnected if it then reads nothing for 10 s. A client that stays above SOFT
+    /// for more than SECONDS is also disconnected. A size of 0 means no limit
     #[arg(long, env = "RINGWISE_CLIENT_OUTPUT_BUFFER_LIMIT", value_name = "CLASS HARD SOFT SECONDS",
           default_value = "normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60", value_parser = output)]
     pub client_output_buffer_limit: OutputLimits,
@@ -53,27 +53,27 @@ pub struct LimitOptions {
     /// cores. Pipelines are then much slower
     #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
     pub strict_pipelines: bool,
-    /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most
-    /// once a minute, unless they occurred because the machine was running something else
+    /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most once a
+    /// minute, unless they occurred because the CPU was running another process
     #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = crate::values::span)]
     pub stall_threshold: Duration,
     /// Which acknowledged writes survive a crash (a kill or a power failure); batch and sync require --data [default:
     /// batch with --data, otherwise memory]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
     pub durability: Option<Durability>,
-    /// Size of a write-ahead log segment. Two are created at the first start
+    /// Size of a write-ahead log segment. Two segments are created at the first start-up
     #[arg(long, env = "RINGWISE_LOG_SEGMENT", default_value = "32mb", value_name = "BYTES", value_parser = segment)]
     pub log_segment: u64,
-    /// Start a snapshot when the log has grown, since the last snapshot, by both this size and the size of that
-    /// snapshot. The log before the snapshot is then deleted. A smaller value shortens start-up but rewrites all keys
-    /// more often; 0 for never
+    /// Write a new snapshot once this much has been logged since the last one, and then delete the older log. If the last
+    /// snapshot is larger than this value, its size is the threshold instead. A smaller value shortens start-up but rewrites
+    /// all keys more often. 0 disables automatic snapshots
     #[arg(long, env = "RINGWISE_SNAPSHOT_AFTER", default_value = "256mb", value_name = "BYTES", value_parser = bytes)]
     pub snapshot_after: u64,
     /// Record disk operations in this file, for power failure tests
     #[arg(long, hide = true, value_name = "FILE")]
     pub log_calls: Option<PathBuf>,
-    /// Credentials that clients must authenticate with. Each line is user:password, or only a password for the default
-    /// user
+    /// File of credentials that clients must authenticate with. Each line is user:password, or only a password for the
+    /// default user
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub auth_file: Option<PathBuf>,
     /// The default user's password. Meant for configuration files, because other users can read a command line
@@ -82,8 +82,8 @@ pub struct LimitOptions {
     /// Which ports are advertised to cluster clients: each core's own port, or the node's shared port
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE", default_value = "core", value_parser = one_of(ANNOUNCED))]
     pub cluster_announce: Announce,
-    /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address, or if
-    /// that is a wildcard, the address that the client connected to]
+    /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address; for a
+    /// wildcard such as 0.0.0.0, the address that the client connected to]
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_IP", value_name = "HOST", value_parser = crate::values::host)]
     pub cluster_announce_ip: Option<IpAddr>,
 }

@@ -26,14 +26,16 @@ enum RespPort {
 
 #[derive(Args)]
 pub(super) struct PortOptions {
-    /// Port for Redis clients (RESP); 0 picks a free port, shown in the READY line. `none` requires --unixsocket, and
-    /// opens no TCP port except a given --frame-port or --metrics-port [default: 6379, or the port in --nodes]
+    /// Port for Redis clients (RESP); 0 picks a free port, shown in the READY line. With `none`, Redis clients can connect
+    /// only through --unixsocket, which is then required. `none` also turns off all other TCP ports, unless you set
+    /// --frame-port or --metrics-port explicitly [default: 6379, or the port in --nodes]
     #[arg(long, env = "RINGWISE_PORT", value_name = "PORT", value_parser = resp_port)]
     port: Option<RespPort>,
     /// Port for the framed text protocol [default: 5050, or a free port with --port 0]
     #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
     pub(super) frame_port: Option<u16>,
-    /// First per-core port; further cores use consecutive ports [default: 7000, or free ports with --port 0]
+    /// Port of the first core, for Redis cluster clients; further cores use consecutive ports [default: 7000, or free ports
+    /// with --port 0]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
     core_port: Option<u16>,
     /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0]
@@ -57,7 +59,7 @@ impl PortOptions {
         self.port != Some(RespPort::None)
     }
 
-    /// Binds the TCP ports, of which `core_count` are the cores' own.
+    /// Binds the TCP ports. `core_count` is the number of per-core ports.
     pub(super) fn bind(
         &self,
         ports: &Ports,
@@ -87,7 +89,8 @@ impl PortOptions {
         let resp = bind("resp", this.map_or(Ok(given), |this| this.resp_port(given))?.unwrap_or(PORT))?;
         let listed_frame_port = this.map(|this| this.node().frame.port());
         let frame = bind("frame", self.frame_port.or(listed_frame_port).unwrap_or(default(FRAME_PORT)))?;
-        // The nodes of a Redis cluster are often configured with ports from 7000 on.
+        // Redis cluster nodes often use ports from 7000 on, so the RESP port may collide with the default core ports. The
+        // cores then use free ports.
         let overlaps = resp.port().checked_sub(CORE_PORT).is_some_and(|core| usize::from(core) < core_count);
         let core_port = self.core_port.unwrap_or(if overlaps { 0 } else { default(CORE_PORT) });
         let cores = ports.bind_each("core", listen, core_port, core_count, guard)?;
@@ -97,7 +100,7 @@ impl PortOptions {
 }
 
 impl Listeners {
-    /// Creates the Unix socket, if the options name one. Its clients are served like those of the RESP port.
+    /// Creates the Unix socket, if the options name one. It serves clients in the same way as the RESP port.
     pub(super) fn add_unix_socket(
         &mut self,
         options: &RedisOptions,

@@ -1,8 +1,8 @@
 //! Answers Redis clients and logs the progress while `dht serve` loads its data directory.
 //!
-//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and the others
-//! fail with `LOADING`. The server does not learn of a connection's user, protocol, database or transaction, so a
-//! connection that has set one of these is closed when the data is loaded, and its client reconnects.
+//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and the others fail
+//! with `LOADING`. A connection's user, protocol version, database and transaction are not handed over to the server. A
+//! connection that has set any of these is therefore closed when loading ends, and its client reconnects.
 
 use crate::logs::{self, Level};
 use dht::Config;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use wire::Outcome;
 use wire::resp::{Limits, Reader, Version, Writer, integer};
 
-/// The time between two lines of progress in the log.
+/// The interval between progress messages in the log.
 const LOG_EVERY: Duration = Duration::from_secs(3);
 
 /// The longest request that is parsed, in bytes. A longer one gets `LOADING`, and its connection is closed.
@@ -32,7 +32,7 @@ pub(super) struct Loading {
     users: Users,
     databases: i64,
     loaded_bytes: u64,
-    /// The time since the start at which the next line of progress is due.
+    /// When the next progress message is due, measured from the start of loading.
     log_at: Duration,
 }
 

@@ -2,9 +2,8 @@
 //! `{"0": {"ip": "127.0.0.1", "port": 5050}, "1": {"ip": "127.0.0.1", "port": 5051}}`.
 //!
 //! `"port"` is the port for framed text. A node may also have `"resp"`, its RESP port, to which other nodes redirect
-//! clients, and `"cores"`, its number of cores (default 1). Other nodes rely on both with `ring` placement; with
-//! `md5-mod` neither matters. Validation is strict, because a slightly wrong list would misplace keys without any
-//! error.
+//! clients, and `"cores"`, its number of cores (default 1). With `ring` placement, other nodes rely on both fields. With
+//! `md5-mod`, they use neither. Validation is strict, because a slightly wrong list would misplace keys without any error.
 
 use dht::nodes::{NODES_MAX, Node, Rule};
 use reactor::ExitError;

@@ -1,4 +1,4 @@
-//! Options of `dht serve` that have the names of Redis's settings, and those that only a redis.conf sets.
+//! Options of `dht serve` that are named after Redis settings, and hidden options that only a redis.conf sets.
 
 use crate::logs::{self, Level};
 use clap::{Args, value_parser};
@@ -23,7 +23,7 @@ pub(super) struct RedisOptions {
     #[arg(long, env = "RINGWISE_DATABASES", default_value_t = Limits::default().databases, value_name = "COUNT",
           value_parser = value_parser!(u8).range(1..=i64::from(Limits::default().databases)))]
     databases: u8,
-    /// Commands that take at least this long enter the SLOWLOG; -1 for none
+    /// Commands that take at least this long are recorded in the SLOWLOG; -1 disables it
     #[arg(long, env = "RINGWISE_SLOWLOG_LOG_SLOWER_THAN", default_value_t = Limits::default().slow_us,
           value_name = "MICROSECONDS", allow_negative_numbers = true)]
     slowlog_log_slower_than: i64,
@@ -31,7 +31,7 @@ pub(super) struct RedisOptions {
     #[arg(long, env = "RINGWISE_SLOWLOG_MAX_LEN", default_value_t = Limits::default().slow_max, value_name = "COUNT",
           value_parser = value_parser!(u32).range(..=65_536))]
     slowlog_max_len: u32,
-    /// Events that take at least this long are sampled for LATENCY; 0 for none
+    /// Events that take at least this long are recorded for the LATENCY command; 0 disables recording
     #[arg(
         long,
         env = "RINGWISE_LATENCY_MONITOR_THRESHOLD",
@@ -77,7 +77,7 @@ impl RedisOptions {
         Ok(())
     }
 
-    /// Logs each file that Redis would have loaded from the data directory or with the redis.conf.
+    /// Logs a warning for each Redis data file that exists in the data directory or at a path that the redis.conf implies.
     pub(super) fn warn_of_redis_files(&self, data: Option<&Path>) {
         let configured = self.redis_files.iter().flat_map(|lines| lines.lines()).map(PathBuf::from);
         let usual = data.into_iter().flat_map(|data| DEFAULT_FILES.map(|name| data.join(name)));

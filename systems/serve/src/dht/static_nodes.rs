@@ -20,15 +20,16 @@ pub struct Options {
     /// "resp", its RESP port, and "cores", its number of cores (default 1)
     #[arg(long, env = "RINGWISE_NODES", value_name = "FILE.json")]
     nodes: Option<PathBuf>,
-    /// This node's ID in --nodes. Without it, the node that matches --listen and --frame-port
+    /// This node's ID in --nodes. By default, the server uses the entry whose address matches --listen and --frame-port
     #[arg(long, env = "RINGWISE_ID", value_name = "N", requires = "nodes")]
     id: Option<u16>,
-    /// How keys are assigned to nodes
+    /// Rule that selects which of the n nodes in --nodes stores a key. Use ring with Redis clients. md5-mod is only for
+    /// clients that compute the node themselves, such as `dht client --nodes`
     #[arg(long, env = "RINGWISE_PLACEMENT", default_value = "md5-mod", requires = "nodes",
           value_parser = one_of(PLACEMENTS))]
     placement: Rule,
-    /// Also read commands for the whole table from standard input, like `dht client`. The server stops at the end of
-    /// the input
+    /// Also read commands from standard input, like `dht client`, and send each to the node that stores its key. The server
+    /// stops at the end of the input
     #[arg(long, env = "RINGWISE_PROMPT")]
     pub prompt: bool,
 }

@@ -1,4 +1,4 @@
-//! The finding of `doctor` about functions: whether a task runs, and which sandbox restrictions are available.
+//! The `doctor` check for functions. It reports whether a task runs, and which sandbox restrictions are available.
 
 use super::trial;
 use super::worker::{Python, Worker, check_python};

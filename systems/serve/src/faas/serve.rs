@@ -45,8 +45,8 @@ pub struct Serve {
     compatibility: CompatibilityOptions,
     #[command(flatten)]
     limits: LimitOptions,
-    /// Python interpreter of local workers, 3.8 or newer. Functions pickled by value need the version that pickled them
-    /// [default: python3]
+    /// Python interpreter of local workers, 3.8 or newer. A function that is pickled by value must run on the Python version
+    /// that pickled it [default: python3]
     #[arg(long, env = "RINGWISE_PYTHON", value_name = "PROGRAM")]
     python: Option<String>,
     /// Directories that local workers search for modules, before those in PYTHONPATH. For several, repeat the option or
@@ -57,14 +57,15 @@ pub struct Serve {
     /// with commas
     #[arg(long, env = "RINGWISE_PRELOAD", value_delimiter = ',', value_name = "MODULE")]
     preload: Vec<String>,
-    /// Directories that functions on local workers may read, and otherwise could not. For several, repeat the option or
-    /// separate them with colons
+    /// Give functions on local workers read access to this directory, for when the sandbox would otherwise block it. For
+    /// several directories, repeat the option or separate them with colons
     #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
     /// Let functions of local workers use the network
     #[arg(long, env = "RINGWISE_ALLOW_NETWORK")]
     allow_network: bool,
-    /// Let local workers run functions even if these could read the tokens, or all files
+    /// Let local workers run functions even if the sandbox cannot stop them from reading the token file (--auth-file) or any
+    /// other file. By default, workers refuse to run functions in that case
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
     /// Additional command-line arguments for local workers: "--slot-memory-mib 8192 --slot-cpu 1h". Repeatable
@@ -105,19 +106,19 @@ struct LimitOptions {
     /// Maximum number of queued and running tasks; further tasks get status 429
     #[arg(long, env = "RINGWISE_TASKS_MAX", default_value_t = 2_000_000, value_name = "COUNT")]
     tasks_max: usize,
-    /// Maximum total size of queued and running tasks; further tasks get status 429. Results have a separate limit of
-    /// the same size, at which fetched results are evicted first
+    /// Maximum total size of queued and running tasks; further tasks get status 429. Results have a separate limit of the
+    /// same size. When it is reached, results that were already fetched are evicted first
     #[arg(long, env = "RINGWISE_BYTES_MAX", default_value = "4gb", value_name = "BYTES", value_parser = values::size)]
     bytes_max: usize,
-    /// Maximum size of one large argument or result (these are transferred separately from their task), up to half of
-    /// --data-bytes-max; a larger one gets status 413
+    /// Maximum size of one large argument or result, which is transferred separately from its task. Exceeding it gives
+    /// status 413. The limit is at most half of --data-bytes-max
     #[arg(long, env = "RINGWISE_DATA_MAX", default_value = "256mb", value_name = "BYTES", value_parser = values::size)]
     data_max: usize,
-    /// Maximum total size of large arguments and results. At the limit, those that no task needs are evicted; if there
-    /// are none, requests get status 429
+    /// Maximum total size of large arguments and results. At the limit, data that no task needs is evicted. If nothing can
+    /// be evicted, requests get status 429
     #[arg(long, env = "RINGWISE_DATA_BYTES_MAX", default_value = "4gb", value_name = "BYTES", value_parser = values::size)]
     data_bytes_max: usize,
-    /// Memory limit for large arguments and results. The rest are written to files, except with --store memory
+    /// Memory limit for large arguments and results. Data beyond the limit is written to files, except with --store memory
     #[arg(long, env = "RINGWISE_DATA_MEMORY_MAX", default_value = "128mb", value_name = "BYTES", value_parser = values::size)]
     data_memory_max: usize,
     /// Maximum number of functions. At the limit, the least recently used are evicted; if all are in use, requests get
@@ -130,13 +131,13 @@ struct LimitOptions {
     /// How long a result is kept, counted from the end of its task or the last start of the service
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
-    /// Maximum number of stored results. At the limit, the oldest are evicted, fetched results first
+    /// Maximum number of stored results. At the limit, the oldest are evicted, starting with results that were already fetched
     #[arg(long, env = "RINGWISE_RESULTS_MAX", default_value_t = 1_000_000, value_name = "COUNT")]
     results_max: usize,
     /// Time limit for a task that does not set its own ("timeout_s")
     #[arg(long, env = "RINGWISE_TASK_TIMEOUT", default_value = "60s", value_parser = values::span)]
     task_timeout: Duration,
-    /// Maximum number of attempts for a task whose worker or slot is lost; after that it fails
+    /// Maximum number of attempts for a task whose worker or slot is lost. After the last attempt, the task fails
     #[arg(long, env = "RINGWISE_MAX_ATTEMPTS", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_attempts: u32,
     /// How long a worker with tasks may be silent before it is considered lost

@@ -1,4 +1,4 @@
-//! Runs one task in a real slot for `doctor`: starts the zygote as a worker does, and plays the worker's side.
+//! Runs one task in a real slot for `doctor`. This module starts the zygote and takes the worker's role in the protocol.
 
 use faas::python;
 use faas::worker::Config;
@@ -14,10 +14,10 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-/// How long each step may take: the start of Python, which imports `--preload`, and the task.
+/// The timeout of each step: starting Python, which includes importing the `--preload` modules, and running the task.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
-/// The most bytes that are read from the slot.
+/// The maximum number of bytes that are read from the slot.
 const RECEIVED_MAX: u64 = 1024 * 1024;
 
 enum Event {
@@ -35,7 +35,7 @@ pub(super) fn run(config: &Config) -> Result<(PythonInfo, Passed), String> {
     let errors = Path::new(&*config.directory).join("errors");
     let (mut child, events) = start(config, &errors).map_err(|error| error.to_string())?;
     let outcome = drive_zygote(config, &mut child, &events);
-    // The kernel ends a slot with its zygote.
+    // The kernel kills the slot when its zygote dies.
     let _ = child.kill();
     let _ = child.wait();
     let errors = std::fs::read_to_string(errors).unwrap_or_default();
@@ -67,7 +67,7 @@ fn start(config: &Config, errors: &Path) -> io::Result<(Child, Receiver<Event>)>
     thread::spawn(move || {
         let (mut slot, _) = listener.accept().ok()?;
         from_slot.send(Event::SlotConnected).ok()?;
-        // A slot ends with its input. After an I/O error, `trial::check` reports what is missing.
+        // A slot exits when its input is closed. After an I/O error, `trial::check` reports what is missing.
         let _ = slot.write_all(&trial::request()).and_then(|()| slot.shutdown(Shutdown::Write));
         let mut received = Vec::new();
         let _ = slot.take(RECEIVED_MAX).read_to_end(&mut received);

@@ -46,7 +46,7 @@ pub struct Worker {
     /// CPU for the worker process, as the kernel numbers it; slots run on any CPU
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     cores: Option<Cores>,
-    /// File of tokens; the worker authenticates to the service with the first
+    /// File of tokens; the worker authenticates to the service with the first token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
     /// Configuration file. It can set any option, by its name without the leading dashes
@@ -69,8 +69,8 @@ pub struct Worker {
 /// The options that choose a worker's Python and its modules.
 #[derive(Args)]
 pub struct Python {
-    /// Python interpreter that runs functions, 3.8 or newer. Functions pickled by value need the version that pickled
-    /// them
+    /// Python interpreter that runs functions, 3.8 or newer. A function that is pickled by value must run on the Python
+    /// version that pickled it
     #[arg(long, env = "RINGWISE_PYTHON", default_value = "python3", value_name = "PROGRAM")]
     python: String,
     /// Modules to import once, before slots are forked. For several, repeat the option or separate them with commas
@@ -100,11 +100,12 @@ struct SandboxLimits {
     /// Limit on a task's printed output, in KiB
     #[arg(long, env = "RINGWISE_SLOT_OUTPUT_KIB", default_value_t = 16 * 1024)]
     slot_output_kib: u64,
-    /// Size of the file cache that keeps large arguments for later tasks, in MiB. It is in the temporary directory
+    /// Size of the file cache that keeps large arguments for later tasks, in MiB. The cache is in the temporary directory
     /// (TMPDIR)
     #[arg(long, env = "RINGWISE_DATA_CACHE_MIB", default_value_t = 4096)]
     data_cache_mib: u64,
-    /// Directories that functions may read. For several, repeat the option or separate them with colons
+    /// Give functions read access to this directory, for when the sandbox would otherwise block it. For several directories,
+    /// repeat the option or separate them with colons
     #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
     /// Let functions use the network
@@ -117,7 +118,8 @@ struct SandboxLimits {
     /// Like --hide, but takes a single path, which may contain colons
     #[arg(long, hide = true, value_name = "PLACE")]
     hide_whole: Vec<PathBuf>,
-    /// Run functions even if they could read the tokens, or all files
+    /// Run functions even if the sandbox cannot stop them from reading the token file (--auth-file) or any other file. By
+    /// default, the worker refuses to run functions in that case
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
     /// First of the 65,536 user IDs for slots, when root starts the worker [default: a range above 1000000000]
@@ -204,8 +206,8 @@ pub fn work(cli: &Worker) -> Result<(), ExitError> {
     let supervisor = ProcessSupervisor::fork(1)?;
     doctor::before_start(1, 0)?;
     check_python(&config)?;
-    // Otherwise each report would preempt the slot that sent it, even if the slot has more tasks. That costs a quarter
-    // of the throughput for short tasks.
+    // Otherwise the worker would wake up for each report and preempt the slot that sent it, even if the slot has more tasks.
+    // That costs a quarter of the throughput for short tasks.
     reactor::wake_without_preempting();
     run(cli, config, supervisor)
 }

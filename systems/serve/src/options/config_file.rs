@@ -121,7 +121,7 @@ fn takes_any_text(arg: &Arg) -> bool {
         && arg.get_possible_values().is_empty()
 }
 
-/// The settings of a TOML file. The error has the name of a setting and a message.
+/// Returns the settings of a TOML file. An error holds the name of the invalid setting and a message.
 fn settings(table: &toml::Table) -> Result<Vec<redis_conf::Setting>, (String, String)> {
     let convert = |(key, value): (&String, &toml::Value)| {
         let name = redis_conf::plain_name(key);
@@ -136,7 +136,7 @@ fn settings(table: &toml::Table) -> Result<Vec<redis_conf::Setting>, (String, St
     table.iter().map(convert).collect()
 }
 
-/// The items of each array, by its name. In [`settings`] they are joined by commas.
+/// Returns the items of each array, keyed by the setting's name. [`settings`] joins the same items with commas.
 fn arrays(table: &toml::Table) -> BTreeMap<String, Vec<String>> {
     let convert = |(key, value): (&String, &toml::Value)| {
         Some((redis_conf::plain_name(key), value.as_array()?.iter().filter_map(as_argument).collect()))
@@ -163,8 +163,8 @@ fn at_line(line: Option<usize>) -> String {
     line.map_or_else(String::new, |line| format!(" (line {line})"))
 }
 
-/// The line of a file that an error is about: that of the first `--option` in the message that the file sets. `names_of` returns
-/// the names under which the file may set an option.
+/// Returns the line of the file that caused an error. It looks for the first `--option` in `message` that the file sets.
+/// `names_of` returns the names under which the file may set an option.
 pub(super) fn line_of_error<'a>(
     file: &Path,
     message: &'a str,

@@ -38,7 +38,7 @@ pub(super) fn line_at(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// The line on which each setting of a file starts, by its plain name. Of a repeated name, the last line counts.
+/// The line on which each setting of a file starts, keyed by its plain name. If a name is repeated, the last line wins.
 pub(super) struct Lines(BTreeMap<String, usize>);
 
 impl Lines {
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn text_in_comments_and_strings_is_no_setting() {
+    fn names_in_comments_and_strings_are_not_settings() {
         let lines = Lines::new("# port = 1\nargs = '''\nport = 2\n'''\n\"Port\" = 3\n[server]\nport = 4\n");
         assert_eq!([lines.of(["port"]), lines.of(["server"]), lines.of(["data"])], [Some(5), Some(6), None]);
         assert_eq!(Lines::new("port 1\n# port 2\n  PORT 3\nhz 10\n").of(["port"]), Some(3));

@@ -1,7 +1,8 @@
 //! Converts Redis's settings, from a redis.conf or a TOML file, into options of `dht`.
 //!
-//! A setting that affects access or persistence takes effect or is refused. All others are ignored and logged, because
-//! every release of Redis and Valkey adds some. Only in a TOML file is an unknown name an error.
+//! A setting that affects access or persistence takes effect or is refused. Other settings without a matching option are
+//! ignored and logged, because every release of Redis and Valkey adds new ones. An unknown name is an error only in a TOML
+//! file.
 
 mod acl;
 mod file;
@@ -63,7 +64,7 @@ const WITHOUT_OPTION: &str = "
     tls-session-cache-timeout tls-session-caching tracking-table-max-keys
     zset-max-listpack-entries zset-max-listpack-value";
 
-/// Settings whose misspelling is refused, because ignoring it would open the server or lose data.
+/// A misspelling of these settings is an error, because ignoring it would leave the server unprotected or lose data.
 const CRITICAL: &[&str] =
     &["appendfsync", "appendonly", "auth-file", "requirepass", "unixsocket", "unixsocketperm"];
 
@@ -150,7 +151,7 @@ pub(super) fn options(
 enum Persistence {
     /// `appendonly yes`, with the corresponding `--durability`.
     Log(&'static str),
-    /// `save` with intervals. The default durability, `batch`, loses less than they would.
+    /// `save` with intervals. The default durability, `batch`, loses less data than periodic snapshots would.
     Snapshots,
     /// `save ""` with `shutdown-on-sigterm save`.
     AtShutdown,
@@ -219,7 +220,7 @@ fn value_of<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str> {
     settings.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }
 
-/// Returns why a setting with this value, in lower case, can neither be applied nor ignored.
+/// Returns an error message if the setting can neither be applied nor safely ignored. `value` is in lower case.
 fn refusal(name: &str, value: &str) -> Option<&'static str> {
     Some(match name {
         "aclfile" if !value.is_empty() => {
@@ -264,8 +265,8 @@ fn is_yes(name: &str, word: &str) -> Result<bool, String> {
     }
 }
 
-/// Returns the address to listen on, and whether `bind` requires further ones. Only further loopback addresses, and
-/// those that a `-` marks as optional, may be left out.
+/// Returns the address to listen on, and whether other required addresses of `bind` are ignored. Addresses with a leading
+/// `-` are optional and are skipped. Several required addresses are accepted only if all are loopback addresses.
 fn address(value: &str) -> Result<(&str, bool), String> {
     let required = value.split([' ', ',']).filter(|one| !one.is_empty() && !one.starts_with('-'));
     let is_loopback =

@@ -61,7 +61,7 @@ impl ClusterNode {
         format!("{}={}/{}{log}", self.id, self.http, self.link.port())
     }
 
-    /// Every address at which other nodes try to link to it.
+    /// Returns every address that other nodes try when they connect to this node's link port.
     pub(super) fn links(&self) -> impl Iterator<Item = (machine::NodeId, SocketAddr)> {
         std::iter::once(&self.link).chain(&self.other_links).map(|at| (machine::NodeId(self.id), *at))
     }

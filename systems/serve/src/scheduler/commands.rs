@@ -34,7 +34,7 @@ pub(super) struct Server {
     /// Address of a node or of the client page
     #[arg(long, env = "RINGWISE_SERVER", default_value = "127.0.0.1:3001", value_name = "ADDR:PORT")]
     server: String,
-    /// File of tokens; the client authenticates with the first
+    /// File of tokens; the client authenticates with the first token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
 }
@@ -63,7 +63,7 @@ pub(super) struct Output {
 pub(super) struct Logs {
     #[command(flatten)]
     server: Server,
-    /// Print what this job has printed so far, instead of the cluster's log
+    /// ID of a job. Its output so far is printed instead of the cluster's log
     id: Option<String>,
     /// Print the output of this attempt of the job [default: the last]
     #[arg(long, value_name = "NUMBER", requires = "id", conflicts_with = "follow")]
@@ -170,14 +170,15 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
     }
 }
 
-/// Returns the reason why a job is waiting, once, when [`SILENT_POLLS`] consecutive polls have found it waiting.
+/// Returns the reason why a job is waiting, but only at the poll that brings `polls_waiting` to [`SILENT_POLLS`]. The reason
+/// is thus reported once per wait.
 fn reason_to_report<'a>(job: &'a Value, polls_waiting: &mut u32) -> Option<&'a str> {
     let why = job["waits"].as_str();
     *polls_waiting = if why.is_some() { *polls_waiting + 1 } else { 0 };
     why.filter(|_| *polls_waiting == SILENT_POLLS)
 }
 
-/// Adds a hint to a connection error that the job still exists and how to wait for it again.
+/// Extends a connection error with a hint: the job still exists, and `scheduler result --wait` resumes waiting for it.
 fn unreachable_error(id: &str, why: ExitError) -> ExitError {
     let sentence =
         format!("{}\nThe job is kept. When a node answers again: scheduler result --wait {id}", why.sentence);
@@ -213,7 +214,7 @@ fn print_output(answer: &Value) -> std::io::Result<()> {
     written
 }
 
-/// Reports on standard error each stream of an answer from which bytes were left out.
+/// Prints a note to standard error for each output stream in the response that was truncated.
 fn report_truncation(answer: &Value) {
     for (field, stream) in [("stdout_left_out", "standard output"), ("stderr_left_out", "standard error")] {
         if let Some(count) = answer[field].as_u64().filter(|count| *count > 0) {

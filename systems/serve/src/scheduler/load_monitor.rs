@@ -8,7 +8,7 @@ use reactor::supervisor::MemoryGroups;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// The sampling interval. It can be long because the leader tracks its own assignments, which keeps idle nodes quiet.
+/// The sampling interval. It can be long because the leader tracks its own assignments. A long interval keeps idle nodes quiet.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Prints samples until standard output is closed.

@@ -28,7 +28,7 @@ pub(super) struct NodeOptions {
     /// ID of this node in --cluster
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
     pub(super) id: u16,
-    /// All nodes: `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs may not
+    /// All nodes of the cluster, as `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs may not
     #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', required = true, value_name = "NODES", value_parser = cluster::parse_node)]
     pub(super) cluster: Vec<ClusterNode>,
     /// File with the secret key by which the nodes of a cluster authenticate each other

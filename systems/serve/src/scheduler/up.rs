@@ -31,19 +31,21 @@ const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 pub(super) struct Up {
     #[command(flatten)]
     common: Common,
-    /// Number of workers. One more node starts as the leader; any of them can be elected later
+    /// Number of workers. One additional node starts as the leader; any of these nodes can be elected later
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
     /// Port for the client page; 0 picks free ports for everything, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value_t = CLIENT_PORT)]
     port: u16,
-    /// The port of the first leader. Workers use consecutive ports from this one plus 2 [default: 3002]
+    /// Port of the initial leader. The first worker uses this port plus 2, and further workers use consecutive ports
+    /// [default: 3002]
     #[arg(long, env = "RINGWISE_NODE_PORT", value_name = "PORT")]
     node_port: Option<u16>,
     /// The port of the event log [default: 3003]
     #[arg(long, env = "RINGWISE_LOG_PORT", value_name = "PORT")]
     log_port: Option<u16>,
-    /// CPUs and memory of each node in turn, as CPU:MIB,…, for nodes of different sizes
+    /// CPUs and memory that each node offers to jobs, as a comma-separated list of CPU:MIB. The list is repeated if there
+    /// are more nodes than entries
     #[arg(long, alias = "rooms", env = "RINGWISE_NODE_RESOURCES", value_delimiter = ',', value_name = "CPU:MIB", value_parser = resources)]
     node_resources: Vec<(f64, u64)>,
     /// Delay before a node that has died is restarted
@@ -162,8 +164,8 @@ impl DataDirectory {
         Ok(path)
     }
 
-    /// Records the members at the first start, and later refuses data from different members, whose quorums would not
-    /// match.
+    /// Records the cluster's members at the first start-up. Later start-ups fail if the members differ, because the old and
+    /// the new quorums would not match.
     fn check_members(&self, nodes: &[ClusterNode]) -> Result<(), ExitError> {
         let path = self.dir.join("members");
         let ids: Vec<String> = nodes.iter().map(ClusterNode::name).collect();

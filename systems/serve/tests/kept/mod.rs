@@ -56,8 +56,8 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn to(server: &Program) -> Self {
         let stream = server.connect("resp");
-        stream.set_nodelay(true).expect("it is a TCP stream");
-        Self { reader: BufReader::new(stream.try_clone().expect("a descriptor is left")), stream }
+        stream.set_nodelay(true).expect("set_nodelay failed");
+        Self { reader: BufReader::new(stream.try_clone().expect("try_clone failed")), stream }
     }
 
     /// Reads one line of a reply. Returns `None` if the server is gone.

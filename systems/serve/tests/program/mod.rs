@@ -100,7 +100,8 @@ pub(crate) fn check_refusal(program: &str, arguments: &[&str], status: i32, word
 /// Returns the kernel's timer for the server's end of a connection: its kind (2 for keep-alive, 0 for none) and the
 /// hundredths of a second until it fires. See Documentation/networking/proc_net_tcp in Linux.
 pub(crate) fn timer_of(client: &TcpStream) -> Option<(u8, u32)> {
-    let port = |at: std::io::Result<SocketAddr>| format!(":{:04X}", at.expect("it is connected").port());
+    let port =
+        |at: std::io::Result<SocketAddr>| format!(":{:04X}", at.expect("the socket is connected").port());
     let ends = [port(client.peer_addr()), port(client.local_addr())];
     let table = std::fs::read_to_string("/proc/net/tcp").expect("this is Linux");
     let mut rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());

@@ -10,7 +10,7 @@ use std::io::{self, BufRead, Read as _, Write};
 
 /// Printed before each interactive input line.
 const PROMPT: &str = "dht> ";
-/// The bytes that a line may have in addition to its key and value.
+/// The number of bytes that a line may have in addition to its key and value.
 const LINE_OVERHEAD: usize = 64;
 
 /// The state of a prompt session.

@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time allowed for one read or write.
 const IO_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bytes of requests that are collected for one write.
+/// The size of the write buffer for requests, in bytes.
 const WRITE_BUFFER: usize = 256 * 1024;
 
 trait Socket: Read + Write {}

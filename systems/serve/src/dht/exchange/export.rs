@@ -1,5 +1,5 @@
-//! `dht export` writes all keys as the commands that set them. An export of a data directory has the keys that a start
-//! would recover. An export of a running server is not a snapshot of one moment.
+//! `dht export` writes all keys as the commands that set them. An export of a data directory has the keys that the server
+//! would recover at start-up. An export of a running server is not a point-in-time snapshot.
 
 mod key_reader;
 mod output;
@@ -20,8 +20,8 @@ use std::path::{Path, PathBuf};
 /// The options of `dht export`.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// The data directory of a stopped server, or HOST, HOST:PORT or the socket path of a running one. From a Redis
-    /// server, strings, hashes and lists are exported
+    /// The data directory of a stopped server, or the address of a running server (HOST, HOST:PORT or a socket path). From a
+    /// Redis server, strings, hashes and lists are exported
     #[arg(value_name = "DIR|HOST")]
     from: String,
     /// ID of the node that wrote the data directory
@@ -77,7 +77,8 @@ fn from_directory(path: &Path, id: u16, output: &mut Output<impl Write>) -> Resu
     write_restored(&restored, output)
 }
 
-/// Writes the keys that have not expired. The expiry of a collection is in its last request, so each key is collected first.
+/// Writes the keys that have not expired. A collection's expiry comes in its last request, so all requests for a key are
+/// buffered before any is written.
 fn write_restored(restored: &Restored, output: &mut Output<impl Write>) -> Result<(), ExitError> {
     let now_ms = now().millis() as i64;
     let (mut database, mut commands) = (0, Vec::new());

@@ -60,12 +60,12 @@ pub struct Options {
 /// Imports the input, and writes a summary to standard error.
 ///
 /// # Errors
-/// Status 5 if the input is unreadable, truncated or damaged; no key has changed then. Also status 5 if the server is
-/// lost, or if anything was left out or refused.
+/// Status 5 if the input is unreadable, truncated or damaged; no key has changed then. Also status 5 if the connection to
+/// the server is lost, or if anything was left out or refused.
 pub fn run(options: &Options) -> Result<(), ExitError> {
     let connect = || Connection::open(&options.to, options.auth_file.as_deref());
     if !options.check {
-        // A wrong address should fail at once. The connection is not kept, because it could time out meanwhile.
+        // A wrong address should fail at once. The connection is not kept, because it could time out while the input is verified.
         drop(connect()?);
     }
     let mut report = Report::default();
@@ -83,7 +83,8 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     target.finish(sent)
 }
 
-/// Opens and verifies the input. If it has commands other than those of an export, also returns their result.
+/// Opens and verifies the input. If the input has commands that are not part of an export, also replays them and returns the
+/// result.
 fn prepare(options: &Options, report: &mut Report) -> Result<(Vec<InputFile>, Option<Replay>), ExitError> {
     let mut files = input::open(&options.file)?;
     let mut has_commands = false;

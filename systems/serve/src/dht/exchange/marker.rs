@@ -1,8 +1,8 @@
 //! The first and the last command of an export.
 //!
-//! A list of commands that is cut between two of them looks complete. So an export announces itself in its first
-//! command, and an import then insists on the last. Both are `ECHO` commands, which any server accepts and which change
-//! nothing, so the file remains valid input for `redis-cli --pipe`.
+//! A file that is truncated between two commands looks complete. An export therefore starts with a begin marker, and an
+//! import that finds this marker also requires the end marker. Both are `ECHO` commands, which any server accepts and which
+//! change nothing, so the file remains valid input for `redis-cli --pipe`.
 
 use dht::export::write_request;
 

@@ -109,7 +109,7 @@ mod tests {
         symlink(&secret, slot.join("linked")).expect("the path is unused");
         let take = |path: &str| take(&slot.join(path)).map_err(|why| why.to_string());
         assert_eq!(take("data-out/a"), Ok(b"1234".to_vec()));
-        assert!(!slot.join("data-out/a").exists(), "the file is removed");
+        assert!(!slot.join("data-out/a").exists(), "the file should have been removed");
         let refused = |path, words: &str| {
             let why = take(path).expect_err(path);
             assert!(why.contains(words), "{path}: {why}");

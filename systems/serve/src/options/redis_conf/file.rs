@@ -9,7 +9,7 @@ use wire::resp::{Limits, Reader};
 /// How deeply includes may be nested. The limit also ends a cycle.
 const INCLUDE_DEPTH_MAX: usize = 8;
 
-/// Settings whose lines add up. For all others, the last line counts.
+/// Settings whose repeated lines are concatenated. For all other settings, the last line wins.
 const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 
 /// Settings with one argument, in which a trailing comment would change a password or a path.
@@ -21,11 +21,11 @@ pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
     first.is_some_and(|(name, value)| is_name(name) && !value.trim_start().starts_with('='))
 }
 
-/// Reads a redis.conf and the files that it includes. Where Redis has another default than `dht`, or gives a value
-/// another meaning, the result has the value that `dht` needs.
+/// Reads a redis.conf and the files that it includes. Where Redis and `dht` differ in a default or in the meaning of a
+/// value, the setting is translated so that `dht` behaves like Redis.
 ///
 /// # Errors
-/// The number of the line that is wrong, and the cause.
+/// Returns a message with the number of the invalid line and the cause.
 pub(in crate::options) fn read(text: &str) -> Result<Vec<Setting>, String> {
     let mut file = File::default();
     file.read(text)?;
@@ -107,7 +107,7 @@ impl File {
         Ok(self.settings)
     }
 
-    /// Resolves a relative path as Redis does, which changes its working directory when it reads `dir`.
+    /// Resolves a relative path against `dir`, because Redis changes its working directory when it reads that setting.
     fn path(&self, path: &str) -> PathBuf {
         Path::new(self.get("dir").unwrap_or_default()).join(path)
     }
@@ -130,7 +130,7 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// The settings of a module have a dot in their names.
+/// Whether `word` is a valid setting name. Dots are allowed, because the settings of Redis modules contain them.
 fn is_name(word: &str) -> bool {
     word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }

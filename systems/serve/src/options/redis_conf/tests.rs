@@ -12,7 +12,7 @@ const OPTIONS: &[&str] = &[
     "unixsocket",
 ];
 
-/// Returns the options that a redis.conf results in, and after a bar the ignored settings.
+/// Converts a redis.conf, and formats the result as `OPTIONS | IGNORED SETTINGS`.
 fn convert(text: &str) -> Result<String, String> {
     let (options, ignored) = options(read(text)?, |name| OPTIONS.contains(&name))?;
     let options = options.iter().filter(|(name, _)| name != "cluster-enabled" && name != REDIS_FILES);
@@ -61,7 +61,7 @@ fn unknown_settings_are_ignored_in_a_redis_conf_but_not_in_toml() {
 }
 
 #[test]
-fn persistence_is_at_least_that_of_redis() {
+fn durability_is_at_least_as_strong_as_in_redis() {
     check("dir /d\nappendonly no\nappendfsync always\nsave 900 1\nsave 300 10", "dir=/d | ");
     check("dir /d\nappendonly no\nsave \"\"", "durability=memory | ");
     check("dir /d\nsave \"\"\nsave 60 1", "dir=/d | ");

@@ -13,7 +13,7 @@ struct Position {
     attempt: u64,
     stdout: u64,
     stderr: u64,
-    /// Whether it was reported that the rest of this attempt's output is not stored.
+    /// Whether the note about this attempt's missing output has already been printed.
     is_missing: bool,
 }
 
@@ -59,7 +59,7 @@ fn print_new(server: &Server, job_path: &str, position: &mut Position) -> Result
 /// Prints a job's output until it ends, and returns its exit status. While the job is waiting, prints the reason.
 pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
     let job_path = job_path(id)?;
-    // A job that does not exist is refused at once.
+    // Fail immediately if the job does not exist.
     let mut job = server.get(&job_path)?;
     let mut position = Position::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
     let (mut failures, mut reported) = (0, None);

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_is_short() {
+    fn durations_are_formatted_compactly() {
         let check = [(0, "0.0s"), (312, "0.3s"), (42_000, "42s"), (720_000, "12m"), (11_100_000, "3h05m")];
         for (ms, expected) in check {
             assert_eq!(duration(ms), expected);

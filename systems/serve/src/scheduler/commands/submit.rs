@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_utf_16_is_read_and_one_in_latin_1_is_not() {
+    fn utf_16_is_decoded_and_latin_1_is_refused() {
         for bytes in [&b"\xff\xfea\0\xe9\0"[..], b"\xfe\xff\0a\0\xe9", "aé".as_bytes()] {
             assert_eq!(decode(bytes.to_vec()).as_deref(), Some("aé"));
         }

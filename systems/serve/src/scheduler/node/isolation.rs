@@ -8,8 +8,8 @@ use reactor::doctor::Finding;
 use reactor::supervisor::Isolation;
 use std::path::Path;
 
-/// Returns the isolation for this node's jobs. With `--auth-file`, other people submit jobs, so isolation is required
-/// unless `--allow-unrestricted` is set. Without it, jobs are the operator's own and run with the operator's
+/// Returns the isolation for this node's jobs. With `--auth-file`, other people submit jobs, so isolation is required unless
+/// `--allow-unrestricted` is set. Without `--auth-file`, jobs are the operator's own and run with the operator's
 /// permissions.
 pub(in crate::scheduler) fn of_node(args: &NodeOptions, data: &Path) -> Result<Isolation, ExitError> {
     let work = &args.work;

@@ -1,4 +1,4 @@
-//! Reads one key of a running server, in steps that can be pipelined with those of other keys.
+//! Reads one key of a running server, in steps that can be pipelined with the steps for other keys.
 //!
 //! The key can change between any two commands. So an expiry is read before and after the values that it belongs to, and
 //! the step is repeated if the two differ. The pages of a list shift when an element is pushed or popped, so a list of
@@ -9,24 +9,24 @@ use dht::export::{Reply, write_request, write_set};
 use machine::WallTime;
 use reactor::ExitError;
 
-/// The elements of a collection's first page. Later pages have about `PAGE_BYTES`, and at most `PAGE_MAX` elements.
+/// The number of elements in a collection's first page. Later pages have about `PAGE_BYTES`, and at most `PAGE_MAX` elements.
 const FIRST_PAGE: usize = 128;
 const PAGE_BYTES: usize = 256 * 1024;
 const PAGE_MAX: usize = 2048;
 
-/// The values of fields are requested until their names have this many bytes.
+/// Field names are added to a request for their values until the names total this many bytes.
 const NAMES_BYTES_MAX: usize = 16 * 1024;
 
 /// The largest list, in bytes, that is read with one LRANGE if it changed between its pages.
 const WHOLE_LIST_MAX: usize = 32 * 1024 * 1024;
 
-/// How often a step is repeated, or a key is read from its beginning, before the key is left out.
+/// The maximum number of attempts at one step, and at reading a key from its beginning. After that, the key is left out.
 const TRIES_MAX: usize = 100;
 const LARGE_LIST_TRIES_MAX: usize = 3;
 
 pub(super) enum Progress {
     Unfinished,
-    /// The key is unfinished and has more than one page. Its remaining steps must not be mixed with those of other keys.
+    /// The key is unfinished and has more than one page. Its remaining steps must not be mixed with the steps for other keys.
     Large,
     /// The commands that create the key.
     Done(Vec<u8>),
@@ -71,7 +71,7 @@ pub(super) struct KeyReader {
     commands: Vec<u8>,
     count: usize,
     expiry: Option<i64>,
-    /// The cursor of HSCAN, and the fields that it named and whose values have not been read.
+    /// The HSCAN cursor, and the field names that HSCAN returned and whose values have not been read yet.
     cursor: Vec<u8>,
     names: Vec<Vec<u8>>,
     repeats: usize,
@@ -160,7 +160,7 @@ impl KeyReader {
                 let watched = server.receive(string)?;
                 server.receive(integer)?.map(|length| {
                     self.clear();
-                    // A user who may not send WATCH can still read the list at once.
+                    // A user who may not send WATCH can still read the whole list with one LRANGE.
                     self.go_to(if watched.is_ok() {
                         Step::ListPage(length as usize)
                     } else {
@@ -332,7 +332,7 @@ impl KeyReader {
     }
 
     fn finish(&mut self) -> Progress {
-        // The key exists, so all its elements were replaced while they were read.
+        // The key exists but no element was read, so all its elements must have been replaced during the read.
         if self.count == 0 {
             return self.restart(TRIES_MAX);
         }

@@ -1,5 +1,5 @@
-//! Exports a running server. The keys of one SCAN are read side by side, one step of each in a round trip. Large
-//! collections are then read one after another, so only one of them is in memory.
+//! Exports a running server. The keys of one SCAN are read concurrently: each round trip advances each key by one step.
+//! Large collections are then read one after another, so only one of them is in memory.
 
 use super::key_reader::{KeyReader, Progress};
 use super::output::Output;
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::path::Path;
 
-/// The number of keys in one SCAN, and the bytes of requests that are sent before the replies are read.
+/// The number of keys per SCAN, and the number of request bytes that are sent before the replies are read.
 const KEYS: &[u8] = b"512";
 const AHEAD_BYTES: usize = 64 * 1024;
 

@@ -4,7 +4,7 @@ use crate::dht::exchange::connection::{Connection, error_text};
 use dht::export::{Reply, write_request};
 use reactor::ExitError;
 
-/// The expiry of a key or field that has none, and that of one that does not exist.
+/// Special expiry values: `NEVER` for a key or field without an expiry, and `GONE` for one that does not exist.
 const NEVER: i64 = -1;
 pub(super) const GONE: i64 = -2;
 
@@ -65,7 +65,7 @@ fn is_same_expiry(before: i64, after: i64, apart_max: u64) -> bool {
     }
 }
 
-/// Converts a reply to TIME into milliseconds. Any other reply is 0.
+/// Converts the reply of TIME into milliseconds. Returns 0 for an unexpected reply.
 fn time(reply: Reply<'_>) -> i64 {
     let Reply::Array(parts) = reply else { return 0 };
     let mut parts = parts.iter().map(|part| match part {
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_comes_with_its_own_end_or_is_asked_for_again() {
+    fn expiries_before_and_after_a_read_must_match_within_the_tolerance() {
         for (before, after, apart_max, expected) in [
             (NEVER, NEVER, 0, true),
             (5000, 5000, 0, true),

@@ -7,7 +7,7 @@ use super::extent::Extent;
 use super::text::{SHORT_MAX, Text, parse_integer};
 use std::io::{self, Read as _};
 
-/// The most arguments of one command. A file with more is refused.
+/// The maximum number of arguments in one command. A file with more is refused.
 const WORDS_MAX: u64 = 16 * 1024 * 1024;
 
 /// The longest line that holds a count or a length, and the longest annotation. A file with a longer one is refused.

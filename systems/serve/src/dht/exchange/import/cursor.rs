@@ -32,7 +32,7 @@ impl Cursor {
         self.whole.len() - self.position
     }
 
-    /// Returns some of the next bytes without consuming them, and none only at the end.
+    /// Returns some of the next bytes without consuming them. The slice is empty only at the end of the input.
     pub(super) fn peek(&mut self) -> io::Result<&[u8]> {
         self.reader.fill_buf()
     }

@@ -8,7 +8,7 @@ pub(super) type List = VecDeque<Text>;
 #[derive(Debug)]
 pub(super) struct Field {
     pub(super) value: Text,
-    /// In milliseconds since 1970. It may have passed.
+    /// The expiry time, in milliseconds since 1970. It may be in the past.
     pub(super) expiry: Option<i64>,
     /// The order of insertion, which servers preserve in a small hash.
     order: u64,
@@ -40,7 +40,7 @@ impl Hash {
         self.fields.remove(name);
     }
 
-    /// Returns an equal hash.
+    /// Returns a copy of the hash. Values on disk are shared instead of copied.
     pub(super) fn share(&mut self) -> Self {
         let fields = self.fields.iter_mut();
         let fields =

@@ -1,4 +1,4 @@
-//! Opens the files of an import, which is read more than once.
+//! Opens the input files of an import. The import reads them more than once.
 //!
 //! Each file is opened once and its length is fixed then, so all passes see the same bytes even if a running Redis
 //! appends to the file or replaces it. A pipe is first copied to a temporary file.
@@ -14,7 +14,7 @@ use std::rc::Rc;
 /// The size of the longest manifest, in bytes. A longer one is refused.
 const MANIFEST_MAX: u64 = 1024 * 1024;
 
-/// Bytes that are copied from a pipe at once.
+/// The size of the buffer for copying from a pipe, in bytes.
 const SPOOL_BUFFER: usize = 64 * 1024;
 
 pub(super) struct InputFile {

@@ -55,7 +55,7 @@ mod tests {
     fn the_base_file_comes_first_and_history_is_skipped() {
         let text = "# a comment\r\nfile old seq 1 type h\nfile \"my log.1\" seq 1 type i startoffset 0\n\
                     type b seq 2 file base\r\nfile two seq 2 type i";
-        assert_eq!(parse(text.as_bytes()).expect("it is valid"), ["base", "my log.1", "two"]);
+        assert_eq!(parse(text.as_bytes()).expect("the manifest is valid"), ["base", "my log.1", "two"]);
     }
 
     #[test]
@@ -67,7 +67,7 @@ mod tests {
             ("file a seq 1 type b\nfile b seq 1 ty", "line 2 is not of the form"),
             ("file ../a seq 1 type b", "line 1 is not of the form"),
         ] {
-            let error = parse(text.as_bytes()).expect_err("it is invalid");
+            let error = parse(text.as_bytes()).expect_err("the manifest should have been refused");
             assert!(error.contains(expected), "{text:?}: {error}");
         }
     }

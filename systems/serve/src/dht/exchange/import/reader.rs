@@ -1,4 +1,4 @@
-//! Reads the records of one file: an RDB snapshot, RESP commands, or a snapshot that commands follow.
+//! Reads the records of one file: an RDB snapshot, RESP commands, or a snapshot followed by commands.
 //!
 //! A file that ends between two commands can still be truncated: within a transaction, or before the end marker of an
 //! export. The reader tracks both, and fails at the end of the file if either is open.
@@ -30,7 +30,7 @@ pub(super) struct Reader {
     state: State,
     /// The position of the record that is being read.
     record_position: u64,
-    /// The hash or list of an export to which the next command may add.
+    /// The exported hash or list that is being read. The next command may add elements to it.
     collection: Option<ExportedKey>,
     /// The record of the command that ended a collection. It follows the record of that collection.
     queued: Option<Record>,
@@ -137,7 +137,7 @@ impl Reader {
         Ok(completed.into_record())
     }
 
-    /// `checksum` is that of the bytes before the command.
+    /// Converts a command into a record. `checksum` covers the bytes before the command.
     fn convert(&mut self, command: Command, checksum: u64) -> io::Result<Record> {
         if let ("ECHO", [text]) = (&*command.name, &*command.arguments)
             && let Some(marker) = Marker::parse(text.short())

@@ -29,14 +29,14 @@ impl Record {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) value: Value,
-    /// In milliseconds since 1970. It may have passed.
+    /// The expiry time, in milliseconds since 1970. It may be in the past.
     pub(super) expiry: Option<i64>,
 }
 
 #[derive(Debug)]
 pub(super) enum Value {
     String(Text),
-    /// A string whose content or expiry cannot be computed. This is its description in the report, in the plural.
+    /// A string whose content or expiry cannot be computed. The field describes such strings in the report, in the plural.
     Unknown(&'static str),
     Hash(Box<Hash>),
     List(List),
@@ -57,9 +57,9 @@ impl Value {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opaque {
     pub(super) kind: Kind,
-    /// Elements were removed. If those were the last, Redis deleted the key without logging that.
+    /// Elements were removed. If that emptied the collection, Redis deleted the key without logging the deletion.
     pub(super) may_be_empty: bool,
-    /// Elements were added while it may have been empty. If it was, the key is new and has lost its expiry.
+    /// Elements were added while the collection may have been empty. If it was empty, the key is new and has lost its expiry.
     pub(super) may_be_new: bool,
 }
 

@@ -82,7 +82,7 @@ impl Replay {
             }
         }
         match (&**name, &**arguments) {
-            // PFCOUNT is logged because it updates a cache within the value. The count is the same without that.
+            // PFCOUNT is logged because it updates a cache within the value. Skipping that update does not change the count.
             ("PING" | "ECHO" | "GET" | "PUBLISH" | "SCRIPT" | "PFCOUNT", _) => {}
             ("FUNCTION", [action, .., code]) if action.is("LOAD") => {
                 self.libraries.insert(library_name(&code.text())?);

@@ -1,4 +1,4 @@
-//! Counts what became of the input, and turns that into the summary and the exit status.
+//! Counts the keys that were imported, left out or refused, and derives the summary and the exit status from the counts.
 
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How many keys or commands of each kind of problem are named on standard error. The rest are only counted.
 const SHOWN_MAX: u64 = 5;
 
-/// Bytes of a key that a message shows.
+/// The maximum number of bytes of a key that a message shows.
 const KEY_SHOWN_MAX: usize = 100;
 
 #[derive(Default)]

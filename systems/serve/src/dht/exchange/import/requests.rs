@@ -5,7 +5,7 @@ use super::text::Text;
 use std::io::{self, Write};
 use std::ops::Range;
 
-/// A batch ends with the element at which it has this many elements or bytes.
+/// A batch ends as soon as it reaches this many elements or bytes.
 const BATCH_ELEMENTS_MAX: usize = 1024;
 const BATCH_BYTES_MAX: u64 = 256 * 1024;
 /// The latest expiry that HPEXPIREAT accepts, in the year 4199. Valkey stores later ones.
@@ -79,7 +79,8 @@ impl Collection {
     }
 }
 
-/// A transaction that adds some elements of a collection. The first one of a key begins with `DEL`, and the others with `EXISTS`.
+/// A transaction that adds some elements of a collection. A key's first batch begins with `DEL`, and later batches begin
+/// with `EXISTS`.
 pub(super) struct Batch<'a> {
     key: &'a [u8],
     collection: &'a Collection,

@@ -1,4 +1,4 @@
-//! Sends keys to the server in pipelines, and reports those that it cannot hold.
+//! Sends keys to the server in pipelines, and reports the keys that the server cannot store.
 //!
 //! A transaction replaces a hash or a list, so a key that the server refuses keeps its old value. A large collection
 //! takes several transactions. If the server refuses a later one, the incomplete key is deleted.
@@ -19,16 +19,16 @@ const PIPELINE_MAX: usize = 256;
 pub(super) struct Target {
     server: Connection,
     report: Report,
-    /// The server closes the connection at a longer key or value.
+    /// The maximum length of a key or value, in bytes. The server closes the connection if it receives a longer one.
     length_max: u64,
     evicted_before: u64,
     now_ms: i64,
     /// The database of the following keys, and the one that the server was last asked to select.
     database: u64,
     selected: u64,
-    /// The description of the keys of `selected`, if the server refused to select it.
+    /// Set if the server refused to select the database `selected`. The text describes that database's keys in the report.
     unavailable: Option<String>,
-    /// The shortened keys whose replies have not been read, each with the number of its replies, and the sum of those.
+    /// The keys (shortened) whose replies have not been read, each with its number of replies. `pending_replies` is the total.
     pending: Vec<(Vec<u8>, usize)>,
     pending_replies: usize,
 }

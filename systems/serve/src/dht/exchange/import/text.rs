@@ -75,7 +75,7 @@ impl Text {
         }
     }
 
-    /// Returns an equal value. The two share their bytes until one of them is modified.
+    /// Returns a copy. Both values share their bytes until one of them is modified.
     pub(super) fn share(&mut self) -> Self {
         match self {
             Self::Integer(number) => Self::Integer(*number),

@@ -15,7 +15,7 @@ type ReadValue = fn(&mut Cursor) -> io::Result<Value>;
 const PLAIN_NODE: u64 = 1;
 const PACKED_NODE: u64 = 2;
 
-/// Returns the function that reads a type, if that is a hash or a list.
+/// Returns the function that reads values of this RDB type, or `None` if the type is neither a hash nor a list.
 pub(super) fn reader(value_type: u8, dialect: Dialect) -> Option<ReadValue> {
     Some(match (value_type, dialect) {
         (1, _) => |cursor| read_list(cursor, |cursor| Ok(vec![read_element(cursor)?])),
@@ -27,7 +27,8 @@ pub(super) fn reader(value_type: u8, dialect: Dialect) -> Option<ReadValue> {
         (13, _) => |cursor| read_packed_hash(cursor, Packing::Ziplist, false),
         (16, _) => |cursor| read_packed_hash(cursor, Packing::Listpack, false),
         (22, Dialect::Valkey) => |cursor| read_hash(cursor, read_valkey_field),
-        // Redis begins a hash whose fields can expire with the earliest expiry. The release candidates of 7.4 did not.
+        // If a hash has fields that can expire, Redis stores the earliest expiry before the fields (types 24 and 25). The
+        // release candidates of 7.4 did not (types 22 and 23).
         (22, Dialect::Redis) => |cursor| read_hash(cursor, |cursor| read_redis_field(cursor, 1)),
         (23, Dialect::Redis) => |cursor| read_packed_hash(cursor, Packing::Listpack, true),
         (24, Dialect::Redis) => |cursor| {

@@ -31,8 +31,8 @@ const STREAM_NODES: Part = Each(&[Strings(2)]);
 const PRODUCERS: Part = Each(&[Strings(1), Each(&[Strings(1), Lengths(2)])]);
 
 impl Dialect {
-    /// A new version only adds types. Versions 15 and 81 are accepted although some of their types are unknown here,
-    /// because a file that uses one of those is refused.
+    /// A new version only adds types. Versions 15 and 81 are accepted although some of their types are unknown here. This is
+    /// safe because a file that uses an unknown type is refused.
     pub(super) fn of(version: u32) -> io::Result<Self> {
         match version {
             1..=15 => Ok(Self::Redis),

@@ -157,7 +157,8 @@ mod tests {
     #[track_caller]
     fn check(packing: Packing, block: &[u8], expected: &[&str]) {
         let elements = packing.unpack(block).expect("the block is valid");
-        let elements: Vec<_> = elements.iter().map(|text| text.to_vec().expect("it is in memory")).collect();
+        let elements: Vec<_> =
+            elements.iter().map(|text| text.to_vec().expect("the element is in memory")).collect();
         assert_eq!(elements, expected.iter().map(|text| text.as_bytes()).collect::<Vec<_>>());
         assert!((0..block.len()).all(|length| packing.unpack(&block[..length]).is_err()));
     }

@@ -1,5 +1,5 @@
-//! The elements of the RDB format: lengths, strings, and sequences of them. Nothing is allocated because a length was
-//! announced.
+//! The elements of the RDB format: lengths, strings, and sequences of them. A length in the file is never trusted as the
+//! size of an allocation without being checked.
 
 use crate::dht::exchange::import::cursor::{Cursor, invalid};
 use crate::dht::exchange::import::lzf;

@@ -8,7 +8,7 @@ use crate::dht::exchange::import::record::{Entry, Value};
 use crate::dht::exchange::import::text::parse_integer;
 use std::io::{self, Read as _, Write as _};
 
-/// Bytes of each source that BITOP combines at once.
+/// The number of bytes per source that BITOP combines in one step.
 const CHUNK: u64 = 64 * 1024;
 
 /// Executes a command, or returns `None` if it is not of this family.

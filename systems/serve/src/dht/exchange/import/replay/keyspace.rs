@@ -1,7 +1,8 @@
 //! The keys during a replay. Their names are in memory, and their strings are on disk.
 //!
-//! The elements of an opaque collection are not tracked, so it can be unknown whether it still exists. The log settles
-//! that, because Redis logs only commands that succeeded: if a command needs the key to be free, it was free.
+//! The elements of an opaque collection are not tracked, so the replay may not know whether its key still exists. Later
+//! commands settle the question, because Redis logs only commands that succeeded: if a logged command requires the key to be
+//! absent, the key was absent.
 
 use crate::dht::exchange::connection::now;
 use crate::dht::exchange::import::command::Word;
@@ -57,7 +58,7 @@ impl Keyspace {
         self.current().insert(key, entry);
     }
 
-    /// Returns the entry of a string, or `None` if the key is free.
+    /// Returns the entry of a string, or `None` if the key does not exist.
     pub(super) fn string(&mut self, key: &[u8]) -> Result<(Option<&mut Entry>, &mut Scratch), Failure> {
         let entry = self.databases.entry(self.selected).or_default().get_mut(key);
         match entry {
@@ -68,7 +69,7 @@ impl Keyspace {
         }
     }
 
-    /// Modifies a string and keeps its expiry. If the key is free, the string starts as `initial`. A string whose
+    /// Modifies a string and keeps its expiry. If the key does not exist, the string starts as `initial`. A string whose
     /// content is unknown remains so.
     pub(super) fn modify(
         &mut self,
@@ -88,7 +89,7 @@ impl Keyspace {
         }
     }
 
-    /// Changes a hash or a list, and deletes the key if it is empty afterwards. A free key starts as `initial`.
+    /// Changes a hash or a list, and deletes the key if it is empty afterwards. A missing key starts as `initial`.
     pub(super) fn modify_collection<T>(
         &mut self,
         key: &Word,

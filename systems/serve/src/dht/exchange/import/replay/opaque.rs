@@ -1,8 +1,8 @@
-//! Replays the commands on collections whose elements are not tracked, as far as they create, replace or delete keys.
-//! These are the types that dht does not have, and the rare hashes and lists whose elements cannot be computed.
+//! Replays the commands on collections whose elements are not tracked, but only their effects on keys: creation, replacement
+//! and deletion. Such collections are the types that dht does not have, and the rare hashes and lists whose elements cannot
+//! be computed.
 //!
-//! This matters for two reasons. Every such key must be reported, and a value that one of them has replaced must not be
-//! imported.
+//! This matters for two reasons. Every such key must be reported, and a value that such a key has replaced must not be imported.
 
 use super::keyspace::{Failure, Keyspace, WRONG_TYPE, is_taken};
 use crate::dht::exchange::import::command::Word;

@@ -1,6 +1,6 @@
 //! Replays `SORT … STORE`, which servers log as it was sent.
 //!
-//! If the source is a set or a sorted set, or a pattern names a value that is unknown, so are the elements of the result.
+//! If the source is a set or a sorted set, or a pattern refers to an unknown value, the elements of the result are unknown.
 
 use super::keyspace::{Failure, Keyspace, WRONG_TYPE, integer};
 use super::opaque::store;
@@ -123,7 +123,8 @@ fn order(keyspace: &mut Keyspace, elements: Vec<Vec<u8>>, options: &Options) -> 
     Ok(ranked.into_iter().map(|(_, element)| element).collect())
 }
 
-/// Parses a decimal number. The server's `strtod` may have accepted other forms, so those are unknown and not errors.
+/// Parses a decimal number. The server's `strtod` may have accepted other forms, so any other form makes the result unknown
+/// instead of being an error.
 fn score(weight: &[u8]) -> Result<f64, Stop> {
     if weight.is_empty() {
         return Ok(0.0);
@@ -132,7 +133,8 @@ fn score(weight: &[u8]) -> Result<f64, Stop> {
     number.filter(|number| !number.is_nan()).ok_or(Stop::Unknown)
 }
 
-/// Returns the element for `#`, the value of a string for `prefix*suffix`, and that of a field for `prefix*suffix->field`.
+/// Resolves a pattern. `#` gives the element itself, `prefix*suffix` the value of a string, and `prefix*suffix->field` the
+/// value of a hash field.
 fn look_up(keyspace: &mut Keyspace, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u8>>, Stop> {
     if pattern == b"#" {
         return Ok(Some(element.to_vec()));

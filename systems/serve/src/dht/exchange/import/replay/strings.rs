@@ -82,7 +82,7 @@ impl<'a> SetOptions<'a> {
     }
 }
 
-/// Sets all pairs of a key and a value if the condition holds for every key, and otherwise none.
+/// Sets all key-value pairs if the condition holds for every key, and otherwise none.
 fn set(keyspace: &mut Keyspace, pairs: &[Word], options: SetOptions<'_>) -> Result<(), Failure> {
     let (pairs @ [_, ..], []) = pairs.as_chunks::<2>() else { return Err(Failure::Unsupported) };
     for [key, _] in pairs {
