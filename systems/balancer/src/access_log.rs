@@ -193,7 +193,7 @@ mod tests {
             Outcome::Done { value: head, .. } => log.begin(&head, "127.0.0.1", RECEIVED),
             _ => log.begin_unparsed("127.0.0.1", RECEIVED),
         };
-        let mut entry = entry.expect("every request gets a line");
+        let mut entry = entry.expect("the request should have a log entry");
         fill(&mut entry);
         log.write(entry, now(Duration::from_micros(3_449)));
         assert!(log.has_buffered_lines() && taken.lock().unwrap().is_empty());

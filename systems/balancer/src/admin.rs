@@ -147,7 +147,7 @@ impl AdminPort {
         proxy.respond(conn, status, content_type, text.as_bytes(), cx);
     }
 
-    /// Responds to the requests for a reload, with the settings that are not in effect or with the reason for its failure.
+    /// Responds to the pending reload requests. The response lists the settings that are not in effect, or reports why the reload failed.
     pub(crate) fn on_reload(
         &mut self,
         outcome: Result<Vec<Box<str>>, &str>,

@@ -7,10 +7,10 @@ use std::time::Duration;
 pub use web::Network;
 use wire::http;
 
-/// The shortest default of [`Settings::restart_after`].
+/// The lower bound on the default value of [`Settings::restart_after`].
 const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
 
-/// The limits for responses of replicas: the largest heads that the parser supports.
+/// Returns the limits for replica responses, which allow the largest heads that the parser supports.
 pub(crate) fn response_limits() -> http::Limits {
     http::Limits { head_max: http::HEAD_CEILING, fields_max: http::FIELDS_CEILING, ..http::Limits::default() }
 }
@@ -23,7 +23,7 @@ pub enum KeyFrom {
     RequestId,
     /// The path without its query.
     Path,
-    /// A header's value; a request without it gets a random number.
+    /// The value of a header. A request without that header gets a random key.
     Header(Box<str>),
     /// The client's address.
     ClientIp,
@@ -42,7 +42,7 @@ impl KeyFrom {
 pub enum Driver {
     /// The balancer runs them as child processes.
     Process {
-        /// Program and arguments, in which `{port}`, `{host}` and `{id}` are filled in.
+        /// The program and its arguments. The placeholders `{port}`, `{host}` and `{id}` are substituted.
         command: Vec<Box<str>>,
         /// The inclusive range of ports that may be assigned to replicas.
         ports: (u16, u16),
@@ -72,7 +72,7 @@ pub struct Docker {
     pub network: Box<str>,
     /// The port on which a replica listens in its container.
     pub port: u16,
-    /// The label that identifies the balancer's containers at the next start. Its value is the network's name.
+    /// The label by which the balancer finds its containers after a restart. Its value is the network's name.
     pub label: Box<str>,
     /// The text of a seccomp profile, or `unconfined`, to replace the engine's default. From Docker 25 on, the default
     /// profile forbids io_uring.
@@ -93,19 +93,19 @@ pub struct ForwardedHeaders {
 /// The balancer's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// The limit from the first to the last byte of a request head. A slower request gets status 408.
+    /// The maximum time from the first to the last byte of a request head. A slower request gets status 408.
     pub head: Duration,
     /// The longest pause within a request body.
     pub body: Duration,
-    /// The limit for connecting to a replica.
+    /// The timeout for connecting to a replica.
     pub connect: Duration,
-    /// The limit from the request's last byte to the response's first, and the longest pause within the response.
+    /// The maximum time from the last byte of the request to the first byte of the response. It also limits pauses within the response.
     pub response: Duration,
     /// How long a client or replica connection may stay idle between requests.
     pub idle: Duration,
     /// How long a request may stay queued for a replica.
     pub queue: Duration,
-    /// The limit from the start of a replica until it passes its first health check.
+    /// The maximum time from the start of a replica until it passes its first health check.
     pub start: Duration,
     /// The time between the stop signal and SIGKILL.
     pub stop: Duration,
@@ -171,7 +171,7 @@ pub struct HealthConfig {
     pub eject_after: u32,
     /// A replica is ejected after this many consecutive 5xx responses on one core. 0 disables this.
     pub eject_after_5xx: u32,
-    /// The duration of the first ejection. The nth ejection lasts n times as long, up to 30 times.
+    /// The duration of the first ejection. The nth ejection lasts n times as long, with n capped at 30.
     pub eject_for: Duration,
 }
 
@@ -213,7 +213,7 @@ pub struct Config {
     pub start_batch: usize,
     /// How replicas are run.
     pub driver: Driver,
-    /// The environment of replicas that are processes, besides `PORT` and `HOST`.
+    /// The environment variables of replica processes, in addition to `PORT` and `HOST`.
     pub replica_env: Vec<(Box<str>, Box<str>)>,
     /// Whether replica processes write their output to the program's standard error. Otherwise the output is discarded.
     pub shows_output: bool,
@@ -225,7 +225,7 @@ pub struct Config {
     pub health: HealthConfig,
     /// Timeouts.
     pub timeouts: Timeouts,
-    /// Headers about the client and the proxy.
+    /// The forwarding headers that the balancer adds.
     pub forwarded_headers: ForwardedHeaders,
     /// Limits of request heads and bodies.
     pub limits: http::Limits,
@@ -273,7 +273,7 @@ impl Config {
     }
 }
 
-/// A [`Config`] with further settings. `Balancer<Settings>` takes it in place of a `Config`.
+/// A [`Config`] with further settings. `Balancer<Settings>` takes this type in place of a `Config`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
@@ -281,15 +281,16 @@ pub struct Settings {
     pub config: Config,
     /// The timeout of one health check. The default is the interval between checks.
     pub health_timeout: Duration,
-    /// How long a process or container may stay unhealthy before it is drained and restarted; `None` for never.
+    /// How long a process or container may stay unhealthy before it is drained and restarted. `None` disables these restarts.
     ///
     /// A replica that serves one request at a time cannot answer checks while it works. The default is therefore the response
     /// timeout, and at least a minute.
     pub restart_after: Option<Duration>,
-    /// The time that requests get in a shutdown, before their clients are disconnected and the replicas are stopped. By default
-    /// they get the whole shutdown, and the replicas are stopped in its last second.
+    /// How long requests may continue during a shutdown. After that, their clients are disconnected and the replicas are
+    /// stopped. By default, requests may run until the shutdown deadline, and the replicas are stopped in the last second
+    /// before that deadline.
     pub shutdown_drain: Option<Duration>,
-    /// Receives the lines that containers print. By default they are not read.
+    /// Receives the lines that containers print. By default, container output is not read.
     pub container_output: Option<LogSink>,
 }
 

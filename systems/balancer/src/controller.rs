@@ -54,7 +54,7 @@ impl Controller {
         }
     }
 
-    /// Starts the first replicas, or takes over those of the previous process.
+    /// Starts the first replicas, or takes over the previous process's replicas.
     pub(crate) fn begin(&mut self, cx: &mut impl Context) {
         if let Some(engine) = &mut self.engine {
             let replicas = self.registry.replicas().iter();
@@ -72,7 +72,7 @@ impl Controller {
         self.registry.reload(settings, now);
     }
 
-    /// Begins the shutdown. After a hot upgrade, the next process answers control requests and logs the output of containers.
+    /// Begins the shutdown. After a hot upgrade, the new process answers control requests and logs the output of containers.
     pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
         self.has_successor = self.registry.has_exported();
         if let Some(engine) = self.engine.as_mut().filter(|_| self.has_successor) {

@@ -5,7 +5,7 @@
 //! container exits immediately.
 //!
 //! Containers and their network carry a label with the network's name. Labelled containers left over from an earlier
-//! run are removed before the first start, because their state is unknown and a new one starts in about a second. A
+//! run are removed before the first start, because their state is unknown and a new container starts in about a second. A
 //! container without the label is never touched, even if its name matches.
 //!
 //! Responses from the engine have size and time limits. An unexpected response becomes an error message.
@@ -30,7 +30,7 @@ use std::time::Duration;
 /// The timeout for connecting to the engine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The timeout for a call. A stop call gets the grace period in addition.
+/// The timeout for a call. For a stop call, the grace period is added to this timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The delay before the event stream is reopened.
@@ -129,7 +129,7 @@ pub struct Engine {
     events: Vec<ContainerEvent>,
 }
 
-// Releases had these auto traits, which the closure in `output` would take away.
+// Earlier releases implemented these auto traits. The closure in `output` would remove them, so they are implemented explicitly.
 impl std::panic::UnwindSafe for Engine {}
 impl std::panic::RefUnwindSafe for Engine {}
 
@@ -206,7 +206,7 @@ impl Engine {
         self.calls.contains_key(&conn)
     }
 
-    /// Creates and starts a container of that name; [`ContainerEvent::Started`] follows.
+    /// Creates and starts a container called `name`. The result is reported as [`ContainerEvent::Started`].
     pub fn start(&mut self, replica: ReplicaInstance, name: &str, cx: &mut impl Context) {
         match self.setup {
             Setup::Done => {
@@ -226,7 +226,7 @@ impl Engine {
         self.call(Step::Create(container), "POST", &path, Some(&spec), cx);
     }
 
-    /// Ends and removes a container; [`ContainerEvent::Removed`] follows.
+    /// Stops and removes a container. Completion is reported as [`ContainerEvent::Removed`].
     pub fn remove(&mut self, replica: ReplicaInstance, id: &str, mode: StopMode, cx: &mut impl Context) {
         self.started.remove(id);
         match mode {
@@ -354,7 +354,7 @@ impl Engine {
     }
 }
 
-/// Rounds a stop timeout up to the whole seconds that the engine takes.
+/// Rounds a stop timeout up, because the engine accepts only whole seconds.
 fn whole_seconds(timeout: Duration) -> Duration {
     Duration::from_secs(timeout.as_secs().saturating_add(u64::from(timeout.subsec_nanos() > 0)))
 }

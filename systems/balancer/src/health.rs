@@ -83,7 +83,7 @@ impl CheckSchedule {
         (self.next_tick, self.begun_at) = (at, None);
     }
 
-    /// Brings the next check forward to `at`, unless it is under way or due earlier.
+    /// Brings the next check forward to `at`, unless a check is in progress or is due earlier.
     pub(crate) fn schedule_by(&mut self, at: Instant) {
         if self.begun_at.is_none() {
             self.next_tick = self.next_tick.min(at);

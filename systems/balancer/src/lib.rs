@@ -9,8 +9,8 @@
 //! - a request goes to a replica that has passed a health check, and never to one that is being removed;
 //! - a failed health check only stops new requests, and a replica gets its stop signal before SIGKILL;
 //! - at most `replica_max` requests are in flight to a replica, over all cores; the rest are queued in order;
-//! - a request is retried only if none of its body was sent, and its method is idempotent or the connection attempt
-//!   failed;
+//! - a request is retried only if none of its body was sent;
+//! - a non-idempotent request is retried only if the connection attempt failed;
 //! - memory per connection is bounded: reading from one side pauses while the other side cannot accept more;
 //! - a response is either forwarded completely, or the client can detect that it was truncated.
 //!

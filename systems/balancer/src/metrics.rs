@@ -31,10 +31,10 @@ pub(crate) fn errors_of(status: u16) -> String {
 /// Longer durations are recorded as this maximum: five minutes, in microseconds.
 const LONGEST_US: u64 = 300_000_000;
 
-/// How many former replicas keep a counter of their own. The counts of older ones are added to [`FORGOTTEN`].
+/// How many former replicas keep a counter of their own. The counts of older replicas are added to [`FORGOTTEN`].
 const FORMER_MAX: usize = 1024;
 
-/// A label that is not a valid replica name.
+/// The label for the combined count of evicted replicas. It is not a valid replica name, so it cannot collide with one.
 const FORGOTTEN: &str = "(removed)";
 
 /// The counters of one core. Requests to the balancer itself are not counted.
@@ -44,7 +44,7 @@ pub(crate) struct RequestMetrics {
     pub(crate) retries: u64,
     pub(crate) timeouts: u64,
     rejected: u64,
-    /// By status, as in [`ERROR_STATUSES`].
+    /// The number of errors for each status, in the order of [`ERROR_STATUSES`].
     errors: [u64; 3],
     /// The name and response count of the latest replica at each index. The count continues when a replica is replaced.
     responses: Vec<(Box<str>, u64)>,
@@ -54,8 +54,8 @@ pub(crate) struct RequestMetrics {
     forgotten: u64,
     /// The durations of all requests except those in `recent_times`.
     times: Histogram<u64>,
-    /// The durations since the last [`RequestMetrics::rotate`], and those of the period before. Each is recorded only
-    /// once.
+    /// The durations since the last [`RequestMetrics::rotate`], and the durations of the previous period. Each duration is
+    /// recorded in only one histogram.
     recent_times: [Histogram<u64>; 2],
 }
 
@@ -103,7 +103,7 @@ impl RequestMetrics {
         }
     }
 
-    /// Sums the responses by name. A name is at two indices if it was added again while its namesake was draining.
+    /// Sums the responses by name. A name has two indices if it was added again while the old replica of that name was draining.
     fn responses_by_name(&self) -> BTreeMap<&str, u64> {
         let mut sums = BTreeMap::new();
         for (name, count) in self.responses.iter().chain(&self.former).filter(|(name, _)| !name.is_empty()) {

@@ -71,7 +71,7 @@ pub(crate) struct Proxy {
     /// A buffer for writing heads before they are sent.
     scratch: Vec<u8>,
     pub(crate) received: Vec<ReceivedRequest>,
-    /// Draining replicas that have nothing in flight from this core any more.
+    /// Draining replicas to which this core has no more requests in flight.
     pub(crate) idle: Vec<ReplicaInstance>,
     /// Replicas to which requests failed too often.
     pub(crate) failing: Vec<ReplicaInstance>,

@@ -20,7 +20,7 @@ impl ReplicaIndex {
 pub struct ReplicaInstance {
     /// The replica's index.
     pub index: ReplicaIndex,
-    /// The number of this start among the starts of all replicas, from 1. The replica's command receives it as `{id}`.
+    /// The sequence number of this run, counted from 1 across all replicas. The replica's command receives it as `{id}`.
     pub id: u32,
 }
 

@@ -39,20 +39,20 @@ use watched_names::WatchedName;
 /// An action for the [`Controller`](crate::controller::Controller) to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Find out whether a port is free; [`ReplicaRegistry::on_port_checked`] follows.
+    /// Check whether a port is free, and pass the result to [`ReplicaRegistry::on_port_checked`].
     CheckPort(ReplicaInstance, u16),
     Spawn(ReplicaInstance, u16),
-    /// Make a container of this name and start it; [`ReplicaRegistry::on_container_started`] follows.
+    /// Create and start a container with this name, and pass the result to [`ReplicaRegistry::on_container_started`].
     StartContainer(ReplicaInstance, Box<str>),
-    /// Stop and remove a container; [`ReplicaRegistry::on_container_removed`] follows.
+    /// Stop and remove a container, and then call [`ReplicaRegistry::on_container_removed`].
     RemoveContainer(ReplicaInstance, Box<str>, StopMode),
-    /// Check the replica at this address, until this deadline; [`ReplicaRegistry::on_checked`] follows.
+    /// Check the replica at this address before the deadline, and pass the result to [`ReplicaRegistry::on_checked`].
     CheckHealth(ReplicaInstance, Address, Instant),
     CancelProbes(ReplicaInstance),
     Signal(ChildId, Signal),
     /// Take over a process that the program started before an upgrade.
     Adopt(ChildId),
-    /// Resolve a host name; [`ReplicaRegistry::on_resolved`] follows.
+    /// Resolve a host name, and pass the result to [`ReplicaRegistry::on_resolved`].
     LookUp(Ticket, Box<str>),
     SendChange(ReplicaInstance, ReplicaChange),
     /// Notify every core whether any replica is serving or expected to serve soon.
@@ -73,7 +73,7 @@ pub struct ReplicaRegistry {
     restart_after: Option<Duration>,
     rollout: Rollout,
     cores: u16,
-    /// In the order in which they were added.
+    /// All replicas, in the order in which they were added.
     replicas: Vec<Replica>,
     /// The requester of each `/add` in progress, by addition number.
     additions: BTreeMap<u32, Requester>,
@@ -88,7 +88,7 @@ pub struct ReplicaRegistry {
     actions: Vec<Action>,
     is_stopping: bool,
     upgrade: UpgradePhase,
-    /// Replicas that the next process owns too.
+    /// Replicas that were exported to the new process in a hot upgrade.
     exported: Vec<Replica>,
     /// Control requests that wait for the end of an upgrade.
     deferred: Vec<ControlRequest>,
@@ -151,7 +151,7 @@ impl ReplicaRegistry {
         self.listed().map(|replica| &*replica.name)
     }
 
-    /// Starts the first replicas, `Server-1` and on, or takes over those of the previous process.
+    /// Starts the initial replicas (`Server-1`, `Server-2` and so on), or takes over the previous process's replicas.
     pub(crate) fn begin(&mut self, now: Instant) {
         if self.has_imported {
             self.take_over(now);
@@ -174,7 +174,7 @@ impl ReplicaRegistry {
         let config = &settings.config;
         self.health_timeout = settings.health_timeout;
         self.restart_after = settings.restart_after;
-        // A shorter interval must not wait for the end of the longer one.
+        // If the reload shortened an interval, apply it now instead of after the old interval has elapsed.
         for replica in &mut self.replicas {
             replica.checks.schedule_by(now + config.health.interval);
         }
@@ -183,7 +183,7 @@ impl ReplicaRegistry {
         }
         let old = core::mem::replace(&mut self.config, config.clone());
         if self.has_exported() {
-            // The next process has the replicas, and its own configuration.
+            // The new process owns the replicas and applies its own configuration to them.
             self.config.driver = old.driver;
         } else if let (Driver::Static(before), Driver::Static(after)) = (&old.driver, &config.driver) {
             self.drop_old_addresses(before, after);
@@ -290,7 +290,7 @@ impl ReplicaRegistry {
 
     /// Returns when [`ReplicaRegistry::tick`] must be called next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
-        // A replica that waits for room needs no timer: the start or stop of another replica is an event of its own.
+        // A replica that is held back by `start_batch` needs no timer, because an event occurs when another replica has started or stopped.
         let (can_start, can_stop) = (self.room() > 0, self.room_to_stop() > 0);
         let of_replicas = self.replicas.iter().filter_map(|replica| {
             let check = replica.state.is_checked().then_some(replica.checks.next_tick);

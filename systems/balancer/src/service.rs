@@ -38,7 +38,7 @@ const SLOW_START_INTERVAL: Duration = Duration::from_millis(20);
 const UNPLACED_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest time that an access log line stays buffered.
 const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
-/// The least part of a shutdown that is left for stopping replicas, even if the drain timeout is not over.
+/// The time reserved at the end of a shutdown for stopping replicas, even if the drain timeout has not expired.
 const STOP_TIME: Duration = Duration::from_secs(1);
 
 /// One core's share of the load balancer. `C` is the type of its configuration: [`Config`] or [`Settings`].
@@ -54,7 +54,7 @@ pub struct Balancer<C = Config> {
     is_placing: bool,
     /// Whether [`ACCESS_LOG`] is set.
     is_logging: bool,
-    /// Another process has this core's state.
+    /// This core's state has been exported to a new process.
     has_exported: bool,
     is_shutting_down: bool,
     /// This core has sent `ClientsGone` to core 0.
@@ -99,7 +99,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_listen(&mut self, _: ListenerId, _: Listening, _: &mut impl Context) {
-        // The program reports both outcomes.
+        // The program reports whether listening succeeded or failed.
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context) {
@@ -389,7 +389,8 @@ impl<C> Balancer<C> {
         self.proxy.place_unplaced(cx);
     }
 
-    /// The time that clients get in this shutdown. After a hot upgrade, they keep their connections until the process exits.
+    /// Returns how long clients may take to finish during this shutdown. After a hot upgrade, clients keep their
+    /// connections until the process exits.
     fn drain_timeout(&self) -> Option<Duration> {
         self.shutdown_drain.filter(|_| !self.has_exported)
     }

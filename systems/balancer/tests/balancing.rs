@@ -24,7 +24,7 @@ fn the_hash_ring_has_the_golden_slots() {
     let mut compared = 0;
     for number in 0..3u8 {
         for members in 2..=4u16 {
-            let mut ring = HashRing::new(HashPair::numbered(number).expect("there are three"));
+            let mut ring = HashRing::new(HashPair::numbered(number).expect("invalid hash pair number"));
             (0..members).for_each(|index| assert!(ring.join(ReplicaIndex(index))));
             let found: BTreeMap<String, String> = (0..)
                 .zip(ring.slots())
@@ -34,7 +34,7 @@ fn the_hash_ring_has_the_golden_slots() {
                 .collect();
             let table = &golden()[format!("pair{number}_N{members}")]["slots"];
             let expected: BTreeMap<String, String> =
-                serde_json::from_value(table.clone()).expect("slots by number");
+                serde_json::from_value(table.clone()).expect("invalid golden slot table");
             assert_eq!(found, expected, "pair {number}, {members} replicas");
             compared += expected.len();
         }
@@ -46,12 +46,12 @@ fn the_hash_ring_has_the_golden_slots() {
 fn the_hash_ring_has_the_golden_shares() {
     for number in 0..3u8 {
         for members in 2..=4u16 {
-            let pair = HashPair::numbered(number).expect("there are three");
+            let pair = HashPair::numbered(number).expect("invalid hash pair number");
             let shares = owners(Algorithm::Slots512(pair), members).shares();
             for (index, share) in shares.iter().enumerate() {
                 let name = format!("Server-{}", index + 1);
                 let expected = golden()[format!("pair{number}_N{members}")]["share"][&name].as_f64();
-                let expected = expected.expect("a number");
+                let expected = expected.expect("the golden share is not a number");
                 let wrong = (share - expected).abs();
                 assert!(wrong < 0.000_006, "pair {number}, {members}: {name} {share} is not {expected}");
             }
@@ -73,7 +73,7 @@ fn hash_ring_reuses_the_number_and_slots_of_a_removed_replica() {
 }
 
 #[test]
-fn the_hash_ring_has_room_for_56() {
+fn hash_ring_holds_at_most_56_replicas() {
     let mut ring = HashRing::new(HashPair::Sha256);
     assert!((0..56).all(|index| ring.join(ReplicaIndex(index))));
     assert!(!ring.join(ReplicaIndex(56)));
@@ -84,7 +84,7 @@ fn shares_seen(owners: &mut KeyOwners) -> Vec<f64> {
     let mut rng = Seed::new(7).stream("keys");
     let mut seen = vec![0usize; owners.len()];
     for _ in 0..KEYS {
-        seen[owners.owner(Key::random(&mut rng)).expect("there are members").as_usize()] += 1;
+        seen[owners.owner(Key::random(&mut rng)).expect("the key has no owner").as_usize()] += 1;
     }
     seen.into_iter().map(|count| count as f64 / KEYS as f64).collect()
 }
@@ -125,7 +125,7 @@ fn membership_change_moves_few_keys_of_other_replicas() {
             owned += usize::from(old == Some(ReplicaIndex(3)));
             moved += usize::from(old != new && old != Some(ReplicaIndex(3)));
         }
-        assert!(moved as f64 <= slack * KEYS as f64, "{algorithm:?} moved {moved} of others'");
+        assert!(moved as f64 <= slack * KEYS as f64, "{algorithm:?} moved {moved} keys of other replicas");
         after.join("Server-4", ReplicaIndex(3));
         let mut rng = Seed::new(2).stream("keys");
         assert!((0..KEYS).all(|_| {
@@ -143,12 +143,15 @@ fn the_default_changes_from_rendezvous_to_maglev_and_stays_fair() {
         let even = KEYS as f64 / f64::from(members);
         for seen in shares_seen(&mut owners) {
             let count = seen * KEYS as f64;
-            assert!((count - even).abs() < 6.0 * even.sqrt(), "{members}: {count} where {even} is fair");
+            assert!(
+                (count - even).abs() < 6.0 * even.sqrt(),
+                "{members} members: got {count} keys, expected about {even}"
+            );
         }
     }
 }
 
-/// Places `requests` that never finish. Returns each member's load and the number of requests that missed their owner.
+/// Places `requests` that never finish. Returns each member's load and the number of requests that did not go to their owner.
 fn placed(algorithm: Algorithm, members: u16, requests: u32, factor: u32) -> (Vec<Load>, usize) {
     let mut owners = owners(algorithm, members);
     let mut loads = vec![Load { max: u32::MAX, ..Load::NONE }; usize::from(members)];
@@ -156,7 +159,8 @@ fn placed(algorithm: Algorithm, members: u16, requests: u32, factor: u32) -> (Ve
     let mut jumped = 0;
     for total in 0..requests {
         let key = Key::random(&mut rng);
-        let found = choose(&mut owners, key, &loads, total, factor, &[], &mut rng).expect("there is room");
+        let found =
+            choose(&mut owners, key, &loads, total, factor, &[], &mut rng).expect("no replica was chosen");
         jumped += usize::from(found.reason != ChoiceReason::Owner);
         loads[found.replica.as_usize()].in_flight += 1;
     }

@@ -55,7 +55,7 @@ fn add_is_refused_by_the_first_check_that_fails() {
 }
 
 #[test]
-fn a_body_without_a_json_type_is_an_empty_payload() {
+fn body_without_a_json_content_type_counts_as_empty() {
     let check = |kind: Option<&str>, expected| {
         assert_eq!(control::is_json_type(kind.map(str::as_bytes)), expected, "{kind:?}");
     };
@@ -113,7 +113,7 @@ fn rm_is_refused_by_the_first_check_that_fails() {
 }
 
 #[test]
-fn rm_removes_the_named_and_random_others() {
+fn rm_removes_named_replicas_and_picks_the_rest_at_random() {
     let names = removed(r#"{"n":2,"hostnames":["Server-2"]}"#).expect("the request is valid");
     assert_eq!((names.len(), names[0].as_str()), (2, "Server-2"));
     assert!(names[1] == "Server-1" || names[1] == "Server-3");

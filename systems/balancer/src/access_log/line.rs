@@ -136,7 +136,7 @@ impl DateText {
         if self.cached_for != Some((second, line.format)) {
             self.cached_for = Some((second, line.format));
             self.text = match line.format {
-                // From `Mon, 21 Dec 2026 18:24:22 GMT`.
+                // The fields are sliced from an HTTP date such as `Mon, 21 Dec 2026 18:24:22 GMT`.
                 AccessLogFormat::Text => {
                     let date = date(second);
                     let date = String::from_utf8_lossy(&date);

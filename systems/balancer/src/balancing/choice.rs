@@ -35,7 +35,7 @@ pub struct Choice {
 
 /// Chooses a replica for `key` that is not in `tried`, or returns `None` if there is no such replica.
 ///
-/// `loads` is indexed by replica index, and `total` is its sum. `factor` is the load factor in thousandths.
+/// `loads` is indexed by replica index, and `total` is the sum of all loads. `factor` is the load factor in thousandths.
 pub fn choose(
     owners: &mut KeyOwners,
     key: Key,

@@ -124,7 +124,7 @@ impl CoreView {
     /// # Panics
     /// Panics if a change was lost or duplicated, because the cores' tables would then differ.
     pub(crate) fn count_change(&mut self, number: u64) {
-        assert_eq!(number, self.changes, "changes arrive in order, each once");
+        assert_eq!(number, self.changes, "a change was lost, duplicated or reordered");
         self.changes += 1;
     }
 
@@ -176,7 +176,11 @@ impl CoreView {
     pub(crate) fn remove(&mut self, index: ReplicaIndex) {
         self.set_rotation(index, Rotation::Draining);
         if self.replicas.get_mut(index.as_usize()).and_then(Option::take).is_some() {
-            debug_assert_eq!(self.loads[index.as_usize()].total(), 0, "a removed replica has no requests");
+            debug_assert_eq!(
+                self.loads[index.as_usize()].total(),
+                0,
+                "the removed replica still has requests"
+            );
         }
     }
 
@@ -206,7 +210,7 @@ impl CoreView {
         self.load(index).bound(mean_bound(self.total, self.owners.len(), self.factor))
     }
 
-    /// Chooses a replica that is not one of `tried`, and counts the request as in flight or waiting there.
+    /// Chooses a replica that is not in `tried`, and counts the request as in flight to that replica or queued for it.
     pub(crate) fn place(&mut self, key: Key, tried: &[ReplicaIndex], rng: &mut Rng) -> Option<Placement> {
         let index = self.choose(key, tried, rng)?.replica;
         let load = &mut self.loads[index.as_usize()];
@@ -233,7 +237,7 @@ impl CoreView {
     /// Stops counting a request as queued for the replica.
     pub(crate) fn cancel_wait(&mut self, index: ReplicaIndex) {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return };
-        debug_assert!(load.waiting > 0, "the request was counted as waiting");
+        debug_assert!(load.waiting > 0, "the request was not counted as waiting");
         load.waiting = load.waiting.saturating_sub(1);
         self.total = self.total.saturating_sub(1);
     }
@@ -255,7 +259,7 @@ impl CoreView {
     /// Stops counting a request as in flight. Returns true if the replica is draining and has none left on this core.
     pub(crate) fn finish(&mut self, index: ReplicaIndex) -> bool {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return false };
-        debug_assert!(load.in_flight > 0, "the request was counted as in flight");
+        debug_assert!(load.in_flight > 0, "the request was not counted as in flight");
         load.in_flight = load.in_flight.saturating_sub(1);
         self.total = self.total.saturating_sub(1);
         load.in_flight == 0

@@ -111,7 +111,7 @@ impl HashRing {
         true
     }
 
-    /// Frees a replica's slots. For each virtual server, it clears the replica's first slot along the probe sequence.
+    /// Frees a replica's slots. For each virtual server, this method clears the replica's first slot along the probe sequence.
     pub fn leave(&mut self, replica: ReplicaIndex) {
         let Some(number) = self.numbers.iter().position(|owner| *owner == Some(replica)) else { return };
         self.numbers[number] = None;

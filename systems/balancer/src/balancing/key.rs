@@ -86,7 +86,7 @@ mod tests {
     use machine::Seed;
 
     #[test]
-    fn ids_have_six_digits_and_reach_both_ends() {
+    fn random_ids_cover_the_six_digit_range() {
         let mut rng = Seed::new(1).stream("keys");
         let ids: Vec<u32> = (0..200_000).map(|_| Key::random(&mut rng).id).collect();
         assert!(ids.iter().all(|id| (100_000..=999_999).contains(id)));
@@ -94,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn a_typed_number_of_six_digits_is_an_id() {
+    fn six_digit_text_is_parsed_as_a_request_id() {
         assert_eq!(Key::of_typed("123456"), Key::of_id(123_456));
         assert_eq!(Key::of_typed("99999"), Key::of_text(b"99999"));
         assert_eq!(Key::of_typed("/home"), Key::of_text(b"/home"));
     }
 
     #[test]
-    fn a_path_has_one_key_however_it_is_escaped() {
+    fn path_key_ignores_percent_encoding() {
         for path in ["/café", "/caf%C3%A9", "/caf%c3%a9", "/%63afé"] {
             assert_eq!(Key::of_path(path), Key::of_text("/café".as_bytes()), "{path}");
         }

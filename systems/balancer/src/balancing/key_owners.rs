@@ -20,7 +20,7 @@ pub enum Algorithm {
     Auto,
     /// Rendezvous hashing, which needs no table and is the fairest.
     Rendezvous,
-    /// Maglev hashing: one look-up, however many replicas there are.
+    /// Maglev hashing, which takes one table lookup regardless of the number of replicas.
     Maglev,
     /// The consistent-hash ring of 512 slots, for compatibility with other programs.
     Slots512(HashPair),
@@ -70,10 +70,13 @@ impl KeyOwners {
     /// Adds a member. Its keys depend only on the members' names, except in the 512-slot ring, where the join order
     /// matters.
     pub fn join(&mut self, name: &str, replica: ReplicaIndex) {
-        debug_assert!(self.members.iter().all(|member| member.1 != replica), "an index is used once");
+        debug_assert!(
+            self.members.iter().all(|member| member.1 != replica),
+            "the replica is already a member"
+        );
         self.members.push((hash64(name.as_bytes(), 0), replica));
         if let Table::HashRing(ring) = &mut self.table {
-            // `/add` checks for free slots. A member that gets none owns no keys and can only be chosen by load.
+            // `/add` checks for free slots. A member that gets no slots owns no keys and can only be chosen by load.
             let _ = ring.join(replica);
         }
         self.is_stale = true;
@@ -111,7 +114,7 @@ impl KeyOwners {
         self.members.is_empty()
     }
 
-    /// The owner of a key; `None` without members, and for [`Algorithm::TwoChoices`].
+    /// Returns the owner of a key, or `None` if there are no members or the algorithm is [`Algorithm::TwoChoices`].
     pub fn owner(&mut self, key: Key) -> Option<ReplicaIndex> {
         if self.is_stale {
             self.fill();

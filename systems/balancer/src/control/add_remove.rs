@@ -1,7 +1,7 @@
 //! Parses and validates `/add` and `/rm` requests, and selects the replicas that they affect.
 //!
-//! All functions here are pure. The order of the checks is part of the interface: a request with several errors is
-//! answered with the first.
+//! All functions here are pure. The order of the checks is part of the interface: a request with several errors is answered
+//! with the first error.
 
 use super::replica_names;
 use machine::{Rng, WallTime};
@@ -13,13 +13,13 @@ pub const BODY_MAX: usize = 64 * 1024;
 /// The maximum number of replicas. Each may be a process, and starting more at once would overwhelm the machine.
 pub const REPLICAS_MAX: usize = 1024;
 
-/// Each millisecond has 1,000 possible generated names. After this many draws, names of the next millisecond are used.
+/// Each millisecond has 1,000 possible generated names. After this many attempts, the generator moves on to the next millisecond.
 const NAMES_TRIED: u64 = 2000;
 
 /// The replicas that a request selects: their number, and optionally some of their names.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ReplicaSelection {
-    /// The number of replicas. It is negative if the body has no number.
+    /// The number of replicas. It is -1 if the body does not specify one.
     pub count: i64,
     /// The names, in the order of the body.
     pub hostnames: Vec<String>,
@@ -33,7 +33,7 @@ fn refuse<T>(message: impl Into<String>) -> Result<T, ControlError> {
     Err(ControlError(message.into()))
 }
 
-/// Whether a content type is JSON: `application/json`, also with a suffix or parameters.
+/// Whether a content type is JSON: `application/json`, or a `+json` type, with or without parameters.
 #[must_use]
 pub fn is_json_type(content_type: Option<&[u8]>) -> bool {
     let Some(Ok(text)) = content_type.map(std::str::from_utf8) else { return false };
@@ -71,7 +71,7 @@ pub fn parse(is_json: bool, body: &[u8]) -> Result<ReplicaSelection, ControlErro
     Ok(ReplicaSelection { count, hostnames })
 }
 
-/// A whole number, also one that is written as `2.0` or `"2"`.
+/// Parses an integer, which may also be written as `2.0` or `"2"`.
 fn whole_number(value: &Value) -> Option<i64> {
     match value {
         Value::Number(number) => number.as_i64().or_else(|| {
@@ -152,7 +152,7 @@ pub fn add(
     Ok(hostnames)
 }
 
-/// The names of the replicas that `/rm` removes: the given ones and random others.
+/// Returns the names of the replicas that `/rm` removes. If the request names too few, the rest are chosen at random.
 ///
 /// # Errors
 /// Returns the error of the first check that fails.

@@ -6,13 +6,13 @@
 
 use machine::{Rng, WallTime};
 
-/// The maximum length of a name in bytes, which is that of a host name label (RFC 1123 section 2.1).
+/// The maximum length of a name in bytes. It equals the limit for a host name label (RFC 1123 section 2.1).
 pub const NAME_MAX: usize = 63;
 
 /// The maximum number of characters of a rejected name that an error message quotes.
 pub const SHOWN_MAX: usize = 80;
 
-/// The name of the `number`th replica at the start, from 1.
+/// Returns the name of an initial replica. `number` counts from 1.
 #[must_use]
 pub fn initial(number: usize) -> String {
     format!("Server-{number}")
@@ -23,7 +23,7 @@ pub fn generate(wall: WallTime, rng: &mut Rng) -> String {
     format!("Server-{:03}-{:03}", rng.below(1000), wall.millis() % 1000)
 }
 
-/// Whether a replica can have this name: letters, digits, `-`, `_` and `.`, the first a letter or a digit.
+/// Whether `name` is a valid replica name. It may contain letters, digits, `-`, `_` and `.`, and must start with a letter or digit.
 #[must_use]
 pub fn is_hostname(name: &str) -> bool {
     let begins = name.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_host_names() {
+    fn only_valid_host_names_are_accepted() {
         for good in ["S5", "Server-1", "a.b_c", "9"] {
             assert!(is_hostname(good), "{good}");
         }

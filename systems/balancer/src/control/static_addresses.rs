@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 /// The maximum length of a host name in bytes (RFC 1035 section 2.3.4).
 const HOST_MAX: usize = 253;
 
-/// The addresses that `/add` adds, one for each replica.
+/// Returns the address of each replica that an `/add` request adds.
 ///
 /// # Errors
 /// Returns the error of the first check that fails.
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_a_host_and_a_port() {
+    fn address_requires_a_valid_host_and_port() {
         for good in ["web3:8080", "10.1.0.3:80", "[::1]:8080", "a.b_c-d:1"] {
             assert_eq!(parse_replica_address(good).map(|address| address.to_string()), Ok(good.to_owned()));
         }
@@ -93,8 +93,12 @@ mod tests {
             added.map(|addresses| addresses.len()).map_err(|ControlError(message)| message)
         };
         assert_eq!(add(2, &["web2:80", "web3:80"]), Ok(2));
-        assert!(add(1, &[]).expect_err("no address").contains("hostnames"));
-        assert!(add(2, &["web2:80"]).expect_err("one address").contains("hostnames"));
+        assert!(add(1, &[]).expect_err("a request without addresses should fail").contains("hostnames"));
+        assert!(
+            add(2, &["web2:80"])
+                .expect_err("a request with too few addresses should fail")
+                .contains("hostnames")
+        );
         assert_eq!(add(1, &["web1:80"]), Err("Hostnames `{'web1:80'}` are already in replicas".into()));
     }
 }

@@ -131,7 +131,7 @@ mod tests {
         9\r\n{\"Id\":\"0f\r\n8\r\n1\",\"Warn\r\n9\r\nings\":[]}\r\n0\r\n\r\n";
 
     #[test]
-    fn a_response_may_be_cut_anywhere() {
+    fn response_is_parsed_when_split_at_any_offset() {
         for cut in 0..RESPONSE.len() {
             let mut call = Call::new((), None);
             let mut left = RESPONSE[..cut].to_vec();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_lines_and_malformed_ones_are_null() {
+    fn events_are_parsed_per_line_and_malformed_lines_become_null() {
         let mut call = Call::new((), None);
         call.response.text.extend_from_slice(b"{\"id\":\"a\"}\nnonsense\n\n{\"id\":");
         assert_eq!(call.take_lines(), [json!({ "id": "a" }), Value::Null]);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_that_is_not_empty_is_shown() {
+    fn last_non_empty_log_line_is_shown() {
         let piece = |stream: u8, text: &str| {
             [&[stream, 0, 0, 0], &(text.len() as u32).to_be_bytes()[..], text.as_bytes()].concat()
         };

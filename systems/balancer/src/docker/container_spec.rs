@@ -1,4 +1,4 @@
-//! The description of a replica's container, as `POST /containers/create` takes it.
+//! The description of a replica's container, in the format of `POST /containers/create`.
 
 use crate::config::Docker;
 use machine::Signal;

@@ -132,7 +132,7 @@ impl Engine {
                 );
                 self.report_failed_start(container.replica, &why);
             }
-            // It was removed meanwhile.
+            // The conflicting container was removed in the meantime.
             None => self.create(NewContainer { is_name_cleared: true, ..container.clone() }, cx),
         }
     }

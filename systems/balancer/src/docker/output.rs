@@ -8,14 +8,14 @@ use super::{Engine, Step};
 use crate::access_log::LogSink;
 use crate::message::Context;
 
-/// A longer line is split, so that a container that prints no newline needs bounded memory.
+/// The maximum line length in bytes. Longer lines are split, which bounds the buffer even if a container prints no newline.
 const LINE_MAX: usize = 16 * 1024;
 
-/// Splits the output of one container into lines, and puts the replica's name before each.
+/// Splits the output of one container into lines, and prefixes each line with the replica's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OutputLines {
     name: Box<str>,
-    /// The bytes of the current frame that have not arrived yet.
+    /// The number of bytes of the current frame that have not arrived yet.
     frame_left: usize,
     /// The start of a line whose end has not arrived yet.
     partial: Vec<u8>,
@@ -88,7 +88,7 @@ impl Engine {
         }
     }
 
-    /// Closes the output streams, because the next process logs them after a hot upgrade.
+    /// Closes the output streams, because the new process logs them after a hot upgrade.
     pub(crate) fn stop_following_output(&mut self, cx: &mut impl Context) {
         self.calls.retain(|conn, call| {
             let is_output = matches!(call.step, Step::FollowOutput(_));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_whole_wherever_reads_end() {
+    fn lines_are_reassembled_across_reads() {
         let stream = [frame("one\ntw"), frame(""), frame("o\n\nthree")].concat();
         for size in 1..=stream.len() {
             let (mut output, mut received, mut lines) = (OutputLines::new("S"), Vec::new(), Vec::new());
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_line_is_split() {
+    fn overlong_line_is_split() {
         let mut output = OutputLines::new("S");
         let lines = output.take(&mut frame(&"x".repeat(2 * LINE_MAX + 1)));
         assert_eq!((lines.len(), output.partial.len()), (2 * (LINE_MAX + 4), 1));

@@ -44,7 +44,7 @@ impl CheckFailure {
         })
     }
 
-    /// Describes this failure for a replica that reached the start timeout `start`.
+    /// Describes this failure for a replica that did not become healthy within the start timeout, `start`.
     pub(crate) fn within(&self, start: Duration) -> String {
         let limit = format!("within {} s (--start-timeout)", start.as_secs_f64());
         match self {

@@ -65,7 +65,7 @@ pub(super) struct Client {
     /// The value of the `Allow` header, for a request to the balancer itself.
     pub(super) allowed_methods: &'static str,
     pub(super) key: Key,
-    /// How the request's method frames the response.
+    /// How the request's method affects the framing of the response.
     pub(super) asked: Asked,
     pub(super) version: Version,
     /// Whether another request may follow on the connection.
@@ -81,8 +81,7 @@ pub(super) struct Client {
     pub(super) is_body_sent: bool,
     pub(super) tried: [ReplicaIndex; ATTEMPTS_MAX],
     pub(super) attempts: usize,
-    /// The number of initial attempts whose replicas may be tried again, for example because they may have been
-    /// replaced.
+    /// The number of leading entries in `tried` that a retry need not avoid, for example because those replicas may have been replaced.
     pub(super) attempts_forgiven: usize,
     pub(super) upstream: Option<ConnId>,
     /// The client's input is left unread until [`Client::resume`].
@@ -102,7 +101,7 @@ pub(super) struct Client {
     pub(super) deadline: Instant,
     /// The read progress of the peer that the proxy is writing to.
     pub(super) reading: Reader,
-    /// When the timer is due: never after the deadline or `probe_at`.
+    /// When the timer fires. This is never later than `deadline` or `probe_at`.
     pub(super) timer_at: Option<Instant>,
 }
 

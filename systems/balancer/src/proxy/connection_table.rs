@@ -21,7 +21,7 @@ impl<T> ConnectionTable<T> {
             self.entries.resize_with(index + 1, || None);
         }
         let before = self.entries[index].replace((conn, Box::new(value)));
-        debug_assert!(before.is_none(), "an entry is removed before its index is used again");
+        debug_assert!(before.is_none(), "the connection index was reused before its entry was removed");
         self.count += usize::from(before.is_none());
     }
 

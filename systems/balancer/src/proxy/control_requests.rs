@@ -1,4 +1,4 @@
-//! Requests to the balancer itself: those of the control interface and of the admin port.
+//! Handles requests to the balancer itself, on the control interface and the admin port.
 //!
 //! Authorization is checked here, before any of the body is stored.
 

@@ -56,7 +56,7 @@ struct Origin<'a> {
 impl<'a> Origin<'a> {
     /// Finds the last entry that is not a trusted proxy, or the first entry if all are trusted.
     ///
-    /// Entries before one without a valid address are ignored. `Forwarded` is ignored if `X-Forwarded-For` is present,
+    /// If an entry has no valid address, all entries before it are ignored. `Forwarded` is ignored if `X-Forwarded-For` is present,
     /// because a proxy that writes one header may pass the other through unchecked.
     fn find(fields: &Fields<'a>, trusted: &[Network]) -> Self {
         let has_for = fields.all("x-forwarded-for").any(|value| !value.is_empty());
@@ -74,7 +74,7 @@ impl<'a> Origin<'a> {
         origin
     }
 
-    /// Returns the first value of `own_header`, or without that header, the `Forwarded` parameter `name`. Returns
+    /// Returns the first value of `own_header`. If that header is absent, returns the `Forwarded` parameter `name`. Returns
     /// `None` if the value has characters that could break out of the header into which it is written.
     fn value_of(&self, own_header: Option<&'a [u8]>, name: &str) -> Option<&'a str> {
         let value = match own_header {
@@ -111,7 +111,7 @@ fn parameter<'a>(element: &'a [u8], name: &str) -> Option<&'a [u8]> {
     })
 }
 
-/// The address in an entry of `X-Forwarded-For` or `Forwarded`, to which some proxies add a port.
+/// Returns the address in an entry of `X-Forwarded-For` or `Forwarded`, without the port that some proxies add.
 fn address_in(entry: &[u8]) -> Option<(&str, IpAddr)> {
     let entry = str::from_utf8(parameter(entry, "for").unwrap_or(entry)).ok()?;
     let text = match entry.strip_prefix('[') {
@@ -136,7 +136,7 @@ impl ProxyHeader {
     /// Returns the forwarding header that `field` is, if any.
     #[inline]
     pub(super) fn of(field: &Field<'_>) -> Option<Self> {
-        // The length is compared first, since most names differ in it.
+        // The length is compared first, because it rules out most names.
         let header = match field.name().len() {
             3 => Self::Via,
             9 => Self::Forwarded,
@@ -213,7 +213,7 @@ pub(super) fn write(
     write_list(writer, head, ProxyHeader::Via, received, if_on(added.via, VIA))
 }
 
-/// An address as RFC 7239 section 6 writes it: IPv6 in brackets and quotes.
+/// Formats an address according to RFC 7239 section 6, which puts IPv6 addresses in brackets and quotes.
 fn node(address: &str) -> String {
     if address.contains(':') { format!("\"[{address}]\"") } else { address.to_owned() }
 }

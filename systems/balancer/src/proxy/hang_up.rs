@@ -4,7 +4,7 @@
 //! closed socket answers any write with a reset, so after a short delay the proxy writes bytes that every client
 //! ignores.
 //!
-//! HTTP/1.0 has no such bytes. Proxies that use it, as nginx does by default, never half-close, so a FIN from a trusted
+//! HTTP/1.0 has no such bytes. Proxies that use HTTP/1.0, as nginx does by default, never half-close, so a FIN from a trusted
 //! HTTP/1.0 proxy counts as a disconnect.
 
 use super::Proxy;

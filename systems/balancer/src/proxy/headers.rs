@@ -124,7 +124,7 @@ mod tests {
     const NONE: ForwardedHeaders = ForwardedHeaders { x_forwarded: false, forwarded: false, via: false };
 
     fn trusted() -> [Network; 1] {
-        [Network::new([10, 0, 0, 0].into(), 8).expect("a prefix of IPv4")]
+        [Network::new([10, 0, 0, 0].into(), 8).expect("invalid IPv4 prefix")]
     }
 
     /// Parses a request with these fields from the address `from`, and passes it to `look`.
@@ -134,7 +134,7 @@ mod tests {
         else {
             panic!("{text}")
         };
-        let from = Address::Ip(SocketAddr::new(from.parse().expect("an address"), 80));
+        let from = Address::Ip(SocketAddr::new(from.parse().expect("invalid address"), 80));
         look(&head, &ClientAddress::new(&from, &trusted()))
     }
 

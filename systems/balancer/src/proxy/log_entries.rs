@@ -1,4 +1,4 @@
-//! Access log entries. Each request on the traffic port gets one, however it ends.
+//! Access log entries. Each request on the traffic port gets an entry, regardless of how the request ends.
 //!
 //! The client holds the entry during the request. The entry is written when the response ends, whether the response
 //! came from a replica or the balancer. An entry that remains when the connection closes is logged as `cut`.

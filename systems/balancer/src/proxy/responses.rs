@@ -11,7 +11,7 @@ use std::time::Duration;
 use wire::Outcome;
 use wire::http::{Asked, Body, Framing, ParseError, Version};
 
-/// How long a head waits for the first chunk, which many servers send separately.
+/// How long a response head is held back to wait for the first chunk, which many servers send separately.
 const FIRST_CHUNK: Duration = Duration::from_millis(10);
 
 impl Proxy {

@@ -37,8 +37,8 @@ impl RetryBudget {
     }
 }
 
-/// Whether the request can be retried. None of its body may have been sent, and it must have attempts left. It must
-/// also be idempotent, unless the connection was never established.
+/// Whether the request can be retried. A retry requires that none of the body has been sent and that attempts are left. The
+/// request must also be idempotent, unless the connection was never established.
 fn can_retry(client: &Client, was_connected: bool) -> bool {
     !client.is_body_sent && (client.is_idempotent || !was_connected) && client.attempts < ATTEMPTS_MAX
 }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fifth_of_all_requests_may_be_retried_once_the_reserve_is_spent() {
+    fn retries_are_limited_to_a_fifth_of_requests_after_the_reserve_is_spent() {
         let mut budget = RetryBudget::new();
         assert_eq!((0..2000).filter(|_| budget.spend()).count() as u64, RESERVE_MAX);
         let retries = (0..1000).filter(|_| {

@@ -10,8 +10,8 @@ use machine::{ConnId, Instant};
 use std::time::Duration;
 use wire::http::{Body, ResponseReader, chunk, trailers};
 
-/// A replica is assumed not to close a connection that was used this recently. gunicorn waits two seconds, and Node
-/// five.
+/// A replica is assumed not to close a connection that was used this recently. gunicorn closes idle connections after two
+/// seconds, and Node after five.
 const FRESH: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(super) struct Upstream {
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
     pub(super) trailers: Vec<u8>,
-    /// Until when the response's head waits for the first chunk.
+    /// The deadline for holding back the response head while the first chunk is outstanding.
     pub(super) first_chunk_by: Option<Instant>,
     /// Whether another request may follow on the connection.
     pub(super) keep_alive: bool,
@@ -146,8 +146,8 @@ impl Proxy {
         self.finish_request(instance);
     }
 
-    /// Ends a connection to a replica, and its request if it has one. An idle connection is closed gracefully, because
-    /// many applications log a reset while they wait for a request.
+    /// Ends a connection to a replica, and its request if it has one. An idle connection is closed gracefully, because many
+    /// applications log a reset that arrives while they wait for a request.
     pub(super) fn end_upstream(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {

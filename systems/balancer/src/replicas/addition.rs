@@ -64,7 +64,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Lets ready replicas join in order. A replica behind one that is not ready joins after [`ORDER_TIMEOUT`].
+    /// Lets ready replicas join in order. If an earlier replica is not ready, a ready replica joins after [`ORDER_TIMEOUT`].
     pub(super) fn join_in_order(&mut self, now: Instant) {
         let mut must_wait = false;
         for index in 0..self.replicas.len() {
@@ -81,7 +81,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// The others no longer wait for this replica, which did not start or is removed.
+    /// Stops later replicas from waiting for this replica, because it failed to start or is being removed.
     pub(super) fn skip_in_order(&mut self, index: usize, now: Instant) {
         if core::mem::take(&mut self.replicas[index].joins_in_order) {
             self.join_in_order(now);

@@ -30,7 +30,7 @@ impl ReplicaRegistry {
             self.on_check_failed(index, failure, now);
         } else if replica.checks.is_due(now) {
             let deadline = now + self.health_timeout;
-            // The dial outlasts the check, so that a timeout is always detected here.
+            // The connect deadline is later than the check's deadline, so that a timeout is always detected here.
             self.actions.push(Action::CheckHealth(replica.instance, address, deadline + config.interval));
             replica.checks.begin(now, deadline);
         }
@@ -141,7 +141,7 @@ impl ReplicaRegistry {
         let replica = &mut self.replicas[index];
         match replica.state {
             ReplicaState::Ready => return self.mark_dead(index, &why, StopMode::Graceful, now),
-            // `since` stays, because the time until the restart counts from it.
+            // `since` is not updated, because the restart delay is measured from it.
             ReplicaState::Unhealthy { .. } => replica.state = state,
             _ => {
                 replica.enter(state, now);
@@ -152,13 +152,13 @@ impl ReplicaRegistry {
         self.replicas[index].last_error = Some(why);
     }
 
-    /// When an unhealthy replica is restarted, if ever.
+    /// Returns when an unhealthy replica is due to be restarted, or `None` if it will not be restarted.
     pub(super) fn restart_due(&self, replica: &Replica) -> Option<Instant> {
         self.restart_after.filter(|_| !self.is_static()).map(|after| replica.since + after)
     }
 
-    /// Restarts a replica that has been unhealthy for too long. A static replica cannot be restarted, and leaves the tables of
-    /// the cores when its requests have finished.
+    /// Restarts a replica that has been unhealthy for too long. A static replica cannot be restarted, so it is removed from
+    /// the cores' tables when its requests have finished.
     pub(super) fn check_unhealthy(&mut self, index: usize, now: Instant) {
         let replica = &self.replicas[index];
         if self.restart_due(replica).is_some_and(|due| due <= now) {

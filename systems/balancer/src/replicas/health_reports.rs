@@ -18,7 +18,7 @@ const NAMED_MAX: usize = 5;
 pub(super) struct Reported {
     /// The cores expect a replica to serve. This is true initially.
     is_expected: bool,
-    /// A replica has been healthy.
+    /// At least one replica has been healthy at some point.
     has_served: bool,
     /// The warning that no replica is healthy has been logged.
     is_down: bool,
@@ -53,8 +53,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Returns a message with each replica's problem, or `None` if a replica is healthy or another process has taken
-    /// them over.
+    /// Returns a message with each replica's problem, or `None` if a replica is healthy or another process has taken over the replicas.
     pub(crate) fn why_none_is_healthy(&self) -> Option<String> {
         if self.has_exported() || self.listed().any(|replica| replica.state.is_available()) {
             return None;

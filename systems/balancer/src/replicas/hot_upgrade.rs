@@ -1,6 +1,6 @@
 //! Hot upgrade: a new process takes over the replicas while they keep serving.
 //!
-//! The old process keeps a copy of the state and still receives the exits of its children, so it can resume control if
+//! The old process keeps a copy of the state and is still notified when its children exit, so it can resume control if
 //! the new process fails to start. Replicas that are being removed stay with the old process, because its clients have
 //! requests in flight to them.
 //!
@@ -62,7 +62,7 @@ struct ExportedReplica {
     child: Option<u64>,
     container: Option<String>,
     ejections: u32,
-    /// Earlier versions do not export this. Their replicas are assumed to have the current settings.
+    /// Earlier versions do not export this. Replicas from those versions are assumed to have the current settings.
     #[serde(default)]
     started_with: Option<u64>,
 }
@@ -138,7 +138,7 @@ impl ReplicaRegistry {
         core::mem::take(&mut self.deferred)
     }
 
-    /// Handles the exit of an exported replica's process. It is only taken out of rotation here, because the new
+    /// Handles the exit of an exported replica's process. The replica is only taken out of rotation here, because the new
     /// process replaces it.
     pub(super) fn on_exported_ended(&mut self, child: ChildId, now: Instant) {
         let found = self.exported.iter_mut().find(|replica| replica.child == Some(child));
@@ -229,12 +229,12 @@ impl ReplicaRegistry {
 impl ExportedReplica {
     fn new(replica: &Replica) -> Self {
         let phase = match replica.state {
-            // The next process sends these no requests until they pass a check, and otherwise stops them.
+            // The new process sends no requests to these replicas until they pass a check. It stops them if they do not pass.
             ReplicaState::Starting { .. }
             | ReplicaState::Ready
             | ReplicaState::Unhealthy { is_busy: false }
             | ReplicaState::Draining { .. } => ExportedPhase::Starting,
-            // A busy replica may be working on a slow request, which must outlast the start timeout.
+            // A busy replica may be working on a slow request, so the start timeout must not apply to it.
             ReplicaState::Unhealthy { is_busy: true }
             | ReplicaState::Healthy
             | ReplicaState::Suspect

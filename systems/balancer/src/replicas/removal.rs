@@ -15,7 +15,7 @@ impl ReplicaRegistry {
         mut selection: ReplicaSelection,
         now: Instant,
     ) -> Result<(), ControlError> {
-        // An address as it was configured or added selects all static replicas that it resolves to.
+        // If the request names a configured or added address, all static replicas that the address resolves to are removed.
         let mut addresses: Vec<Address> = Vec::new();
         for named in &mut selection.hostnames {
             let is_written = |replica: &&Replica| {
@@ -120,7 +120,7 @@ impl ReplicaRegistry {
         true
     }
 
-    /// Stops all replicas, because the program ends; [`Action::AllStopped`] follows.
+    /// Stops all replicas at shutdown. [`Action::AllStopped`] is emitted when the last replica has stopped.
     pub(crate) fn stop_all(&mut self, now: Instant) {
         self.is_stopping = true;
         for index in 0..self.replicas.len() {

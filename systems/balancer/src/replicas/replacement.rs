@@ -75,8 +75,8 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    /// Replaces a replica that had passed a check, without waiting for its requests. `mode` applies to a container; a process
-    /// that still runs gets its stop signal.
+    /// Replaces a replica that had passed a check, without waiting for its requests. `mode` applies only to containers. A
+    /// process that is still running gets its stop signal.
     pub(super) fn mark_dead(&mut self, index: usize, why: &str, mode: StopMode, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.last_error = Some(why.to_owned());
@@ -120,7 +120,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Sends a replica its stop signal, and SIGKILL after the stop timeout. [`Self::schedule_restart`] follows.
+    /// Sends a replica its stop signal, and SIGKILL after the stop timeout. [`Self::schedule_restart`] runs once the replica has stopped.
     pub(super) fn stop(&mut self, index: usize, now: Instant) {
         self.end_run(index, StopMode::Graceful, now);
     }

@@ -23,11 +23,11 @@ pub(crate) enum ReplicaState {
     Suspect,
     /// Requests to the replica failed, so it gets none before `until`.
     Ejected { until: Instant },
-    /// It failed too many checks. It finishes its requests and gets no new ones until it passes a check.
+    /// The replica failed too many checks. It finishes its requests and gets no new ones until it passes a check.
     ///
-    /// It is busy if its last check timed out while it had requests in flight.
+    /// `is_busy` is true if the replica's last check timed out while it had requests in flight.
     Unhealthy { is_busy: bool },
-    /// It is being removed or restarted. It is stopped when no core has requests in flight to it, or at the deadline.
+    /// The replica is being removed or restarted. It is stopped when no core has requests in flight to it, or at the deadline.
     Draining { until: Instant },
     /// The replica has received its stop signal and is killed at `until`.
     Stopping { until: Instant },
@@ -38,7 +38,7 @@ pub(crate) enum ReplicaState {
 }
 
 impl ReplicaState {
-    /// Whether cores may send it requests.
+    /// Whether cores may send requests to the replica.
     pub(crate) const fn is_serving(&self) -> bool {
         matches!(self, Self::Healthy | Self::Suspect)
     }
@@ -48,7 +48,7 @@ impl ReplicaState {
         matches!(self, Self::Healthy | Self::Suspect | Self::Ejected { .. })
     }
 
-    /// Whether it is in the tables of the cores.
+    /// Whether the replica is in the cores' tables.
     pub(crate) const fn has_joined(&self) -> bool {
         self.is_available() || matches!(self, Self::Unhealthy { .. } | Self::Draining { .. })
     }
@@ -58,7 +58,7 @@ impl ReplicaState {
         self.is_stopping() || matches!(self, Self::CheckingPort { .. } | Self::Starting { .. })
     }
 
-    /// Whether the balancer is waiting for its process or container to end.
+    /// Whether the balancer is waiting for the replica's process or container to exit.
     pub(crate) const fn is_stopping(&self) -> bool {
         matches!(self, Self::Stopping { .. } | Self::Killed)
     }
@@ -74,7 +74,7 @@ impl ReplicaState {
         }
     }
 
-    /// Whether its health is checked.
+    /// Whether the replica gets health checks in this state.
     pub(crate) const fn is_checked(&self) -> bool {
         matches!(
             self,
@@ -92,7 +92,7 @@ impl ReplicaState {
 /// One replica.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    /// Its name, which it keeps when it is replaced.
+    /// The replica's name, which stays the same when the replica is replaced.
     pub name: Box<str>,
     pub(crate) state: ReplicaState,
     pub(crate) instance: ReplicaInstance,
@@ -108,7 +108,7 @@ pub struct Replica {
     pub(crate) container: Option<Box<str>>,
     /// The fingerprint of the settings with which the current run was started.
     pub(super) started_with: Option<u64>,
-    /// The cores that have finished their requests to it since it stopped getting new ones.
+    /// The cores that have reported no requests in flight since the replica stopped getting new requests.
     pub(super) idle_cores: BTreeSet<CoreId>,
     pub(crate) checks: CheckSchedule,
     /// Why the latest check failed while the replica was starting.
@@ -125,9 +125,9 @@ pub struct Replica {
     /// This initial replica must join after its predecessors. Shares in the 512-slot ring depend on the join order, and
     /// `Server-1` must get the first number.
     pub(super) joins_in_order: bool,
-    /// It was removed, or its addition failed.
+    /// The replica was removed, or its addition failed.
     pub(super) is_leaving: bool,
-    /// Its address has disappeared from the configuration or from DNS. It is removed once another replica serves.
+    /// The replica's address has disappeared from the configuration or from DNS. The replica is removed once another replica serves.
     pub(super) is_obsolete: bool,
     pub(crate) last_error: Option<String>,
 }
@@ -177,7 +177,7 @@ impl Replica {
         !is_number && matches!(&self.address, Some(Address::Ip(at)) if at.ip() == Ipv4Addr::LOCALHOST)
     }
 
-    /// Its state, as the admin port names it.
+    /// Returns the name of the replica's state, as shown on the admin port.
     #[must_use]
     pub const fn status(&self) -> &'static str {
         match self.state {
@@ -194,14 +194,15 @@ impl Replica {
         }
     }
 
-    /// The reason for its last failure, or else the reason why it has not passed its first check yet.
+    /// Returns the reason for the replica's last failure, or else the reason why it has not passed its first check yet.
     pub(crate) fn problem(&self) -> Option<String> {
         let is_starting = matches!(self.state, ReplicaState::Starting { .. });
         let pending = self.check_failure.as_ref().filter(|_| is_starting);
         self.last_error.clone().or_else(|| pending.map(ToString::to_string))
     }
 
-    /// Whether a request should wait for it: it serves, is busy, or is being started or restarted and has not failed to start.
+    /// Whether a request should wait for the replica. This is true if the replica is serving or busy. It is also true while
+    /// the replica is starting or restarting, unless a start has failed.
     pub(super) fn is_expected(&self) -> bool {
         !self.is_leaving
             && match self.state {
@@ -225,7 +226,7 @@ impl Replica {
         !self.is_leaving && self.written.as_ref() == Some(written)
     }
 
-    /// Whether `/rep` lists it.
+    /// Whether `/rep` lists the replica.
     pub(super) fn is_listed(&self) -> bool {
         self.addition.is_none() && !self.is_leaving
     }

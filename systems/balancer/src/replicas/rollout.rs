@@ -1,4 +1,4 @@
-//! Settings that running replicas do not have yet.
+//! Rolls out changed settings to running replicas.
 //!
 //! A hot upgrade takes over the running replicas, although the new configuration may have another command or image. Each replica
 //! therefore carries a fingerprint of the settings with which it was started, and outdated replicas are restarted one at a
@@ -61,7 +61,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Returns a sentence for each configured setting that is not in effect.
+    /// Returns a message for each configured setting that is not in effect.
     pub(crate) fn held_back(&self) -> Vec<Box<str>> {
         let unapplied = self.unapplied_to_replicas().map(String::into_boxed_str);
         self.config.needs_restart.iter().cloned().chain(unapplied).collect()

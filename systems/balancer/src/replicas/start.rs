@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const PORTS_TRIED_MAX: u16 = 64;
 
-/// If a check has been unanswered for this long at the start timeout, it is reported in place of the previous failure.
+/// When the start timeout expires, a check that has been unanswered for this long is reported instead of the previous failure.
 const UNANSWERED_MIN: Duration = Duration::from_millis(250);
 
 impl ReplicaRegistry {

@@ -2,7 +2,7 @@
 //!
 //! An address may be a host name (see `watched_names.rs`). Operators can also add and remove replicas manually, so the
 //! registry never reconciles the replicas against the configuration. A reload, a hot upgrade or a DNS lookup applies
-//! only the difference from the previous one, which preserves manual changes.
+//! only the addresses that have changed since the last time, which preserves manual changes.
 //!
 //! A replica whose address has disappeared is *obsolete*. It keeps serving until another replica does, because the new
 //! address may be slow to respond or may never respond.
@@ -55,8 +55,8 @@ impl ReplicaRegistry {
         self.watched_names.retain(|name| !is_gone(&name.written));
     }
 
-    /// Removes obsolete replicas once another replica serves. One that is not serving is removed as soon as another
-    /// exists.
+    /// Removes obsolete replicas once another replica serves. An obsolete replica that is not serving is removed as soon as
+    /// another replica exists.
     pub(super) fn drain_obsolete(&mut self, now: Instant) {
         let staying = || self.replicas.iter().filter(|replica| !replica.is_obsolete && !replica.is_leaving);
         let has_others = staying().next().is_some();
@@ -101,7 +101,7 @@ impl ReplicaRegistry {
 
     fn insert_address(&mut self, name: &str, written: &Address, addition: Option<u32>, now: Instant) {
         self.watch_name(written, Vec::new(), now);
-        // A name's first address is found by its look-up.
+        // A replica with a host name has no address until the name is resolved.
         let address = (!matches!(written, Address::Name(..))).then(|| written.clone());
         let replica = self.insert(name, addition, now);
         (replica.written, replica.address) = (Some(written.clone()), address);
@@ -194,7 +194,7 @@ mod tests {
         request(&mut old, ControlAction::Remove, r#"{"n":1,"hostnames":["Server-1"]}"#);
         assert_eq!(old.names().collect::<Vec<_>>(), ["Server-2", "web:80"]);
         old.begin_upgrade();
-        let state = old.export_state().expect("no operation is in progress");
+        let state = old.export_state().expect("the state was not exported");
 
         let mut new = registry(&["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
         new.import_state(state.as_bytes());
@@ -232,6 +232,10 @@ mod tests {
         assert_eq!(new.names().collect::<Vec<_>>(), ["Server-1", "Server-2", "Server-3"]);
         new.begin(Instant::ZERO);
         execute(&mut new);
-        assert_eq!(new.names().collect::<Vec<_>>(), ["Server-2", "Server-3"], "others serve");
+        assert_eq!(
+            new.names().collect::<Vec<_>>(),
+            ["Server-2", "Server-3"],
+            "the obsolete replica should be removed once others serve"
+        );
     }
 }

@@ -32,7 +32,7 @@ impl WatchedName {
         self.known.iter().map(|(address, _)| *address)
     }
 
-    /// Brings the next lookup forward to `at`, unless it is under way or due earlier.
+    /// Brings the next lookup forward to `at`, unless a lookup is in progress or is due earlier.
     pub(super) fn look_up_by(&mut self, at: Instant) {
         self.next_lookup = self.next_lookup.map(|next| next.min(at));
     }
@@ -53,8 +53,8 @@ impl WatchedName {
 }
 
 impl ReplicaRegistry {
-    /// Starts watching `written` if it is a host name. The addresses in `known` and those of its replicas do not count
-    /// as new.
+    /// Starts watching `written` if it is a host name. Addresses that are in `known`, or that the name's replicas already
+    /// have, do not count as new.
     pub(super) fn watch_name(&mut self, written: &Address, mut known: Vec<IpAddr>, now: Instant) {
         let Address::Name(host, port) = written else { return };
         for replica in self.replicas.iter().filter(|replica| replica.is_at(written)) {
@@ -114,7 +114,7 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    /// Adds replicas for a name's new addresses, and marks those at dropped addresses as obsolete.
+    /// Adds replicas for a name's new addresses, and marks the replicas at dropped addresses as obsolete.
     fn follow_name(&mut self, index: usize, mut found: Vec<IpAddr>, now: Instant) {
         // IPv4 and IPv6 addresses are assumed to belong to the same servers, like 127.0.0.1 and ::1.
         if found.iter().any(IpAddr::is_ipv4) {
@@ -157,7 +157,7 @@ impl ReplicaRegistry {
         (replica.written, replica.address) = (Some(written.clone()), Some(address));
     }
 
-    /// Handles a failed lookup. The name's replicas keep their addresses, and one without an address fails to start.
+    /// Handles a failed lookup. The name's replicas keep their addresses, and a replica without an address fails to start.
     fn on_lookup_failed(&mut self, index: usize, why: &str, now: Instant) {
         let name = &mut self.watched_names[index];
         let is_first = !core::mem::replace(&mut name.is_failing, true);

@@ -81,7 +81,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[test]
-fn responses_of_an_engine_may_be_cut_anywhere() {
+fn engine_responses_are_parsed_when_split_at_any_offset() {
     let calls = calls();
     for (index, (_, bytes)) in calls.iter().enumerate() {
         for cut in 0..bytes.len() {
@@ -133,7 +133,7 @@ fn a_response_that_ends_early_fails_the_start() {
 }
 
 #[test]
-fn a_death_is_reported_wherever_its_event_is_cut() {
+fn container_exit_event_is_parsed_when_split_at_any_offset() {
     let event = r#"{"status":"die","Actor":{"ID":"dd","Attributes":{"exitCode":"137"}}}"#;
     let chunk = format!(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{event}\n\r\n",
@@ -166,17 +166,17 @@ fn container_is_removed_even_if_stopping_fails() {
 fn unresponsive_engine_times_out() {
     let (mut engine, mut cx) = (engine(), TestContext::default());
     engine.start(REPLICA, "S5", &mut cx);
-    cx.now = engine.next_tick().expect("there is a deadline");
+    cx.now = engine.next_tick().expect("the call has no deadline");
     engine.tick(&mut cx);
     let [ContainerEvent::Started(REPLICA, Err(why))] = &engine.take_events()[..] else {
         panic!("the failed start was not reported")
     };
     assert!(why.contains("did not answer in time"), "{why}");
-    assert!(cx.open.is_empty(), "nothing is left open");
+    assert!(cx.open.is_empty(), "a connection was left open");
 }
 
 #[test]
-fn a_heartbeat_is_read_wherever_it_is_cut() {
+fn heartbeat_response_is_parsed_when_split_at_any_offset() {
     let at = || Address::Ip(([127, 0, 0, 1], 1).into());
     let good = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
     let bad = b"HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n";
@@ -184,7 +184,7 @@ fn a_heartbeat_is_read_wherever_it_is_cut() {
         for cut in 0..bytes.len() {
             let (mut probes, mut cx) = (Probes::default(), TestContext::default());
             probes.check_health(REPLICA, at(), &HealthCheck::heartbeat(), Instant::ZERO, &mut cx);
-            let conn = cx.nth(0).expect("the probe has connected");
+            let conn = cx.nth(0).expect("the probe did not connect");
             let mut input = Input::lent(&bytes[..cut], Instant::ZERO, None);
             assert_eq!(probes.on_bytes(conn, &mut input, &mut cx), None, "cut at {cut}");
             let used = cut - input.bytes().len();
@@ -199,11 +199,11 @@ fn a_heartbeat_is_read_wherever_it_is_cut() {
 }
 
 #[test]
-fn a_port_is_free_when_nobody_listens_at_either_address_of_localhost() {
+fn port_is_free_only_if_unused_on_both_loopback_addresses() {
     for taken in [None, Some(0), Some(1)] {
         let (mut probes, mut cx) = (Probes::default(), TestContext::default());
         probes.check_port(REPLICA, 5000, &mut cx);
-        let at = |text: &str| Address::Ip(text.parse().expect("an address"));
+        let at = |text: &str| Address::Ip(text.parse().expect("invalid address"));
         assert_eq!(cx.dialled, [at("127.0.0.1:5000"), at("[::1]:5000")]);
         let conns: Vec<ConnId> = cx.open.keys().copied().collect();
         let mut results = Vec::new();
@@ -216,7 +216,7 @@ fn a_port_is_free_when_nobody_listens_at_either_address_of_localhost() {
             });
         }
         assert_eq!(results, [ProbeResult::Port(REPLICA, taken.is_none())], "{taken:?}");
-        assert!(cx.open.is_empty(), "nothing is left open");
+        assert!(cx.open.is_empty(), "a connection was left open");
     }
 }
 

@@ -32,7 +32,7 @@ impl Context for TestContext {
         Now { at: self.now, ..Now::default() }
     }
     fn write(&mut self, conn: ConnId, bytes: &[u8]) {
-        self.open.get_mut(&conn).expect("nothing is written after the end").extend_from_slice(bytes);
+        self.open.get_mut(&conn).expect("write to a closed connection").extend_from_slice(bytes);
     }
     fn write_blob(&mut self, conn: ConnId, blob: Blob) {
         self.write(conn, &blob);

@@ -24,17 +24,17 @@ pub(super) struct Engine {
 impl Engine {
     fn answer(&mut self, call: &str, body: &str) -> (u16, String) {
         self.calls.push(call.to_owned());
-        let (method, path) = call.split_once(' ').expect("a method and a path");
+        let (method, path) = call.split_once(' ').expect("the call has no method and path");
         if path == "/version" {
             return (200, r#"{"ApiVersion":"1.52","MinAPIVersion":"1.44"}"#.into());
         }
-        let path = path.strip_prefix("/v1.44").expect("the oldest version that both know");
+        let path = path.strip_prefix("/v1.44").expect("the call should use the oldest common API version");
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let parts: Vec<&str> = path.split('/').skip(1).collect();
         match (method, parts.as_slice()) {
             ("POST", ["networks", "create"]) => (409, r#"{"message":"it is there"}"#.into()),
             ("GET", ["containers", "json"]) => {
-                assert!(query.contains("ringwise.test"), "only ours are listed: {query}");
+                assert!(query.contains("ringwise.test"), "the list call should filter by our label: {query}");
                 let left: Vec<String> =
                     self.containers.keys().map(|id| format!("{{\"Id\":\"{id}\"}}")).collect();
                 (200, format!("[{}]", left.join(",")))
@@ -43,7 +43,7 @@ impl Engine {
                 (404, r#"{"message":"No such image: none"}"#.into())
             }
             ("POST", ["containers", "create"]) => {
-                let name = query.strip_prefix("name=").expect("a name").to_owned();
+                let name = query.strip_prefix("name=").expect("the create call has no name").to_owned();
                 if let Some((id, _)) = self.containers.iter().find(|(_, (other, _))| *other == name) {
                     return (409, format!("{{\"message\":\"{name} is in use by {id}\"}}"));
                 }
@@ -64,7 +64,7 @@ impl Engine {
                 }
             }
             ("GET", ["containers", id, "json"]) => {
-                let number = u16::from_str_radix(id, 16).expect("an id");
+                let number = u16::from_str_radix(id, 16).expect("invalid container id");
                 let networks = format!("{{\"net\":{{\"IPAddress\":\"10.2.0.{number}\"}}}}");
                 (200, format!("{{\"NetworkSettings\":{{\"Networks\":{networks}}}}}"))
             }
@@ -86,7 +86,7 @@ pub(super) fn serve(engine: Rc<RefCell<Engine>>) -> impl FnMut(Client, &mut Vec<
         let text = String::from_utf8_lossy(input).into_owned();
         let Some((head, body)) = text.split_once("\r\n\r\n") else { return };
         let length = head.split("Content-Length: ").nth(1).and_then(|rest| rest.lines().next());
-        if body.len() < length.map_or(0, |length| length.parse().expect("a length")) {
+        if body.len() < length.map_or(0, |length| length.parse().expect("invalid Content-Length")) {
             return;
         }
         let call: Vec<&str> = head.split(' ').take(2).collect();
@@ -123,7 +123,7 @@ pub(super) fn driver(image: &str) -> Driver {
 
 fn simulation(seed: u64, image: &str, replicas: usize, engine: &Rc<RefCell<Engine>>) -> Simulation<Balancer> {
     let mut config = config(driver(image), replicas);
-    // Simulated clients are not on this machine.
+    // Simulated clients are not on this machine, so they need a token.
     config.tokens = vec!["sesame".into()];
     let mut sim = Simulation::new(seed, Setup::new(config).cores(2).faults(Faults::rough()));
     sim.serve_at(Address::Unix(SOCKET.into()), serve(engine.clone()));
@@ -157,7 +157,7 @@ fn names(engine: &Rc<RefCell<Engine>>) -> Vec<String> {
 }
 
 #[test]
-fn containers_of_an_earlier_run_are_removed_and_others_added_and_removed() {
+fn leftover_containers_are_removed_and_add_and_rm_manage_containers() {
     for_seeds(SEEDS, |seed| {
         let engine = Rc::new(RefCell::new(Engine::default()));
         engine.borrow_mut().containers.insert("ffff".into(), ("Server-1".into(), true));
@@ -172,7 +172,7 @@ fn containers_of_an_earlier_run_are_removed_and_others_added_and_removed() {
         };
         sim.run_until(|sim| healthy(sim) == 2);
         assert_eq!(names(&engine), ["Server-1", "Server-2"]);
-        assert!(!engine.borrow().containers.contains_key("ffff"), "the leftover is removed");
+        assert!(!engine.borrow().containers.contains_key("ffff"), "the leftover container was not removed");
         let response = fetch(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
         assert!(response.contains(r#"["Server-1","Server-2","S5"]"#), "{response}");
         let response = fetch(&mut sim, &change("DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#));
@@ -183,7 +183,7 @@ fn containers_of_an_earlier_run_are_removed_and_others_added_and_removed() {
 }
 
 #[test]
-fn a_container_of_the_same_name_without_the_label_stays() {
+fn unlabelled_container_with_the_same_name_is_not_removed() {
     let engine = Rc::new(RefCell::new(Engine::default()));
     let mut sim = simulation(1, "hello", 0, &engine);
     let response = fetch(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S4"]}"#));

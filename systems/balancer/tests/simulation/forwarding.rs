@@ -73,7 +73,7 @@ fn without_a_replica_a_request_is_refused_at_once() {
         sim.send(late, "HEAD /late HTTP/1.1\r\nHost: a\r\n\r\n");
         sim.run_until(|sim| !sim.received(late).is_empty());
         assert!(sim.now().since(before) < Duration::from_millis(50));
-        assert!(sim.received(late).ends_with(b"\r\n\r\n"), "a HEAD gets no body");
+        assert!(sim.received(late).ends_with(b"\r\n\r\n"), "the response to HEAD should have no body");
     });
 }
 
@@ -88,7 +88,7 @@ fn only_a_trusted_proxy_can_set_protocol_and_client_address() {
         }
         let (mut sim, received) = simulation(1, config, OK);
         fetch(&mut sim, request);
-        let text = received.borrow().last().expect("the replica received a request").1.clone();
+        let text = received.borrow().last().expect("the replica received no request").1.clone();
         assert!(text.contains(&format!("X-Forwarded-Proto: {proto}\r\n")), "{text}");
         assert_eq!(text.contains("X-Forwarded-For: 1.1.1.1, "), is_trusted, "{text}");
     }
@@ -98,7 +98,7 @@ fn only_a_trusted_proxy_can_set_protocol_and_client_address() {
 fn missing_host_header_is_added() {
     let (mut sim, received) = simulation(1, config(), OK);
     fetch(&mut sim, "GET / HTTP/1.0\r\n\r\n");
-    let text = received.borrow().last().expect("the replica received a request").1.clone();
+    let text = received.borrow().last().expect("the replica received no request").1.clone();
     assert!(text.starts_with("GET / HTTP/1.1\r\nHost: localhost\r\n"), "{text}");
 }
 
@@ -110,7 +110,7 @@ fn reload_updates_proxy_trust_on_open_connections() {
         sim.take_received(client);
         sim.send(client, "GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-Proto: https\r\n\r\n");
         sim.run_until(|sim| !sim.received(client).is_empty());
-        let text = received.borrow().last().expect("the replica received a request").1.clone();
+        let text = received.borrow().last().expect("the replica received no request").1.clone();
         assert!(text.contains(&format!("X-Forwarded-Proto: {proto}\r\n")), "{text}");
         let mut config = config();
         config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
@@ -128,7 +128,7 @@ fn trailers_pass_in_both_directions() {
     let text =
         fetch(&mut sim, &format!("POST / HTTP/1.1\r\nHost: a\r\nConnection: te\r\nTE: trailers\r\n{body}"));
     assert!(text.ends_with("2\r\nok\r\n0\r\nDigest: b\r\n\r\n"), "{text}");
-    let sent = received.borrow().last().expect("the replica received a request").1.clone();
+    let sent = received.borrow().last().expect("the replica received no request").1.clone();
     assert!(sent.ends_with("2\r\nhi\r\n0\r\nDigest: a\r\n\r\n"), "{sent}");
     assert!(sent.contains("Connection: te\r\nTE: trailers\r\n"), "{sent}");
     let text = fetch(&mut sim, "GET / HTTP/1.0\r\nHost: a\r\n\r\n");
@@ -185,7 +185,7 @@ fn non_idempotent_request_avoids_long_idle_connections() {
     let mut connection_of = |method: &str, pause: Duration| {
         sim.run_for(pause);
         fetch(&mut sim, &format!("{method} / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n"));
-        received.borrow().last().expect("the replica received a request").0
+        received.borrow().last().expect("the replica received no request").0
     };
     let (short, long) = (Duration::from_millis(500), Duration::from_millis(1500));
     let first = connection_of("POST", short);

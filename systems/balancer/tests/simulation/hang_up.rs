@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
 const SLOW: Duration = Duration::from_secs(1);
-/// How soon a replica must be free.
+/// The time within which a replica must be freed after its client disconnects.
 const FREED: Duration = Duration::from_millis(100);
 
 /// The connection and path of each request that the replica received.
@@ -73,7 +73,7 @@ fn a_client_that_hangs_up_frees_its_replica() {
             let client = request(&mut sim, path);
             sim.run_until(|_| asked.borrow().iter().any(|(_, asked)| asked == path));
             sim.run_for(Duration::from_millis(5));
-            let replica = asked.borrow().last().expect("the replica received a request").0;
+            let replica = asked.borrow().last().expect("the replica received no request").0;
             let until = sim.now() + FREED;
             if is_reset {
                 sim.reset(client);
@@ -87,12 +87,12 @@ fn a_client_that_hangs_up_frees_its_replica() {
 }
 
 #[test]
-fn a_replica_that_waits_for_another_request_is_not_reset() {
+fn idle_replica_connection_is_closed_without_a_reset() {
     for_seeds(10, |seed| {
         let (mut sim, asked) = simulation(seed, 256);
         let client = request(&mut sim, "/slow");
         sim.run_until(|sim| sim.received(client).ends_with(b"ok"));
-        let replica = asked.borrow().last().expect("the replica received a request").0;
+        let replica = asked.borrow().last().expect("the replica received no request").0;
         assert!(
             sim.run_within(Duration::from_secs(120), |sim| sim.is_closed(replica)),
             "the idle connection was never closed"
@@ -109,7 +109,7 @@ fn disconnect_after_a_pipelined_request_frees_the_replica() {
         sim.run_until(|_| asked.borrow().iter().any(|(_, asked)| asked == "/slow"));
         sim.send(client, b"GET /next HTTP/1.1\r\nHost: a\r\n\r\n");
         sim.run_for(Duration::from_millis(5));
-        let replica = asked.borrow().last().expect("the replica received a request").0;
+        let replica = asked.borrow().last().expect("the replica received no request").0;
         assert!(close(&mut sim, client), "the client was not probed");
         assert!(
             sim.run_within(FREED, |sim| sim.disconnected(replica).is_some()),
@@ -160,7 +160,7 @@ fn response_truncated_after_a_probe_resets_the_client() {
         sim.finish(client);
         // Some clients mistake the probe's `0` for the last chunk if the connection closes after it.
         sim.run_until(|sim| sim.received(client).ends_with(b"ab\r\n0"));
-        let replica = asked.borrow().last().expect("the replica received a request").0;
+        let replica = asked.borrow().last().expect("the replica received no request").0;
         sim.reset(replica);
         sim.run_until(|sim| sim.disconnected(client).is_some());
         assert_eq!(sim.disconnected(client), Some(DisconnectReason::Reset));
@@ -176,7 +176,7 @@ fn fin_from_an_http_1_0_proxy_is_a_disconnect() {
             sim.send(client, format!("GET {path} HTTP/1.0\r\nHost: a\r\n\r\n").as_bytes());
             sim.run_until(|_| asked.borrow().iter().any(|(_, asked)| asked == path));
             sim.run_for(Duration::from_millis(5));
-            let replica = asked.borrow().last().expect("the replica received a request").0;
+            let replica = asked.borrow().last().expect("the replica received no request").0;
             sim.finish(client);
             let is_freed = sim.run_within(FREED, |sim| sim.disconnected(replica).is_some());
             assert!(is_freed, "{path}: the replica was not freed in time");

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
-/// How soon a request without any replica must be answered.
+/// The time within which a request must be answered if no replica is available.
 const AT_ONCE: Duration = Duration::from_millis(50);
 
 thread_local! {
@@ -67,7 +67,11 @@ fn connect_check_passes_without_sending_a_request() {
         sim.serve_at(replica_at(), replica(404, asked.clone()));
         sim.run_for(Duration::from_secs(5));
         assert_eq!(*asked.borrow(), Vec::<String>::new());
-        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/page", "").0, 404, "the replica's own answer");
+        assert_eq!(
+            fetch(&mut sim, TRAFFIC, "GET", "/page", "").0,
+            404,
+            "the response should come from the replica"
+        );
         assert_eq!(fetch(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
         assert_eq!(take_logged(), Vec::<String>::new());
     });
@@ -130,13 +134,17 @@ fn ejected_replica_serves_when_no_other_is_left() {
         }
         sim.unserve(&other);
         sim.run_for(Duration::from_secs(4));
-        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/", "").0, 500, "the replica's own answer");
+        assert_eq!(
+            fetch(&mut sim, TRAFFIC, "GET", "/", "").0,
+            500,
+            "the response should come from the replica"
+        );
         assert_eq!(fetch(&mut sim, ADMIN, "GET", "/healthz", ""), (200, "ok\n".into()));
     });
 }
 
 #[test]
-fn a_request_is_refused_at_once_where_no_replica_is_expected() {
+fn request_is_refused_immediately_if_no_replica_is_expected() {
     let check = |seed, config: Config| {
         let mut sim = simulation(seed, config);
         sim.children(|_, _| ChildScript::Exits {
@@ -166,7 +174,7 @@ fn requests_wait_while_the_only_replica_is_replaced() {
         sim.children(move |command, _| {
             let port = command.env.iter().find(|(name, _)| &**name == "PORT").map(|(_, port)| port.clone());
             assert_eq!(port.as_ref(), command.args.first());
-            started.borrow_mut().push(command.args[0].parse().expect("a port"));
+            started.borrow_mut().push(command.args[0].parse().expect("invalid port"));
             ChildScript::Killed { after: Duration::from_secs(5), signal: 9 }
         });
         let asked = Rc::new(RefCell::new(Vec::new()));
@@ -176,7 +184,7 @@ fn requests_wait_while_the_only_replica_is_replaced() {
         assert_eq!(
             fetch(&mut sim, TRAFFIC, "GET", "/a", "").0,
             200,
-            "a request also waits for the initial start"
+            "the request should wait for the replica's first start"
         );
         sim.run_for(Duration::from_secs(4));
         sim.unserve(&first);

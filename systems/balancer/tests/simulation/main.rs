@@ -15,7 +15,7 @@ use balancer::config::{Config, Driver};
 use machine::{Address, NodeId, Service};
 use sim::{Client, Simulation};
 
-/// The listeners of a balancer with one core, in their order.
+/// The listeners of a balancer with one core, in the order in which they are opened.
 const TRAFFIC: usize = 0;
 const ADMIN: usize = 1;
 
@@ -56,9 +56,9 @@ fn fetch(
     let client = send_request(sim, listener, method, path, body);
     sim.run_until(|sim| sim.is_closed(client));
     let text = String::from_utf8_lossy(sim.received(client)).into_owned();
-    let (head, body) = text.split_once("\r\n\r\n").expect("a whole response");
+    let (head, body) = text.split_once("\r\n\r\n").expect("incomplete response");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    (status.expect("a status"), body.to_owned())
+    (status.expect("the response has no status"), body.to_owned())
 }
 
 /// Removes and returns the next complete request head from `input`.

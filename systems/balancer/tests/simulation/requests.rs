@@ -30,7 +30,7 @@ fn config(replicas: u16) -> Config {
 /// How often replicas received each request, by its path.
 type Received = Rc<RefCell<BTreeMap<String, u32>>>;
 
-/// A replica that answers each request with its own path as the body, some in chunks.
+/// A replica that answers each request with the request's path as the body. Some responses are chunked.
 fn replica(received: Received) -> impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static {
     move |_, input, output| {
         while let Some(head) = take_head(input) {
@@ -176,7 +176,7 @@ fn every_request_is_answered_once_and_in_order() {
 }
 
 #[test]
-fn under_resets_and_failed_dials_nothing_is_answered_wrongly_or_sent_twice() {
+fn resets_and_failed_dials_cause_no_wrong_responses_or_duplicate_posts() {
     for_seeds(SEEDS, |seed| {
         let outcome = run(seed, 2, config(3), Faults::harsh(), BrokenGuarantees::none());
         outcome.unwrap_or_else(|why| panic!("{why}"));
@@ -213,7 +213,7 @@ fn states(sim: &Simulation<Balancer>) -> Vec<&'static str> {
 }
 
 #[test]
-fn a_replica_that_ends_gets_no_requests_until_it_answers_again() {
+fn dead_replica_gets_no_requests_until_it_recovers() {
     for_seeds(20, |seed| {
         let (mut sim, received) = simulation(seed, 2, config(3), Faults::none(), BrokenGuarantees::none());
         sim.run_until(|sim| states(sim) == ["healthy"; 3]);
@@ -264,7 +264,7 @@ fn all_cores_have_the_same_replica_table() {
 
 /// The port of the last process that was started.
 fn last_port(log: &Rc<RefCell<Vec<u16>>>) -> u16 {
-    *log.borrow().last().expect("something was started")
+    *log.borrow().last().expect("no process was started")
 }
 
 #[test]
@@ -277,7 +277,8 @@ fn hanging_first_replica_does_not_block_the_others() {
         let started = Rc::new(RefCell::new(BTreeMap::new()));
         let seen = started.clone();
         sim.children(move |command, _| {
-            let number = |word: usize| command.args[word].parse::<u16>().expect("a number");
+            let number =
+                |word: usize| command.args[word].parse::<u16>().expect("the argument is not a number");
             seen.borrow_mut().insert(number(1), number(0));
             ChildScript::Hangs
         });
@@ -299,12 +300,12 @@ fn a_process_that_dies_is_replaced_under_its_own_name() {
         let mut sim: Simulation<Balancer> = Simulation::new(seed, Setup::new(config).cores(2));
         let seen = log.clone();
         sim.children(move |command, _| {
-            seen.borrow_mut().push(command.args[0].parse().expect("a port"));
+            seen.borrow_mut().push(command.args[0].parse().expect("invalid port"));
             let after = Duration::from_secs(5);
             ChildScript::Killed { after, signal: 9 }
         });
         sim.run_until(|_| !log.borrow().is_empty());
-        assert_eq!(states(&sim), ["starting"], "nothing is healthy before it has answered");
+        assert_eq!(states(&sim), ["starting"], "the replica should not be healthy before its first check");
         let received = Received::default();
         sim.serve_at(at(last_port(&log)), replica(received.clone()));
         sim.run_until(|sim| states(sim) == ["healthy"]);

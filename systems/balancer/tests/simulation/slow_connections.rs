@@ -83,7 +83,7 @@ fn a_replica_that_reads_slowly_does_not_fail_its_client() {
         sim.send(client, head.as_bytes());
         let before = sim.served().len();
         sim.run_until(|sim| sim.served().len() > before || !sim.received(client).is_empty());
-        let replica = *sim.served().last().expect("the balancer has connected");
+        let replica = *sim.served().last().expect("the balancer did not connect to the replica");
         // The whole upload takes longer than the response timeout, but the part that is buffered after the last write
         // does not.
         sim.slow_down(replica, 4 * PACE);

@@ -34,7 +34,7 @@ fn config_of_name(name: &str) -> Config {
     super::config(Driver::Static(vec![Address::Name(name.into(), PORT)]), 1)
 }
 
-/// Answers every request with its number, after a while.
+/// Returns a replica that answers every request with `number` after a short delay.
 fn replica(number: u8) -> impl FnMut(Client, &mut Vec<u8>, &mut Say) + 'static {
     move |_, input, output| {
         while take_head(input).is_some() {
@@ -57,7 +57,7 @@ fn names(sim: &Simulation<Balancer>) -> Vec<String> {
     registry.names().map(str::to_owned).collect()
 }
 
-/// The servers that answer, by their numbers.
+/// Returns the numbers of the servers that answer requests.
 fn answering(sim: &mut Simulation<Balancer>) -> BTreeSet<String> {
     (0..60)
         .map(|_| fetch(sim, TRAFFIC, "GET", "/", ""))
@@ -176,7 +176,7 @@ fn name_is_still_resolved_after_one_replica_is_removed() {
         assert_eq!(fetch(&mut sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#).0, 200);
         sim.set_addresses("web", vec![ip(1)]);
         sim.run_for(LOOKUPS);
-        assert_eq!(answering(&mut sim), set(&[2]), "no other is left");
+        assert_eq!(answering(&mut sim), set(&[2]), "the obsolete replica should serve while no other exists");
         sim.set_addresses("web", vec![ip(3)]);
         sim.run_for(LOOKUPS);
         assert_eq!(answering(&mut sim), set(&[3]));
@@ -193,7 +193,7 @@ fn a_name_is_removed_and_added_with_all_its_addresses() {
         assert_eq!((fetch(&mut sim, TRAFFIC, "DELETE", "/rm", body).0, names(&sim).len()), (200, 0));
         sim.set_addresses("web", vec![ip(1), ip(3)]);
         sim.run_for(LOOKUPS);
-        assert_eq!(names(&sim).len(), 0, "a new address does not bring it back");
+        assert_eq!(names(&sim).len(), 0, "a new address should not restore a removed name");
         assert_eq!(fetch(&mut sim, TRAFFIC, "POST", "/add", body).0, 200);
         sim.run_for(Duration::from_secs(2));
         assert_eq!(answering(&mut sim), set(&[1, 3]));
@@ -201,7 +201,7 @@ fn a_name_is_removed_and_added_with_all_its_addresses() {
 }
 
 #[test]
-fn a_name_with_addresses_of_both_families_is_one_replica() {
+fn name_with_an_ipv4_and_an_ipv6_address_is_one_replica() {
     for has_both in [false, true] {
         let mut sim = simulation(1, config_of_name("localhost"));
         let six = IpAddr::V6(Ipv6Addr::LOCALHOST);
@@ -259,7 +259,7 @@ fn addition_fails_when_its_address_disappears_from_dns() {
 }
 
 #[test]
-fn an_address_that_is_configured_while_it_is_added_stays() {
+fn address_configured_during_a_failing_add_is_kept() {
     for_seeds(5, |seed| {
         let mut sim = simulation(seed, config(&[1]));
         let body = r#"{"n":1,"hostnames":["10.1.0.7:80"]}"#;

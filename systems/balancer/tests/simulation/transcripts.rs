@@ -36,7 +36,7 @@ fn control() {
     for_seeds(20, |seed| {
         let config = config(docker::driver("hello"), 1);
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
-        // One core: the transcript counts listeners in the order in which cores open them.
+        // Use one core, because the transcript numbers listeners in the order in which the cores open them.
         let mut sim: Simulation<Balancer> = Simulation::new(seed, Setup::new(config).faults(faults));
         sim.serve_at(Address::Unix(docker::SOCKET.into()), docker::serve(Rc::default()));
         for id in 1..=2 {

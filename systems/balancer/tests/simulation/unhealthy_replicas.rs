@@ -20,7 +20,7 @@ const fn seconds(count: u64) -> Duration {
 /// The state of a simulated application, shared with the test.
 #[derive(Default)]
 struct Application {
-    /// The response to health checks. An empty one lets them time out.
+    /// The response to health checks. If it is empty, the checks time out.
     health: Cell<&'static [u8]>,
     /// The connection of the request for `/slow`, to which the test responds.
     slow: Cell<Option<Client>>,
@@ -81,7 +81,7 @@ fn status<C: Clone + Into<Settings> + 'static>(sim: &Simulation<Balancer<C>>) ->
 }
 
 #[test]
-fn a_slow_request_outlasts_failed_checks_and_the_next_request_waits() {
+fn failed_checks_queue_new_requests_without_aborting_a_slow_request() {
     for_seeds(5, |seed| {
         for config in [process_config(), super::config(Driver::Static(vec![at(PORT)]), 1)] {
             let (mut sim, app) = start(seed, with_health_path(config));
@@ -94,7 +94,7 @@ fn a_slow_request_outlasts_failed_checks_and_the_next_request_waits() {
             assert!(sim.received(slow).is_empty() && sim.received(next).is_empty());
             app.health.set(OK);
             sim.run_until(|sim| sim.is_closed(next));
-            sim.send(app.slow.get().expect("the request has arrived"), OK);
+            sim.send(app.slow.get().expect("the slow request did not arrive"), OK);
             sim.run_until(|sim| sim.is_closed(slow));
             assert!([slow, next].iter().all(|client| sim.received(*client).starts_with(b"HTTP/1.1 200 ")));
             assert!(app.starts.get() <= 1 && app.signals.borrow().is_empty());
@@ -112,7 +112,7 @@ fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
         let download = send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
         sim.run_until(|sim| status(sim) == "unhealthy");
         assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/", "").0, 503);
-        let upstream = app.slow.get().expect("the request has arrived");
+        let upstream = app.slow.get().expect("the slow request did not arrive");
         sim.send(upstream, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n");
         sim.run_for(seconds(55));
         assert_eq!(status(&sim), "unhealthy");
@@ -137,7 +137,7 @@ fn an_unhealthy_replica_is_left_running_if_restarts_are_off() {
     let (mut sim, app) = start(1, settings);
     app.health.set(b"");
     sim.run_for(seconds(19));
-    assert_eq!(status(&sim), "healthy", "the check has not timed out");
+    assert_eq!(status(&sim), "healthy", "the check should not have timed out yet");
     sim.run_for(seconds(600));
     assert!(status(&sim) == "unhealthy" && app.signals.borrow().is_empty());
 }
@@ -153,7 +153,7 @@ fn a_replica_that_does_not_start_in_time_gets_its_stop_signal() {
 }
 
 #[test]
-fn a_shutdown_gives_requests_the_drain_timeout_and_then_replicas_the_stop_timeout() {
+fn shutdown_applies_the_drain_timeout_and_then_the_stop_timeout() {
     let mut settings = Settings::from(process_config());
     settings.shutdown_drain = Some(seconds(30));
     let (mut sim, app) = start(1, settings);
@@ -170,7 +170,7 @@ fn a_shutdown_gives_requests_the_drain_timeout_and_then_replicas_the_stop_timeou
 }
 
 #[test]
-fn a_shorter_health_interval_applies_from_the_reload() {
+fn shorter_health_interval_applies_immediately_after_a_reload() {
     let mut config = with_health_path(process_config());
     config.health.interval = seconds(3600);
     let (mut sim, app) = start(1, config);

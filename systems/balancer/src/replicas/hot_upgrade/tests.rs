@@ -92,12 +92,12 @@ fn the_exported_state_has_the_fields_that_other_versions_read() {
 }
 
 #[test]
-fn the_next_process_has_the_same_replicas_and_their_children() {
+fn new_process_adopts_the_replicas_and_their_processes() {
     let mut old = serving();
-    assert_eq!(old.export_state(), None, "there is no upgrade");
+    assert_eq!(old.export_state(), None, "the state was exported without an upgrade");
     old.begin_upgrade();
-    let state = old.export_state().expect("no operation is in progress");
-    assert_eq!(old.export_state(), None, "it is exported once");
+    let state = old.export_state().expect("the state was not exported");
+    assert_eq!(old.export_state(), None, "the state was exported twice");
     let mut new = registry();
     new.import_state(state.as_bytes());
     new.begin(at(200));
@@ -140,14 +140,18 @@ fn old_process_tracks_exits_and_resumes_control_after_an_aborted_upgrade() {
     assert!(old.export_state().is_some());
     old.on_child(ChildId(1), &ChildEvent::Killed(9), at(300));
     let sent = execute(&mut old, 300);
-    assert_eq!(sent.iter().map(|(replica, _)| replica.id).collect::<Vec<_>>(), [1], "it left");
+    assert_eq!(
+        sent.iter().map(|(replica, _)| replica.id).collect::<Vec<_>>(),
+        [1],
+        "only the killed replica should leave"
+    );
     assert_eq!(sent[0].1, ReplicaChange::Leave);
     old.abort_upgrade(now(400));
     execute(&mut old, 400);
     execute(&mut old, 500);
     assert_eq!(old.names().collect::<Vec<_>>(), ["Server-1", "Server-2"]);
     assert!(old.replicas().iter().all(|replica| replica.state == ReplicaState::Healthy));
-    assert_eq!(old.replicas()[0].instance.id, 3, "it was started again");
+    assert_eq!(old.replicas()[0].instance.id, 3, "the killed replica should have been restarted");
 }
 
 #[test]
@@ -155,11 +159,11 @@ fn upgrade_waits_for_additions_and_defers_control_requests() {
     let mut old = serving();
     old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S5"]}"#), now(150));
     old.begin_upgrade();
-    assert_eq!(old.export_state(), None, "an addition is under way");
+    assert_eq!(old.export_state(), None, "the state was exported during an addition");
     old.on_control_request(request(ControlAction::Add, r#"{"n":1,"hostnames":["S6"]}"#), now(151));
     execute(&mut old, 200);
     execute(&mut old, 300);
-    let state = old.export_state().expect("the addition is complete");
+    let state = old.export_state().expect("the state was not exported after the addition");
     assert!(state.contains("S5") && !state.contains("S6"));
     old.on_control_request(request(ControlAction::List, ""), now(301));
     let deferred = old.take_deferred();
@@ -205,7 +209,7 @@ fn unchanged_replicas_are_not_restarted() {
 fn a_new_command_is_rolled_out_one_replica_at_a_time() {
     let mut new = upgraded_to(with_new_command());
     execute(&mut new, 29_000);
-    assert_eq!(ids(&new), [1, 2], "the previous process is still draining");
+    assert_eq!(ids(&new), [1, 2], "no replica should restart while the previous process drains");
     assert!(new.held_back()[0].starts_with("2 of 2 replicas still run"));
     execute(&mut new, 31_000);
     assert_eq!(ids(&new), [3, 2]);
@@ -219,7 +223,7 @@ fn a_rollout_pauses_while_the_new_command_fails() {
     let mut new = upgraded_to(with_new_command());
     for ms in (31_000..200_000).step_by(20_000) {
         execute(&mut new, ms);
-        let child = new.replicas()[0].child.expect("it is starting");
+        let child = new.replicas()[0].child.expect("the restarted replica has no process");
         new.on_child(child, &ChildEvent::Exited(1), at(ms));
         assert_eq!((ids(&new)[1], new.replicas()[1].state), (2, ReplicaState::Healthy));
         assert_eq!(new.held_back().len(), 1);
