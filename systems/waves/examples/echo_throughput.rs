@@ -1,5 +1,5 @@
 //! Measures how many wave messages per second one thread handles. It runs Echo over 10,000 units and 30,000 links, and
-//! archives and reads every message as it would be between cores.
+//! archives and reads every message as the runtime does between cores.
 //!
 //! Run it with `cargo run --release -p waves --example echo_throughput -- [waves] [cores]`. Multiple cores take turns
 //! on one thread, so the result shows the cost of messages between cores, not the gain from parallelism.
@@ -35,10 +35,11 @@ struct Channels {
 }
 
 fn main() {
-    let mut words = std::env::args().skip(1).map(|word| word.parse::<u64>().expect("a number"));
+    let mut words =
+        std::env::args().skip(1).map(|word| word.parse::<u64>().expect("the arguments must be numbers"));
     let (waves, cores) = (words.next().unwrap_or(100), words.next().unwrap_or(1) as u16);
     let links = Family::ErdosRenyi { links: 3.0 }.links(UNITS, Seed::new(1));
-    let network = Network::new(plain_units(UNITS as usize, 4), &links).expect("a network");
+    let network = Network::new(plain_units(UNITS as usize, 4), &links).expect("invalid network");
     let mut all: Vec<Core> = (0..cores)
         .map(|core| {
             let shard = ShardInfo { node: NodeId(0), core: CoreId(core), cores };
@@ -54,7 +55,7 @@ fn main() {
     #[allow(clippy::disallowed_methods, reason = "an example measures; no service sees this")]
     let took = started.elapsed();
     let expected = waves * 2 * network.links().len() as u64;
-    assert_eq!(messages, expected, "two messages per link");
+    assert_eq!(messages, expected, "an echo should send two messages per link");
     println!(
         "{waves} echoes over {UNITS} units and {} links on {cores} core(s): {messages} messages in {:.3} s, {:.2} million/s",
         network.links().len(),
@@ -71,7 +72,7 @@ fn run_echo(all: &mut [Core], number: u32) -> u64 {
     let core = all[0].partition.location(initiator).expect("the unit exists").core;
     let mut channels = Channels::default();
     run(&mut all[core.index()], &mut channels, |waves, state| {
-        assert!(waves.start(wave, info, initiator, state), "the wave starts");
+        assert!(waves.start(wave, info, initiator, state), "the wave did not start");
     });
     while let Some((core, mut batch)) = channels.queue.pop_front() {
         for message in batch.heard::<Message>() {
@@ -87,7 +88,7 @@ fn run_echo(all: &mut [Core], number: u32) -> u64 {
         batch.clear();
         channels.spare.push(batch);
     }
-    assert_eq!(channels.decided_on, UNITS, "an echo covers all units");
+    assert_eq!(channels.decided_on, UNITS, "the echo did not cover all units");
     all.iter_mut().map(|core| core.waves.finish(wave, Instant::ZERO).sent).sum()
 }
 

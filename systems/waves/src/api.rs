@@ -46,7 +46,7 @@ enum Interface {
 struct Accepted {
     /// The unit port of the listener, or `None` for the balancer's listeners.
     port: Option<u16>,
-    /// Whether the other end is on this machine.
+    /// Whether the peer is on this machine.
     is_local: bool,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Api {
     pub(crate) deliveries: Deliveries,
     /// Other hosts to which results may be delivered.
     receiver_hosts: Vec<Box<str>>,
-    /// The names of this machine.
+    /// The host names of this machine.
     host_names: Vec<Box<str>>,
     /// The ports of the balancer's interface.
     balancer_ports: Vec<u16>,
@@ -103,7 +103,8 @@ impl Api {
         }
     }
 
-    /// Listens for the balancer on every core, and for each unit on its own core.
+    /// Opens this core's listeners. Every core listens on the balancer's addresses, but only a unit's own core listens on
+    /// that unit's address.
     pub(crate) fn listen(&mut self, config: &Config, network: &NetworkState, cx: &mut impl Cx) {
         let is_unit_process = self.is_multiprocess && cx.core() != COORDINATOR;
         if !is_unit_process {
@@ -170,7 +171,7 @@ impl Api {
         self.server.drain(cx);
     }
 
-    /// Whether all requests are answered after [`drain`](Self::drain).
+    /// Whether [`drain`](Self::drain) was called and all requests have been answered.
     pub(crate) fn is_drained(&self) -> bool {
         self.is_draining && self.server.is_empty()
     }
@@ -241,7 +242,7 @@ impl Api {
         }
     }
 
-    /// Sends a text to all WebSockets of the balancer's interface.
+    /// Sends a text message to all WebSockets of the balancer's interface.
     pub(crate) fn broadcast(&mut self, text: &[u8], cx: &mut impl Context) {
         let text = String::from_utf8_lossy(text);
         for conn in self.sockets.clone() {
@@ -249,7 +250,7 @@ impl Api {
         }
     }
 
-    /// Sends a core's live events to this core's listeners. If there are none, it unsubscribes from all cores.
+    /// Sends a core's live events to this core's event streams. If no stream is open, this core unsubscribes from all cores.
     pub(crate) fn publish(&mut self, events: &[u8], cx: &mut impl Cx) {
         if self.server.has_listeners(LIVE_EVENTS) {
             self.server.publish(LIVE_EVENTS, "", &String::from_utf8_lossy(events), cx);

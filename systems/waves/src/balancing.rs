@@ -1,6 +1,6 @@
 //! Load balancing. A balancer takes the loads of all units and plans which tasks to move.
 //!
-//! There are three: greedy, diffusion and random matchings. [`compare`] runs them side by side.
+//! There are three balancers: greedy, diffusion and random matchings. [`compare`] runs them side by side.
 
 pub mod chart;
 pub mod compare;
@@ -77,7 +77,7 @@ pub enum Balancer {
 }
 
 impl Balancer {
-    /// The balancer of that name.
+    /// Returns the balancer with this name, if there is one.
     pub(crate) fn named(name: &str, max_cpu: f64) -> Option<Self> {
         let all = [Self::Greedy { max_cpu }, Self::Diffusion, Self::Matching];
         all.into_iter().find(|balancer| balancer.name() == name)
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_counts_processors_and_not_units() {
+    fn mean_load_is_per_cpu_not_per_unit() {
         assert_eq!(mean_load(loads(&[(3, 1), (0, 3)]).into_iter()), 0.75);
         assert_eq!(mean_load([].into_iter()), 0.0);
     }

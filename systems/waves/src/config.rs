@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The configuration of a network.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// The units and links at the start.
+    /// The initial units and links.
     pub network: Arc<Network>,
     /// How long tasks take, and when they are moved.
     pub settings: Settings,
@@ -24,7 +24,7 @@ pub struct Config {
     pub units: Vec<SocketAddr>,
     /// Other origins whose pages may start waves and read responses.
     pub origins: Vec<Box<str>>,
-    /// Host names or addresses to which results may be delivered. Local clients may also have them delivered to this
+    /// Host names or addresses to which results may be delivered. Local clients may also have results delivered to this
     /// machine.
     pub receiver_hosts: Vec<Box<str>>,
     /// Every request needs one of these tokens. If the list is empty, access is unrestricted. Unit processes use the
@@ -32,7 +32,7 @@ pub struct Config {
     pub tokens: Vec<Box<str>>,
     /// Host names under which pages are served, in addition to this machine's addresses.
     pub host_names: Vec<Box<str>>,
-    /// Each unit is a process, and messages between them travel by sockets.
+    /// Each unit is a process, and messages between units are sent over sockets.
     pub is_multiprocess: bool,
     /// A readable description of the network's origin, such as `family=grid&units=64&seed=1`.
     pub label: String,

@@ -18,7 +18,7 @@
 //!   [`wave::monitor`] checks this for each wave.
 //! - With failures, a wave still terminates, and its result lists the missing units.
 //! - Any number of waves may run at once.
-//! - A task is finished once, or lost with its unit.
+//! - Each task either finishes exactly once, or is lost when its unit dies.
 //! - While no unit has a task and no wave is running, no timer is set.
 
 #![forbid(unsafe_code)]

@@ -13,7 +13,7 @@ use crate::wave::{Algorithm, Purpose};
 use machine::{Blob, Context, CoreId, Peer};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The runtime's context, by which cores of this service send messages.
+/// The runtime's context, with this service's message type.
 pub trait Cx: Context<Message = Message> {}
 
 impl<C: Context<Message = Message>> Cx for C {}
@@ -27,7 +27,7 @@ pub enum Message {
     StartWave { algorithm: Algorithm, purpose: Purpose, unit: u32, reply_to: ReplyTo },
     /// The reply to `StartWave`. `wave` is `None` if the wave could not be started.
     WaveStarted { reply_to: ReplyTo, wave: Option<u64> },
-    /// The result of an echo: its spanning tree is the blob.
+    /// The result of an echo. The blob holds its spanning tree.
     SpanningTree(ReplyTo),
     /// These units of the sender have decided, in a wave that the receiver started.
     UnitsDecided { wave: u64, units: Vec<u32> },
@@ -35,11 +35,11 @@ pub enum Message {
     CountWave { wave: u64, is_over: bool },
     /// The answer to `CountWave`.
     WaveCounted { wave: u64, counts: WaveCounts },
-    /// The blob is for all WebSockets of the balancer's interface.
+    /// Makes the receiver send the blob to all WebSockets of the balancer's interface.
     Broadcast,
     /// Requests a network change from the first core, which orders all changes.
     RequestChange { change: NetworkChange, reply_to: ReplyTo },
-    /// The network changes. All cores receive the same changes in the same order.
+    /// Applies a network change. All cores receive the same changes in the same order.
     ApplyChange { change: NetworkChange, at: u64 },
     /// New tasks for a unit of the receiver.
     AddTasks { unit: u32, count: u32, reply_to: ReplyTo },
@@ -51,7 +51,7 @@ pub enum Message {
     OfferTasks(Vec<TaskOffer>),
     /// The answer to `OfferTasks`: whether each task was accepted, by its id.
     AnswerOffers(Vec<(u64, bool)>),
-    /// Whether the sender wants the receiver's live events.
+    /// Whether the sender subscribes to the receiver's live events.
     Subscribe(bool),
     /// The blob holds the sender's live events.
     LiveEvents,
@@ -119,7 +119,7 @@ pub(crate) fn send_to_unit(unit: UnitId, message: Message, network: &NetworkStat
     cx.send_to_core(network.core_of(unit).unwrap_or(COORDINATOR), message);
 }
 
-/// Sends a text to all WebSockets of the balancer's interface.
+/// Sends a text message to all WebSockets of the balancer's interface.
 pub(crate) fn broadcast(text: String, cx: &mut impl Cx) {
     let blob = Blob::from(text.into_bytes());
     for core in cx.shard().all_cores() {

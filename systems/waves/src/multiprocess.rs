@@ -33,7 +33,7 @@ use pending_replies::PendingReplies;
 use processes::Processes;
 
 /// The maximum number of unit processes. A line of units produces a JSON tree with two nesting levels per unit, and
-/// JSON parsers accept 128 levels.
+/// JSON parsers accept at most 128 levels.
 pub const PROCESSES_MAX: usize = 60;
 
 /// The timer for reconnecting to other processes. The service uses the lower ids.

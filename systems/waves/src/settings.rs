@@ -10,18 +10,18 @@ pub struct Settings {
     pub max_cpu: f64,
     /// How long a task takes.
     pub task_time: Duration,
-    /// How often tasks are moved; 0 for never.
+    /// The interval between rebalancing rounds. Zero disables rebalancing.
     pub rebalance_interval: Duration,
 }
 
 impl Default for Settings {
-    /// 75 %, 10 s, every 5 s.
+    /// Returns a `max_cpu` of 75 %, a `task_time` of 10 s and a `rebalance_interval` of 5 s.
     fn default() -> Self {
         Self { max_cpu: 75.0, task_time: Duration::from_secs(10), rebalance_interval: Duration::from_secs(5) }
     }
 }
 
-/// The longest duration of a setting: a day.
+/// The maximum value of a duration setting, in seconds (one day).
 const SECONDS_MAX: f64 = 86_400.0;
 
 /// Parses `config.json`. Missing settings get their defaults.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_known_numbers_in_range() {
+    fn unknown_settings_and_invalid_values_are_rejected() {
         let found = read(r#"{"max_cpu":75,"task_time":10,"rebalance_interval":5}"#);
         assert_eq!(found, Ok(Settings::default()));
         assert_eq!(read("{}"), Ok(Settings::default()));

@@ -201,8 +201,8 @@ impl TaskQueues {
         self.update_due(local, before);
     }
 
-    /// Removes all units and counts their tasks as lost. A task in transit still reaches its target if that unit exists
-    /// again.
+    /// Removes all units and counts their tasks as lost. A task in transit still reaches its target if a unit with the same
+    /// id exists in the new network.
     pub(crate) fn remove_all(&mut self) {
         for local in 0..self.queues.len() as u32 {
             self.kill(LocalId(local));
@@ -210,7 +210,7 @@ impl TaskQueues {
         self.queues.clear();
     }
 
-    /// A dead unit starts again, without tasks.
+    /// Revives a dead unit, with no tasks.
     pub(crate) fn revive(&mut self, local: LocalId) {
         self.queues[local.index()].is_alive = true;
     }
@@ -243,14 +243,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_task_returns_with_the_work_it_had_left() {
+    fn refused_task_returns_with_its_remaining_time() {
         let mut queues = TaskQueues::default();
         let unit = queues.add(1);
         queues.create(unit, TASK, at(0));
         let (id, task) = queues.take(unit, at(4)).unwrap();
         assert_eq!((task.left, queues.load(unit), queues.next_due()), (Duration::from_secs(6), 0, None));
         assert_eq!(queues.finish_transfer(id, false, at(5)), Some(unit));
-        assert_eq!(queues.finish_transfer(id, false, at(5)), None, "a second answer changes nothing");
+        assert_eq!(queues.finish_transfer(id, false, at(5)), None, "a duplicate reply should have no effect");
         assert_eq!((queues.load(unit), queues.next_due()), (1, Some(at(11))));
         queues.finish_due(at(11), 1);
         assert_eq!(queues.take(unit, at(11)), None);

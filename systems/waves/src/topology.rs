@@ -57,7 +57,7 @@ pub enum NetworkError {
     Empty,
     /// More than [`UNITS_MAX`] units or [`LINKS_MAX`] links.
     TooLarge,
-    /// A link names a unit that does not exist, or one unit twice.
+    /// A link names a unit that does not exist, or links a unit to itself.
     BadLink(u32, u32),
     /// Two units have this port.
     DuplicatePort(u16),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_grows_and_an_error_leaves_it_unchanged() {
+    fn add_appends_a_unit_or_leaves_the_network_unchanged_on_error() {
         let mut network = Network::new(plain_units(2, 1), &[(0, 1)]).unwrap();
         let spec = UnitSpec { name: "new".into(), port: network.next_port().unwrap(), cpu: 2 };
         let added = network.add(spec.clone(), &[UnitId(1), UnitId(1)]).unwrap();

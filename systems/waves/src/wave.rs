@@ -6,7 +6,7 @@
 //! it. It *gives up* on a neighbour that stays silent for too long, and the result lists the missing units, so every
 //! wave terminates. A wave that ends within one heartbeat interval sends no heartbeats.
 //!
-//! [`running`] tracks the waves that pass over a core, and `started` tracks those that the core's own units initiated.
+//! [`running`] tracks the waves that pass over a core, and `started` tracks the waves that the core's own units initiated.
 
 pub mod algorithm;
 pub mod counts;

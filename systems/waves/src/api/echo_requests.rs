@@ -10,7 +10,7 @@ use machine::{ConnId, Context};
 use serde_json::json;
 use web::RequestId;
 
-/// The maximum number of pending requests. Beyond it the oldest is dropped, because its initiator has probably died.
+/// The maximum number of pending requests. At this limit, the oldest request is dropped, because its initiator has probably died.
 const ECHO_REQUESTS_MAX: usize = 4096;
 
 /// The HTTP request or WebSocket that receives the outcome of starting the wave.
@@ -27,9 +27,9 @@ pub(super) enum Destination {
     Nowhere,
     /// The address is the balancer's own `/ws`, so the tree goes to all WebSockets that are connected there.
     Viewers,
-    /// Another program waits at the address.
+    /// An external program listens at the address.
     Program(Receiver),
-    /// The address may not be dialled, for this reason.
+    /// Connecting to the address is not allowed. Holds the error message.
     Refused(String),
 }
 

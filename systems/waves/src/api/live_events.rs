@@ -1,8 +1,8 @@
 //! A core's live events for the page: loads, wave messages, task moves, reports and topology changes.
 //!
 //! Events are collected only while some core has listeners, and are sent in bounded batches several times per second.
-//! If there are too many wave messages, a batch holds a sample and their count. A wave over ten thousand units
-//! therefore costs the page no more than one over a hundred.
+//! If there are too many wave messages, a batch holds a sample of them and the number that were omitted. A wave over ten thousand units
+//! therefore costs the page no more than a wave over a hundred units.
 
 use crate::topology::UnitId;
 use crate::wave::message::MessageKind;
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_json_and_limited_and_taken_once() {
+    fn take_returns_a_bounded_json_batch_and_clears_it() {
         let mut events = LiveEvents::default();
         events.subscribe(CoreId(0), true);
         let wave = WaveId { initiator: UnitId(1), number: 2 };
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(sent.len() as u64 + value["wrote_more"].as_u64().unwrap(), 4 * LINES_MAX as u64);
         assert!(
             sent.last().unwrap()[2].as_u64().unwrap() > 3 * LINES_MAX as u64,
-            "the sample includes the end of the wave"
+            "the sample should include the end of the wave"
         );
         assert_eq!(sent[0], serde_json::json!(["1.2", 1, 0, "out"]));
         assert_eq!(value["notes"][0]["what"], 1);

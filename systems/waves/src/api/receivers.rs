@@ -17,13 +17,13 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A delivery is aborted if it has not finished within this time.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of concurrent deliveries. A further one aborts the oldest.
+/// The maximum number of concurrent deliveries. At this limit, a new delivery aborts the oldest one.
 const OPEN_MAX: usize = 64;
 
 /// The maximum length of an address in bytes.
 const ADDRESS_MAX: usize = 1024;
 
-/// The size limit for messages from a receiver. They are never read, so it is small.
+/// The size limit for messages from a receiver. The limit is small because these messages are never read.
 const MESSAGE_MAX: usize = 1024;
 
 /// An address of the form `ws://HOST:PORT/PATH`.
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_addresses_of_this_machine_and_named_hosts_are_dialled() {
+    fn only_local_addresses_and_listed_hosts_are_allowed() {
         #[track_caller]
         fn check(text: &str, port: u16, is_allowed: bool) {
             let receiver = Receiver::parse(text).unwrap();

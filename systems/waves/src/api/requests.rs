@@ -101,7 +101,8 @@ impl Api {
         self.start_echo(unit, EchoRequest { requester, destination, purpose }, network, cx);
     }
 
-    /// Starts a wave at a unit. The request is answered when the wave has started, or with its result.
+    /// Starts a wave at a unit. An `Endpoint::Echo` request is answered with the wave's result. Other requests are answered
+    /// as soon as the wave has started.
     fn start_wave(
         &mut self,
         request: &Request<'_>,
@@ -133,8 +134,8 @@ impl Api {
         }
     }
 
-    /// Moves one task. An invalid move gets the same response as a late one, because external balancers expect no
-    /// other.
+    /// Moves one task. An invalid move gets the same response as a move that comes too late, because external balancers
+    /// expect no other error response.
     fn move_task(
         &mut self,
         request: &Request<'_>,

@@ -14,7 +14,7 @@ pub(crate) enum Endpoint {
     Finn,
     /// The average number of tasks per CPU.
     Imbalance,
-    /// A WebSocket. The balancer's carries results, and a unit's carries requests and wave messages.
+    /// A WebSocket. The balancer's WebSocket carries results, and a unit's WebSocket carries requests and wave messages.
     Socket,
     /// A unit's properties and load.
     Specs,

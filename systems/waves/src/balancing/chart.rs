@@ -12,7 +12,7 @@ const RIGHT: f64 = 130.0;
 const TOP: f64 = 44.0;
 const BOTTOM: f64 = 44.0;
 
-/// Lower discrepancies are drawn at the bottom.
+/// The lower end of the y axis. Smaller discrepancies are drawn at this value.
 const LEAST: f64 = 0.1;
 
 /// Lines differ in dash pattern as well as colour, for colour-blind readers.
@@ -50,7 +50,7 @@ struct Axes {
 }
 
 impl Axes {
-    /// Shifted by one, because the logarithm of round 0 does not exist.
+    /// Returns the x coordinate of a round. Rounds are shifted by one, because the logarithm of 0 is undefined.
     fn x(&self, round: f64) -> f64 {
         LEFT + (WIDTH - LEFT - RIGHT) * (round + 1.0).ln() / (self.rounds + 1.0).ln()
     }

@@ -6,8 +6,8 @@ use crate::topology::generator::Family;
 use crate::topology::{Network, plain_units};
 use machine::Seed;
 
-/// The number of CPUs of every unit. The greedy balancer equalizes idle CPUs and the others equalize tasks per CPU, so
-/// they are only comparable if all units are the same size.
+/// The number of CPUs of every unit. The greedy balancer equalizes idle CPUs and the other balancers equalize tasks per
+/// CPU, so the results are only comparable if all units are the same size.
 const CPU: u32 = 4;
 
 /// The network and workload of a comparison.
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_greedy_balancer_needs_one_round_and_moves_least() {
+    fn greedy_balancer_settles_in_one_round_with_the_fewest_moves() {
         let runs = run(&SCENARIO, &all_balancers());
         assert_eq!(runs[0].settled, Some(1));
         assert!(runs[1..].iter().all(|run| run.moved > runs[0].moved), "{runs:?}");

@@ -1,4 +1,4 @@
-//! Diffusion (Cybenko 1989): all neighbours reduce a part of their difference at the same time.
+//! Diffusion (Cybenko 1989): all pairs of neighbours even out part of their load difference at the same time.
 //!
 //! Tasks are indivisible, so a fractional flow is rounded randomly. Always rounding down would stop far from balance.
 

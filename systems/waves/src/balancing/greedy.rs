@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_move_from_the_fullest_to_the_emptiest_while_that_helps() {
+    fn tasks_move_to_the_least_loaded_unit_while_the_balance_improves() {
         #[track_caller]
         fn check(tasks: &[(u32, u32)], expected: &[(u32, u32, u32)]) {
             let loads: Vec<Load> =

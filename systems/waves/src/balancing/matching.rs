@@ -39,7 +39,7 @@ pub(super) fn pairs(units: usize, links: &[(UnitId, UnitId)], rng: &mut Rng) -> 
     (pairs, messages)
 }
 
-/// Evens out the loads of two units as far as whole tasks allow. A random one of them gets the odd task.
+/// Evens out the loads of two units as far as whole tasks allow. A leftover task goes to one of the two units at random.
 pub(super) fn even_out(one: UnitId, other: UnitId, loads: &[Load], rng: &mut Rng) -> Option<Move> {
     let (a, b) = (loads[one.index()], loads[other.index()]);
     let fair = f64::from(a.tasks + b.tasks) * f64::from(a.cpu) / f64::from(a.cpu + b.cpu);

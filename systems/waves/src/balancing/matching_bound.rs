@@ -91,7 +91,7 @@ mod tests {
             for seed in 0..5 {
                 let scenario = Scenario { family, units: 64, tasks: 8, rounds: 4000, seed };
                 let check = measure(&scenario);
-                // Too few rounds, even for divisible tasks.
+                // Skip scenarios that have too few rounds even for divisible tasks.
                 let Some(fractional) = check.fractional else { continue };
                 runs += 1;
                 let within = check.whole.is_some_and(|whole| whole <= TIMES_MAX * fractional.max(1));
@@ -100,6 +100,9 @@ mod tests {
             }
         }
         // The bound holds only with high probability.
-        assert!(runs > 30 && reached * 100 >= runs * 95, "{reached} of {runs}");
+        assert!(
+            runs > 30 && reached * 100 >= runs * 95,
+            "only {reached} of {runs} runs reached the bound in time"
+        );
     }
 }

@@ -12,7 +12,7 @@ use wire::Outcome;
 use wire::http::{Asked, Limits, ResponseReader};
 use wire::websocket::{Incoming, Socket, request};
 
-/// The maximum size of a received message, far above that of a tree of all units.
+/// The maximum size of a received message in bytes. It is far larger than a spanning tree of all units.
 const MESSAGE_MAX: usize = 4 << 20;
 
 /// The maximum number of queued bytes per connection. Beyond it, the oldest messages are dropped.
@@ -44,7 +44,7 @@ impl Frame {
 #[derive(Debug)]
 enum State {
     Closed,
-    /// Dialled. The response must have this `Sec-WebSocket-Accept`.
+    /// The handshake is in progress. The response must have this `Sec-WebSocket-Accept`.
     Handshake(ConnId, ResponseReader, String),
     Open(ConnId, Box<Socket>),
 }

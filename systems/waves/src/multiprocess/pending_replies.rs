@@ -1,6 +1,6 @@
 //! Tracks unanswered requests to other processes.
 //!
-//! A core always replies, but a process may die first. Its requests are then answered on its behalf, so that no
+//! A core always replies, but a process may die first. Requests to that process are then answered on its behalf, so that no
 //! requester waits forever.
 
 use crate::message::{ArchivedMessage, Message, Recipient, ReplyTo};
@@ -72,7 +72,7 @@ impl Reply {
     }
 }
 
-/// The replies that are expected of each process.
+/// The outstanding replies from each process.
 #[derive(Debug, Default)]
 pub(super) struct PendingReplies {
     by_member: BTreeMap<u16, Vec<Reply>>,

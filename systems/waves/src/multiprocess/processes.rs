@@ -9,7 +9,7 @@ const LINE_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct Processes {
-    /// The unit of each process, and whether it was started after the network.
+    /// The unit of each process, and whether the unit was revived or added after start-up.
     pub(super) units: BTreeMap<ChildId, (UnitId, bool)>,
     /// The incomplete last line of each process's standard error.
     pub(super) logs: BTreeMap<ConnId, (UnitId, Vec<u8>)>,

@@ -42,7 +42,7 @@ impl Coordinator {
         }
     }
 
-    /// The reports, or only that of one wave, as a JSON list without brackets.
+    /// Returns the reports as a JSON list without brackets. If `of` is given, only that wave's report is included.
     pub(super) fn reports(&self, of: Option<WaveId>) -> String {
         let begin = of.map_or(String::new(), |wave| format!("{{\"wave\":\"{wave}\","));
         let reports = self.reports.iter().map(|report| &**report).filter(|report| report.starts_with(&begin));

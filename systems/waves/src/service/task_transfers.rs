@@ -40,7 +40,7 @@ impl TaskTransfers {
         network: &NetworkState,
         cx: &mut impl Cx,
     ) {
-        // Balancers name a unit by its index among the loads.
+        // Balancers identify a unit by its index in `loads`.
         let indexes: BTreeMap<UnitId, u32> =
             readings.iter().enumerate().map(|(index, reading)| (reading.unit, index as u32)).collect();
         let loads: Vec<Load> =

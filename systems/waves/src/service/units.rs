@@ -30,7 +30,7 @@ impl LocalUnits {
         units
     }
 
-    /// Adds the units of the network that are not here yet.
+    /// Creates the state of each local unit that has none yet.
     fn add_new(&mut self, network: &NetworkState, born_at: Instant) {
         self.partition = network.partition.clone();
         for unit in &self.partition.units()[self.states.len()..] {

@@ -1,4 +1,4 @@
-//! The waves of one core: those that pass over its units, and those that its units have started.
+//! The waves in which one core's units take part, and the waves that those units have started.
 
 use crate::api::live_events::LiveEvents;
 use crate::message::{COORDINATOR, Cx, Message, Recipient, ReplyTo, broadcast};

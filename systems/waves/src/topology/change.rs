@@ -13,7 +13,7 @@ pub enum NetworkChange {
     Kill(u32),
     /// A dead unit starts again, without tasks.
     Revive(u32),
-    /// A link loses every message.
+    /// A link is cut, so that it drops every message.
     Cut(u32, u32),
     /// A cut link works again.
     Heal(u32, u32),

@@ -3,8 +3,9 @@
 //! A tree is nested: `{"name","port","cpu","children":[…]}`. A graph is flat:
 //! `{"nodes":[{"name","port","cpu"},…],"links":[[a,b],…]}`.
 //!
-//! Each end of a link is a node's index, name or port. Numbers are indices, unless at least one is not a valid index
-//! and at least one is a port. A node defaults to the name `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors
+//! Each end of a link is a node's index, name or port. Numbers are normally read as indices. They are all read as ports if
+//! at least one number is not a valid index and at least one number is a node's port. A node defaults to the name
+//! `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors
 //! include a line number.
 
 mod position;
@@ -49,7 +50,7 @@ impl From<NetworkError> for FileError {
     }
 }
 
-/// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark, as `>` writes in Windows PowerShell.
+/// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark. Redirection with `>` in Windows PowerShell writes such files.
 ///
 /// # Errors
 /// Fails for any other encoding, because guessing could silently change names.
@@ -244,7 +245,7 @@ fn spec(node: &Map<String, Value>, index: usize) -> Result<UnitSpec, FileError> 
     Ok(UnitSpec { name, port, cpu })
 }
 
-/// The network as a graph, in the form that [`read`] takes.
+/// Serializes the network in the graph form, which [`read`] accepts.
 #[must_use]
 pub fn write(network: &Network) -> String {
     let nodes =
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_graph_is_read_as_it_is_written() {
+    fn graph_round_trips() {
         let network = Network::new(plain_units(5, 3), &[(0, 1), (3, 1), (4, 2)]).unwrap();
         assert_eq!(read(&write(&network)), Ok(network));
     }

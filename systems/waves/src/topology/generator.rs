@@ -1,7 +1,7 @@
 //! Generates graphs of ten families from a seed, for `waves generate` and for the comparison of balancers.
 //!
 //! Every generated graph is connected, because a wave reaches one component only. Where a published model leaves
-//! several components, each is joined to the units before it by one random link.
+//! several components, each additional component is linked to a random earlier unit.
 
 use super::partition::{leader, leaders};
 use machine::{Rng, Seed};
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn each_family_has_its_number_of_links() {
+    fn each_family_generates_the_expected_number_of_links() {
         #[track_caller]
         fn check(family: Family, count: u32, expected: usize) {
             assert_eq!(family.links(count, Seed::new(1)).len(), expected, "{family:?} of {count}");

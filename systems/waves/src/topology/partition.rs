@@ -8,7 +8,7 @@ use machine::{CoreId, NodeId, ShardInfo};
 use state::hash::hash64;
 use state::ring::Ring;
 
-/// A unit, by its position among those of its core.
+/// A unit, identified by its index among the units of its core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LocalId(pub u32);
 
@@ -23,18 +23,18 @@ impl LocalId {
 /// Where a unit is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// Its core.
+    /// The unit's core.
     pub core: CoreId,
-    /// Its position there.
+    /// The unit's index on that core.
     pub local: LocalId,
 }
 
 /// A unit's role in a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkRole {
-    /// The neighbour is its child.
+    /// The unit is the neighbour's parent.
     Parent,
-    /// The neighbour is its parent.
+    /// The unit is the neighbour's child.
     Child,
 }
 
@@ -47,7 +47,7 @@ pub struct ComponentSize {
     pub links: u32,
 }
 
-/// Which core has each unit.
+/// The rule that assigns units to cores.
 #[derive(Clone, Debug)]
 pub enum Placement {
     /// Many units per core, assigned by consistent hashing of the unit's number.
@@ -210,7 +210,7 @@ fn edges(
     (offsets, found.iter().map(|found| found.1).collect(), found.iter().map(|found| found.2).collect())
 }
 
-/// The component of each unit, named by its first unit, and the size of each component.
+/// Returns each unit's component and each component's size. A component is identified by its first unit.
 fn components(network: &Network) -> (Vec<u32>, Vec<ComponentSize>) {
     let mut leaders = leaders(network.units().len() as u32, network.links().iter().map(|(a, b)| (a.0, b.0)));
     let mut sizes = vec![ComponentSize::default(); leaders.len()];
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn components_are_joined_by_paths() {
+    fn components_contain_the_units_connected_by_a_path() {
         let network = Network::new(plain_units(6, 1), &[(4, 2), (2, 0), (5, 3)]).unwrap();
         let partition = Partition::new(&network, shard(0, 1), &Placement::hash_ring(shard(0, 1)));
         assert_eq!(partition.component_size(UnitId(4)), ComponentSize { units: 3, links: 2 });

@@ -114,7 +114,7 @@ impl NetworkState {
             }
             NetworkChange::Replace { topology, .. } => {
                 let Ok(graph) = file::read(topology) else { return };
-                // Keep the change count, so that a wave across the replacement does not appear to have run undisturbed.
+                // Keep the change count, so that a wave that spans the replacement does not appear to have run undisturbed.
                 let changes = self.changes;
                 *self = Self { changes, ..Self::new(Arc::new(graph), self.shard, self.placement.clone()) };
             }

@@ -17,7 +17,7 @@ pub struct UnitState {
     pub cpu: u32,
     /// When the unit started. It takes no part in older waves.
     pub born_at: Instant,
-    /// Whether it is alive. Dead units receive nothing.
+    /// Whether the unit is alive. Dead units receive nothing.
     pub is_alive: bool,
 }
 
@@ -35,9 +35,9 @@ pub enum WaveEvent {
 /// A wave's state for one edge.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EdgeState {
-    /// Messages of the algorithm that were sent, at most `u16::MAX`.
+    /// The number of algorithm messages sent over this edge. It saturates at `u16::MAX`.
     pub(super) sent: u16,
-    /// Messages of the algorithm that were received, where their order matters.
+    /// The number of algorithm messages received over this edge. It is only counted if the algorithm depends on their order.
     pub(super) received: u16,
     /// The awaited message has arrived, or the unit has given up on it.
     pub(super) is_done: bool,

@@ -17,7 +17,7 @@ pub struct WaveCounts {
     pub heartbeats: u64,
     /// Edges on which a unit gave up.
     pub gave_up: u32,
-    /// The most messages that were sent on one channel.
+    /// The highest number of messages sent on any one channel.
     pub channel_max: u32,
     pub decided: u32,
     /// The smallest number of units that any decision covers. Dependence is checked with this count instead of

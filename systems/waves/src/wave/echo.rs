@@ -42,7 +42,7 @@ struct Lists {
 #[derive(Debug)]
 pub(super) struct Echo {
     units: Vec<Unit>,
-    /// Empty until a unit has something to list.
+    /// Each unit's lists. The vector is allocated when the first list entry is added.
     lists: Vec<Lists>,
 }
 

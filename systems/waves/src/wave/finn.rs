@@ -217,8 +217,8 @@ impl WaveAlgorithm for Finn {
         }
     }
 
-    /// Until it decides, a unit waits for each in-neighbour that has sent nothing yet. It also waits for each one that
-    /// is neither complete nor given up on, because that neighbour may send more.
+    /// Until it decides, a unit waits for each in-neighbour that has sent nothing yet. It also waits for each in-neighbour
+    /// that is neither complete nor given up on, because that neighbour may send more.
     fn awaits(&self, local: LocalId, edge: usize, cx: &AlgorithmContext<'_>) -> bool {
         let neighbour = cx.partition.neighbour(edge);
         is_in(cx, edge)

@@ -11,7 +11,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub struct WaveId {
     /// The unit that started the wave. If there are several initiators, this is the first.
     pub initiator: UnitId,
-    /// Distinguishes the waves of that unit, from 1.
+    /// A sequence number, from 1, that distinguishes waves with the same initiator.
     pub number: u32,
 }
 
@@ -42,7 +42,7 @@ impl core::fmt::Display for WaveId {
 pub enum Algorithm {
     /// Chang 1982; Tel, algorithm 6.5.
     Echo,
-    /// Finn 1979; Tel, algorithm 6.9. Over both directions of each link.
+    /// Finn 1979; Tel, algorithm 6.9. Uses both directions of each link.
     Finn,
     /// Finn's algorithm from parents to children only. That graph is not strongly connected, so units decide too early
     /// and the result is not a true wave. It exists for compatibility with programs that run Finn this way.
@@ -74,7 +74,7 @@ impl Purpose {
         Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, purpose)| purpose)
     }
 
-    /// Its name in requests and messages.
+    /// Returns the name used in requests and messages.
     pub(crate) fn name(self) -> &'static str {
         Self::ALL.into_iter().find(|(_, purpose)| *purpose == self).map_or("", |(name, _)| name)
     }

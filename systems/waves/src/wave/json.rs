@@ -5,8 +5,8 @@
 //! is also accepted. Our units add their port, the wave id, sums and sequence numbers.
 //!
 //! Other implementations omit these fields, so their units can take part in only one wave at a time. A reply from such
-//! a unit belongs to the last wave that was sent to it, and any other message starts a new wave. Its sums are computed
-//! from its tree, and its Finn messages are numbered in order of arrival.
+//! a unit belongs to the last wave that was sent to it, and any other message starts a new wave. Such a unit's sums are
+//! computed from its tree, and its Finn messages are numbered in order of arrival.
 
 use super::info::{Algorithm, Purpose, WaveId, WaveInfo};
 use super::message::{MessageKind, WaveMessage, Word};
@@ -50,7 +50,7 @@ struct LastWave {
     info: WaveInfo,
     /// We sent the neighbour a message of this wave, and it has not replied.
     is_awaited: bool,
-    /// How many messages of Finn's algorithm it has sent.
+    /// How many messages of Finn's algorithm the neighbour has sent.
     messages: u32,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct JsonCodec {
     unnamed: u32,
 }
 
-/// Whether a text that arrived at a unit's WebSocket is a wave message of a neighbour, and not a client's request for
+/// Whether a message on a unit's WebSocket is a wave message from a neighbour, as opposed to a client's request for
 /// a wave.
 pub(crate) fn is_wave_message(value: &Value, to: UnitId, network: &Network) -> bool {
     let is_linked =
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_is_read_as_it_was_written() {
+    fn every_message_kind_round_trips() {
         #[track_caller]
         fn check(mut message: WaveMessage, sums: [u32; 3], lists: [&[Word]; 3]) {
             message.sums = sums;
@@ -326,7 +326,10 @@ mod tests {
             let text = JsonCodec::default().write(&message, &words, (&network(), IP), CLOCK);
             let value: Value = serde_json::from_str(&text).unwrap();
             assert!(is_wave_message(&value, UnitId(0), &network()), "{text}");
-            assert_eq!(value["sender"], "ws://127.0.0.1:8001/ws", "a foreign unit can answer there");
+            assert_eq!(
+                value["sender"], "ws://127.0.0.1:8001/ws",
+                "the sender should be an address to which other implementations can reply"
+            );
             let read = JsonCodec::default().read(&value, UnitId(0), &network(), CLOCK, Instant::ZERO);
             assert_eq!(read, Some((message, words)), "{text}");
         }
@@ -365,7 +368,7 @@ mod tests {
         let (message, words) = read(&back).unwrap();
         assert_eq!((message.wave_id(), message.sums), (ours.wave_id(), [2, 5, 4]));
         assert_eq!(Reading::from_words(&words).map(|reading| reading.parent.0).collect::<Vec<_>>(), [0, 1]);
-        assert_eq!(read(&back), None, "it has answered already");
+        assert_eq!(read(&back), None, "a second reply should be rejected");
         let address = "ws://localhost:8001/ws";
         let (own, _) = read(&json!({"route": "echo", "sender": address, "purpose": "status"})).unwrap();
         assert_eq!((own.wave_id().initiator, own.kind), (UnitId(1), MessageKind::Explore));

@@ -10,13 +10,13 @@ pub struct WaveLimits {
     pub edge_timeout: Duration,
     /// The maximum duration of a wave. After it, every unit finishes with a partial result.
     pub wave_max: Duration,
-    /// A core's units cannot start a wave while this many are running on the core. Waves from other cores are accepted
+    /// A core's units cannot start a wave while this many waves are running on the core. Waves from other cores are accepted
     /// up to four times this number.
     pub waves_max: usize,
 }
 
 impl Default for WaveLimits {
-    /// 1 s, 30 s, 256.
+    /// Returns an `edge_timeout` of 1 s, a `wave_max` of 30 s and a `waves_max` of 256.
     fn default() -> Self {
         Self { edge_timeout: Duration::from_secs(1), wave_max: Duration::from_secs(30), waves_max: 256 }
     }

@@ -165,7 +165,7 @@ impl OutgoingMessages {
         Self { batches: (0..cores).map(|_| MessageBatch::default()).collect() }
     }
 
-    /// Adds a message to a unit of that core.
+    /// Adds a message to the batch for `core`.
     #[inline]
     pub fn add(&mut self, core: CoreId, message: WaveMessage, words: &[Word]) {
         self.batches[core.index()].add(message, words);

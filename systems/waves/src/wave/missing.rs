@@ -7,8 +7,8 @@ use super::result::{Missing, MissingReason};
 use crate::topology::{Network, UnitId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Returns all units that are not in `reached`, in order, each with the reached unit through which it should have been
-/// reached. `given_up` lists the known cases in which a unit gave up on a neighbour.
+/// Returns all units that are not in `reached`, in order. Each entry names the unit through which the wave should have
+/// reached the missing unit. `given_up` lists the known cases in which a unit gave up on a neighbour.
 pub(super) fn find(
     network: &Network,
     initiator: UnitId,

@@ -148,7 +148,7 @@ mod tests {
             let found = verdicts.named().into_iter().filter(|(_, verdict)| *verdict == Verdict::Violated);
             assert_eq!(found.map(|(name, _)| name).collect::<Vec<_>>(), violated);
             let damaged = evaluate(Algorithm::Echo, REACH, false, &counts);
-            assert!(!damaged.any_violated(), "nothing is guaranteed after a failure");
+            assert!(!damaged.any_violated(), "no property should count as violated after a failure");
         }
         check(|_| {}, &[]);
         check(|counts| counts.unfinished = 1, &["termination"]);

@@ -49,7 +49,7 @@ impl StepKind {
 pub struct Step {
     /// Microseconds since the start of the wave.
     pub at_us: u64,
-    /// The unit at which it happens.
+    /// The unit at which the step happens.
     pub unit: u32,
     /// The neighbour involved in the step. For a start, it is the unit itself.
     pub from: u32,

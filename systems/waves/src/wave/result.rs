@@ -8,7 +8,7 @@ use crate::topology::UnitId;
 pub struct Reading {
     /// The unit.
     pub unit: UnitId,
-    /// Its parent in the spanning tree; the initiator is its own.
+    /// The unit's parent in the spanning tree. The initiator is its own parent.
     pub parent: UnitId,
     /// The number of tasks.
     pub load: u32,

@@ -2,8 +2,7 @@
 //!
 //! Waves can run concurrently, because each message names its wave and affects only that one. A late message must not
 //! restart a finished wave. A wave therefore stays here until its initiator's core [finishes](RunningWaves::finish) it
-//! on all cores. Its id is then remembered for as long as its messages may arrive, and messages older than that are
-//! dropped.
+//! on all cores. Its id is then remembered for as long as its messages may arrive, and messages that arrive even later are dropped.
 
 use super::algorithm::{AlgorithmContext, EdgeState, UnitState, WaveAlgorithm, WaveEvent};
 use super::counts::WaveCounts;
@@ -32,9 +31,9 @@ const FINISHED_MAX: usize = 1 << 16;
 pub struct CoreState<'a> {
     /// The current time.
     pub now: Instant,
-    /// The partition for waves that start now. Running waves keep the one that they started with.
+    /// The partition for waves that start now. Running waves keep the partition that they started with.
     pub partition: &'a Arc<Partition>,
-    /// Links that lose every message, the lower unit first.
+    /// The cut links, each with the lower unit first. They drop every message.
     pub cut: &'a BTreeSet<(UnitId, UnitId)>,
     /// The units of this core, by local id.
     pub units: &'a [UnitState],
@@ -91,12 +90,12 @@ impl RunningWaves {
         self.waves.is_empty()
     }
 
-    /// How many messages were dropped: to dead units, over cut links, or of finished waves.
+    /// Returns the number of messages that were dropped because of a dead unit, a cut link or a finished wave.
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Algorithm, purpose and start of a running wave.
+    /// Returns the algorithm, purpose and start time of a running wave.
     pub(crate) fn info(&self, wave: WaveId) -> Option<WaveInfo> {
         self.waves.get(&wave).map(|running| running.info)
     }
@@ -112,7 +111,7 @@ impl RunningWaves {
         self.waves.values_mut().for_each(|running| running.recording = None);
     }
 
-    /// Takes the messages to units that were sent since the last call, for each core.
+    /// Takes the messages that were sent since the last call, and passes them to `each` as one batch per destination core.
     pub fn take_messages(&mut self, each: impl FnMut(CoreId, MessageBatch)) {
         self.output.messages.take(each);
     }

@@ -1,6 +1,6 @@
 //! The waves that this core's units have initiated: their requesters, their results and the detection of their end.
 //!
-//! An echo ends when its initiator has decided, and a Finn wave when all units have. The counts of all cores are then
+//! An echo ends when its initiator has decided, and a Finn wave ends when all units have decided. The counts of all cores are then
 //! collected, and the monitors check the sum. Messages may still be in transit, so the collection is repeated until two
 //! consecutive sums are equal and every sent message was received (Mattern 1987, the four-counter method).
 //!
@@ -31,7 +31,7 @@ pub(crate) enum NextStep {
     Wait,
     /// Ask all cores for their counts.
     Count {
-        /// The wave is over, and they should forget it.
+        /// The wave is over, so the cores should remove its state.
         is_over: bool,
     },
     /// Publish the report: the wave is over.
@@ -50,7 +50,7 @@ struct StartedWave {
     reach: ComponentSize,
     /// The network at the start of the wave.
     network: Arc<Network>,
-    /// [`NetworkState::intact_version`] at its start.
+    /// The value of [`NetworkState::intact_version`] when the wave started.
     intact_version: Option<u64>,
     /// The wave has ended, and the final counts are being collected.
     is_finishing: bool,
@@ -61,7 +61,7 @@ struct StartedWave {
     decided_at: Option<Instant>,
     units: u32,
     missing: Vec<Missing>,
-    /// Cores that have not sent their counts.
+    /// The number of cores that have not sent their counts yet.
     waiting: u16,
     sum: WaveCounts,
     previous_sum: Option<WaveCounts>,

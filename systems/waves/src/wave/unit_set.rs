@@ -9,7 +9,7 @@ pub(super) struct UnitSet {
 }
 
 impl UnitSet {
-    /// An empty set with memory for units below `bound`. It grows when others are added.
+    /// Creates an empty set with capacity for unit ids below `bound`. The set grows if a higher id is added.
     pub(super) fn with_capacity(bound: usize) -> Self {
         Self { words: vec![0; bound.div_ceil(64)], len: 0 }
     }

@@ -20,10 +20,10 @@ const SEEDS: u64 = 1000;
 fn network(seed: u64) -> TestNetwork {
     let random = Seed::new(seed);
     let mut rng = random.stream("graph");
-    let (_, family) = *rng.pick(&Family::ALL).expect("there are families");
+    let (_, family) = *rng.pick(&Family::ALL).expect("the list of families is empty");
     let count = rng.between(1, 40) as u32;
     let graph =
-        Network::new(plain_units(count as usize, 1), &family.links(count, random)).expect("a network");
+        Network::new(plain_units(count as usize, 1), &family.links(count, random)).expect("invalid network");
     TestNetwork::new(graph, rng.between(1, 4) as u16, seed)
 }
 
@@ -37,7 +37,7 @@ fn all_units(network: &TestNetwork) -> BTreeSet<UnitId> {
 
 fn is_exact(network: &mut TestNetwork, wave: WaveId) -> Result<(), String> {
     let observed = network.waves[&wave].clone();
-    let verdicts = observed.verdicts.expect("the wave has finished");
+    let verdicts = observed.verdicts.expect("the wave has not finished");
     if verdicts.any_violated() {
         return Err(format!("{verdicts:?} {:?}", observed.counts));
     }
@@ -125,7 +125,7 @@ fn echo_sends_two_messages_per_link_and_reads_every_unit() {
 }
 
 #[test]
-fn with_finn_every_unit_decides_on_all_units_within_the_bound() {
+fn finn_decisions_cover_all_units_within_the_message_bound() {
     for_seeds(SEEDS, |seed| {
         let mut network = network(seed);
         let count = network.rng.between(1, 3);
@@ -138,19 +138,23 @@ fn with_finn_every_unit_decides_on_all_units_within_the_bound() {
 
 /// In directed mode every unit decides, and the root does so before it knows of any other unit.
 #[test]
-fn finn_from_parents_to_children_decides_too_early_and_violates_nothing() {
+fn directed_finn_decides_early_without_a_violation() {
     for_seeds(SEEDS, |seed| {
         let random = Seed::new(seed);
         let count = random.stream("count").between(2, 40) as u32;
         let links = Family::Tree.links(count, random);
-        let graph = Network::new(plain_units(count as usize, 1), &links).expect("a network");
+        let graph = Network::new(plain_units(count as usize, 1), &links).expect("invalid network");
         let mut network = TestNetwork::new(graph, 2, seed);
         let wave = network.start(Algorithm::Directed, Purpose::Tasks, &[UnitId(0)]);
         network.finish();
         let observed = &network.waves[&wave];
-        let verdicts = observed.verdicts.expect("the wave has finished");
-        assert_eq!(observed.decisions.len(), count as usize, "every unit decides");
-        assert_eq!(observed.decisions[&UnitId(0)][0].units, 1, "the root knows only itself");
+        let verdicts = observed.verdicts.expect("the wave has not finished");
+        assert_eq!(observed.decisions.len(), count as usize, "every unit should decide");
+        assert_eq!(
+            observed.decisions[&UnitId(0)][0].units,
+            1,
+            "the root's decision should cover only the root"
+        );
         assert_eq!(verdicts.dependence, Verdict::NotGuaranteed);
         assert!(!verdicts.any_violated(), "{verdicts:?} {:?}", observed.counts);
     });
@@ -182,9 +186,9 @@ fn a_hundred_waves_at_once_do_not_interfere() {
 }
 
 /// Units die and revive, links are cut and messages lost while waves are running. Every wave whose initiator is alive
-/// ends, and its result names all that is missing.
+/// ends, and its result lists all missing units.
 #[test]
-fn with_faults_every_wave_ends_and_names_what_is_missing() {
+fn waves_terminate_under_faults_and_list_missing_units() {
     let (mut missed, mut runs) = ([0; 2], 0);
     for_seeds(SEEDS, |seed| {
         runs += 1;
@@ -244,7 +248,7 @@ fn check_with_faults(network: &TestNetwork, wave: WaveId, algorithm: Algorithm) 
     let [decision] = decisions.map_or(&[][..], Vec::as_slice) else {
         panic!("{algorithm:?} {wave} ended with {decisions:?}, {:?}", observed.counts);
     };
-    let verdicts = observed.verdicts.expect("the wave has finished");
+    let verdicts = observed.verdicts.expect("the wave has not finished");
     assert!(!verdicts.any_violated(), "{algorithm:?} {wave}: {verdicts:?} {:?}", observed.counts);
     if algorithm == Algorithm::Echo {
         let counted: BTreeSet<UnitId> = decision.readings.iter().map(|reading| reading.unit).collect();
@@ -267,7 +271,7 @@ fn check_with_faults(network: &TestNetwork, wave: WaveId, algorithm: Algorithm) 
 
 /// Heartbeats prevent units from giving up on slow neighbours.
 #[test]
-fn no_unit_is_given_up_because_a_wave_is_slow() {
+fn slow_wave_does_not_time_out_live_units() {
     for_seeds(SEEDS, |seed| {
         let mut network = network(seed);
         let initiator = random_unit(&mut network);

@@ -24,7 +24,7 @@ fn network(links: &[(u32, u32)]) -> (Simulation<Waves>, Client) {
 
 fn network_of_seed(seed: u64, links: &[(u32, u32)]) -> (Simulation<Waves>, Client) {
     let config = Config {
-        network: Arc::new(Network::new(plain_units(6, 2), links).expect("a network")),
+        network: Arc::new(Network::new(plain_units(6, 2), links).expect("invalid network")),
         http: vec![([127, 0, 0, 1], 7999).into()],
         ..Config::default()
     };
@@ -44,10 +44,10 @@ fn answer(sim: &mut Simulation<Waves>, client: Client, before: usize) -> String 
     assert!(answered(sim, &[(client, before + 1)]), "no answer");
     // A change reaches the other cores a little later.
     sim.run_for(Duration::from_millis(10));
-    bodies(sim, client).pop().expect("the request was answered")
+    bodies(sim, client).pop().expect("the request was not answered")
 }
 
-/// A request for another topology.
+/// Returns an HTTP request that replaces the topology.
 fn replacement(topology: &str) -> String {
     let head = "POST /topology?name=my%20net.json HTTP/1.1\r\nHost: localhost\r\n";
     format!("{head}Content-Length: {}\r\n\r\n{topology}", topology.len())
@@ -119,7 +119,10 @@ fn partial_tree_lists_the_missing_units() {
     assert_eq!((&tree["units"], &tree["of"]), (&json!(3), &json!(6)));
     assert_eq!(tree["missing"], json!([8003, 8004, 8005]));
     let (mut sim, client) = network(LINE);
-    assert!(parsed(&fetch(&mut sim, client, "GET", "/echo")).get("missing").is_none(), "no unit is missing");
+    assert!(
+        parsed(&fetch(&mut sim, client, "GET", "/echo")).get("missing").is_none(),
+        "a complete tree should not list missing units"
+    );
 }
 
 /// The reply must come immediately, although the wave itself ends only when it expires.
@@ -154,11 +157,11 @@ fn finished_wave_has_recorded_steps() {
     assert!(fetch(&mut sim, client, "GET", "/wave/0.1").contains("no record"));
     let started = parsed(&fetch(&mut sim, client, "POST", "/waves?algorithm=echo&purpose=status"));
     sim.run_for(Duration::from_millis(100));
-    let id = started["wave"].as_str().expect("the wave was started");
+    let id = started["wave"].as_str().expect("the response has no wave id");
     let wave = parsed(&fetch(&mut sim, client, "GET", &format!("/wave/{id}")));
-    let steps = wave["steps"].as_array().expect("a list");
+    let steps = wave["steps"].as_array().expect("the field is not a list");
     assert_eq!((&wave["wave"], &wave["algorithm"]), (&json!(id), &json!("Echo")));
-    assert_eq!(steps.len(), 1 + 2 * RING.len(), "the start, and two messages per link");
+    assert_eq!(steps.len(), 1 + 2 * RING.len(), "expected one start step and two messages per link");
     assert_eq!(steps.iter().filter(|step| step["kind"] == "start" && step["from"].is_null()).count(), 1);
     assert_eq!((wave["reports"].as_array().map(Vec::len), &wave["steps_more"]), (Some(1), &json!(0)));
     assert_eq!(wave["units"].as_array().map(Vec::len), Some(6));
@@ -182,7 +185,7 @@ fn uploaded_topology_replaces_the_network() {
         (&state["label"], &state["links"]),
         (&json!("topology=mynet.json"), &json!([[0, 1, 0], [1, 2, 0]]))
     );
-    let units = state["units"].as_array().expect("a list");
+    let units = state["units"].as_array().expect("the field is not a list");
     assert!(units.len() == 3 && units.iter().all(|unit| unit[3] == 0 && unit[4] == 1), "{units:?}");
     let tree = fetch(&mut sim, client, "GET", "/echo");
     assert!(tree.matches("\"name\"").count() == 3 && !tree.contains("missing"), "{tree}");
@@ -193,7 +196,7 @@ fn uploaded_topology_replaces_the_network() {
 fn load_query_is_answered_when_its_unit_is_removed() {
     for seed in 0..20 {
         let (mut sim, first) = network_of_seed(seed, LINE);
-        // One on each core.
+        // Connect one client to each core.
         let clients = [first, sim.connect(NODE, 0), sim.connect(NODE, 0)];
         sim.run_for(Duration::from_millis(10));
         let specs = "GET /units/8005/specs HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -216,10 +219,14 @@ fn old_waves_do_not_affect_a_replaced_network() {
     sim.send(client, replacement(THREE));
     assert!(answered(&mut sim, &[(client, 3), (waiting, 1)]), "no answer");
     let tree = parsed(&bodies(&sim, waiting)[0]);
-    assert_eq!((&tree["port"], &tree["of"]), (&json!(8005), &json!(6)), "the tree describes the old network");
+    assert_eq!(
+        (&tree["port"], &tree["of"]),
+        (&json!(8005), &json!(6)),
+        "the tree should describe the old network"
+    );
     sim.run_for(Duration::from_secs(4));
     let state = parsed(&fetch(&mut sim, client, "GET", "/state"));
-    let units = state["units"].as_array().expect("a list");
+    let units = state["units"].as_array().expect("the field is not a list");
     assert!(units.len() == 3 && units.iter().all(|unit| unit[3] == 0), "an old wave added tasks: {units:?}");
     assert_eq!(state["reports"], json!([]));
 }
@@ -298,7 +305,7 @@ fn silent_receiver_times_out() {
     fetch(&mut sim, client, "GET", "/echo_ws?receiver=ws://localhost:9000/ws");
     sim.run_for(Duration::from_secs(5));
     let [receiver] = sim.served()[..] else { panic!("expected exactly one connection") };
-    assert!(sim.is_open(receiver), "the delivery timeout is ten seconds");
+    assert!(sim.is_open(receiver), "the delivery was aborted before its ten-second timeout");
     sim.run_for(Duration::from_secs(6));
     assert!(sim.disconnected(receiver).is_some(), "the delivery never timed out");
 }

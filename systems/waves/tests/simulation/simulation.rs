@@ -17,15 +17,15 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 fn config(seed: u64) -> Config {
     let random = Seed::new(seed);
     let mut rng = random.stream("network");
-    let (_, family) = *rng.pick(&Family::ALL).expect("there are families");
+    let (_, family) = *rng.pick(&Family::ALL).expect("the list of families is empty");
     let count = rng.between(2, 30) as u32;
     let network =
-        Network::new(plain_units(count as usize, 2), &family.links(count, random)).expect("a network");
+        Network::new(plain_units(count as usize, 2), &family.links(count, random)).expect("invalid network");
     let balancers =
         [Some(Balancer::Greedy { max_cpu: 75.0 }), Some(Balancer::Diffusion), Some(Balancer::Matching), None];
     Config {
         network: Arc::new(network),
-        balancer: *rng.pick(&balancers).expect("there are balancers"),
+        balancer: *rng.pick(&balancers).expect("the list of balancers is empty"),
         http: vec![([127, 0, 0, 1], 7999).into()],
         units: vec![([127, 0, 0, 1], 8000).into(), ([127, 0, 0, 1], 8001).into()],
         ..Config::default()
@@ -66,8 +66,8 @@ fn number(sim: &Simulation<Waves>, name: &str) -> i64 {
     sim.metrics(NODE).number(name)
 }
 
-/// Waves of both algorithms, all at once, from several connections: each result has every unit, and no monitor finds
-/// a violated property. Returns the hash of the simulation's steps.
+/// Runs concurrent waves of both algorithms from several connections. Checks that each result covers every unit and that no
+/// monitor finds a violated property. Returns the hash of the simulation's steps.
 fn many_waves(seed: u64, broken: BrokenGuarantees) -> Result<u64, String> {
     let mut sim = simulation(seed, broken);
     let units = config(seed).network.units().len();
@@ -78,7 +78,7 @@ fn many_waves(seed: u64, broken: BrokenGuarantees) -> Result<u64, String> {
         let mut count = 0;
         for _ in 0..sim.workload().below(10) {
             let targets = ["/echo", "/echo_ws", "/finn_ws"];
-            let target = *sim.workload().pick(&targets).expect("there are some");
+            let target = *sim.workload().pick(&targets).expect("the list of targets is empty");
             request(&mut sim, client, "GET", target);
             (count, asked) = (count + 1, asked + 1);
             let pause = sim.workload().below(500);
@@ -137,8 +137,8 @@ fn broken_guarantees_are_detected() {
     }
 }
 
-/// Tasks are added and moved while units die and revive and links are cut. At any time every task is finished, lost
-/// with its unit, at one unit, or moving; in the end none is left.
+/// Tasks are added and moved while units die and revive and links are cut. At any time, every task must be finished, lost
+/// with its unit, held by one unit, or in transit. No task may be left at the end.
 #[test]
 fn no_task_is_lost_or_duplicated_when_units_fail() {
     let mut moved = 0;
@@ -148,7 +148,7 @@ fn no_task_is_lost_or_duplicated_when_units_fail() {
         let client = sim.connect(NODE, 0);
         let mut asked = 0;
         for _ in 0..40 {
-            let mut port = || *sim.workload().pick(&ports).expect("there are units");
+            let mut port = || *sim.workload().pick(&ports).expect("the network has no units");
             let (one, other) = (port(), port());
             let (method, target) = match sim.workload().below(10) {
                 0..4 => ("POST", format!("/tasks?unit={one}&count=7")),
@@ -193,7 +193,7 @@ fn check_task_counts(sim: &Simulation<Waves>) {
 
 /// Without tasks, waves and connections no timer fires and no message is sent.
 #[test]
-fn an_idle_network_uses_no_time() {
+fn idle_network_fires_no_timers_and_sends_no_messages() {
     for_seeds(SEEDS / 10, |seed| {
         let mut sim = simulation(seed, BrokenGuarantees::none());
         let client = sim.connect(NODE, 0);
@@ -206,13 +206,13 @@ fn an_idle_network_uses_no_time() {
         let before = (sim.counts().of("on_timer"), sim.counts().of("on_peer"));
         sim.run_for(Duration::from_secs(3600));
         let after = (sim.counts().of("on_timer"), sim.counts().of("on_peer"));
-        assert_eq!(after, before, "a core woke");
+        assert_eq!(after, before, "an idle core received a timer or a message");
     });
 }
 
 /// The tree must omit the dead unit.
 #[test]
-fn an_echo_after_a_unit_died_reads_the_others() {
+fn echo_omits_a_dead_unit() {
     for_seeds(SEEDS / 10, |seed| {
         let mut sim = simulation(seed, BrokenGuarantees::none());
         let network = config(seed).network;
@@ -220,12 +220,12 @@ fn an_echo_after_a_unit_died_reads_the_others() {
         let victim = network.units()[units - 1].port;
         let client = sim.connect(NODE, 0);
         request(&mut sim, client, "POST", &format!("/kill?unit={victim}"));
-        assert!(answered(&mut sim, &[(client, 1)]), "it was not killed");
+        assert!(answered(&mut sim, &[(client, 1)]), "the kill request was not answered");
         // The request is answered by the first core; the change reaches the others a little later.
         sim.run_for(Duration::from_millis(10));
         request(&mut sim, client, "GET", "/echo");
         assert!(answered(&mut sim, &[(client, 2)]), "the wave did not end");
-        let tree = bodies(&sim, client).pop().expect("the request was answered");
+        let tree = bodies(&sim, client).pop().expect("the request was not answered");
         assert!(tree.starts_with("{\"name\"") && !tree.contains(&format!("\"port\":{victim}")), "{tree}");
         assert!(sim.run_within(TIMEOUT, |sim| number(sim, "waves_over_total") == 1));
         assert_eq!(number(&sim, "waves_broken_total"), 0);

@@ -253,7 +253,7 @@ impl TestNetwork {
             observed.verdicts = Some(evaluate(observed.info.algorithm, observed.reach, is_intact, &sum));
             observed.counts = sum;
         }
-        assert!(self.cores.iter().all(|core| core.waves.is_empty()), "a wave is left");
+        assert!(self.cores.iter().all(|core| core.waves.is_empty()), "a wave is still running");
     }
 
     /// Whether a decision accounts for all missing units. Every uncounted unit must be listed as missing, or be

@@ -21,7 +21,7 @@ fn check(name: &str, text: &str) {
     let transcript = Transcript::parse(name, text);
     let transcript = transcript.unwrap_or_else(|wrong| panic!("{wrong}"));
     for_seeds(20, |seed| {
-        let network = Network::new(plain_units(3, 4), &[(0, 1), (1, 2)]).expect("a network");
+        let network = Network::new(plain_units(3, 4), &[(0, 1), (1, 2)]).expect("invalid network");
         let config = Config {
             network: Arc::new(network),
             http: vec![([127, 0, 0, 1], 7999).into()],
@@ -29,7 +29,7 @@ fn check(name: &str, text: &str) {
             ..Config::default()
         };
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
-        // One core: the transcript counts listeners in the order in which cores open them.
+        // Use one core, because the transcript numbers listeners in the order in which the cores open them.
         let mut simulation: Simulation<Waves> = Simulation::new(seed, Setup::new(config).faults(faults));
         run_world(&transcript, &mut simulation, NodeId(0)).unwrap_or_else(|mismatch| panic!("{mismatch}"));
     });

@@ -17,7 +17,7 @@ pub(crate) struct Sent {
     pub(crate) words: Vec<Word>,
 }
 
-/// Wave, sender and receiver.
+/// A channel, identified by its wave, sender and receiver.
 type Channel = (u64, u32, u32);
 
 #[derive(Default)]
@@ -45,23 +45,24 @@ impl InFlight {
         self.messages.push(sent);
     }
 
-    /// Moves all messages of `other` to the end of these.
+    /// Moves all messages of `other` to the end of `self`.
     pub(crate) fn append(&mut self, other: &mut Self) {
         core::mem::take(other).messages.into_iter().for_each(|sent| self.push(sent));
     }
 
-    /// The index of a message that can arrive next: the picked one, or the first of its channel if that keeps order.
+    /// Returns the index of a message that can arrive next. This is `picked`, unless its channel preserves order, in which
+    /// case it is the channel's first message.
     pub(crate) fn first(&self, picked: usize) -> usize {
         let Some(channel) = channel(&self.messages[picked]) else { return picked };
         let first = self.channels.get(&channel).and_then(BTreeMap::first_key_value);
-        *first.expect("the picked message is there").1
+        *first.expect("the picked message is not in the channel index").1
     }
 
     pub(crate) fn get(&self, index: usize) -> &Sent {
         &self.messages[index]
     }
 
-    /// Removes a message; the last takes its index.
+    /// Removes a message and moves the last message to its index.
     pub(crate) fn swap_remove(&mut self, index: usize) -> Sent {
         let removed = self.messages.swap_remove(index);
         if let Some(channel) = channel(&removed)
