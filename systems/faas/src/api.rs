@@ -31,8 +31,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use web::{HttpEvent, HttpServer, Request, RequestId, ResponseBody};
 
-/// The maximum number of responses that one event sends to other cores. Any number of clients may wait for the same
-/// task.
+/// The maximum number of responses that one event sends to other cores. A limit is needed because any number of clients
+/// may wait for the same task.
 const REPLIES_MAX: usize = 1000;
 
 /// A request that is waiting for data to be loaded.
@@ -54,7 +54,7 @@ pub(crate) struct Api {
     queries: BTreeMap<u64, BroadcastQuery>,
     last_query: u64,
     questions: Questions,
-    /// Responses to requests that came to other cores.
+    /// Responses that must be forwarded to the cores that received their requests.
     replies: VecDeque<(Requester, Response)>,
     uploads: data::Uploads,
     /// Requests that are waiting for data to be read from its file.

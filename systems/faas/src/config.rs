@@ -10,7 +10,7 @@ pub use web::Tokens;
 pub struct Config {
     /// Where clients connect.
     pub http: Address,
-    /// Where workers connect, and who starts them.
+    /// Where workers connect, and whether the service starts them.
     pub workers: Workers,
     /// How tasks are dispatched to workers.
     pub mode: Mode,
@@ -38,7 +38,7 @@ impl Config {
     }
 }
 
-/// Where workers connect, and who starts them.
+/// Where workers connect, and whether the service starts them.
 #[derive(Clone, Debug)]
 pub enum Workers {
     /// Workers are started separately. All cores listen for them at this address.
@@ -92,7 +92,7 @@ pub struct ApiCompatibility {
     pub created_status: u16,
     /// The status for an unknown function or task: 404.
     pub unknown_status: u16,
-    /// The status for a result that is not there yet: 200.
+    /// The status for the result of a task that has not ended: 200.
     pub pending_status: u16,
     /// Whether registration rejects a payload that cannot be a pickled function.
     pub checks_functions: bool,
@@ -164,8 +164,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Returns the effective size limit of one large argument or result. Space for one more is always kept free, so two
-    /// must fit.
+    /// Returns the effective size limit of one large argument or result. The service always keeps space free for one
+    /// more upload of this size, so the limit is at most half of `data_bytes_max`.
     pub(crate) fn data_length_max(&self) -> usize {
         self.data_max.min(self.data_bytes_max / 2)
     }

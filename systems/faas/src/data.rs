@@ -1,9 +1,9 @@
 //! Large arguments and results (*data*), which are stored separately from their tasks and identified by their hash.
 //!
-//! Every core has every entry, and the cores share the bytes without copying them. Core 0 coordinates: it logs entries,
-//! tracks which cores have tasks or results that refer to each, and instructs all cores to remove unreferenced ones. If
-//! the total size is still over the limit, results are evicted. If too much is in memory, the bytes move to files and
-//! the entries remain.
+//! Every core has every entry, and the cores share the bytes without copying them. Core 0 is the coordinator. It logs
+//! the entries, and tracks which cores have tasks or results that refer to each entry. It also instructs all cores to
+//! remove unreferenced entries. If the total size is still over the limit, results are evicted. If too much is in
+//! memory, the bytes move to files and the entries remain.
 
 mod incoming;
 mod uses;
@@ -64,14 +64,15 @@ pub(crate) struct DataStore {
     memory_bytes: usize,
     /// When to look for unneeded entries next. `None` means that no check is due until something changes.
     check_at: Option<Instant>,
-    /// Data that arrived on this core and is not yet known to be durable. The value is true if a full disk is the
-    /// cause.
+    /// Data that arrived on this core and is not yet known to be durable. The value is `true` if the data is blocked by
+    /// a full disk.
     pub awaited: BTreeMap<DataId, bool>,
     /// Queued messages about data, each for one core or (`None`) all other cores. Each event sends a limited number.
     pub outbox: VecDeque<(Option<CoreId>, Message, Option<Blob>)>,
     /// The entry that is being reassembled from log records during recovery.
     pub recovering: Option<IncomingData>,
-    /// The entries that the snapshot still has to write, and how many bytes of the last one are already written.
+    /// The entries that the snapshot still has to write, and how many bytes of the last entry in the list are already
+    /// written.
     pub unsaved: (Vec<DataId>, usize),
 }
 
@@ -82,13 +83,13 @@ struct Entry {
     /// `None` if the bytes are in a file.
     bytes: Option<Blob>,
     is_stored: bool,
-    /// When the data was last uploaded, or the need for it last changed.
+    /// When the data was last uploaded, or when a core's [`DataNeed`] for it last changed.
     used: Instant,
     /// No task or result has referred to the data since it was uploaded.
     is_new: bool,
     /// The cores that need the data, and why.
     needs: BTreeMap<CoreId, DataNeed>,
-    /// When those cores were last asked to evict the results that refer to it.
+    /// When the cores in `needs` were last asked to evict the results that refer to the data.
     expired: Option<Instant>,
 }
 
@@ -222,8 +223,8 @@ impl DataStore {
     }
 
     /// Returns the next unreferenced entry to remove. An entry is removed after `ttl`. If the store exceeds
-    /// `bytes_max`, it is removed as soon as its grace period is over. [`check_at`](Self::check_at) returns when to
-    /// call this again.
+    /// `bytes_max`, an entry is removed as soon as its grace period is over. [`check_at`](Self::check_at) returns when
+    /// to call this again.
     pub(crate) fn next_removal(&mut self, now: Instant, ttl: Duration, bytes_max: usize) -> Option<DataId> {
         let is_full = self.bytes > bytes_max;
         let until = |entry: &Entry| match (is_full, entry.is_new) {
@@ -299,7 +300,7 @@ mod tests {
     #[test]
     fn unreferenced_data_is_removed_after_ttl_or_when_over_limit() {
         let mut store = store(3);
-        assert!(!store.add(id(2), Blob::from(vec![0; 10]), at(2)), "it is there");
+        assert!(!store.add(id(2), Blob::from(vec![0; 10]), at(2)), "existing data should not be added again");
         store.set_need(&id(1), CoreId(1), DataNeed::Task, at(1));
         assert_eq!(
             (store.next_removal(at(5), TTL, 29), store.check_at()),
@@ -314,7 +315,7 @@ mod tests {
         assert_eq!((store.bytes(), store.next_removal(at(999), TTL, 0), store.check_at()), (10, None, None));
         store.set_need(&id(1), CoreId(1), DataNeed::None, at(5));
         assert_eq!((store.next_removal(at(5), TTL, 10), store.check_at()), (None, Some(at(105))));
-        assert_eq!(store.next_removal(at(5), TTL, 9), Some(id(1)), "nobody needs it any longer");
+        assert_eq!(store.next_removal(at(5), TTL, 9), Some(id(1)), "unneeded data should be removed");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Dispatch: gives tasks to the workers that are connected to this core, and takes their results.
+//! Dispatch: gives tasks to the workers that are connected to this core, and receives their results.
 //!
 //! Each worker has *room* for some number of tasks. In pull mode the worker requests tasks. In push and local mode the
 //! core tracks the worker's room itself. A core whose workers have room announces this to the other cores, which then

@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Function {
-    /// The name that its author gave it.
+    /// The function's name, as chosen by its author.
     pub name: Box<str>,
     /// The pickled callable.
     pub code: Blob,
-    /// The Python version that pickled it by value, such as `3.11`. `None` if any version can load it, or none was
-    /// given.
+    /// The Python version that pickled the function by value, such as `3.11`. It is `None` if any version can load the
+    /// function, or if the client gave no version.
     pub python: Option<Box<str>>,
-    /// The protocol of the pickle, if it is one.
+    /// The pickle protocol version, or `None` if the code is not a valid pickle.
     pub protocol: Option<u8>,
     /// A moving average of its run time on this core's workers, in microseconds.
     pub run_us: Option<u64>,
-    /// When it was registered, or last called on this core.
+    /// When the function was registered, or last called on this core.
     pub used: Instant,
     /// The core that is about to remove the function. While this is set, calls are rejected.
     pub retired_by: Option<CoreId>,

@@ -42,7 +42,7 @@ pub enum Message {
     Room { tasks: u32, kinds: Vec<WorkerKind> },
     /// Lends one of the sender's tasks to the receiver's workers.
     LendTask { task: u128, attempt: u32, call: PackedCall },
-    /// Returns a borrowed task that was not started, because there is no room for it.
+    /// Returns an unstarted borrowed task to its owner, because the sender's workers have no room for it.
     ReturnTask { task: u128, attempt: u32 },
     /// The result of a task that the receiver lent.
     AttemptResult {
@@ -61,8 +61,8 @@ pub enum Message {
     AttemptLost { task: u128, attempt: u32, reason: String },
     /// A task that the sender lent was cancelled.
     CancelAttempt { task: u128, attempt: u32 },
-    /// Sends new data to core 0, or durable data from core 0 to another core. The blob holds the bytes, unless there
-    /// are none.
+    /// Sends new data to core 0, or durable data from core 0 to another core. The blob holds the bytes. Empty data has
+    /// no blob.
     AddData { id: [u8; 32] },
     /// Data that arrived on the receiver is now durable.
     DataAdded { id: [u8; 32] },
@@ -86,7 +86,7 @@ pub enum Message {
     DataLoaded { id: [u8; 32], error: Option<String> },
     /// One of the receiver's tasks has a result whose data cannot be stored, because the disk is full.
     ResultStalled { task: u128 },
-    /// The workers of the sender are of these kinds.
+    /// Lists the kinds of the sender's workers.
     Workers { kinds: Vec<WorkerKind> },
     /// Asks for the results of these tasks, which the receiver owns. See `api/many_results.rs`.
     Results { number: u64, bytes_max: u64, tasks: Vec<u128> },
@@ -106,7 +106,7 @@ pub enum Message {
 /// The properties that determine which tasks a worker can run.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkerKind {
-    /// The minor version of its Python, as in `3.11`.
+    /// The worker's major and minor Python version, such as `3.11`.
     pub python: String,
     /// Whether the worker's version supports large data.
     pub takes_data: bool,
@@ -164,7 +164,7 @@ pub struct Requester {
 }
 
 impl Requester {
-    /// A request that came to this core.
+    /// Identifies a request that this core received.
     pub(crate) fn new(id: RequestId, cx: &impl Context) -> Self {
         let (conn, ticket) = id.to_bits();
         Self { core: cx.core().0, conn, ticket }

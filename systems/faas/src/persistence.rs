@@ -39,7 +39,7 @@ use std::sync::Arc;
 /// The core that logs data and decides what is removed.
 const DATA_CORE: CoreId = CoreId(0);
 
-/// The maximum number of tasks that one event fails because no worker can run them.
+/// The maximum number of tasks per event that are failed because no worker can run them.
 const REFUSED_MAX: usize = 1000;
 
 /// How long an idempotency key is remembered, and how many a core remembers at most.
@@ -231,9 +231,10 @@ impl Store {
         self.worker_kinds.mismatch(needs).map(|(sentence, _)| sentence)
     }
 
-    /// Handles a next task that no worker of this core can take now. Fails the task if no worker on any core could ever
-    /// run it. Otherwise, if local workers have room for other tasks (`has_room`), skips its function until the next
-    /// event. Returns whether to continue with the next task.
+    /// Handles the task at the front of the queue when no worker of this core can take it now. If no worker on any core
+    /// could ever run the task, the task fails. Otherwise, if this core's workers have room for other tasks
+    /// (`has_room`), the task's function is skipped until the next event. Returns whether to continue with the next
+    /// task.
     pub(crate) fn pass_next(&mut self, has_room: bool, cx: &mut impl Context) -> bool {
         let Some(id) = self.tasks.next_task() else { return false };
         let Some((function, has_data)) = self.tasks.next_function() else { return false };
@@ -289,8 +290,8 @@ impl Store {
         }
     }
 
-    /// Ends a task with an attempt's result, or schedules a retry if it raised and has retries left. A late result is
-    /// ignored.
+    /// Ends a task with an attempt's result, or schedules a retry if it raised an exception and has retries left. A
+    /// late result is ignored.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, cx: &mut impl Context) {
         self.stalled.remove(&result.attempt.task);
         if result.outcome == Outcome::Failed
@@ -389,7 +390,7 @@ impl Store {
         is_retried
     }
 
-    /// Removes old results; returns when to call this again.
+    /// Removes old results. Returns when to call this again.
     pub(crate) fn expire_results(&mut self, cx: &mut impl Context) -> Option<Instant> {
         let mut removed = Vec::new();
         let until = self.tasks.expire(cx.now(), &self.config.limits, |id| removed.push(id));

@@ -27,7 +27,7 @@ pub enum PickleError {
     Truncated,
     /// There is data after STOP, starting at this position.
     TrailingBytes(usize),
-    /// It is a pickle of something that cannot be called.
+    /// The input is a valid pickle, but its value is not callable.
     NotCallable,
 }
 
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_pickle_is_truncated() {
+    fn every_prefix_of_a_pickle_is_reported_as_truncated() {
         for whole in [FUNCTION, OLD, FIVE] {
             for end in 1..whole.len() {
                 assert_eq!(inspect(&whole[..end]), Err(PickleError::Truncated), "{end} of {whole:?}");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn exceptions_and_texts_are_pickled_as_python_loads_them() {
+    fn exceptions_and_strings_are_encoded_as_valid_pickles() {
         let expected = b"\x80\x04\x8c\x08builtins\x8c\x0cRuntimeError\x93X\x02\x00\x00\x00no\x85R.";
         assert_eq!(exception("RuntimeError", "no"), expected);
         let cancelled = exception("concurrent.futures.CancelledError", "über Nacht");

@@ -5,7 +5,7 @@
 pub const RESTRICTIONS: [&str; 10] = [
     // No program that a function starts has more rights than the function.
     "no-new-privileges",
-    // Each slot runs as a user of its own.
+    // Each slot runs as a separate user.
     "own-user",
     "memory",
     "processes",
@@ -20,7 +20,7 @@ pub const RESTRICTIONS: [&str; 10] = [
     "no-secrets",
 ];
 
-/// The restrictions whose bits are set.
+/// Returns the names of the restrictions whose bits are set.
 #[must_use]
 pub fn restrictions_of(bits: u16) -> Vec<&'static str> {
     (0_u16..).zip(RESTRICTIONS).filter(|(bit, _)| bits >> *bit & 1 == 1).map(|(_, name)| name).collect()

@@ -35,7 +35,7 @@ pub(crate) struct Counts {
     pub dead: u64,
     /// Attempts whose worker or process was lost.
     pub lost: u64,
-    /// Attempts that raised, and after which the task is run again.
+    /// Attempts that raised an exception and were followed by a retry.
     pub retried: u64,
     /// Results of attempts whose lease had ended.
     pub late: u64,
@@ -87,9 +87,10 @@ pub(crate) struct Tasks {
     bytes: Bytes,
     /// The counts since this process started.
     counts: Counts,
-    /// The counts from replaying the log. They can be lower than the last process reported, so metrics leave them out.
+    /// The counts from replaying the log. They can be lower than the counts that the previous process reported.
+    /// Prometheus would treat that drop as a reset and count the tasks twice, so metrics leave them out.
     recovered: Counts,
-    /// Which large arguments and results tasks refer to.
+    /// The references from tasks to large arguments and results.
     pub data_uses: DataUses,
 }
 
@@ -166,7 +167,7 @@ impl Tasks {
         bytes.add(task);
     }
 
-    /// The queue's key of a task that has not ended.
+    /// Returns a task's key in the queue, or `None` if the task has ended.
     fn queue_key(&self, id: Uuid) -> Option<Key> {
         match self.get(id)?.stage {
             Stage::Queued(item) => Some(item),

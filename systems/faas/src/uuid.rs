@@ -10,7 +10,7 @@ use std::collections::HashMap;
 pub struct Uuid(pub u128);
 
 impl Uuid {
-    /// A new id, of version 4 (RFC 9562).
+    /// Returns a random version 4 UUID (RFC 9562).
     pub(crate) fn random(rng: &mut Rng) -> Self {
         let drawn = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
         let version = drawn & !(0xf << 76) | 0x4 << 76;
@@ -82,7 +82,7 @@ mod tests {
     use machine::Seed;
 
     #[test]
-    fn an_id_is_a_uuid_of_version_4_and_is_read_as_it_is_written() {
+    fn random_id_is_a_version_4_uuid_and_round_trips() {
         let mut rng = Seed::new(1).stream("ids");
         for _ in 0..1000 {
             let id = Uuid::random(&mut rng);

@@ -28,7 +28,7 @@ impl<'a> Needs<'a> {
         Self { python: function.and_then(|function| function.python.as_deref()), data: has_data }
     }
 
-    /// Whether a worker with that Python can run the task.
+    /// Whether a worker with this Python version and data support can run the task.
     pub(crate) fn are_met(self, python: &str, takes_data: bool) -> bool {
         self.python.is_none_or(|needed| needed == python) && (takes_data || !self.data)
     }
@@ -134,13 +134,13 @@ mod tests {
         assert_eq!(known.mismatch(needs("3.13")), None, "there is no worker yet");
         known.set(CoreId(1), kinds("3.11", true), Instant::ZERO);
         assert_eq!((known.mismatch(needs("3.11")), known.mismatch(Needs::default())), (None, None));
-        let (sentence, from) = known.mismatch(needs("3.13")).expect("no worker has it");
+        let (sentence, from) = known.mismatch(needs("3.13")).expect("no worker should match Python 3.13");
         assert!(sentence.contains("by 3.13, and workers have 3.11;"), "{sentence}");
         assert_eq!(from, Some(Instant::ZERO + WORKER_WAIT));
     }
 
     #[test]
-    fn a_task_waits_for_a_worker_that_is_away() {
+    fn task_waits_for_a_suitable_worker_that_has_disconnected() {
         let mut known = WorkerKinds::new(2, false);
         known.set(CoreId(0), kinds("3.11", true), Instant::ZERO);
         known.set(CoreId(1), kinds("3.13", true), Instant::ZERO);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn large_data_needs_a_worker_that_takes_it() {
+    fn large_data_needs_a_worker_that_supports_it() {
         let mut known = WorkerKinds::new(1, false);
         known.set(CoreId(0), kinds("3.11", false), Instant::ZERO);
         let with_data = Needs { data: true, ..needs("3.11") };
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn cores_have_room_for_what_their_free_workers_can_run() {
+    fn core_has_room_only_for_tasks_that_its_free_workers_can_run() {
         let mut known = WorkerKinds::new(2, false);
         known.set_room(CoreId(1), kinds("3.11", true));
         assert!(known.have_room(CoreId(1), needs("3.11")) && known.have_room(CoreId(1), Needs::default()));

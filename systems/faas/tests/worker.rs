@@ -43,17 +43,17 @@ struct InMemory(Mutex<BTreeMap<String, Vec<u8>>>);
 
 impl InMemory {
     fn take_file(&self, path: &str) -> Option<Vec<u8>> {
-        self.0.lock().expect("nobody panics").remove(path)
+        self.0.lock().expect("the mutex is poisoned").remove(path)
     }
 
     fn put(&self, path: String, bytes: Vec<u8>) {
-        self.0.lock().expect("nobody panics").insert(path, bytes);
+        self.0.lock().expect("the mutex is poisoned").insert(path, bytes);
     }
 }
 
 impl Files for InMemory {
     fn append(&self, path: &str, bytes: &[u8]) -> Result<(), String> {
-        let mut files = self.0.lock().expect("nobody panics");
+        let mut files = self.0.lock().expect("the mutex is poisoned");
         files.entry(path.to_owned()).or_default().extend_from_slice(bytes);
         Ok(())
     }
@@ -77,11 +77,13 @@ struct Zygote(Rc<RefCell<Received>>);
 
 impl Process for Zygote {
     fn on_input(&mut self, bytes: &[u8], stage: &mut Stage) {
-        for line in std::str::from_utf8(bytes).expect("it is text").lines() {
+        for line in std::str::from_utf8(bytes).expect("the zygote's input should be UTF-8").lines() {
             match *line.split(' ').collect::<Vec<_>>() {
                 ["start", launch, secret] => {
-                    let secret = u128::from_str_radix(secret, 16).expect("it is hexadecimal").to_be_bytes();
-                    self.0.borrow_mut().starts.push((launch.parse().expect("it is a number"), secret));
+                    let secret = u128::from_str_radix(secret, 16)
+                        .expect("the secret should be hexadecimal")
+                        .to_be_bytes();
+                    self.0.borrow_mut().starts.push((launch.parse().expect("invalid launch number"), secret));
                 }
                 ["kill", launch] => {
                     self.0.borrow_mut().kills += 1;
@@ -168,7 +170,7 @@ impl ScriptedService {
     }
 }
 
-/// The frame of the task, which refers to data.
+/// Returns a frame with the first attempt of the task, which refers to `data`.
 fn task(payload: &[u8], data: &[[u8; 32]]) -> Vec<u8> {
     attempts(1..=1, payload, data)
 }
@@ -194,7 +196,7 @@ fn attempts(numbers: RangeInclusive<u32>, payload: &[u8], data: &[[u8; 32]]) -> 
     bytes
 }
 
-/// A worker that is registered and has sent its task to a slot.
+/// Starts a worker, and runs until it has registered and sent its task to a slot.
 fn start(seed: u64) -> (Simulation<Worker>, Rc<RefCell<Received>>, Client) {
     start_with(seed, task(b"arguments", &[]), b"functionarguments", &Arc::default())
 }
@@ -261,9 +263,15 @@ fn a_task_runs_in_a_slot_and_its_result_is_reported_once() {
     for seed in 0..20 {
         let (mut simulation, log, slot) = start(seed);
         simulation.send(slot, report(&[], b"value"));
-        assert!(simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()), "nothing is reported");
+        assert!(
+            simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()),
+            "the worker sent no report"
+        );
         simulation.drain(NODE);
-        assert!(simulation.run_within(TIMEOUT, |simulation| simulation.drained(NODE)), "it does not end");
+        assert!(
+            simulation.run_within(TIMEOUT, |simulation| simulation.drained(NODE)),
+            "the worker did not shut down"
+        );
         assert_eq!((&*log.borrow().reports, log.borrow().kills), (&["value".to_owned()][..], 0));
     }
 }
@@ -273,7 +281,10 @@ fn a_task_that_runs_too_long_is_killed_and_reported() {
     let (mut simulation, log, slot) = start(1);
     assert!(simulation.run_within(TIMEOUT, |_| log.borrow().kills == 1), "the slot is not killed");
     simulation.reset(slot);
-    assert!(simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()), "nothing is reported");
+    assert!(
+        simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()),
+        "the worker sent no report"
+    );
     assert!(
         log.borrow().reports[0].contains("ran longer than its limit of 5s"),
         "{:?}",
@@ -282,7 +293,7 @@ fn a_task_that_runs_too_long_is_killed_and_reported() {
 }
 
 #[test]
-fn tasks_that_were_sent_ahead_are_cancelled_too() {
+fn pipelined_tasks_are_cancelled_too() {
     let (mut simulation, log, slot) = start(1);
     let service = simulation.served()[0];
     // After eight quick runs the slot is sent further tasks while it runs one.
@@ -315,7 +326,7 @@ fn tasks_that_were_sent_ahead_are_cancelled_too() {
 }
 
 #[test]
-fn long_tasks_results_and_data_pass_in_parts() {
+fn large_tasks_results_and_data_are_sent_in_parts() {
     let (long, data) = (vec![b'x'; 3 * PART_MAX], vec![b'd'; 2 * PART_MAX + 1]);
     for part_length in [10_000, PART_MAX] {
         let mut first = Vec::new();
@@ -339,12 +350,15 @@ fn long_tasks_results_and_data_pass_in_parts() {
         assert_eq!(
             files.take_file(&format!("/worker/data/{name}")).as_ref(),
             Some(&data),
-            "slots can map it"
+            "the data should be in a file that slots can map"
         );
         let launch = log.borrow().starts[0].0;
         files.put(format!("/worker/{launch}/data-out/{name}"), data.clone());
         simulation.send(slot, report(&[DATA], &long));
-        assert!(simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()), "nothing is reported");
+        assert!(
+            simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()),
+            "the worker sent no report"
+        );
         assert_eq!((log.borrow().reports[0].len(), &log.borrow().data), (long.len(), &data));
     }
 }
@@ -353,9 +367,12 @@ fn long_tasks_results_and_data_pass_in_parts() {
 fn heartbeats_pass_between_the_parts_of_a_long_result() {
     let (mut simulation, log, slot) = start(1);
     let service = simulation.served()[0];
-    // The result takes ten seconds.
+    // Throttle the connection, so that sending the result takes ten seconds.
     simulation.slow_down(service, PART_MAX);
     simulation.send(slot, report(&[], &vec![b'x'; 10 * PART_MAX]));
-    assert!(simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()), "nothing is reported");
+    assert!(
+        simulation.run_within(TIMEOUT, |_| !log.borrow().reports.is_empty()),
+        "the worker sent no report"
+    );
     assert!(log.borrow().heartbeats_between >= 5, "{}", log.borrow().heartbeats_between);
 }

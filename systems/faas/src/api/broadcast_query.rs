@@ -34,7 +34,7 @@ fn ended(state: TaskState<'_>, is_wanted: fn(Outcome) -> bool) -> bool {
     matches!(state, TaskState::Ended(result) if is_wanted(result.outcome))
 }
 
-/// Topics of other queries.
+/// The topics of the queries that do not list tasks.
 pub(super) const SUMMARY: u8 = 100;
 pub(super) const WORKERS: u8 = 101;
 /// A bulk cancellation, which is collected like a query. Each part is the number of tasks that a core cancelled.
@@ -235,7 +235,7 @@ fn joined_workers(parts: &[String]) -> String {
     }
 }
 
-/// Returns the newest `query.limit` tasks, newest first. Each core has sent up to that many.
+/// Returns the newest `query.limit` tasks, newest first. Each core has sent up to `query.limit` tasks.
 fn joined_tasks(query: &BroadcastQuery) -> String {
     // IDs and status names contain no braces, so a closing brace always ends a task.
     let mut tasks: Vec<&str> = query.parts.iter().flat_map(|part| part.split_inclusive('}')).collect();

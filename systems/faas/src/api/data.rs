@@ -51,8 +51,8 @@ impl Api {
             Framing::Length(length) => length as usize,
             _ => 0,
         };
-        // Core 0 evicts data as soon as space runs low, so the remaining data is either needed by tasks or newly
-        // uploaded.
+        // Core 0 evicts data as soon as space runs low. Any data that remains is needed by tasks or newly uploaded, so
+        // no more space can be freed for this upload.
         let others = store.data.bytes() - store.data.file_length(&id).unwrap_or(0);
         if others + self.uploads.bytes() + announced > self.config.limits.data_bytes_max {
             let limit = self.config.limits.data_bytes_max;
@@ -129,7 +129,8 @@ impl Api {
         }
     }
 
-    /// Completes the uploads of durable data if they arrived on this core. The store notifies other cores itself.
+    /// Responds to the uploads of data that is now durable, if `core` is this core. The store notifies other cores
+    /// itself.
     pub(super) fn on_data_stored(&mut self, id: DataId, core: CoreId, cx: &mut impl Context) {
         if core == cx.core() {
             self.on_data_added(id, cx);

@@ -148,7 +148,8 @@ impl Api {
         cx: &mut impl Cx,
     ) {
         let Some(id) = store.task_of_key(key, cx.wall_time()) else {
-            // If another core validated the request, the function or data may have been removed here since.
+            // Validate the request again: another core may have validated it first, and the function or data may have
+            // been removed here since.
             let checked = self
                 .check_function(call.function, store)
                 .and_then(|()| check_data(call.data.iter().copied(), store))

@@ -1,4 +1,4 @@
-//! `POST /execute_functions`: accepts a batch of calls, either all or none.
+//! `POST /execute_functions`: accepts either all calls of a batch or none of them.
 //!
 //! Like a single call, a batch with an `Idempotency-Key` is accepted by the core that owns the key. The key is
 //! therefore in the same log as its tasks, and is never recovered without them.
@@ -53,7 +53,8 @@ impl Api {
         }
     }
 
-    /// Accepts the calls of a request, unless `key` already maps to a batch. An empty `key` means that there is none.
+    /// Accepts the calls of a request, unless `key` already maps to a batch. An empty `key` means that the request has
+    /// no idempotency key.
     fn accept_batch(
         &self,
         requester: Requester,

@@ -1,9 +1,9 @@
 //! `POST /results`: fetches the results of many tasks, which may belong to different cores.
 //!
 //! The core that received the request sends a *question* to every core that owns one of the tasks. Each owner replies
-//! immediately with the results that it has. If it has none, it keeps the question and replies again when the first
-//! task ends. Once the client has its response, all owners are notified. They then drop the question, and mark results
-//! as fetched only if the response included them.
+//! immediately with the results that it has. If an owner has no results, it keeps the question and replies again when
+//! the first task ends. Once the client has its response, all owners are notified. They then drop the question, and
+//! mark results as fetched only if the response included them.
 
 use super::responses::{self, DISK_FULL, refusal};
 use super::routes::Endpoint;
@@ -26,11 +26,12 @@ const WAIT_MAX_S: f64 = 60.0;
 /// No more results are added once a response reaches this many bytes. The next request gets the rest.
 const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Limits on the questions and clients answered per event. An answer sends one message, and a response one per owner.
+/// The maximum numbers of answers to questions, and of responses to clients, per event. An answer takes one message,
+/// and a response takes one message per owner.
 const ANSWERS_MAX: usize = 1000;
 const RESPONSES_MAX: usize = 16;
 
-/// Identifies a question by the core that received the request and a number that this core assigned.
+/// Identifies a question by the core that received the request and a number assigned by that core.
 pub(super) type QuestionId = (CoreId, u64);
 
 #[derive(Debug, Default)]
@@ -48,7 +49,7 @@ pub(super) struct Questions {
 }
 
 impl Questions {
-    /// How many clients wait for results.
+    /// Returns the number of clients that are waiting for results.
     pub(super) fn waiting(&self) -> usize {
         self.asked.len()
     }
@@ -136,8 +137,8 @@ impl Api {
 
     /// Sends the available results for a question. Returns `false` if there is nothing to send.
     ///
-    /// If the first result must be read from a file, the answer waits for it. If a later one must, it is left for the
-    /// client's next request.
+    /// If the first result must be read from a file, the answer waits for that read. A later result that must be read
+    /// from a file is left for the client's next request.
     fn answer(&mut self, id: QuestionId, store: &mut Store, cx: &mut impl Cx) -> bool {
         let Some(question) = self.questions.received.get_mut(&id) else { return false };
         let (mut results, mut is_stalled) = (Vec::new(), false);
@@ -178,7 +179,8 @@ impl Api {
         true
     }
 
-    /// Schedules the questions about an ended task, durable or not, to be answered at the end of this event.
+    /// Schedules the questions about an ended task to be answered at the end of this event, whether or not its result
+    /// is durable.
     pub(super) fn answer_questions_about(&mut self, task: Uuid) {
         let Questions { by_task, answerable, .. } = &mut self.questions;
         answerable.extend(by_task.get(&task).into_iter().flatten());

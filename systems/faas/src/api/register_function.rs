@@ -31,7 +31,8 @@ impl Api {
         };
         check_length(&code)?;
         let (name, python) = (form.name.clone().into_owned(), form.python.clone().unwrap_or_default());
-        // A program that runs regularly registers the same functions each time, so reuse an identical one.
+        // A program that runs regularly registers the same functions each time, so reuse an identical function if one
+        // exists.
         if request.head.fields.get("idempotency-key").is_some()
             && let Some(id) = store.functions.find(&name, &python, &code)
         {
@@ -62,7 +63,7 @@ impl Api {
         Ok(())
     }
 
-    /// Counts one more core that has the function. This core counts once the function is durable.
+    /// Records that one more core has the function. For this core, that is once the function is durable.
     pub(crate) fn on_function_added(&mut self, id: Uuid, cx: &mut impl Cx) {
         let Some((_, missing)) = self.registrations.get_mut(&id) else { return };
         *missing -= 1;

@@ -13,7 +13,8 @@ use core::time::Duration;
 use machine::CoreId;
 use web::Request;
 
-/// The maximum number of tasks cancelled per request, and per message to an owner. Each may cause another message.
+/// The maximum number of tasks cancelled per request, and per message to an owner. Each cancellation may cause another
+/// message.
 const CANCEL_MAX: usize = 10_000;
 const CANCEL_STEP: usize = 1000;
 

@@ -21,7 +21,7 @@ pub struct ValidationError(pub String);
 /// The body of `POST /register_function`.
 #[derive(Debug, Deserialize, PartialEq)]
 pub struct Register<'b> {
-    /// The name that its author gives the function.
+    /// The function's name, as chosen by its author.
     #[serde(borrow)]
     pub name: Cow<'b, str>,
     /// The pickled callable, as base64.
@@ -139,21 +139,21 @@ mod tests {
     const ID: &str = "7c9e6679-7425-40de-944b-e07fc1f90ae7";
 
     fn errors(error: ValidationError) -> Vec<String> {
-        let value: Value = serde_json::from_str(&error.0).expect("it is JSON");
-        let details = value["detail"].as_array().expect("a list").iter();
+        let value: Value = serde_json::from_str(&error.0).expect("the body should be JSON");
+        let details = value["detail"].as_array().expect("`detail` should be a list").iter();
         details
             .map(|each| {
-                let place = each["loc"].as_array().expect("a place").iter();
+                let place = each["loc"].as_array().expect("`loc` should be a list").iter();
                 let place: Vec<String> = place.map(|part| part.to_string().replace('"', "")).collect();
-                format!("{}: {}", place.join("."), each["type"].as_str().expect("a type"))
+                format!("{}: {}", place.join("."), each["type"].as_str().expect("`type` should be a string"))
             })
             .collect()
     }
 
     #[test]
-    fn valid_requests_are_read() {
+    fn parses_valid_requests() {
         let body = r#"{"name":"f","payload":"gAR9\nlC4=\n"}"#;
-        let read = register(body.as_bytes()).expect("it is valid");
+        let read = register(body.as_bytes()).expect("the request should be valid");
         assert_eq!((&*read.name, &*read.payload, read.runtime), ("f", "gAR9\nlC4=\n", None));
         let read = |runtime: &str| {
             let body = format!(r#"{{"name":"f","payload":"","runtime":{runtime}}}"#);
@@ -171,7 +171,7 @@ mod tests {
             assert_eq!(errors(python(wrong).unwrap_err()), ["body.python: value_error.version"], "{wrong}");
         }
         let body = format!(r#"{{"payload":"x","function_id":"{ID}","more":[1],"timeout_s":0.5}}"#);
-        let read = execute(body.as_bytes()).expect("it is valid");
+        let read = execute(body.as_bytes()).expect("the request should be valid");
         assert_eq!((read.function.to_string(), read.timeout_ms), (ID.to_owned(), Some(500)));
         assert_eq!((read.options, read.data.len()), (CallOptions::default(), 0));
         let hash = "0f".repeat(32);
@@ -179,7 +179,7 @@ mod tests {
             r#""retries":2,"retry_delay_s":0.5,"delay_s":null,"priority":-3,"data":["{hash}"],"timeout_s":null"#
         );
         let body = format!(r#"{{"payload":"x","function_id":"{ID}",{more}}}"#);
-        let read = execute(body.as_bytes()).expect("it is valid");
+        let read = execute(body.as_bytes()).expect("the request should be valid");
         let options =
             CallOptions { retries: 2, retry_delay_ms: 500, delay_ms: 0, priority: -3, reads_data: true };
         assert_eq!((read.options, &*read.data), (options, &[DataId([15; 32])][..]));
@@ -189,14 +189,18 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_tasks_are_read() {
+    fn parses_lists_of_task_ids() {
         let read = |body: &str| task_ids(body.as_bytes(), 2).map(|(ids, wait_s)| (ids.len(), wait_s));
         let two = format!(r#""task_ids":["{ID}","{ID}"]"#);
         assert_eq!(read(&format!("{{{two}}}")), Ok((2, 0.0)));
         assert_eq!(read(&format!(r#"{{{two},"wait_s":2.5}}"#)), Ok((2, 2.5)));
         assert_eq!(read(r#"{"task_ids":[]}"#), Ok((0, 0.0)));
         let check = |body: &str, expected: &[&str]| {
-            assert_eq!(errors(read(body).expect_err("it is invalid")), expected, "{body}");
+            assert_eq!(
+                errors(read(body).expect_err("the request should have been rejected")),
+                expected,
+                "{body}"
+            );
         };
         check("{}", &["body.task_ids: value_error.missing"]);
         check(r#"{"task_ids":["x","y","z"]}"#, &["body.task_ids: value_error.list.max_items"]);
@@ -207,10 +211,10 @@ mod tests {
     }
 
     #[test]
-    fn every_error_is_listed_with_its_place() {
+    fn every_error_is_listed_with_its_location() {
         #[track_caller]
         fn check(body: &str, expected: &[&str]) {
-            let error = execute(body.as_bytes()).expect_err("it is invalid");
+            let error = execute(body.as_bytes()).expect_err("the request should have been rejected");
             assert_eq!(errors(error), expected, "{body}");
         }
         check("", &["body: value_error.missing"]);
@@ -246,7 +250,7 @@ mod tests {
             ],
         );
         check("{\"a\":\n  x}", &["body.8: value_error.jsondecode"]);
-        let error = batch(br#"{"tasks":[{}, 5]}"#, 5).expect_err("it is invalid");
+        let error = batch(br#"{"tasks":[{}, 5]}"#, 5).expect_err("the request should have been rejected");
         assert_eq!(
             errors(error),
             [
@@ -271,8 +275,9 @@ mod tests {
 
     #[test]
     fn a_missing_field_is_reported_as_fastapi_does() {
-        let error = register(br#"{"name":"f"}"#).expect_err("a payload is missing");
-        let value: Value = serde_json::from_str(&error.0).expect("it is JSON");
+        let error =
+            register(br#"{"name":"f"}"#).expect_err("a request without a payload should have been rejected");
+        let value: Value = serde_json::from_str(&error.0).expect("the body should be JSON");
         let expected = json!({"detail":[{"loc":["body","payload"],"msg":"field required","type":"value_error.missing"}]});
         assert_eq!(value, expected);
     }

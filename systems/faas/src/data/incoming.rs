@@ -22,7 +22,7 @@ impl IncomingData {
         self.id
     }
 
-    /// Bytes that have arrived.
+    /// Returns the number of bytes received so far.
     pub(crate) fn length(&self) -> usize {
         self.bytes.len()
     }
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn reassembles_only_ordered_pieces_with_the_right_hash() {
-        let id = DataId::parse(ABC).expect("a hash");
+        let id = DataId::parse(ABC).expect("the hash should be valid");
         let check = |pieces: &[(u64, &str)], is_whole: bool| {
             let mut incoming = None;
             let found = pieces

@@ -15,7 +15,7 @@ pub(crate) struct DataUses {
 struct Uses {
     /// The number of references from unfinished tasks.
     tasks: usize,
-    /// Tasks that have ended, and whether a client has the result.
+    /// The ended tasks that refer to the data, and whether each task's result has been fetched.
     results: BTreeMap<Uuid, bool>,
     /// The need that was last reported to core 0.
     reported: DataNeed,

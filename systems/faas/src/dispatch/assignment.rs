@@ -77,7 +77,8 @@ impl Dispatcher {
                 match send_data(&task, worker, &mut self.store, cx) {
                     Ok(true) => send_tasks(vec![task], worker, &self.store, &mut self.scratch, cx),
                     Ok(false) => {
-                        // The worker has not received the task yet, so do not expect frequent heartbeats from it.
+                        // The worker has not received the task yet, so it may still send heartbeats at the slower idle
+                        // rate. Restart its timeout.
                         worker.last_seen = cx.now();
                         worker.batch.push(task);
                     }

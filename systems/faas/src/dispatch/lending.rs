@@ -13,15 +13,15 @@ use std::collections::{BTreeSet, VecDeque};
 /// The maximum number of tasks lent per event. The next event continues.
 const LEND_MAX: usize = 1024;
 
-/// While all slots are busy, room is not announced if it is less than the number of held tasks divided by this. A
-/// message per task would wake two cores, and the workers have enough to do in the meantime.
+/// While all slots are busy, room is announced only once it reaches `1 / ANNOUNCED_PART` of the tasks that the workers
+/// hold. Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Lending {
     /// Tasks borrowed from other cores for this core's workers.
     borrowed: VecDeque<LeasedTask>,
-    /// How many tasks each core has room for, by its last message.
+    /// The number of tasks that each core has room for, according to its last announcement.
     room: Vec<u32>,
     /// The room that this core last announced to each other core.
     announced: Vec<Announced>,

@@ -49,7 +49,7 @@ impl Dispatcher {
         self.start_local_worker(cx);
     }
 
-    /// Starts the worker of this core when that is due; returns when to call this again.
+    /// Starts this core's worker if its start is due. Returns when to call this again.
     pub(crate) fn start_local_worker(&mut self, cx: &mut impl Context) -> Option<Instant> {
         let at = self.local_worker.start_at?;
         if at > cx.now() {

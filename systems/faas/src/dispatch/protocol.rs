@@ -25,13 +25,13 @@
 //!
 //! A worker in pull mode gets at most as many tasks as it has requested on this connection. A worker in push mode gets
 //! one task per free slot. For functions that run for less than a millisecond it gets extra tasks, up to its window, so
-//! that a slot need not wait for its next task. A worker returns tasks that it turns out to have no room for: see
+//! that a slot need not wait for its next task. If a worker has no room for a task after all, it returns the task: see
 //! [`AttemptEnd::Returned`].
 //!
 //! Each connection is a *session*, identified by a random number that the service sends in its welcome. Leases end with
 //! their session: a worker that loses its connection kills its running tasks and discards its reports. A report carries
-//! the session in which its task was received and is ignored in any other. It therefore cannot be mistaken for the
-//! result of a later attempt, even across a restart of the service.
+//! the session in which its task was received and is ignored in any other session. An old report therefore cannot be
+//! mistaken for the result of a later attempt, even across a restart of the service.
 //!
 //! A frame is fully validated when it is read, so iterating over its tasks or reports cannot fail.
 
@@ -133,7 +133,7 @@ pub enum Frame<'a> {
         /// One report per task.
         reports: Items<'a, Report<'a>>,
     },
-    /// The service answers a registration or reports.
+    /// The service acknowledges a registration or a list of reports.
     Ack(Ack<'a>),
     /// The sender is alive.
     Heartbeat(Heartbeat),
@@ -204,9 +204,9 @@ fn items<'a, T: Item<'a>>(body: BodyReader<'a>) -> Result<Items<'a, T>, InvalidB
 /// The body of a HEARTBEAT frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Heartbeat {
-    /// Tasks that run on the worker.
+    /// The number of tasks that are running on the worker.
     pub running: u32,
-    /// Tasks that wait there for a slot.
+    /// The number of tasks that are waiting on the worker for a slot.
     pub waiting: u32,
     /// Whether the worker is shutting down and accepts no more tasks.
     pub is_leaving: bool,

@@ -46,7 +46,7 @@ impl Dispatcher {
         }
     }
 
-    /// Disconnects a worker that breaks the protocol, with the reason.
+    /// Disconnects a worker that violates the protocol, after sending it the reason.
     fn refuse(&mut self, conn: ConnId, why: &str, cx: &mut impl Cx) {
         let mut frame = Vec::new();
         protocol::write_refusal(&mut frame, why);
@@ -163,7 +163,8 @@ impl Dispatcher {
                 (Outcome::Failed, value, message)
             }
             AttemptEnd::Returned { reason, message } => {
-                // Resend the data that the worker lacks, even if the cause was a full disk.
+                // Mark the data that the worker lacks for resending, even if the worker could not store it because its
+                // disk was full.
                 for id in &*data {
                     worker.known_data.remove(id);
                 }

@@ -30,9 +30,10 @@ pub(crate) struct Worker {
     pub info: Option<WorkerInfo>,
     /// Whether the protocol's opening has been read.
     pub(super) has_opened: bool,
-    /// How many tasks it has requested and not received, in pull mode.
+    /// In pull mode, the number of tasks that the worker has requested but not received.
     pub(super) requested: u32,
-    /// The worker has no room or is shutting down. It gets no tasks until it requests some or has finished all.
+    /// The worker has no room or is shutting down. It gets no tasks until it requests more or has finished all of its
+    /// tasks.
     pub(super) is_unavailable: bool,
     /// The connection's output buffer is full.
     pub(super) is_congested: bool,
@@ -40,9 +41,9 @@ pub(crate) struct Worker {
     pub(super) sender: FrameSender,
     pub(super) parts: FrameParts,
     pub(super) incoming_data: Option<IncomingData>,
-    /// Functions whose code it has.
+    /// The functions whose code the worker already has.
     pub(super) known_functions: BTreeSet<Uuid>,
-    /// Data that it has.
+    /// The data that the worker already has.
     pub(super) known_data: BTreeSet<DataId>,
     leases: BTreeMap<Attempt, Lease>,
     load_us: u64,
@@ -51,9 +52,9 @@ pub(crate) struct Worker {
     pub(super) last_seen: Instant,
     /// The buffered bytes of an incomplete frame at the last heartbeat check.
     pub(super) unread_bytes: usize,
-    /// Tasks that it has finished.
+    /// The number of tasks that the worker has finished.
     pub done: u64,
-    /// How many of them failed.
+    /// The number of finished tasks that failed.
     pub failed: u64,
     /// Tasks to send at the end of this event, or once their data has been read from files.
     pub(super) batch: Vec<LeasedTask>,
@@ -150,7 +151,7 @@ impl Worker {
         needs.are_met(self.python(), self.sender.takes_data())
     }
 
-    /// Returns how many more tasks the worker can take of a function that runs for `run_us`. If the run time is
+    /// Returns how many more tasks the worker can take if each task runs for `run_us` microseconds. If the run time is
     /// unknown, only free slots count.
     pub(super) fn room(&self, run_us: Option<u64>) -> u32 {
         let is_ready = !self.is_unavailable && !self.is_congested && !self.sender.is_waiting();

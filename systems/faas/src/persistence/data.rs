@@ -136,7 +136,8 @@ impl Store {
         }
     }
 
-    /// Runs after each event. Reports changed needs and removes unneeded data. Returns when to call this again.
+    /// Runs after each event. Reports each changed [`DataNeed`] to core 0, and removes unneeded data. Returns when to
+    /// call this again.
     pub(crate) fn poll_data(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         self.report_needs(cx);
         self.loads.answer = None;
@@ -201,8 +202,8 @@ impl Store {
         }
     }
 
-    /// At startup, sends the data that core 0 has recovered to all cores. It is treated as new, because no core has
-    /// reported a need for it yet.
+    /// At startup, sends the data that core 0 has recovered to all cores. The data is treated as newly uploaded,
+    /// because no core has reported a need for it yet.
     pub(crate) fn distribute_data(&mut self, cx: &mut impl Cx) {
         self.data.recovering = None;
         for id in self.data.ids().collect::<Vec<_>>() {
@@ -214,7 +215,7 @@ impl Store {
         }
     }
 
-    /// Bytes of data in this core's log.
+    /// Returns the number of bytes of large data in this core's log.
     pub(super) fn logged_data_bytes(&self) -> usize {
         if self.core == DATA_CORE { self.data.memory_bytes() } else { 0 }
     }

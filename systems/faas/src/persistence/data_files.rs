@@ -2,8 +2,8 @@
 //!
 //! Data is logged first, so nothing is lost if a file cannot be written. The log refers to a file only once the file is
 //! durable, and from then on snapshots contain only the reference. A core may start to use data while core 0 is
-//! removing it, and would have no bytes to send back. The file is therefore kept until every core has confirmed the
-//! removal.
+//! removing it. If the data is in a file, that core has no bytes to send back. The file is therefore kept until every
+//! core has confirmed the removal.
 
 use super::record::Record;
 use super::{DATA_CORE, Store};
@@ -43,8 +43,8 @@ pub(super) struct DataFiles {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Writer {
-    /// Writing is disabled until the files have been listed, or a new file would be mistaken for a leftover. Without a
-    /// disk it stays disabled.
+    /// Writing is disabled until the files have been listed, because a new file would otherwise be mistaken for a
+    /// leftover. Without a disk, writing stays disabled.
     #[default]
     Off,
     /// The next file may be written at or after this time.
@@ -147,7 +147,8 @@ impl Store {
         }
     }
 
-    /// Removes data with a lost file from all cores, so that a client that refers to it is asked to upload it again.
+    /// Removes data whose file is lost from all cores. A client that refers to the data is then asked to upload it
+    /// again.
     fn lose_file(&mut self, id: DataId, error: &BlobError, cx: &mut impl Context) {
         if self.data.file_length(&id).is_some() {
             (self.config.log_line)(&unreadable(id, error));

@@ -1,8 +1,9 @@
 //! Registration of functions, and their eviction when there are too many.
 //!
 //! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore
-//! proposes its least recently used functions to all cores, including itself. Each core replies with those that it
-//! needs, and rejects calls to the rest until it receives the outcome. No task is ever left without its function.
+//! proposes its least recently used functions to all cores, including itself. Each core replies with the proposed
+//! functions that it still needs, and rejects calls to the others until it receives the outcome. No task is ever left
+//! without its function.
 
 use super::record::Record;
 use super::{AfterCommit, Store};

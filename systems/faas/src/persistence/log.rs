@@ -57,7 +57,7 @@ pub(crate) struct Log {
     /// Everything before this position is durable.
     durable_end: LogPosition,
     waiting: VecDeque<(LogPosition, AfterCommit)>,
-    /// Records for which there was no room.
+    /// Records that could not be appended because the disk was full or had failed.
     unwritten: VecDeque<(Vec<u8>, Option<AfterCommit>)>,
     /// Actions that wait for all `unwritten` records to become durable.
     after_unwritten: VecDeque<AfterCommit>,
@@ -78,7 +78,7 @@ impl Log {
         !self.is_durable || self.disk == Disk::Good
     }
 
-    /// Appends a record; `then` follows when it is durable.
+    /// Appends a record, and schedules `then` to run once the record is durable.
     pub(super) fn append(&mut self, record: &Record<'_>, then: Option<AfterCommit>, cx: &mut impl Context) {
         if !self.is_durable {
             return self.ready.extend(then);

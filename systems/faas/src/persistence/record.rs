@@ -20,7 +20,7 @@ pub(crate) enum Record<'a> {
     Sent { id: Uuid, attempt: u32 },
     /// An attempt was returned before it started, so the next attempt has the same number.
     Returned { id: Uuid, attempt: u32 },
-    /// An attempt was lost. `attempts` is the number that now count against the task.
+    /// An attempt was lost. `attempts` is the number of attempts that now count against the task.
     Lost { id: Uuid, attempts: u32 },
     /// A dead task is tried again.
     Retried { id: Uuid },
@@ -32,7 +32,7 @@ pub(crate) enum Record<'a> {
     Output { id: Uuid, output: &'a str, traceback: &'a str, error: &'a str, data: &'a [[u8; 32]] },
     /// A task's options and the large data of its arguments. It precedes the `Task` record.
     Options { id: Uuid, options: CallOptions, data: &'a [[u8; 32]] },
-    /// A task has raised `retried` times, and runs again at or after `not_before`.
+    /// A task has raised an exception `retried` times, and runs again at or after `not_before`.
     RetryLater { id: Uuid, retried: u16, not_before: u64 },
     /// The Python version that pickled a function. It follows the `Function` record.
     Python { id: Uuid, python: &'a str },
@@ -45,7 +45,7 @@ pub(crate) enum Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The end of a task.
+    /// Returns the `Ended` record of a task.
     pub(super) fn end(task: &Task, result: &'a TaskResult) -> Self {
         let TaskResult { outcome, ref value, at, .. } = *result;
         Self::Ended { id: task.id, outcome, at, times: task.times, attempts: task.attempts, value }
@@ -229,10 +229,10 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_read_as_it_was_written() {
+    fn records_round_trip() {
         for bytes in records() {
             let mut again = Vec::new();
-            read(&bytes).expect("it can be read").write(&mut again);
+            read(&bytes).expect("the record should be valid").write(&mut again);
             assert_eq!(again, bytes);
         }
     }

@@ -42,7 +42,7 @@ enum SnapshotStage {
 }
 
 impl Store {
-    /// Begins a snapshot when it is time for one, and continues it; returns when to call this again.
+    /// Begins a snapshot if one is due, or continues the snapshot in progress. Returns when to call this again.
     pub(crate) fn continue_snapshot(&mut self, cx: &mut impl Context) -> Option<Instant> {
         if !self.config.is_durable || !self.log.takes_records() {
             return None;
@@ -80,7 +80,7 @@ impl Store {
         }
     }
 
-    /// Writes functions and keys. Tasks follow in steps.
+    /// Writes the functions and idempotency keys. The tasks are written later, in steps.
     fn begin_snapshot(&mut self, cx: &mut impl Context) {
         self.begin_data_snapshot();
         let Self { ownership, core, functions, idempotency_keys, snapshot, .. } = self;

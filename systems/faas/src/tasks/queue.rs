@@ -27,7 +27,7 @@ impl Tasks {
         self.by_id.insert(id, key);
     }
 
-    /// Adds a task to the queue; returns the queue's key.
+    /// Adds a task to the queue, and returns its key in the queue.
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
         let next = self.groups.len() as u32;
         let group = *self.groups.entry(call.function).or_insert(next);
@@ -109,7 +109,8 @@ impl Tasks {
         was_held
     }
 
-    /// Frees the number of a task's latest attempt, which never started, so that attempt numbers count starts.
+    /// Frees the number of a task's latest attempt, which never started. The next attempt reuses the number, so that
+    /// only attempts that started are counted.
     ///
     /// Reusing the number is safe: a worker reports once on each lease, and reports of an ended session are ignored.
     pub(crate) fn release_number(&mut self, attempt: Attempt) {

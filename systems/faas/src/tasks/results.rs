@@ -112,8 +112,8 @@ impl Tasks {
         }
     }
 
-    /// Finishes recovery. Restarts every result's TTL, because clients could not fetch it while the service was down,
-    /// and reapplies the delays of tasks.
+    /// Finishes recovery. Restarts the TTL of every result, because clients could not fetch results while the service
+    /// was down. Also reapplies the delays of tasks.
     pub(crate) fn start(&mut self, now: Now) {
         self.recovered = core::mem::take(&mut self.counts);
         self.ended.tasks.values_mut().for_each(|(_, since)| *since = now.at);

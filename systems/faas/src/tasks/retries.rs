@@ -9,7 +9,7 @@ use core::time::Duration;
 use machine::{Instant, Now};
 use state::queue::{Lost, RetryPolicy, State};
 
-/// The longest pause after an exception.
+/// The maximum backoff before a retry after an exception.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Tasks {
@@ -31,8 +31,9 @@ impl Tasks {
         Some((lost, self.queue.tried(item)))
     }
 
-    /// Schedules a retry of an attempt that raised. Returns the number of retries so far and the end of the backoff, in
-    /// Unix microseconds. Returns `None` and changes nothing if the task has no retries left or the lease has ended.
+    /// Schedules a retry of an attempt that raised an exception. Returns the number of retries so far and the end of
+    /// the backoff, in Unix microseconds. Returns `None` and changes nothing if the task has no retries left or the
+    /// lease has ended.
     pub(crate) fn retry_later(
         &mut self,
         attempt: Attempt,
@@ -114,8 +115,8 @@ impl Tasks {
         self.queue.tried(item).saturating_sub(u32::from(is_leased))
     }
 
-    /// Restores that attempt `number` was started, so that the next attempt gets a new number. `used` is the number of
-    /// attempts that count against the task, if that changed.
+    /// Records during recovery that attempt `number` was started, so that the next attempt gets a new number. `used` is
+    /// the number of attempts that count against the task, if that changed.
     pub(crate) fn recover_attempt(&mut self, id: Uuid, number: u32, used: Option<u32>) {
         let Some(item) = self.queue_key(id) else { return };
         let Some(task) = self.get_mut(id) else { return };

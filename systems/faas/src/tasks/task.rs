@@ -14,7 +14,7 @@ pub(crate) struct Call {
     pub function: Uuid,
     /// The pickled arguments, as the client sent them.
     pub payload: Blob,
-    /// How long it may run, in milliseconds.
+    /// The call's timeout, in milliseconds.
     pub timeout_ms: u32,
     pub options: CallOptions,
     /// The large data that the arguments refer to.
@@ -45,7 +45,7 @@ impl Call {
 pub(crate) struct Task {
     pub id: Uuid,
     pub call: Call,
-    /// How often it was started, including the attempt that a worker holds now.
+    /// The number of attempts that were started, including the one that a worker holds now.
     pub attempts: u32,
     /// The number of retries that were scheduled after exceptions.
     pub retried: u16,
@@ -74,24 +74,24 @@ impl Task {
 /// A task's internal state.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// It is in the queue under this key: ready, delayed, leased or dead.
+    /// The task is in the queue under this key: ready, delayed, leased or dead.
     Queued(Key),
-    /// It has ended, but its result is not durable yet. Clients still see it as running.
+    /// The task has ended, but its result is not durable yet. Clients still see it as running.
     Ending(Box<TaskResult>),
-    /// It has ended.
+    /// The task has ended.
     Ended(Box<TaskResult>),
 }
 
 /// A task's state as clients see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TaskState<'a> {
-    /// It waits for a worker.
+    /// The task is waiting for a worker.
     Queued,
-    /// It is waiting for its start time, or for the backoff after an attempt.
+    /// The task is waiting for its start time, or for the backoff after an attempt.
     Delayed,
-    /// A worker has it.
+    /// The task is leased to a worker.
     Running,
-    /// It has ended.
+    /// The task has ended.
     Ended(&'a TaskResult),
 }
 
@@ -109,8 +109,8 @@ pub(crate) struct TaskResult {
 }
 
 impl TaskResult {
-    /// Returns the data that holds the value, if the value is large. In that case `value` is empty, which a pickle
-    /// never is, and the ID is the last in `data`.
+    /// Returns the data that holds the value, if the value is large. In that case `value` is empty, and the last ID in
+    /// `data` identifies the value. This is unambiguous, because a pickle is never empty.
     pub(crate) fn value_data(&self) -> Option<DataId> {
         self.data.last().copied().filter(|_| self.value.is_empty())
     }
@@ -133,7 +133,7 @@ pub(crate) struct TaskOutput {
     pub output: Box<str>,
     /// The traceback of the exception.
     pub traceback: Box<str>,
-    /// Why it failed, in one sentence: `ValueError: no such colour`.
+    /// The error message, such as `ValueError: no such colour`.
     pub error: Box<str>,
 }
 
@@ -144,9 +144,9 @@ pub(crate) enum Outcome {
     Completed = 0,
     /// The function raised an exception, or its process ended.
     Failed = 1,
-    /// A client cancelled it.
+    /// A client cancelled the task.
     Cancelled = 2,
-    /// Its attempts were used up. A client can retry it.
+    /// The task has used up its attempts. A client can retry it.
     Dead = 3,
 }
 
@@ -166,13 +166,13 @@ impl Outcome {
 pub(crate) struct Times {
     /// When the task was accepted.
     pub accepted: u64,
-    /// When it was last sent to a worker.
+    /// When the task was last sent to a worker.
     pub sent: u64,
     /// When its result arrived.
     pub returned: u64,
-    /// How long it waited on the worker.
+    /// How long the task waited on the worker.
     pub queued_us: u64,
-    /// How long it ran.
+    /// How long the function ran.
     pub run_us: u64,
     /// How long its result took to become durable.
     pub stored_us: u64,
@@ -210,9 +210,9 @@ pub(crate) struct AttemptResult {
     pub outcome: Outcome,
     /// The pickled return value or exception.
     pub value: Blob,
-    /// How long it waited on the worker, in microseconds.
+    /// How long the task waited on the worker, in microseconds.
     pub queued_us: u64,
-    /// How long it ran, in microseconds.
+    /// How long the function ran, in microseconds.
     pub run_us: u64,
     pub output: TaskOutput,
     /// The large data that the value refers to.

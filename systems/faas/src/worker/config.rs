@@ -13,11 +13,11 @@ pub struct Config {
     pub mode: WorkerMode,
     /// How many tasks run at once, each in a process of its own.
     pub slots: u16,
-    /// Where the service is.
+    /// The address of the service.
     pub service: Address,
     /// The authentication token. It is empty if none is required.
     pub token: Box<str>,
-    /// The Python that runs functions.
+    /// The Python interpreter that runs functions.
     pub python: Box<str>,
     /// Modules that Python imports before it forks slots.
     pub preload: Vec<Box<str>>,
@@ -25,9 +25,9 @@ pub struct Config {
     pub pythonpath: Vec<Box<str>>,
     /// The worker's directory, which holds the socket for slots and a subdirectory for each slot.
     pub directory: Box<str>,
-    /// Access to that directory.
+    /// Provides access to the files in `directory`.
     pub files: Arc<dyn Files>,
-    /// The maximum bytes of large arguments that are cached in that directory, or 0 for no limit.
+    /// The maximum bytes of large arguments that are cached in `directory`, or 0 for no limit.
     pub data_bytes_max: u64,
     /// The resource limits of each slot.
     pub slot_limits: SlotLimits,
@@ -58,12 +58,12 @@ pub struct SlotLimits {
     pub cpu: Duration,
     /// The number of processes in a slot.
     pub processes: u64,
-    /// Bytes that a task may print.
+    /// The maximum output of a task, in bytes.
     pub output: u64,
 }
 
 impl Default for SlotLimits {
-    /// 2 GiB of memory, files of 1 GiB, 5 minutes of CPU time, 64 processes, 16 MiB printed.
+    /// Returns limits of 2 GiB of memory, 1 GiB per file, 5 minutes of CPU time, 64 processes and 16 MiB of output.
     fn default() -> Self {
         const MIB: u64 = 1024 * 1024;
         Self {

@@ -37,14 +37,14 @@ pub trait Files: fmt::Debug + Send + Sync {
 pub(super) struct DataFiles {
     files: Arc<dyn Files>,
     directory: Box<str>,
-    /// 0 for no limit.
+    /// The size limit of the cache in bytes, or 0 for no limit.
     bytes_max: u64,
     entries: BTreeMap<DataId, Entry>,
     bytes: u64,
     uses: u64,
     /// The data that is being received, and the number of bytes so far.
     incoming: Option<(DataId, u64)>,
-    /// Why the last data could not be stored.
+    /// The most recent data that could not be stored, and the error.
     failed: Option<(DataId, String)>,
 }
 
@@ -157,31 +157,35 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// Files in memory, of which none is longer than 10 bytes.
+    /// An in-memory file system in which an append fails once a file exceeds 10 bytes.
     #[derive(Debug, Default)]
     struct InMemory(Mutex<BTreeMap<String, Vec<u8>>>);
 
     impl Files for InMemory {
         fn append(&self, path: &str, bytes: &[u8]) -> Result<(), String> {
-            let mut files = self.0.lock().expect("no panic");
+            let mut files = self.0.lock().expect("the mutex is poisoned");
             let file = files.entry(path.to_owned()).or_default();
             file.extend_from_slice(bytes);
             if file.len() <= 10 { Ok(()) } else { Err("the disk is full".to_owned()) }
         }
 
         fn publish(&self, from: &str, to: &str) -> Result<(), String> {
-            let mut files = self.0.lock().expect("no panic");
-            let bytes = files.remove(from).expect("it is there");
+            let mut files = self.0.lock().expect("the mutex is poisoned");
+            let bytes = files.remove(from).expect("the file should exist");
             files.insert(to.to_owned(), bytes);
             Ok(())
         }
 
         fn take(&self, path: &str) -> Result<Vec<u8>, String> {
-            self.0.lock().expect("no panic").remove(path).ok_or_else(|| "there is none".to_owned())
+            self.0
+                .lock()
+                .expect("the mutex is poisoned")
+                .remove(path)
+                .ok_or_else(|| "there is none".to_owned())
         }
 
         fn remove(&self, path: &str) {
-            self.0.lock().expect("no panic").remove(path);
+            self.0.lock().expect("the mutex is poisoned").remove(path);
         }
     }
 
@@ -204,7 +208,7 @@ mod tests {
     }
 
     fn names(files: &InMemory) -> usize {
-        files.0.lock().expect("no panic").len()
+        files.0.lock().expect("the mutex is poisoned").len()
     }
 
     #[test]
@@ -216,7 +220,7 @@ mod tests {
         data.add_piece(&DataPiece { id: id(1).0, length: 4, offset: 2, bytes: b"cd" });
         assert!(data.mark_used(id(1)));
         let path = format!("/worker/data/{}", id(1));
-        assert_eq!(files.0.lock().expect("no panic").get(&path), Some(&b"abcd".to_vec()));
+        assert_eq!(files.0.lock().expect("the mutex is poisoned").get(&path), Some(&b"abcd".to_vec()));
         data.add_piece(&DataPiece { id: id(2).0, length: 4, offset: 0, bytes: b"ab" });
         data.on_service_lost();
         assert_eq!(names(&files), 1, "the partial file is removed");
@@ -236,7 +240,7 @@ mod tests {
         add(&mut data, 1, &[b"abc"]);
         data.mark_used(id(1));
         data.trim(|_| false);
-        assert_eq!(names(&files), 1, "there is no limit");
+        assert_eq!(names(&files), 1, "nothing should be evicted without a limit");
     }
 
     #[test]

@@ -29,14 +29,14 @@ const AHEAD_MAX: usize = 8;
 pub(super) struct SlotPool {
     pub config: Config,
     pub service: ServiceConnection,
-    /// Data of tasks, for all slots.
+    /// The cache of large task data, which all slots share.
     pub data: DataFiles,
     slots: Vec<Slot>,
     pub zygote: Zygote,
     /// Connections of slots that have not sent their first record.
     unidentified: Vec<ConnId>,
     waiting: VecDeque<AssignedTask>,
-    /// When a slot last finished something, or the first task began to wait.
+    /// When a slot last finished a task or ended, or the first task began to wait.
     last_progress: Instant,
     launches: u64,
     secrets: Rng,
@@ -118,7 +118,8 @@ impl SlotPool {
         }
     }
 
-    /// Picks an idle slot. Failing that, a quick function gets the least loaded slot that is running quick tasks.
+    /// Picks an idle slot. If none is idle, a task of a quick function gets the least loaded slot that is running quick
+    /// tasks.
     fn free_slot(&self, function: Uuid, now: Instant) -> Option<usize> {
         let ready = || self.slots.iter().enumerate().filter(|(_, slot)| slot.stage == Stage::Ready);
         if let Some((at, _)) = ready().find(|(_, slot)| slot.sent.is_empty()) {

@@ -4,7 +4,7 @@ use crate::uuid::Uuid;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-/// The maximum number of tracked functions. One more resets the counts of all.
+/// The maximum number of tracked functions. Exceeding it resets the counts of all functions.
 const FUNCTIONS_MAX: usize = 4096;
 
 /// A function counts as quick after this many consecutive quick runs.
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn one_long_run_or_a_halt_is_remembered_for_a_while() {
+    fn long_run_or_stall_temporarily_marks_runs_as_slow() {
         let mut times = RunTimes::default();
         for halt in [true, false] {
             (0..64).for_each(|_| times.record(QUICK, 5));

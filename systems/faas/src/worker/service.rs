@@ -144,7 +144,7 @@ impl Worker {
         }
     }
 
-    /// Connects to the service, keeps the connection alive, and requests tasks; returns when to call this again.
+    /// Connects to the service, keeps the connection alive, and requests tasks. Returns when to call this again.
     fn poll_service(&mut self, cx: &mut impl Context<Message = ()>) -> Option<Instant> {
         let (heartbeat, is_shutting_down) = (self.pool.heartbeat(), self.stop_at.is_some());
         let is_busy = heartbeat.running + heartbeat.waiting > 0;
@@ -166,7 +166,7 @@ impl Worker {
         (!is_shutting_down || self.pool.service.conn().is_some()).then(|| self.pool.service.due(is_busy))
     }
 
-    /// Shuts down when all tasks have ended and their reports are acknowledged; returns when to call this again.
+    /// Shuts down when all tasks have ended and their reports are acknowledged. Returns when to call this again.
     fn finish(&mut self, stop_at: Instant, cx: &mut impl Context<Message = ()>) -> Option<Instant> {
         self.pool.return_waiting(ReturnReason::ShuttingDown, cx);
         if stop_at <= cx.now() {

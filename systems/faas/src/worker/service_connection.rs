@@ -35,7 +35,7 @@ const UNACKED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// There is no connection; one is made at this time.
+    /// There is no connection. The worker connects at the given time.
     Disconnected(Instant),
     /// The registration has been sent, and the service must reply by this time.
     Registering(ConnId, Instant),
@@ -55,7 +55,7 @@ pub(super) struct ServiceConnection {
     /// The connection's progress in both directions at the last check.
     progress: Progress,
     last_heartbeat: Instant,
-    /// Tasks that were requested and not received.
+    /// The number of tasks that were requested but not received.
     requested: u32,
     /// The length of each unacknowledged report, by task and attempt. Reports are valid only in their own session, so
     /// this is cleared when the session ends.
@@ -85,7 +85,7 @@ impl ServiceConnection {
         }
     }
 
-    /// The connection, registered or not.
+    /// Returns the connection, whether or not the worker has registered yet.
     pub(super) fn conn(&self) -> Option<ConnId> {
         match self.stage {
             Stage::Disconnected(_) => None,
@@ -185,8 +185,8 @@ impl ServiceConnection {
         if is_unanswered && cx.now() - self.last_received > self.heartbeat_interval * MISSED_MAX {
             // If this worker was itself stalled, it may not have read the replies yet.
             let is_late = due + self.heartbeat_interval <= cx.now();
-            // A partially received frame also shows that the service is alive. So does progress on a large result,
-            // since a heartbeat that is queued behind it cannot be answered.
+            // A partially received frame also shows that the service is alive. Progress in sending a large result
+            // counts too, because the service cannot answer a heartbeat that is queued behind the result.
             let (before, progress) = (self.progress, cx.progress(conn));
             let is_taking = !progress.is_delivered && progress.taken > before.taken;
             if !is_late && !is_taking && progress.unread <= before.unread {

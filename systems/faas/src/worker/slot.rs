@@ -23,8 +23,8 @@ const SIGXFSZ: i32 = 25;
 /// How long a process may take from its fork to its first record.
 const START_MAX: Duration = Duration::from_secs(30);
 
-/// How long a process may outlive its connection, or the reverse. It is long enough that a process that is exiting
-/// normally on a busy machine is not killed.
+/// How long a process may outlive its connection, or a connection its process. It is long enough that a process that is
+/// exiting normally on a busy machine is not killed.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The initial and maximum backoff before restarting a slot that failed to start.
@@ -39,14 +39,14 @@ const FUNCTIONS_MAX: usize = 1024;
 pub(super) struct AssignedTask {
     pub id: Uuid,
     pub attempt: u32,
-    /// The session in which it was received.
+    /// The session in which the task was received.
     pub session: Session,
     pub function: Uuid,
     pub code: Blob,
     pub payload: Blob,
     /// The large data that the arguments refer to.
     pub data: Arc<[DataId]>,
-    /// Its result may refer to data.
+    /// Whether the task's result may refer to large data.
     pub reads_data: bool,
     /// The timeout. Zero means no timeout.
     pub timeout: Duration,
@@ -68,11 +68,11 @@ impl AssignedTask {
 pub(super) enum Stage {
     /// There is no process. One will be started at this time.
     Absent(Instant),
-    /// It was started at this time.
+    /// The process was started at this time.
     Starting(Instant),
-    /// It takes tasks.
+    /// The process accepts tasks.
     Ready,
-    /// It is exiting and takes no more tasks.
+    /// The process is exiting and accepts no more tasks.
     Ending,
 }
 
@@ -102,11 +102,11 @@ pub(super) enum KillReason {
 /// The outcome of the task that a slot was running when it ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TaskEnd {
-    /// It failed with an exception of this class and message.
+    /// The task failed with an exception of this class and message.
     Failed(FailureKind, &'static str, String),
-    /// It is returned to the service.
+    /// The task is returned to the service.
     Returned(ReturnReason, String),
-    /// It is dropped without a report, because its session has ended.
+    /// The task is dropped without a report, because its session has ended.
     Dropped,
 }
 
@@ -125,13 +125,13 @@ pub(super) struct Slot {
     kill_reason: Option<KillReason>,
     /// The process is exiting voluntarily, and has reported every task that it started.
     is_retired: bool,
-    /// How its process ended, if it did so by itself.
+    /// The exit status of the process, unless the worker killed it.
     exit: Option<ExitStatus>,
     conn_closed: Option<Instant>,
     /// When the last of the slot's processes disappeared.
     gone: Option<Instant>,
     known_functions: BTreeSet<Uuid>,
-    /// How many starts in a row failed.
+    /// The number of consecutive failed starts.
     failures: u32,
 }
 
@@ -205,7 +205,7 @@ impl Slot {
         self.stage = Stage::Ending;
     }
 
-    /// When its process is to be started or killed.
+    /// Returns when the slot's process must be started or killed.
     pub(super) fn due(&self) -> Option<Instant> {
         match self.stage {
             Stage::Absent(at) => Some(at),
@@ -277,7 +277,8 @@ impl Slot {
     }
 }
 
-/// Native code often aborts or crashes when an allocation fails, so the message names the memory limit.
+/// Describes a crash. Native code often aborts or crashes when an allocation fails, so the message names the memory
+/// limit.
 fn crash_message(signal: i32, limits: &SlotLimits) -> String {
     let memory = match limits.memory >> 20 {
         0 => String::new(),
@@ -351,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn how_a_slot_ended_decides_what_becomes_of_its_task() {
+    fn task_outcome_depends_on_how_its_slot_ended() {
         let check = |kill: Option<KillReason>, exit: Option<ExitStatus>, expected: &str| {
             let mut slot = busy();
             if let Some(reason) = kill {
@@ -360,7 +361,10 @@ mod tests {
             if let Some(exit) = exit {
                 slot.on_exit(exit);
             }
-            let found = format!("{:?}", over(slot).task_end(&SlotLimits::default()).expect("it ran a task"));
+            let found = format!(
+                "{:?}",
+                over(slot).task_end(&SlotLimits::default()).expect("the slot should have a task outcome")
+            );
             assert!(found.contains(expected), "{kill:?} {exit:?}: {found}");
         };
         check(None, Some(ExitStatus::Exit(3)), "exit status 3");
@@ -381,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retired_slot_has_begun_nothing_more() {
+    fn retired_slot_leaves_its_remaining_tasks_unstarted() {
         let mut slot = busy();
         slot.retire();
         slot.on_exit(ExitStatus::Exit(0));
@@ -390,14 +394,14 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_over_when_it_is_gone_and_its_last_output_was_read() {
+    fn slot_ends_once_its_process_is_gone_and_its_output_is_read() {
         let mut slot = busy();
         slot.on_gone(at(20));
         assert!(!slot.is_over(at(20)), "output may still be unread");
         assert!(slot.is_over(at(20) + LINGER), "the wait for output is bounded");
         let mut slot = busy();
         slot.on_conn_closed(at(20));
-        assert!(!slot.is_over(at(5000)), "it may still run");
+        assert!(!slot.is_over(at(5000)), "the process may still be running");
         assert_eq!(slot.due(), Some(at(20) + LINGER));
     }
 
@@ -423,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_sent_a_function_once_and_drops_all_before_it_has_too_many() {
+    fn function_is_sent_once_and_a_full_cache_is_cleared() {
         let mut slot = busy();
         assert_eq!(slot.add_function(Uuid(1)), (true, false));
         assert_eq!(slot.add_function(Uuid(1)), (false, false));
@@ -434,6 +438,6 @@ mod tests {
             forgot += usize::from(forgets);
         }
         assert_eq!(forgot, 1);
-        assert_eq!(slot.add_function(Uuid(1)), (true, false), "it was dropped");
+        assert_eq!(slot.add_function(Uuid(1)), (true, false), "the function should have been evicted");
     }
 }

@@ -7,7 +7,7 @@ use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 use wire::Outcome;
 
-/// Bytes of a slot's first record.
+/// The size of a slot's first record, in bytes.
 const HELLO: usize = 24;
 
 /// The size of a report's fields before its hashes, in bytes.
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_read_when_it_is_whole() {
+    fn report_is_parsed_only_when_complete() {
         let bytes = written_report();
         let Outcome::Done { value, used } = read_report(&bytes) else { panic!("it is whole") };
         assert_eq!(used, bytes.len());

@@ -16,12 +16,12 @@ const LINE_MAX: usize = 16 * 1024;
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The Python of the slots.
+/// Details of the Python interpreter that the slots run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PythonInfo {
-    /// Its version.
+    /// The Python version.
     pub python: Box<str>,
-    /// The version of dill; empty for none.
+    /// The dill version. It is empty if dill is not installed.
     pub dill: Box<str>,
     /// A bit set of the active sandbox restrictions, indexed as in [`RESTRICTIONS`].
     pub restrictions: u16,
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_events_or_ignored() {
+    fn parses_events_and_ignores_other_lines() {
         assert_eq!(parse_event("ended 7 signal 11"), Some(ZygoteEvent::Ended(7, ExitStatus::Signal(11))));
         assert_eq!(parse_event("ended 7 exit 3"), Some(ZygoteEvent::Ended(7, ExitStatus::Exit(3))));
         assert_eq!(parse_event("gone 8"), Some(ZygoteEvent::Gone(8)));

@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
 #[test]
-fn a_power_cut_leaves_no_key_without_its_batch() {
+fn batch_key_is_never_recovered_without_its_tasks() {
     for seed in 0..60 {
         let mut played = Played::new(seed, 3, Limits::default());
         let function = played.register(None);
@@ -31,10 +31,10 @@ fn a_power_cut_leaves_no_key_without_its_batch() {
         let (status, answer) = played.ask_once("a", "/execute_functions", &batch);
         assert_eq!(status, 201, "{answer}");
         if let Some((_, before)) = before {
-            assert_eq!(serde_json::from_str::<Value>(&before).expect("it is JSON"), answer);
+            assert_eq!(serde_json::from_str::<Value>(&before).expect("the body should be JSON"), answer);
         }
-        for id in answer["task_ids"].as_array().expect("a list") {
-            let path = format!("/status/{}", id.as_str().expect("an id"));
+        for id in answer["task_ids"].as_array().expect("`task_ids` should be a list") {
+            let path = format!("/status/{}", id.as_str().expect("the ID should be a string"));
             assert_eq!(played.ask("GET", &path, Value::Null).0, 200, "seed {seed}: no core has {id}");
         }
     }
@@ -52,13 +52,13 @@ fn task_id_from_a_timed_out_wait_survives_a_power_cut() {
         let (_, answer) = responses(played.simulation.received(client)).remove(0);
         played.simulation.run_for(SECOND);
         played.simulation.restart(NODE);
-        let id = field(&answer, "task_id").expect("it is accepted");
+        let id = field(&answer, "task_id").expect("the response should have a task ID");
         assert_eq!(played.ask("GET", &format!("/status/{id}"), Value::Null).0, 200, "seed {seed}");
     }
 }
 
 #[test]
-fn no_call_is_accepted_whose_data_is_removed_meanwhile() {
+fn call_is_rejected_if_its_data_is_evicted_concurrently() {
     let limits = Limits { data_max: 1000, data_bytes_max: 2000, ..Limits::default() };
     let mut statuses = [0; 2];
     for seed in 0..300 {
@@ -67,7 +67,7 @@ fn no_call_is_accepted_whose_data_is_removed_meanwhile() {
         let [old, new] = ["old", "new"].map(|text| json!(text.repeat(250)));
         assert_eq!(played.ask("PUT", &path(&old), old.clone()).0, 201);
         played.simulation.run_for(60 * SECOND);
-        // The new data evicts the old just as a call refers to the old.
+        // Uploading `new` evicts `old` at the same moment as a call refers to `old`.
         played.send("PUT", &path(&new), &new);
         let named = path(&old).split_off("/data/".len());
         let client = played.send_once("a", "/execute_function", &call(&function, &json!({"data": [named]})));
@@ -82,7 +82,7 @@ fn no_call_is_accepted_whose_data_is_removed_meanwhile() {
 }
 
 #[test]
-fn no_call_is_accepted_whose_function_is_removed_meanwhile() {
+fn call_is_rejected_if_its_function_is_evicted_concurrently() {
     let mut statuses = [0; 2];
     for seed in 0..300 {
         let mut played = Played::new(seed, 3, Limits { functions_max: 2, ..Limits::default() });
@@ -115,16 +115,18 @@ fn repeated_registration_is_durable_and_known_to_all_cores() {
             clients.iter().find_map(|client| responses(simulation.received(*client)).pop())
         };
         assert!(played.simulation.run_within(SECOND, |simulation| answer(simulation).is_some()));
-        let (status, body) = answer(&played.simulation).expect("there is one");
+        let (status, body) = answer(&played.simulation).expect("a client should have a response");
         assert_eq!(status, 201, "{body}");
         if seed % 2 == 0 {
             played.simulation.power_cut(NODE);
             played.simulation.run_for(SECOND);
             played.simulation.restart(NODE);
         }
-        let body: Value = serde_json::from_str(&body).expect("it is JSON");
+        let body: Value = serde_json::from_str(&body).expect("the body should be JSON");
         // Each connection may be accepted by a different core.
-        (0..4).for_each(|_| drop(played.call(body["function_id"].as_str().expect("an id"), Value::Null)));
+        (0..4).for_each(|_| {
+            drop(played.call(body["function_id"].as_str().expect("the ID should be a string"), Value::Null))
+        });
     }
 }
 
@@ -142,7 +144,8 @@ fn tasks_do_not_bounce_between_cores_while_their_worker_is_busy() {
         let messages = played.simulation.counts().of("on_peer") - before;
         assert!(messages < 100, "seed {seed}: {messages} messages while nothing happens");
         let id = played.call(&other, Value::Null);
-        let found = played.task_within(new, SECOND).expect("a free worker gets what it can run");
+        let found =
+            played.task_within(new, SECOND).expect("the free worker should get the task that it can run");
         assert_eq!(found.0.to_string(), id);
         for _ in 0..5 {
             played.complete(old, task, b"value");

@@ -25,7 +25,7 @@ pub(crate) fn path(data: &Value) -> String {
     format!("/data/{digits}")
 }
 
-/// A worker reports a result that refers to data.
+/// Makes a worker complete its next task with a result that refers to `data`.
 fn complete(played: &mut Played, worker: usize, data: &Value) {
     let task = played.task(worker);
     played.complete_with(worker, task, sha256(data), data.to_string().as_bytes());
@@ -40,7 +40,7 @@ pub(crate) fn cut_power(played: &mut Played) {
 }
 
 #[test]
-fn after_a_restart_all_cores_have_hundreds_of_pieces_of_data() {
+fn restart_distributes_hundreds_of_data_entries_to_all_cores() {
     let mut played = Played::new(1, 8, Limits::default());
     // Distributing this much data to all cores takes more messages than one event may send.
     let all: Vec<Value> = (0..700).map(|number| data(number, 10)).collect();
@@ -80,7 +80,11 @@ fn fetched_large_results_are_evicted_first() {
             "the first was never fetched, and the last is new"
         );
         let argument = data(8, 40_000);
-        assert_eq!(played.ask("PUT", &path(&argument), argument.clone()).0, 201, "there is room");
+        assert_eq!(
+            played.ask("PUT", &path(&argument), argument.clone()).0,
+            201,
+            "there should be room for another upload"
+        );
     }
 }
 
@@ -133,7 +137,7 @@ fn acknowledged_upload_survives_a_power_cut() {
         let has_response = played.simulation.run_within(SECOND, |simulation| {
             clients.iter().any(|client| !responses(simulation.received(*client)).is_empty())
         });
-        assert!(has_response, "seed {seed}: nobody gets a response");
+        assert!(has_response, "seed {seed}: no client received a response");
         cut_power(&mut played);
         assert_eq!(played.ask("GET", &path(&data), Value::Null).0, 200, "seed {seed}");
     }

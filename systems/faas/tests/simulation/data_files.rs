@@ -37,7 +37,7 @@ fn large_value() -> (Vec<u8>, String) {
 }
 
 #[test]
-fn clients_and_workers_get_data_from_its_file_whenever_the_power_failed() {
+fn spilled_data_is_readable_after_a_power_cut_at_any_moment() {
     for seed in 0..60 {
         let mut played = without_memory(seed);
         let function = played.register(None);
@@ -53,12 +53,12 @@ fn clients_and_workers_get_data_from_its_file_whenever_the_power_failed() {
         assert_eq!((task.1, played.data_of(worker)), (1, data.to_string().as_bytes()), "seed {seed}");
         played.complete(worker, task, b"value");
         played.simulation.run_for(2 * TTL);
-        assert_eq!(files(&mut played), 0, "seed {seed}: nobody needs it");
+        assert_eq!(files(&mut played), 0, "seed {seed}: the unneeded file was not deleted");
     }
 }
 
 #[test]
-fn a_large_result_waits_for_room_on_the_disk_and_then_goes_to_a_file() {
+fn large_result_waits_for_disk_space_and_is_then_spilled_to_a_file() {
     let (value, text) = large_value();
     for seed in 0..3 {
         let mut played = without_memory(seed);
@@ -98,11 +98,11 @@ fn call_that_races_with_data_removal_is_rejected_or_keeps_the_data() {
         );
         statuses.insert(status);
     }
-    assert_eq!(Vec::from_iter(statuses), [201, 409], "the moment of the removal was missed");
+    assert_eq!(Vec::from_iter(statuses), [201, 409], "the calls should fall on both sides of the removal");
 }
 
 #[test]
-fn a_lost_file_is_an_error_once_and_can_be_sent_again() {
+fn missing_file_is_reported_once_and_can_be_uploaded_again() {
     for seed in 0..6 {
         let mut played = without_memory(seed);
         let function = played.register(None);

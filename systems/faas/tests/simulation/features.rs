@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const SHA256: &str = "6cc43f858fbb763301637b5af970e2a46b46f461f27e5a0f41e009c59b827b25";
 
 #[test]
-fn finished_results_never_refuse_new_tasks() {
+fn stored_results_never_block_new_tasks() {
     let mut played = Played::new(1, 1, Limits { bytes_max: 200_000, ..Limits::default() });
     let (function, worker) = (played.register(None), played.worker("3.11.7"));
     let run = |played: &mut Played, is_fetched: bool| {
@@ -29,9 +29,9 @@ fn finished_results_never_refuse_new_tasks() {
     let unfetched = run(&mut played, false);
     let fetched: Vec<String> = (0..20).map(|_| run(&mut played, true)).collect();
     let status = |played: &mut Played, id: &str| played.ask("GET", &format!("/result/{id}"), Value::Null).0;
-    assert_eq!(status(&mut played, &fetched[0]), 404, "those that were fetched go first");
-    assert_eq!(status(&mut played, &fetched[19]), 200, "the oldest first");
-    assert_eq!(status(&mut played, &unfetched), 200, "nobody has it yet");
+    assert_eq!(status(&mut played, &fetched[0]), 404, "fetched results should be evicted first");
+    assert_eq!(status(&mut played, &fetched[19]), 200, "the newest result should be kept");
+    assert_eq!(status(&mut played, &unfetched), 200, "the unfetched result should be kept");
     let calls = vec![call(&function, &json!({"payload": "x".repeat(90_000)})); 2];
     assert_eq!(played.ask("POST", "/execute_functions", json!({"tasks": calls})).0, 201);
     let (status, answer) = played.ask("POST", "/execute_functions", json!({"tasks": calls}));
@@ -57,7 +57,7 @@ fn output_traceback_and_error_outlive_a_power_cut() {
 }
 
 #[test]
-fn results_of_many_tasks_come_as_they_end() {
+fn bulk_results_are_returned_as_tasks_end() {
     for cores in 1..=3 {
         let mut played = Played::new(cores.into(), cores, Limits::default());
         let (function, worker) = (played.register(None), played.worker("3.11.7"));
@@ -68,13 +68,14 @@ fn results_of_many_tasks_come_as_they_end() {
         let before = played.simulation.now();
         let (_, answer) = played.ask("POST", "/results", json!({"task_ids": ids, "wait_s": 2}));
         assert_eq!(answer, json!({"results": []}));
-        assert!(played.simulation.now() - before >= 2 * SECOND, "it waits");
+        assert!(played.simulation.now() - before >= 2 * SECOND, "the request should wait for `wait_s`");
         while !ids.is_empty() {
             let client = played.send("POST", "/results", &json!({"task_ids": ids, "wait_s": 30}));
             let task = played.task(worker);
             played.complete(worker, task, b"value");
             let (_, answer) = played.response(client);
-            let ended: Vec<&Value> = answer["results"].as_array().expect("a list").iter().collect();
+            let ended: Vec<&Value> =
+                answer["results"].as_array().expect("the response should contain a list").iter().collect();
             assert_eq!((ended.len(), &ended[0]["result"]), (1, &json!("dmFsdWU=")), "{answer}");
             ids.retain(|id| ended[0]["task_id"] != **id);
         }
@@ -102,7 +103,7 @@ fn the_newest_tasks_are_listed_first() {
         let function = played.register(None);
         let mut ids: Vec<String> = (0..9).map(|_| played.call(&function, Value::Null)).collect();
         let (_, answer) = played.ask("GET", "/tasks?limit=5", Value::Null);
-        let listed = answer["tasks"].as_array().expect("a list").iter();
+        let listed = answer["tasks"].as_array().expect("the response should contain a list").iter();
         ids.reverse();
         assert_eq!(listed.filter_map(|task| task["task_id"].as_str()).collect::<Vec<_>>(), ids[..5]);
         assert_eq!(answer["count"], 9);
@@ -129,13 +130,13 @@ fn a_batch_that_is_sent_again_with_its_key_is_accepted_once() {
 }
 
 #[test]
-fn a_function_that_is_registered_again_with_a_key_is_the_same_one() {
+fn repeated_registration_with_a_key_returns_the_same_function() {
     let mut played = Played::new(9, 3, Limits::default());
     let first = played.register(Some("3.11"));
     let mut again = |name: &str, python: &str| {
         let (status, answer) = played.ask_once("a", "/register_function", &function(name, Some(python)));
         assert_eq!(status, 201, "{answer}");
-        answer["function_id"].as_str().expect("it is registered").to_owned()
+        answer["function_id"].as_str().expect("registration failed").to_owned()
     };
     // Each connection may be accepted by a different core.
     for _ in 0..6 {
@@ -143,17 +144,17 @@ fn a_function_that_is_registered_again_with_a_key_is_the_same_one() {
     }
     assert_ne!(again("f", "3.12"), first);
     assert_ne!(again("g", "3.11"), first);
-    assert_ne!(played.register(Some("3.11")), first, "without a key it is another");
+    assert_ne!(played.register(Some("3.11")), first, "a registration without a key should get a new ID");
 }
 
 #[test]
-fn a_worker_that_had_no_room_gets_tasks_when_its_last_one_has_failed() {
+fn full_worker_gets_tasks_again_after_its_last_task_fails() {
     let mut played = Played::new(10, 1, Limits::default());
     let (function, worker) = (played.register(None), played.worker_with_two_slots("3.11.7"));
     (0..2).for_each(|_| drop(played.call(&function, Value::Null)));
     let [long, returned] = [(); 2].map(|()| played.task(worker));
     played.return_task(worker, returned);
-    assert_eq!(played.task_within(worker, SECOND), None, "it has no room");
+    assert_eq!(played.task_within(worker, SECOND), None, "a worker without room should get no task");
     played.fail(worker, long);
     assert_eq!(played.task_within(worker, SECOND).map(|(id, _)| id), Some(returned.0));
 }
@@ -176,7 +177,7 @@ fn least_recently_used_function_is_evicted() {
             played.simulation.run_for(2 * SECOND);
             played.ask("POST", "/register_function", function("f", None)).0 == 201
         });
-        assert!(is_registered, "nothing makes room");
+        assert!(is_registered, "no function was evicted to make room");
         played.complete(worker, task, b"value");
         assert_eq!(played.result(&id)["status"], "COMPLETED");
         for is_restarted in [false, true] {
@@ -200,23 +201,23 @@ fn retry_backoff_doubles_and_survives_a_restart() {
     let id = played.call(&function, json!({"retries": 2, "retry_delay_s": 4}));
     let first = played.task(worker);
     played.fail(worker, first);
-    assert_eq!(played.task_within(worker, 3 * SECOND), None, "it pauses for four seconds");
-    let second = played.task_within(worker, 2 * SECOND).expect("it is run again");
+    assert_eq!(played.task_within(worker, 3 * SECOND), None, "the first backoff should be 4 s");
+    let second = played.task_within(worker, 2 * SECOND).expect("the task should be retried");
     played.fail(worker, second);
     played.simulation.run_for(SECOND);
     played.simulation.kill(NODE);
     played.simulation.run_for(SECOND);
     played.simulation.restart(NODE);
     worker = played.worker("3.11.7");
-    assert_eq!(played.task_within(worker, 4 * SECOND), None, "it pauses for eight seconds");
-    let third = played.task_within(worker, 4 * SECOND).expect("it is run a last time");
+    assert_eq!(played.task_within(worker, 4 * SECOND), None, "the second backoff should be 8 s");
+    let third = played.task_within(worker, 4 * SECOND).expect("the task should be retried again");
     assert_eq!((first.1, second.1, third.1), (1, 2, 3));
     played.fail(worker, third);
     assert_eq!(played.result(&id)["status"], "FAILED");
 }
 
 #[test]
-fn calls_wait_for_their_time_and_higher_priorities_go_first() {
+fn delayed_calls_wait_and_higher_priorities_run_first() {
     let mut played = Played::new(5, 1, Limits::default());
     let function = played.register(None);
     let late = played.call(&function, json!({"delay_s": 10}));
@@ -226,7 +227,7 @@ fn calls_wait_for_their_time_and_higher_priorities_go_first() {
     played.simulation.restart(NODE);
     let worker = played.worker("3.11.7");
     for expected in [high, usual, low] {
-        let task = played.task_within(worker, SECOND).expect("it is ready");
+        let task = played.task_within(worker, SECOND).expect("a task should be ready");
         assert_eq!(task.0.to_string(), expected);
         played.complete(worker, task, b"value");
     }
@@ -269,7 +270,7 @@ fn clients_get_503_within_a_second_of_a_full_disk() {
     let before = played.simulation.now();
     assert_eq!(played.ask("POST", "/execute_function", call(&function, &Value::Null)).0, 503);
     played.complete(worker, task, b"value");
-    let at = ids.iter().position(|id| *id == task.0.to_string()).expect("it is one of them");
+    let at = ids.iter().position(|id| *id == task.0.to_string()).expect("the task should be among `ids`");
     assert_eq!(played.response(waits[at]).0, 503, "the result cannot be made durable");
     // Each connection may be accepted by a different core, and core 0 stores the data.
     for _ in 0..6 {
@@ -279,13 +280,13 @@ fn clients_get_503_within_a_second_of_a_full_disk() {
     assert_eq!(status, 503);
     assert!(played.simulation.now() - before < SECOND);
     played.simulation.free_disk(NODE);
-    // The log tries again after a moment.
+    // The log retries the write after a short delay.
     played.simulation.run_for(SECOND);
     assert_eq!(played.result(&ids[at])["status"], "COMPLETED");
 }
 
 #[test]
-fn attempt_numbers_count_starts() {
+fn attempt_numbers_count_only_started_attempts() {
     for cores in [1, 3] {
         let mut played = Played::new(13, cores, Limits::default());
         let (function, worker) = (played.register(None), played.worker("3.11.7"));
@@ -304,7 +305,7 @@ fn attempt_numbers_count_starts() {
 }
 
 #[test]
-fn only_queued_tasks_are_cancelled_on_request() {
+fn cancel_queued_leaves_running_tasks_alone() {
     let mut played = Played::new(14, 3, Limits::default());
     let (function, worker) = (played.register(None), played.worker("3.11.7"));
     let mut ids: Vec<String> = (0..6).map(|_| played.call(&function, Value::Null)).collect();
@@ -322,7 +323,8 @@ fn only_queued_tasks_are_cancelled_on_request() {
     assert_eq!(played.ask("POST", "/cancel/queued", json!({"task_ids": []})), (200, nothing));
 }
 
-/// Prometheus takes a lower value for a reset to zero, so it would count recovered tasks twice.
+/// Recovered counts can be lower than those before the restart. Prometheus treats a lower value as a reset to zero, so
+/// it would count the recovered tasks twice.
 #[test]
 fn counters_leave_out_recovered_tasks() {
     let mut played = Played::new(15, 2, Limits { results_max: 1, ..Limits::default() });

@@ -24,7 +24,7 @@ pub(crate) fn responses(received: &[u8]) -> Vec<(u16, String)> {
     found
 }
 
-/// The text of a field of flat JSON.
+/// Returns the value of a string field in a flat JSON object.
 pub(crate) fn field(body: &str, name: &str) -> Option<String> {
     let (_, after) = body.split_once(&format!("\"{name}\":\""))?;
     after.split('"').next().map(str::to_owned)

@@ -21,7 +21,7 @@ fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, sim::Counts), String
     run_scenario(Scenario::new(seed, broken))
 }
 
-/// Rounds of work and faults, then time without faults, in which every task must end.
+/// Runs several rounds of work and faults, followed by a period without faults in which every task must end.
 fn run_scenario(mut scenario: Scenario) -> Result<(u64, sim::Counts), String> {
     scenario.register()?;
     for _ in 0..3 {
@@ -76,7 +76,7 @@ fn accepted_tasks_end_exactly_once() {
         let (hash, seen) = run(seed, BrokenGuarantees::none()).unwrap_or_else(|why| panic!("{why}"));
         if seed.is_multiple_of(8) {
             let again = run(seed, BrokenGuarantees::none()).map(|(hash, _)| hash);
-            assert_eq!(again, Ok(hash), "the same seed took other steps");
+            assert_eq!(again, Ok(hash), "the same seed produced a different trace");
         }
         counts.add(&seen);
     });
@@ -85,27 +85,27 @@ fn accepted_tasks_end_exactly_once() {
 
 /// With a runtime that breaks its guarantees the scenario must fail, or it tests nothing.
 #[test]
-fn broken_guarantees_are_found() {
+fn broken_runtime_guarantees_are_detected() {
     for broken in [
         BrokenGuarantees { unsynced: 300, ..BrokenGuarantees::none() },
         BrokenGuarantees { unchecked: 1000, ..BrokenGuarantees::none() },
         BrokenGuarantees { lose_tell: 20, ..BrokenGuarantees::none() },
     ] {
-        // A torn record shows with about one seed in twenty. The search ends at the first failure.
-        assert!((0..200).any(|seed| run(seed, broken).is_err()), "{broken:?} was not found");
+        // A torn record causes a failure in about one seed in twenty. The search ends at the first failure.
+        assert!((0..200).any(|seed| run(seed, broken).is_err()), "{broken:?} was not detected");
     }
 }
 
 /// If a power cut loses attempt numbers, only the session identifies a result as late.
 #[test]
-fn a_late_result_that_names_the_present_session_is_found() {
+fn late_result_that_carries_the_current_session_is_detected() {
     let run = |seed: &u64| {
         let mut scenario = Scenario::new(*seed, BrokenGuarantees::none());
         scenario.names_old_session = false;
         run_scenario(scenario)
     };
     let is_found = (0..100).filter_map(|seed| run(&seed).err()).any(|why| why.contains("old attempt"));
-    assert!(is_found, "without sessions nothing went wrong");
+    assert!(is_found, "the scenario should fail if late results carry the current session");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn an_idle_service_has_no_timer() {
     scenario.register().unwrap_or_else(|why| panic!("{why}"));
     scenario.simulation.run_for(Duration::from_secs(180));
     let before = scenario.simulation.counts().of("on_timer");
-    assert!(before > 0, "connections that idle are closed by a timer");
+    assert!(before > 0, "a timer should have closed the idle connections");
     scenario.simulation.run_for(Duration::from_secs(3600));
-    assert_eq!(scenario.simulation.counts().of("on_timer"), before, "an idle service has a timer");
+    assert_eq!(scenario.simulation.counts().of("on_timer"), before, "a timer fired in an idle service");
 }

@@ -54,10 +54,10 @@ impl Played {
     #[track_caller]
     pub(crate) fn response(&mut self, client: Client) -> (u16, Value) {
         let is_there = |simulation: &Simulation<Faas>| !responses(simulation.received(client)).is_empty();
-        assert!(self.simulation.run_within(TIMEOUT, is_there), "a client gets no response");
+        assert!(self.simulation.run_within(TIMEOUT, is_there), "the client received no response");
         let (status, body) = responses(self.simulation.received(client)).remove(0);
         self.simulation.finish(client);
-        (status, serde_json::from_str(&body).expect("it is JSON"))
+        (status, serde_json::from_str(&body).expect("the body should be JSON"))
     }
 
     #[track_caller]
@@ -75,25 +75,26 @@ impl Played {
 
     pub(crate) fn send_once(&mut self, key: &str, path: &str, body: &Value) -> Client {
         let client = self.simulation.connect(NODE, 0);
-        let request = String::from_utf8(request("POST", path, &body.to_string())).expect("it is text");
+        let request =
+            String::from_utf8(request("POST", path, &body.to_string())).expect("the request should be UTF-8");
         let with_key = request.replacen("\r\n", &format!("\r\nIdempotency-Key: {key}\r\n"), 1);
         self.simulation.send(client, with_key);
         client
     }
 
-    /// Registers a function that was pickled by that Python.
+    /// Registers a function that was pickled by the given Python version.
     #[track_caller]
     pub(crate) fn register(&mut self, python: Option<&str>) -> String {
         let (_, answer) = self.ask("POST", "/register_function", function("f", python));
-        answer["function_id"].as_str().expect("it is registered").to_owned()
+        answer["function_id"].as_str().expect("registration failed").to_owned()
     }
 
-    /// Calls a function with these options; returns the task.
+    /// Calls a function with these options, and returns the task ID.
     #[track_caller]
     pub(crate) fn call(&mut self, function: &str, options: Value) -> String {
         let (status, answer) = self.ask("POST", "/execute_function", call(function, &options));
         assert_eq!(status, 201, "{answer}");
-        answer["task_id"].as_str().expect("it has an id").to_owned()
+        answer["task_id"].as_str().expect("the response should have a task ID").to_owned()
     }
 
     #[track_caller]
@@ -101,7 +102,7 @@ impl Played {
         self.ask("GET", &format!("/result/{task}?wait=20"), Value::Null).1
     }
 
-    /// Connects a worker with that Python; returns its number.
+    /// Connects a worker with the given Python version, and returns its index.
     pub(crate) fn worker(&mut self, python: &str) -> usize {
         self.worker_of(protocol::VERSION, python, 1)
     }
@@ -170,7 +171,7 @@ impl Played {
         }
     }
 
-    /// The next task that a worker gets within that time, and its attempt.
+    /// Returns the ID and attempt number of the next task that a worker receives within `span`.
     pub(crate) fn task_within(&mut self, worker: usize, span: Duration) -> Option<(Uuid, u32)> {
         let until = self.simulation.now() + span;
         loop {
@@ -185,7 +186,7 @@ impl Played {
 
     #[track_caller]
     pub(crate) fn task(&mut self, worker: usize) -> (Uuid, u32) {
-        self.task_within(worker, Duration::from_secs(20)).expect("a worker gets a task")
+        self.task_within(worker, Duration::from_secs(20)).expect("the worker received no task")
     }
 
     /// All data that a worker was sent.
@@ -208,14 +209,14 @@ impl Played {
         self.report(worker, task, AttemptEnd::Completed(b"value"), "", &[id]);
     }
 
-    /// A worker reports that a task raised.
+    /// Makes a worker report that a task raised an exception.
     pub(crate) fn fail(&mut self, worker: usize, task: (Uuid, u32)) {
         let (kind, message) = (FailureKind::Raised, "ValueError: no such colour");
         let end = AttemptEnd::Failed { kind, message, exception: b"exception" };
         self.report(worker, task, end, "Traceback (most recent call last)", &[]);
     }
 
-    /// A worker returns a task for which it has no room.
+    /// Makes a worker return a task for which it has no room.
     pub(crate) fn return_task(&mut self, worker: usize, task: (Uuid, u32)) {
         let end = AttemptEnd::Returned { reason: ReturnReason::NoRoom, message: "" };
         self.report(worker, task, end, "", &[]);
@@ -231,7 +232,7 @@ impl Played {
     ) {
         let worker = &self.workers[worker];
         let mut bytes = Vec::new();
-        let mut frame = ReportFrame::begin(&mut bytes, worker.session.expect("it is registered"));
+        let mut frame = ReportFrame::begin(&mut bytes, worker.session.expect("registration failed"));
         let printed = if traceback.is_empty() { "" } else { "red\n" }.as_bytes();
         frame.push(&Report { task, attempt, queued_us: 1, run_us: 5, end, printed, traceback, data });
         frame.end();

@@ -18,7 +18,8 @@ const CLIENTS: usize = 3;
 pub(crate) const WORKERS: usize = 3;
 /// The prefix of results from attempts whose lease had ended. No such result may be accepted.
 const LATE: &str = "late ";
-/// The longest results, in bytes: several sectors of the disk, so that a power cut leaves parts of them.
+/// The maximum size of a result, in bytes. It spans several disk sectors, so that a power cut can leave a result partly
+/// written.
 const RESULT_MAX: u64 = 2000;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -174,7 +175,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// Workers report on some of their tasks, in any order, or on all; no two results are the same.
+    /// Makes the workers report on a random subset of their tasks, or on all of them if `all` is set. The order is
+    /// random, and every result is unique.
     pub(crate) fn report(&mut self, all: bool) {
         for at in 0..self.workers.len() {
             let Some(session) = self.workers[at].session else { continue };
@@ -223,7 +225,7 @@ impl Scenario {
         self.late.extend(worker.tasks.drain(..).map(|(task, attempt)| (session, task, attempt)));
     }
 
-    /// A worker is lost with its tasks, and another takes its place.
+    /// Disconnects a random worker, which loses its tasks, and connects a replacement.
     pub(crate) fn kill_worker(&mut self) {
         let at = self.simulation.workload().below(WORKERS as u64) as usize;
         self.simulation.reset(self.workers[at].client);
@@ -231,7 +233,7 @@ impl Scenario {
         self.workers[at] = self.worker(at);
     }
 
-    /// Clients submit, one by one and in batches.
+    /// Makes the clients submit single calls and batches.
     pub(crate) fn submit(&mut self) {
         let Some(function) = self.function.clone() else { return };
         for at in 0..CLIENTS {

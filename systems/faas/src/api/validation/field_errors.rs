@@ -38,7 +38,7 @@ pub(super) struct FieldErrors(Vec<Value>);
 pub(super) type Fields = serde_json::Map<String, Value>;
 
 impl FieldErrors {
-    /// A single error.
+    /// Returns a `ValidationError` with a single error.
     pub(super) fn one(place: &[&str], message: &str, kind: &str) -> ValidationError {
         let mut errors = Self::default();
         errors.add(place, message, kind);
@@ -172,7 +172,7 @@ impl FieldErrors {
         &[]
     }
 
-    /// A list of hashes.
+    /// Reads a required list of at most `items_max` SHA-256 hashes.
     pub(super) fn hashes(&mut self, fields: &Fields, place: &[&str], items_max: usize) -> Vec<DataId> {
         let mut found = Vec::new();
         for (at, value) in self.list(fields, place, items_max).iter().enumerate() {

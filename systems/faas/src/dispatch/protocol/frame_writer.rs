@@ -17,7 +17,7 @@ impl<'v> FrameWriter<'v> {
         Self { into, start }
     }
 
-    /// Bytes of the body so far.
+    /// Returns the current length of the body, in bytes.
     pub(super) fn length(&self) -> usize {
         self.into.len() - self.start - HEADER
     }

@@ -1,9 +1,9 @@
 //! Sends long frames and data in parts as the connection becomes writable, and reassembles long frames. The service and
 //! the worker both use this module.
 //!
-//! Order matters, because a frame may depend on an earlier one that is sent in parts: a task on its data, or a
-//! cancellation on its task. [`FrameSender::send`] therefore queues frames behind everything pending. An independent
-//! frame, such as a heartbeat, is written directly to the connection and goes out between two parts.
+//! Order matters, because a frame may depend on an earlier one that is sent in parts: a task depends on its data, and a
+//! cancellation depends on its task. [`FrameSender::send`] therefore queues frames behind everything pending. An
+//! independent frame, such as a heartbeat, is written directly to the connection and goes out between two parts.
 
 use super::{DataPiece, Frame, HEADER, PART_MAX, read_frame, write_data_head, write_part_head};
 use machine::blob::BLOB_MIN;
@@ -21,11 +21,11 @@ pub(crate) struct FrameSender {
 
 #[derive(Debug)]
 enum Outgoing {
-    /// Frames that are sent at once.
+    /// Short frames, which are sent in a single write.
     Short(Blob),
-    /// One frame, and how much of it was sent.
+    /// One long frame, and the number of bytes sent so far.
     Long(Blob, usize),
-    /// Data with its hash, and how much of it was sent.
+    /// Data with its hash, and the number of bytes sent so far.
     Data([u8; 32], Blob, usize),
 }
 

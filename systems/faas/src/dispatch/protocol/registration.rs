@@ -12,9 +12,9 @@ const SPEAKS_PARTS: u16 = 1 << 15;
 /// How a worker gets its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WorkerMode {
-    /// It requests tasks when it has room.
+    /// The worker requests tasks when it has room.
     Pull = 1,
-    /// The service sends them.
+    /// The service sends tasks without waiting for a request.
     Push = 2,
 }
 
@@ -31,11 +31,11 @@ pub struct Registration<'a> {
     pub slots: u16,
     /// How many extra tasks the worker queues, so that a slot need not wait for its next task.
     pub window: u16,
-    /// Its process id.
+    /// The worker's process ID.
     pub pid: u32,
-    /// The version of its Python: `3.11.7`.
+    /// The worker's Python version, such as `3.11.7`.
     pub python: &'a str,
-    /// The version of its dill: `0.3.8`; empty for none.
+    /// The worker's dill version, such as `0.3.8`. It is empty if dill is not installed.
     pub dill: &'a str,
     /// The authentication token. It is empty if none is required.
     pub token: &'a str,

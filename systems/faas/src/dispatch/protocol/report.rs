@@ -11,7 +11,7 @@ const HAS_MORE: u8 = 1 << 7;
 /// Why a task failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureKind {
-    /// The function raised.
+    /// The function raised an exception.
     Raised = 1,
     /// The function could not be unpickled.
     Function = 2,
@@ -23,7 +23,7 @@ pub enum FailureKind {
     TimedOut = 5,
     /// The function exited or crashed its process.
     Died = 6,
-    /// It was cancelled.
+    /// The task was cancelled.
     Cancelled = 7,
     /// The function exceeded its output limit.
     Output = 8,
@@ -62,9 +62,9 @@ impl ReturnReason {
 /// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEnd<'a> {
-    /// It returned this value, pickled.
+    /// The function returned this pickled value.
     Completed(&'a [u8]),
-    /// It failed.
+    /// The attempt failed.
     Failed {
         /// The kind of failure.
         kind: FailureKind,
@@ -89,11 +89,11 @@ pub struct Report<'a> {
     pub task: Uuid,
     /// The number of the attempt.
     pub attempt: u32,
-    /// How long it waited on the worker, in microseconds.
+    /// How long the task waited on the worker, in microseconds.
     pub queued_us: u64,
     /// How long the function ran, in microseconds.
     pub run_us: u64,
-    /// How it ended.
+    /// How the attempt ended.
     pub end: AttemptEnd<'a>,
     /// The task's output, at most [`PRINTED_MAX`](super::PRINTED_MAX) bytes.
     pub printed: &'a [u8],
@@ -139,7 +139,7 @@ impl<'a> Item<'a> for Report<'a> {
 pub struct ReportFrame<'v>(FrameWriter<'v>);
 
 impl<'v> ReportFrame<'v> {
-    /// Begins the frame, for tasks that were received in that session.
+    /// Begins the frame, for tasks that were received in `session`.
     pub fn begin(into: &'v mut Vec<u8>, session: Session) -> Self {
         let mut frame = FrameWriter::begin(into, FrameKind::ResultReady);
         frame.u64(session.0);

@@ -19,7 +19,7 @@ pub struct Task<'a> {
     pub id: Uuid,
     /// The number of the attempt, from 1.
     pub attempt: u32,
-    /// Its function.
+    /// The ID of the function to call.
     pub function: Uuid,
     /// The timeout, sent in milliseconds and limited to just under 50 days. Zero means no timeout.
     pub timeout: Duration,
@@ -89,7 +89,7 @@ impl<'v> TaskFrame<'v> {
         }
     }
 
-    /// Bytes of the body so far.
+    /// Returns the current length of the body, in bytes.
     #[must_use]
     pub fn length(&self) -> usize {
         self.0.length()

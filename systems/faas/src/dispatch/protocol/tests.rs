@@ -124,7 +124,7 @@ fn whole(bytes: &[u8]) -> Frame<'_> {
 }
 
 #[test]
-fn frames_are_read_as_they_were_written() {
+fn frames_round_trip() {
     let written = frames();
     let frames: Vec<Frame<'_>> = written.iter().map(|bytes| whole(bytes)).collect();
     assert_eq!(frames[0], Frame::Registration(registration()));
@@ -168,7 +168,7 @@ fn truncated_frame_is_incomplete() {
 }
 
 #[test]
-fn every_body_of_another_length_is_refused() {
+fn body_with_wrong_length_is_rejected() {
     for bytes in frames() {
         for length in HEADER..bytes.len() {
             let mut shortened = bytes[..length].to_vec();
@@ -236,10 +236,10 @@ fn reassembles_frame_from_parts_of_any_size() {
         for length in 1..=bytes.len() {
             let mut parts = FrameParts::default();
             let found: Vec<_> =
-                bytes.chunks(length).map(|part| parts.add(part).expect("it is valid")).collect();
-            let (last, others) = found.split_last().expect("there are parts");
+                bytes.chunks(length).map(|part| parts.add(part).expect("the part should be valid")).collect();
+            let (last, others) = found.split_last().expect("there should be at least one part");
             assert!(others.iter().all(Option::is_none), "cut at {length}");
-            let last = last.as_deref().expect("it is whole");
+            let last = last.as_deref().expect("the last part should complete the frame");
             assert_eq!(read_whole(last), Ok(whole(bytes)), "cut at {length}");
         }
         assert!(FrameParts::default().add(&[&bytes[..], &[0]].concat()).is_err());
@@ -288,7 +288,7 @@ fn only_an_opening_of_this_protocol_is_accepted() {
 }
 
 #[test]
-fn an_id_is_written_as_the_bytes_of_its_uuid() {
+fn id_is_encoded_in_uuid_byte_order() {
     let bytes = *b"\x00\x11\x22\x33\x44\x55\x66\x77\x88\x99\xaa\xbb\xcc\xdd\xee\xff";
     let id = Uuid(u128::from_be_bytes(bytes));
     assert_eq!(id.to_string(), "00112233-4455-6677-8899-aabbccddeeff");

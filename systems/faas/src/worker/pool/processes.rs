@@ -1,4 +1,4 @@
-//! The processes of slots: started and killed through the zygote.
+//! Starts and kills slot processes through the zygote.
 
 use super::SlotPool;
 use crate::dispatch::protocol::{AttemptEnd, ReturnReason};
