@@ -224,8 +224,8 @@ impl Api {
         }
     }
 
-    /// Starts or ends a simulated crash. Pending requests get the same response as those that arrive while it is
-    /// stopped.
+    /// Starts or ends a simulated crash. Pending requests get the same response as requests that arrive while the node
+    /// is stopped.
     fn stop(&mut self, id: RequestId, node: &mut Node, cx: &mut impl Context) {
         let waiting = node.waiting_requests();
         let is_stopped = node.toggle_stopped(cx);

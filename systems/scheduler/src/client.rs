@@ -1,9 +1,9 @@
 //! The client page, where users create payloads, submit them and watch their results arrive. In a single-machine
 //! cluster, its process also runs the nodes.
 //!
-//! The page keeps no copy of the jobs. It polls whichever node responds, and proxies the JSON API to the nodes. It must
-//! stay correct while the leader changes, so a job is shown as executing until a node reports otherwise. A job that no
-//! node accepted is resubmitted with the same key, so that it is not duplicated.
+//! The page keeps no copy of the jobs. It polls whichever node responds, and proxies the JSON API to the nodes. The
+//! page must stay correct while the leader changes, so a job is shown as executing until a node reports otherwise. A
+//! job that no node accepted is resubmitted with the same key, so that it is not duplicated.
 
 mod cluster_view;
 mod http_client;

@@ -22,7 +22,7 @@ pub struct Member {
     pub name: Box<str>,
     /// The node's role.
     pub kind: NodeKind,
-    /// Where it serves its page and the JSON interface.
+    /// The address at which the node serves its page and the JSON API.
     pub http: Address,
 }
 

@@ -1,5 +1,5 @@
-//! The points at which a test can make a node kill itself. There is one between each pair of consecutive steps of a
-//! job, listed in order. The crash table on the client page shows the outcome of each.
+//! The points at which a test can make a node kill itself. There is a crash point between every two consecutive steps
+//! of a job, and the points are listed in that order. The crash table on the client page shows the outcome of each.
 
 /// A point between two steps of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,7 +38,7 @@ impl CrashPoint {
         Self::BeforeClient,
     ];
 
-    /// Its name on the command line.
+    /// Returns the point's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

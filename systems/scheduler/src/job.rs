@@ -27,7 +27,7 @@ pub const LATE_MAX: usize = 4;
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     pub id: JobId,
-    /// The Idempotency-Key under which it was submitted.
+    /// The Idempotency-Key under which the job was submitted.
     pub key: String,
     pub spec: JobSpec,
     pub state: JobState,
@@ -59,7 +59,7 @@ pub struct JobEvent {
     /// The index of the log entry that caused the event.
     pub index: u64,
     pub what: String,
-    /// Milliseconds since 1970.
+    /// The time of the event, in Unix milliseconds.
     pub at_ms: u64,
     pub why: String,
     pub attempt: u32,
@@ -71,7 +71,7 @@ pub struct JobEvent {
 pub struct JobResult {
     /// The exit status. As in shells, it is 128 plus the signal number if a signal ended the program.
     pub exit: i32,
-    /// The signal that ended it.
+    /// The signal that ended the program, if any.
     pub signal: Option<i32>,
     /// Why the job failed regardless of its exit status, such as a timeout or a failure to start.
     pub why: Option<String>,

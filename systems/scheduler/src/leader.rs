@@ -49,7 +49,7 @@ pub(crate) enum Action {
     ReportDeadWorker,
 }
 
-/// An attempt number and a time that relates to that attempt.
+/// An attempt number with a timestamp, such as the time of a proposal for that attempt.
 #[derive(Clone, Copy, Debug)]
 struct Stamp {
     attempt: u32,
@@ -86,7 +86,8 @@ pub(crate) struct Leader {
     missing: BTreeMap<JobId, Stamp>,
     /// When a job that lost its workers, or failed, may be tried again.
     backing_off: BTreeMap<JobId, Stamp>,
-    /// For each job size, since when no worker has had room for it although some worker was not full.
+    /// For each job size, the time since which jobs of that size have been skipped: no worker had room for them,
+    /// although some worker was not full.
     passed_since: BTreeMap<Size, Instant>,
     purge_at: Instant,
 }
@@ -134,7 +135,8 @@ impl Leader {
     }
 
     /// Returns the actions that are due. `takes_jobs` returns whether a worker may get more jobs: it is not shutting
-    /// down, and this node can reach it. Heartbeats do not prove that, because they arrive on a separate connection.
+    /// down, and this node can reach it. Heartbeats do not prove that the worker is reachable, because they arrive on a
+    /// separate connection.
     pub(crate) fn step(
         &mut self,
         clocks: Now,
@@ -226,8 +228,8 @@ impl Leader {
                 "worker {number} stopped the job after two thirds of its lease without a leader"
             ));
         }
-        // A worker with a full disk starts nothing. An `at_most_once` job stays with it anyway, because it could still
-        // start there.
+        // A worker with a full disk starts nothing. An `at_most_once` job is not reclaimed from such a worker, because
+        // the job could still start there.
         let will_start =
             job.state == JobState::Assigned && (resources.cpu_milli > 0 || job.spec.at_most_once);
         if will_start || attempts.contains(&(job.id, job.attempt)) {
@@ -302,7 +304,10 @@ impl Leader {
         workers: &mut [Candidate],
     ) -> Action {
         let Size { cpu_milli, memory_mb } = job.spec.size();
-        let chosen = workers.iter_mut().find(|each| each.worker == worker).expect("it is one of them");
+        let chosen = workers
+            .iter_mut()
+            .find(|each| each.worker == worker)
+            .expect("the chosen worker is among the candidates");
         chosen.assigned_cpu_milli += cpu_milli;
         chosen.assigned_memory_mb += memory_mb;
         let (id, attempt) = (job.id, job.attempt + 1);
@@ -312,7 +317,7 @@ impl Leader {
         Action::Propose(Change::Assigned { id, attempt, worker, boot_id, why })
     }
 
-    /// Returns the jobs that workers hold. Those that a previous leader started are treated as having just begun.
+    /// Returns the jobs that workers hold. Jobs that a previous leader started are treated as having just begun.
     fn held_jobs(&self, now: Instant, store: &JobStore) -> Vec<HeldJob> {
         let held = store.with_workers().filter_map(|job| {
             let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
@@ -323,8 +328,8 @@ impl Leader {
     }
 
     /// Whether a job is still in its backoff after a lost worker or a failure. The wall clock can jump, so it is read
-    /// only once to compute the remaining wait, capped at the full backoff. After that, this node's monotonic clock is
-    /// used.
+    /// only once, to compute the remaining wait. That wait is capped at the full backoff. After that, this node's
+    /// monotonic clock is used.
     fn is_backing_off(&mut self, clocks: Now, job: &Job) -> bool {
         let back_off = job.back_off();
         if back_off.is_zero() {

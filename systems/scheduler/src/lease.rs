@@ -2,8 +2,8 @@
 //!
 //! The lease makes it safe to reassign a job. The leader measures it from when a heartbeat *arrived*
 //! ([`WorkerStatus`]). The worker measures it from when it *sent* that heartbeat ([`OwnLease`]), and stops its programs
-//! after two thirds of it. The programs therefore stop before the leader reassigns them, however long messages take,
-//! provided that the two clock rates differ by less than a third.
+//! after two thirds of the lease. The programs therefore stop before the leader reassigns them, however long messages
+//! take, provided that the two clock rates differ by less than a third.
 
 use crate::message::Heartbeat;
 use core::time::Duration;
@@ -51,8 +51,9 @@ impl WorkerStatus {
         })
     }
 
-    /// Whether the worker may be given a job. It must be connected, have a recent heartbeat (the threshold allows for
-    /// the slower interval of idle workers), and report resources, which it does unless its disk is full.
+    /// Whether the worker may be given a job. The worker must be connected, have a recent heartbeat, and report
+    /// resources. The heartbeat threshold allows for the slower interval of idle workers. A worker whose disk is full
+    /// reports no resources.
     pub(crate) fn is_available(&self, now: Instant) -> bool {
         let is_live = self.disconnected_at.is_none() && now.since(self.heartbeat_at) < LEASE * 2 / 3;
         is_live && self.heartbeat.resources.cpu_milli > 0
@@ -117,6 +118,6 @@ mod tests {
         assert!(lease.is_valid(at(100) + STOP_AFTER) && lease.is_valid(just_before(at(200) + STOP_AFTER)));
         assert!(!lease.is_valid(at(200) + STOP_AFTER));
         lease.end();
-        assert!(!lease.is_valid(at(300)), "a node that stops runs nothing more");
+        assert!(!lease.is_valid(at(300)), "an ended lease should be invalid");
     }
 }

@@ -59,6 +59,6 @@ pub struct Heartbeat {
     pub applied: u64,
     /// The attempts that the node is running or has a result for.
     pub attempts: Vec<(JobId, u32)>,
-    /// Attempts that it stopped because its lease had expired.
+    /// The attempts that the node stopped because its lease had expired.
     pub given_up: Vec<(JobId, u32)>,
 }

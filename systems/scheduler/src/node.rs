@@ -56,8 +56,9 @@ pub(crate) const TICK: TimerId = TimerId(3);
 /// The tick interval while there is work to do. Each tick sends a heartbeat.
 const TICK_EVERY: Duration = Duration::from_millis(100);
 
-/// The tick interval while the cluster is idle. It is longer because each heartbeat wakes every other node, but is
-/// under half a lease so that nodes still appear alive. The first job makes all nodes tick immediately.
+/// The tick interval while the cluster is idle. It is longer than `TICK_EVERY`, because each heartbeat wakes every
+/// other node. It is under half a lease, so that nodes still appear alive. The first job makes all nodes tick
+/// immediately.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(700);
 
 /// The factor by which Raft's own heartbeats slow down while the cluster is idle. The election timeout is up to 600 ms,

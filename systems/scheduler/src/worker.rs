@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A report of a start or a result that has had no effect is proposed again after this interval.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
-/// The maximum number of times that the result of an abandoned or cancelled attempt is proposed. It does not affect the
-/// job, so it is not retried forever.
+/// The maximum number of times that the result of an abandoned or cancelled attempt is proposed. Such a result does not
+/// affect the job, so it is not retried forever.
 const LATE_REPORTS_MAX: u32 = 5;
 
 /// An attempt: its job and its number.
@@ -81,7 +81,7 @@ impl Worker {
         begun.chain(requested).copied().collect()
     }
 
-    /// The attempts that it stopped because its lease had expired.
+    /// Returns the attempts that this worker stopped because its lease had expired.
     pub(crate) fn given_up(&self) -> Vec<AttemptId> {
         self.given_up.iter().copied().collect()
     }
@@ -205,8 +205,8 @@ impl Worker {
         }
     }
 
-    /// Kills an attempt that has timed out or is no longer wanted. Returns its start or result to propose, until the
-    /// job store shows it.
+    /// Kills an attempt that has timed out or is no longer wanted. Returns a change that reports the attempt's start or
+    /// result, as long as the job store does not show it yet.
     fn check(&mut self, key: AttemptId, store: &JobStore, cx: &mut impl Context) -> Option<Change> {
         let run = self.attempts.get_mut(&key)?;
         let ((id, attempt), worker, now) = (key, self.me, cx.now());

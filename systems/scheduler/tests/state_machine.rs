@@ -1,7 +1,7 @@
 //! Checks the documented invariants of the replicated state machine under random sequences of entries.
 //!
-//! Many entries make no sense (attempts that never were, results of other workers, retries of running jobs). Entries race, so
-//! the state machine must not depend on proposers being right.
+//! Many entries make no sense (attempts that never existed, results of other workers, retries of running jobs). Entries
+//! race, so the state machine must not depend on proposers being right.
 
 use machine::{Rng, Seed};
 use scheduler::job::{Job, JobId, JobResult, JobSpec, JobState};
@@ -16,7 +16,7 @@ const KEYS: u64 = 5;
 
 fn spec(at_most_once: bool) -> JobSpec {
     let json = serde_json::json!({"program": "print(1)", "at_most_once": at_most_once});
-    JobSpec::parse(json.to_string().as_bytes()).expect("it is valid")
+    JobSpec::parse(json.to_string().as_bytes()).expect("the job should be valid")
 }
 
 fn entry(at_ms: u64, change: Change) -> Entry {
@@ -66,12 +66,12 @@ impl Replica {
     }
 
     fn job(&self, id: JobId) -> &Job {
-        self.store.job(id).expect("it was sent")
+        self.store.job(id).expect("the job should exist")
     }
 }
 
 #[test]
-fn the_same_key_is_the_same_job_and_another_job_of_that_key_is_refused() {
+fn resubmission_is_idempotent_and_a_different_job_with_the_same_key_is_rejected() {
     let mut replica = Replica::default();
     let id = replica.submit("key", false);
     let again = replica.apply(Change::Submitted { key: "key".into(), spec: spec(false) });
@@ -88,10 +88,10 @@ fn a_late_result_is_stored_without_effect() {
     replica.assign(id, 1, 2);
     replica.apply(Change::Started { id, attempt: 1, worker: 2, pid: 7 });
     replica.lose(id, 1);
-    // It waits for another worker.
+    // The result arrives while the job is waiting for another worker.
     assert_eq!(replica.end(id, 1, 2, 0), ApplyResult::LateResult(id));
     replica.assign(id, 2, 3);
-    assert_eq!(replica.end(id, 1, 2, 0), ApplyResult::Stale, "it is stored once");
+    assert_eq!(replica.end(id, 1, 2, 0), ApplyResult::Stale, "a late result should be stored only once");
     assert_eq!(replica.end(id, 2, 3, 4), ApplyResult::Changed(id));
     let job = replica.job(id);
     assert_eq!((job.state, job.late.len()), (JobState::Failed, 1));
@@ -129,7 +129,7 @@ fn a_job_that_loses_every_worker_is_dead_with_reasons_and_can_be_tried_again() {
 }
 
 #[test]
-fn a_job_outlives_any_number_of_planned_stops() {
+fn job_survives_any_number_of_graceful_shutdowns() {
     let mut replica = Replica::default();
     let id = replica.submit("key", false);
     for attempt in 1..=2 * ATTEMPTS_MAX {
@@ -155,17 +155,17 @@ fn an_at_most_once_job_that_was_given_back_unstarted_is_assigned_again() {
     let mut replica = Replica::default();
     let id = replica.submit("key", true);
     replica.assign(id, 1, 2);
-    assert_eq!(replica.give_back(id, 1, 3), ApplyResult::Stale, "another worker has it");
+    assert_eq!(replica.give_back(id, 1, 3), ApplyResult::Stale, "only the assigned worker may return a job");
     assert_eq!(replica.give_back(id, 1, 2), ApplyResult::Changed(id));
     assert_eq!(replica.assign(id, 2, 3), ApplyResult::Changed(id));
     replica.apply(Change::Started { id, attempt: 2, worker: 3, pid: 7 });
-    assert_eq!(replica.give_back(id, 2, 3), ApplyResult::Stale, "it was started");
+    assert_eq!(replica.give_back(id, 2, 3), ApplyResult::Stale, "a started job cannot be returned");
     replica.lose(id, 2);
     assert_eq!(replica.job(id).state, JobState::Lost);
 }
 
 #[test]
-fn a_job_that_asks_for_retries_fails_only_after_the_last() {
+fn job_with_retries_fails_only_after_the_last_retry() {
     let mut replica = Replica::default();
     let mut spec = spec(false);
     spec.env.extend([("=retries".into(), "2".into()), ("=retry_delay_ms".into(), "3000".into())]);
@@ -177,7 +177,11 @@ fn a_job_that_asks_for_retries_fails_only_after_the_last() {
         let job = replica.job(id);
         assert_eq!((job.state, job.result.is_none()), (JobState::Accepted, true));
         assert_eq!(job.not_before_ms, replica.index + wait_ms);
-        assert_eq!(replica.end(id, attempt, 2, 1), ApplyResult::Stale, "its worker reports it again");
+        assert_eq!(
+            replica.end(id, attempt, 2, 1),
+            ApplyResult::Stale,
+            "a repeated report should have no effect"
+        );
     }
     replica.assign(id, 3, 2);
     replica.end(id, 3, 2, 1);
@@ -235,7 +239,7 @@ fn random_change(rng: &mut Rng) -> Change {
 #[derive(Clone, Debug, Default)]
 struct JobModel {
     assigned: Vec<u32>,
-    /// How many of them were given back before they were started.
+    /// The number of assigned attempts that were returned before they started.
     returned: usize,
     ended_by: Option<(u32, u16)>,
 }
@@ -255,8 +259,9 @@ fn under_random_entries_a_job_ends_once_and_by_its_last_attempt() {
             check(seed, &change, before.as_ref(), after.as_ref(), &result, models.entry(id).or_default());
         }
         let snapshot = replica.store.snapshot();
-        let again = JobStore::from_snapshot(replica.store.applied(), &snapshot).expect("it was just written");
-        assert!(again.newest().eq(replica.store.newest()), "seed {seed}: the snapshot has other jobs");
+        let again = JobStore::from_snapshot(replica.store.applied(), &snapshot)
+            .expect("the snapshot should be valid");
+        assert!(again.newest().eq(replica.store.newest()), "seed {seed}: the restored jobs differ");
         assert_eq!(again.counts(), replica.store.counts(), "seed {seed}");
         assert!(again.waiting().eq(replica.store.waiting()), "seed {seed}");
         assert!(again.with_workers().eq(replica.store.with_workers()), "seed {seed}");
@@ -306,15 +311,15 @@ fn check(
     assert!(!before.state.is_final() || is_retry, "{context}: an ended job changed without a retry");
     match change {
         Change::Assigned { attempt, .. } => {
-            assert!(!model.assigned.contains(attempt), "{context}: an attempt was given twice");
+            assert!(!model.assigned.contains(attempt), "{context}: an attempt was assigned twice");
             let may_have_started = model.assigned.len() > model.returned;
             assert!(!after.spec.at_most_once || !may_have_started, "{context}: started twice");
             model.assigned.push(*attempt);
         }
         Change::Ended { attempt, worker, .. } => {
-            assert_eq!(model.assigned.last(), Some(attempt), "{context}: an old attempt counted");
+            assert_eq!(model.assigned.last(), Some(attempt), "{context}: an old attempt ended the job");
             assert_eq!(after.worker, Some(*worker), "{context}");
-            assert_eq!(model.ended_by.replace((*attempt, *worker)), None, "{context}: two ends");
+            assert_eq!(model.ended_by.replace((*attempt, *worker)), None, "{context}: the job ended twice");
         }
         Change::Retried { .. } => model.ended_by = None,
         Change::Returned { .. } => model.returned += 1,

@@ -48,7 +48,7 @@ impl Api {
         };
         let kind = match request.to {
             Endpoint::Cancel => return node.request_change(cx.now(), request.id, Change::Cancelled { id }),
-            // A retry names the last attempt, so the job must be read first.
+            // A retry must include the last attempt's number, so the job is read first.
             Endpoint::Retry => ReadKind::Retry,
             Endpoint::Result => ReadKind::Result,
             _ => ReadKind::Job,

@@ -1,7 +1,8 @@
 //! Serves a program's output so far. A client follows it by polling with the position that it has reached.
 //!
-//! While a program runs, only its node has the output, and other nodes redirect there. Once it has ended, every node
-//! has the result. With `stream=stdout` or `stream=stderr` the response is the raw bytes, which need not be text.
+//! While a program runs, only its node has the output, and other nodes redirect there. Once the program has ended,
+//! every node has the result. With `stream=stdout` or `stream=stderr` the response is the raw bytes, which need not be
+//! text.
 
 use super::views::base64_unless_text;
 use super::{Api, Endpoint};

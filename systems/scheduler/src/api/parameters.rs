@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parameter_without_effect_is_refused_by_name() {
+    fn unsupported_parameter_is_rejected_by_name() {
         #[track_caller]
         fn check(to: Endpoint, query: &str, body: &str, expected: Option<&str>) {
             let found = refusal(to, Query::new(query), body.as_bytes());

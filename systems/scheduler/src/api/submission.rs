@@ -23,7 +23,8 @@ enum Kind {
     Flag,
 }
 
-/// All fields, most common first. They are listed in this order in the error for an unknown field that resembles none.
+/// All fields, most common first. If an unknown field resembles none of them, the error message lists them in this
+/// order.
 const FIELDS: &[(&str, Kind)] = &[
     ("program", Kind::Text),
     ("interpreter", Kind::Text),
@@ -97,8 +98,8 @@ fn check_field(name: &str, value: &Value) -> Result<(), String> {
     }
 }
 
-/// Returns the known field that shares the longest prefix (at least three letters) with `name`, or else an anagram of
-/// it.
+/// Returns the known field that shares the longest prefix (at least three letters) with `name`, or else the known field
+/// that is an anagram of `name`.
 fn nearest(name: &str) -> Option<&'static str> {
     let name = name.to_lowercase();
     let sorted = |text: &str| {
@@ -179,11 +180,15 @@ mod tests {
     fn options_are_distinct_from_environment_variables() {
         let spec =
             parse(br#"{"program":"x","name":"nightly","retries":3,"retry_delay_s":0.5,"env":{"A":"b"}}"#)
-                .expect("it is valid");
+                .expect("the job should be valid");
         let option = |name| spec.option(name);
         assert_eq!((option("name"), option("retries")), (Some("nightly"), Some("3")));
         assert_eq!((option("retry_delay_ms"), option("A")), (Some("500"), None));
-        let plain = parse(br#"{"program":"x","retries":0}"#).expect("it is valid");
-        assert_eq!(Ok(plain), JobSpec::parse(br#"{"program":"x"}"#), "as released clients send it");
+        let plain = parse(br#"{"program":"x","retries":0}"#).expect("the job should be valid");
+        assert_eq!(
+            Ok(plain),
+            JobSpec::parse(br#"{"program":"x"}"#),
+            "a job without options should be stored unchanged"
+        );
     }
 }

@@ -100,7 +100,7 @@ fn worker(number: Option<u16>, config: &Config) -> Value {
     number.map_or(Value::Null, |number| config.node_name(number).into())
 }
 
-/// All nodes, as this one knows them.
+/// Returns this node's view of all nodes.
 pub(super) fn nodes(node: &Node, now: Instant) -> Value {
     let nodes: Vec<Value> = node.members(now).map(|status| member(&status, node)).collect();
     json!({"nodes": nodes, "asked": node.me.name, "term": node.raft.term()})

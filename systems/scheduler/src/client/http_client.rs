@@ -140,7 +140,7 @@ impl<P> HttpClient<P> {
         };
         exchange.asked_at = cx.now();
         exchange.response = ResponseParser::new();
-        // A node refuses a name that is not among its --host-name options, but always accepts `localhost`.
+        // A node refuses a host name that is not among its --host-name options, but always accepts `localhost`.
         let host = if let Address::Ip(at) = &to { at.to_string() } else { "localhost".to_owned() };
         let bytes = exchange.request.to_bytes(&host);
         let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + CONNECT_TIMEOUT });
@@ -171,7 +171,7 @@ impl<P> HttpClient<P> {
         if !exchange.tried.is_multiple_of(nodes) {
             self.dial(exchange, cx);
         } else if exchange.refusal.is_some() && exchange.tried >= 2 * self.nodes.len() {
-            // All nodes have refused it twice.
+            // Every node has been tried twice, and at least one has refused the request.
             self.give_up(exchange, "no node answers");
         } else {
             self.paused.push((cx.now() + ROUND_PAUSE, exchange));
@@ -194,7 +194,7 @@ impl<P> HttpClient<P> {
             Err(NotHttp) => {
                 input.consume(input.bytes().len());
                 cx.abort(conn);
-                let exchange = self.exchanges.remove(&conn).expect("it was just there");
+                let exchange = self.exchanges.remove(&conn).expect("the exchange was looked up above");
                 self.try_next(exchange, cx);
             }
         }

@@ -19,14 +19,14 @@ const NEVER: Instant = Instant::from_nanos(u64::MAX);
 pub struct NodeSpec {
     /// The node's display name.
     pub name: Box<str>,
-    /// How it is started.
+    /// The command that starts the node.
     pub command: Command,
 }
 
 #[derive(Debug)]
 struct Child {
     spec: NodeSpec,
-    /// `None` while it does not run.
+    /// `None` while the child is not running.
     process: Option<ChildId>,
     start_at: Instant,
     /// Whether the child has printed its READY line.
@@ -165,13 +165,13 @@ mod tests {
     fn a_node_that_cannot_run_is_reported_after_its_own_output() {
         let mut failed = supervisor(false);
         failed.on_child(Instant::ZERO, ChildId(7), &ChildEvent::Exited(5));
-        assert_eq!(failed.failure(), None, "it may have printed more");
+        assert_eq!(failed.failure(), None, "the failure should wait for the end of the output");
         assert!(failed.on_close(CONN));
         assert_eq!(failed.failure().map(|(status, _)| status), Some(5));
     }
 
     #[test]
-    fn a_node_that_served_or_was_killed_is_started_again() {
+    fn node_that_was_ready_or_crashed_is_restarted() {
         for (is_ready, event) in
             [(true, ChildEvent::Exited(4)), (false, ChildEvent::Killed(9)), (false, ChildEvent::Exited(101))]
         {

@@ -8,7 +8,7 @@ const TIMEOUT_S: u64 = 120;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Payload {
-    /// The Idempotency-Key under which it is submitted.
+    /// The Idempotency-Key under which the payload is submitted.
     pub(super) key: String,
     pub(super) program: String,
 }
@@ -23,7 +23,7 @@ impl Payload {
         Self { key, program }
     }
 
-    /// The id that its job will have.
+    /// Returns the ID that the payload's job will have.
     pub(super) fn id(&self) -> String {
         JobId::from_key(&self.key).to_string()
     }

@@ -59,11 +59,11 @@ pub struct ClientPage {
     /// Payloads that no node accepted. They are resent at the next tick.
     refused: Vec<Payload>,
     view: ClusterView,
-    /// The last update of open pages.
+    /// The last update that was sent to open pages.
     update: Option<Update>,
     /// The jobs were the same at the last two polls.
     is_quiet: bool,
-    /// `None` to poll at once.
+    /// When the nodes were last polled. `None` forces an immediate poll.
     polled_at: Option<Instant>,
     /// The number of outstanding responses to the current poll.
     polls: u8,

@@ -2,8 +2,9 @@
 //!
 //! The program text must not appear on the command line, which every user of the machine can read in the process list.
 //! It is therefore written to a file in the job's directory. Every interpreter accepts a file, and some need one, such
-//! as `node` and Python's `multiprocessing`. The supervisor that starts the process writes the file. An intermediate
-//! shell would drop environment variables whose names it considers invalid, such as `db.url`.
+//! as `node` and Python's `multiprocessing`. The supervisor that starts the process writes the file. A wrapper shell
+//! cannot be used for this, because it would drop environment variables whose names it considers invalid, such as
+//! `db.url`.
 
 use super::JobSpec;
 use machine::{Command, Limit, PipeKind};
@@ -47,7 +48,7 @@ impl JobSpec {
                 Limit::Isolated,
                 Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20),
                 // Allow the declared CPUs for the whole time limit. Only a job that uses more CPUs than it declared can
-                // reach this.
+                // reach this limit.
                 Limit::Cpu(cpu + Duration::from_secs(1)),
             ],
         }
@@ -76,7 +77,7 @@ mod tests {
         #[track_caller]
         fn check(interpreter: &str, expected: &str) {
             let json = serde_json::json!({"program": "TEXT", "interpreter": interpreter, "args": ["a", "b"]});
-            let mut spec = JobSpec::parse(json.to_string().as_bytes()).expect("it is valid");
+            let mut spec = JobSpec::parse(json.to_string().as_bytes()).expect("the job should be valid");
             spec.env.push(("=name".into(), "nightly".into()));
             spec.env.push(("db.url".into(), "here".into()));
             let command = spec.command("id", 1, "/");
@@ -90,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn the_file_has_the_ending_of_the_name_only_if_that_names_a_language() {
-        let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+    fn program_file_inherits_only_known_language_extensions() {
+        let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("the job should be valid");
         for (name, expected) in [
             ("sum.mjs", ".program.mjs"),
             ("export.json", ".program"),
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_was_saved_on_windows_is_written_like_any_other() {
+    fn byte_order_mark_and_windows_line_endings_are_stripped() {
         assert_eq!(plain_text("\u{feff}cd a\r\nls\r\n"), "cd a\nls\n");
         assert_eq!(plain_text("cat <<END\nHost: a\r\nEND\n"), "cat <<END\nHost: a\r\nEND\n");
     }

@@ -55,8 +55,8 @@ mod tests {
     use crate::state_machine::{CANCELLED, Change, Entry, JobStore, Origin};
 
     #[test]
-    fn the_last_attempts_that_failed_or_were_cancelled_keep_their_output_and_are_not_late() {
-        let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+    fn output_of_recent_failed_or_cancelled_attempts_is_kept_but_not_counted_as_late() {
+        let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("the job should be valid");
         spec.env.push(("=retries".into(), "9".into()));
         let id = JobId::from_key("key");
         let mut changes = vec![Change::Submitted { key: "key".into(), spec }];
@@ -75,7 +75,7 @@ mod tests {
             let origin = Origin { node: 1, boot_id: 1, number: index };
             store.apply(index, &Entry { origin, at_ms: 1, change });
         }
-        let job = store.job(id).expect("it was submitted");
+        let job = store.job(id).expect("the job should exist");
         let printed = |attempt| job.output_of(attempt).map_or("-", |result| &result.stdout);
         assert_eq!((1..=7).map(printed).collect::<String>(), "--3456-");
         assert_eq!((job.state, &job.result), (JobState::Cancelled, &None));

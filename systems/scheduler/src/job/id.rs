@@ -10,13 +10,13 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub struct JobId(pub u64);
 
 impl JobId {
-    /// The id of the job with that key.
+    /// Returns the ID of the job with this idempotency key.
     #[must_use]
     pub fn from_key(key: &str) -> Self {
         Self(state::hash::hash64(key.as_bytes(), 0))
     }
 
-    /// Reads what [`fmt::Display`] writes.
+    /// Parses an ID in the format that [`fmt::Display`] writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_output_comes_back_as_it_was() {
+    fn any_output_round_trips() {
         let every: Vec<u8> = (0..=255).collect();
         for bytes in [&every[..], b"\xff", b"a\xc3", "å\u{10ffff}\u{10ff80}\u{10ff7f}".as_bytes()] {
             let text = to_text(bytes);

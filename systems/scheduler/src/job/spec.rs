@@ -35,7 +35,7 @@ pub struct JobSpec {
     /// Environment variables in addition to PATH, HOME, LANG, JOB_ID and ATTEMPT. It also stores the values that
     /// [`option`](Self::option) reads.
     pub env: Vec<(String, String)>,
-    /// How long it may run, in milliseconds.
+    /// The job's time limit, in milliseconds.
     pub timeout_ms: u64,
     /// The declared CPU requirement, in thousandths of a CPU.
     pub cpu_milli: u64,
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     fn spec(json: &str) -> JobSpec {
-        JobSpec::parse(json.as_bytes()).expect("it is valid")
+        JobSpec::parse(json.as_bytes()).expect("the job should be valid")
     }
 
     #[test]
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_run_as_its_first_line_says() {
+    fn shebang_line_selects_the_interpreter() {
         #[track_caller]
         fn check(program: &str, interpreter: Option<&str>, expected: &[&str]) {
             let json = serde_json::json!({"program": program, "interpreter": interpreter});
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_job_is_refused_with_a_sentence() {
+    fn invalid_job_is_rejected_with_an_error_message() {
         #[track_caller]
         fn check(json: &str, words: &str) {
             let error = JobSpec::parse(json.as_bytes()).expect_err(json);

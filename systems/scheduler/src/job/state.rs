@@ -4,20 +4,20 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum JobState {
-    /// It waits for a worker.
+    /// The job is waiting for a worker.
     Accepted,
     /// A worker was chosen.
     Assigned,
-    /// The worker has started it.
+    /// The worker has started the program.
     Running,
-    /// Its program succeeded.
+    /// The program succeeded.
     Finished,
-    /// Its program failed.
+    /// The program failed.
     Failed,
-    /// It lost its worker too often.
+    /// The job lost too many workers in a row.
     Dead,
     Cancelled,
-    /// It may be started only once, and its worker was lost.
+    /// The job is `at_most_once`, and its worker was lost.
     Lost,
 }
 
@@ -33,7 +33,7 @@ impl JobState {
         Self::Lost,
     ];
 
-    /// Its name in the JSON interface.
+    /// Returns the state's name in the JSON API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

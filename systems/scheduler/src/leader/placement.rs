@@ -1,9 +1,9 @@
 //! Placement: chooses the worker for a job. Among the workers with enough free resources, it draws two at random from
 //! the better half and picks the one with the higher score.
 //!
-//! Reported load is stale during a burst of jobs, so they would all go to the worker that looked idlest. Two measures
-//! prevent this. A job's declared resources are subtracted as soon as it is assigned, and the random draw keeps the
-//! same view from always producing the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
+//! Reported load is stale during a burst of jobs, so all the jobs would go to the worker that looked idlest. Two
+//! measures prevent this. A job's declared resources are subtracted as soon as it is assigned, and the random draw
+//! keeps the same view from always producing the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
 
 use crate::job::{JobSpec, Size};
 use crate::resources::Resources;
@@ -16,7 +16,7 @@ const WEIGHTS: [u64; 3] = [50, 30, 20];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub(crate) worker: u16,
-    /// Its resources as it reported them last.
+    /// The resources that the worker last reported.
     pub(crate) resources: Resources,
     /// The CPU that its jobs declare, in thousandths of a CPU.
     pub(crate) assigned_cpu_milli: u64,
@@ -76,8 +76,8 @@ impl Candidate {
     }
 }
 
-/// Removes the leader from `workers`, unless it can take a job that no other worker can. An unused leader in the list
-/// would keep the workers from ever all being full.
+/// Removes the leader from `workers`, unless it can take a job that no other worker can. Otherwise the idle leader
+/// would stay in the list, and the check that all workers are full would never succeed.
 pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     let Some(own) = workers.iter().find(|each| each.worker == leader).map(|own| own.resources.size()) else {
         return;
@@ -97,8 +97,8 @@ pub(super) fn eligible(size: Size, workers: &[Candidate], leader: u16) -> Vec<Ca
     large
 }
 
-/// Chooses a worker, and returns it with a description of the figures behind the choice. Returns `None` if none has
-/// room.
+/// Chooses a worker, and returns it with a description of the figures behind the choice. Returns `None` if no worker
+/// has room.
 pub(crate) fn choose(spec: &JobSpec, workers: &[Candidate], rng: &mut Rng) -> Option<(u16, String)> {
     let mut able: Vec<&Candidate> = workers.iter().filter(|each| each.has_room_for(spec.size())).collect();
     able.sort_by_key(|each| (core::cmp::Reverse(each.score()), each.worker));
@@ -160,7 +160,7 @@ mod tests {
 
     fn spec(cpu: f64) -> JobSpec {
         let json = serde_json::json!({"program": "", "cpu": cpu});
-        JobSpec::parse(json.to_string().as_bytes()).expect("it is valid")
+        JobSpec::parse(json.to_string().as_bytes()).expect("the job should be valid")
     }
 
     fn candidate(worker: u16, cpus: u64) -> Candidate {
@@ -169,8 +169,8 @@ mod tests {
     }
 
     fn assign_one(workers: &mut [Candidate], rng: &mut Rng) {
-        let (worker, _) = choose(&spec(1.0), workers, rng).expect("there is room");
-        let found = workers.iter_mut().find(|each| each.worker == worker).expect("one of them");
+        let (worker, _) = choose(&spec(1.0), workers, rng).expect("a worker should have room");
+        let found = workers.iter_mut().find(|each| each.worker == worker).expect("unknown worker");
         found.assigned_cpu_milli += 1000;
     }
 
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_spread_by_room_and_not_all_assigned_to_the_idlest() {
+    fn burst_of_jobs_is_spread_in_proportion_to_capacity() {
         let mut workers = vec![candidate(1, 100), candidate(2, 200), candidate(3, 400)];
         let mut rng = Seed::new(2).stream("placement");
         for _ in 0..350 {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn pressure_and_load_make_a_worker_worse() {
+    fn pressure_and_load_lower_the_score() {
         let idle = candidate(1, 4);
         let busy = Candidate { resources: Resources { cpu_used: 900, ..idle.resources }, ..idle };
         let pressed = Candidate { resources: Resources { pressure: 500, ..idle.resources }, ..idle };

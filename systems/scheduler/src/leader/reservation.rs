@@ -1,5 +1,5 @@
-//! Reserves workers for large jobs. Otherwise smaller jobs would starve them, by taking resources as they become free
-//! and before enough has accumulated.
+//! Reserves workers for large jobs. Otherwise smaller jobs would take resources as soon as they become free, and a
+//! large job would starve because enough would never be free at once.
 //!
 //! A later job may still run on a reserved worker if its time limit ends before the large job could start, because it
 //! then causes no delay (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).

@@ -31,7 +31,7 @@ fn oversized_jobs_do_not_block_smaller_ones() {
     let submitted = |number: usize| {
         let cpu = if number < 2 * SKIPPED_MAX { 8 } else { 1 };
         let spec = JobSpec::parse(format!(r#"{{"program":"","cpu":{cpu}}}"#).as_bytes());
-        Change::Submitted { key: number.to_string(), spec: spec.expect("it is valid") }
+        Change::Submitted { key: number.to_string(), spec: spec.expect("the job should be valid") }
     };
     let store = store((0..=2 * SKIPPED_MAX).map(submitted));
     let mut leader = Leader::new(1, Instant::ZERO, Seed::new(1).stream("leader"));
@@ -44,7 +44,7 @@ fn oversized_jobs_do_not_block_smaller_ones() {
 }
 
 #[test]
-fn a_worker_that_is_silent_has_its_jobs_until_its_lease_ends() {
+fn silent_worker_keeps_its_jobs_until_its_lease_expires() {
     let at = |ms| Instant::ZERO + Duration::from_millis(ms);
     for (reason, dead_after_ms) in [(DisconnectReason::Reset, 200), (DisconnectReason::TimedOut, 1500)] {
         let mut leader = Leader::new(1, at(0), Seed::new(1).stream("leader"));
@@ -57,7 +57,7 @@ fn a_worker_that_is_silent_has_its_jobs_until_its_lease_ends() {
 
 #[test]
 fn a_new_leader_waits_for_the_rest_of_a_back_off() {
-    let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+    let mut spec = JobSpec::parse(br#"{"program":""}"#).expect("the job should be valid");
     spec.env.extend([("=retries".into(), "1".into()), ("=retry_delay_ms".into(), "10000".into())]);
     let id = JobId::from_key("key");
     let result = JobResult { exit: 1, ..JobResult::default() };
@@ -67,7 +67,7 @@ fn a_new_leader_waits_for_the_rest_of_a_back_off() {
         Change::Ended { id, attempt: 1, worker: 2, result },
     ];
     let store = store(changes);
-    let job = store.job(id).expect("it was submitted");
+    let job = store.job(id).expect("the job should exist");
     // The wall clock when the node becomes leader, and the expected wait. In the last two cases the clock has jumped.
     for (wall_ms, left_ms) in
         [(50_000_u64, 10_000_u64), (57_000, 3000), (60_000, 0), (9_000_000, 0), (0, 10_000)]
@@ -84,7 +84,7 @@ fn a_new_leader_waits_for_the_rest_of_a_back_off() {
 
 fn submitted(key: &str, fields: &str) -> Change {
     let spec = JobSpec::parse(format!(r#"{{"program":"",{fields}}}"#).as_bytes());
-    Change::Submitted { key: key.into(), spec: spec.expect("it is valid") }
+    Change::Submitted { key: key.into(), spec: spec.expect("the job should be valid") }
 }
 
 /// Returns the key and worker of each job that `leader` (node 1) assigns after `seconds`. `cpus` has the CPU count of

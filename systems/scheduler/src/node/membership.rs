@@ -1,4 +1,5 @@
-//! Explains this node's standing in the cluster to the operator. The Raft group decides it: see [`consensus::Group::with_identity`].
+//! Explains this node's standing in the cluster to the operator. The Raft group determines the standing: see
+//! [`consensus::Group::with_identity`].
 
 use super::{Node, Peer};
 use consensus::{IdentityError, Standing};
@@ -15,7 +16,7 @@ impl Node {
         peers.filter(move |(node, peer)| peer.is_alive(now) && self.is_voter(NodeId(*node)))
     }
 
-    /// Ends the process if its data does not fit its options or the other nodes.
+    /// Exits the process if the stored identity conflicts with this node's options or with the other nodes.
     pub(super) fn check_identity(&mut self) {
         let Some(error) = self.raft.identity_error().filter(|_| !self.storage.has_failed) else { return };
         let nodes = self.config.members.iter().map(|member| member.node.0.to_string());

@@ -11,7 +11,7 @@ use crate::worker::Worker;
 use consensus::{ParseError, Standing};
 use machine::{Instant, LinkEvent, NodeId};
 
-/// Another node as this one knows it.
+/// This node's view of another node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     /// The last heartbeat and its arrival time.
@@ -20,7 +20,7 @@ pub(super) struct Peer {
     pub(super) is_connected: bool,
     /// Whether there is an outgoing connection. After a restart, it may come up a second later than the incoming one.
     pub(super) is_reachable: bool,
-    /// The number of the next log line to send to it.
+    /// The number of the next log line to send to the peer.
     pub(super) next_log_line: u64,
     pub(super) is_logged_as_foreign: bool,
 }
@@ -56,7 +56,7 @@ impl Node {
             _ if self.raft.standing(from) == Standing::Foreign => self.raft.greet(from),
             ArchivedMessage::Heartbeat(heartbeat) => {
                 let heartbeat = rkyv::deserialize::<_, rkyv::rancor::Error>(heartbeat);
-                self.on_heartbeat(from, heartbeat.expect("plain values cannot fail"), cx);
+                self.on_heartbeat(from, heartbeat.expect("deserializing a heartbeat cannot fail"), cx);
             }
             ArchivedMessage::HeartbeatAck { boot_id, number } => {
                 if let Some(worker) = self.worker.as_mut().filter(|_| *boot_id == self.boot_id) {
@@ -114,7 +114,8 @@ impl Node {
     }
 
     fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat, cx: &mut impl Cx) {
-        // This node may have missed the greeting of the sender's current disk while it was stopped or its own disk was full.
+        // Greet the sender again. This node may have been stopped, or had a full disk, when the sender greeted it with
+        // the identity of its current disk.
         if !self.is_voter(from) {
             self.raft.greet(from);
         }
@@ -138,7 +139,7 @@ impl Node {
         }
     }
 
-    /// The connection to another node came up or went down.
+    /// Handles a link to another node coming up or going down.
     pub(crate) fn on_link(&mut self, now: Instant, node: NodeId, link: LinkEvent) {
         let is_up = matches!(link, LinkEvent::Up { .. });
         self.is_changed = true;

@@ -27,8 +27,8 @@ impl Node {
 
     /// Proposes a change from any node to the Raft group. If it is rejected, the originating node resends it.
     pub(super) fn propose(&mut self, now: Now, origin: Origin, change: Change) {
-        // A stopping node announces its shutdown once, and a restarted leader may have forgotten that. A returned job
-        // implies it too.
+        // A stopping node announces its shutdown only once, and a restarted leader may have forgotten the announcement.
+        // A returned job therefore also marks its node as stopping.
         let is_stopping = matches!(change, Change::Stopping { .. } | Change::Returned { .. });
         if let Some(leader) = self.leader.as_mut().filter(|_| is_stopping) {
             leader.on_stopping(origin.node, origin.boot_id);
@@ -44,8 +44,8 @@ impl Node {
     }
 
     /// Whether a change is obsolete. An assignment is obsolete if its worker has since announced its shutdown. A report
-    /// is obsolete if the job store already shows it. A worker with a full disk cannot see that, and keeps repeating
-    /// the report.
+    /// is obsolete if the job store already shows it. A worker with a full disk cannot update its own job store, so it
+    /// keeps repeating the report.
     fn is_too_late(&self, change: &Change) -> bool {
         if let Change::Started { id, .. } = change {
             return self.store.job(*id).is_none_or(|job| job.state != JobState::Assigned);
@@ -214,7 +214,7 @@ mod tests {
         for exit in [0, 1] {
             let mut node = alone();
             let (id, result) = (JobId::from_key("key"), JobResult { exit, ..JobResult::default() });
-            let spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+            let spec = JobSpec::parse(br#"{"program":""}"#).expect("the job should be valid");
             let changes = [
                 Change::Submitted { key: "key".into(), spec },
                 Change::Assigned { id, attempt: 1, worker: 1, boot_id: 1, why: String::new() },
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_that_is_repeated_is_one_entry() {
+    fn repeated_proposal_is_appended_once() {
         let mut node = alone();
         node.raft.campaign(Instant::ZERO);
         for upto in 1..=9 {

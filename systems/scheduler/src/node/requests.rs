@@ -21,15 +21,15 @@ const LEADERLESS_MAX: Duration = Duration::from_millis(1500);
 pub(crate) enum ReadKind {
     Job,
     Result,
-    /// Reads the last attempt in order to retry it.
+    /// Reads the number of the last attempt, which a retry must include.
     Retry,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum RequestOutcome {
-    /// The entry that submits its job was applied.
+    /// The entry that submits the request's job was applied.
     Submitted(ApplyResult),
-    /// The entry that changes its job was applied.
+    /// The entry that changes the request's job was applied.
     Changed(ApplyResult),
     /// The job can be read from this node's copy now.
     Readable(JobId, ReadKind),
@@ -60,8 +60,8 @@ impl Node {
 
     /// Starts a linearizable read of a job for a client.
     pub(crate) fn request_read(&mut self, now: Instant, request: RequestId, job: JobId, kind: ReadKind) {
-        // `Finished` is the only state that can never change. Any other may have been undone by a retry that this copy
-        // lacks.
+        // `Finished` is the only state that can never change. Any other state may be out of date, for example after a
+        // retry that this node has not applied yet.
         if self.store.job(job).is_some_and(|job| job.state == JobState::Finished) {
             self.outcomes.push((request, RequestOutcome::Readable(job, kind)));
         } else if let Some(why) = self.minority_reason(now) {
@@ -82,7 +82,7 @@ impl Node {
         self.reads.values().map(|read| read.request).chain(self.proposals.requests()).collect()
     }
 
-    /// Returns why this node cannot reach a majority, or `None` if it can or soon may.
+    /// Returns why this node cannot reach a majority, or `None` if it can reach one or may soon be able to.
     pub(crate) fn minority_reason(&self, now: Instant) -> Option<String> {
         let disk = match (self.storage.has_failed, self.storage.is_full) {
             (true, _) => Some("failed"),

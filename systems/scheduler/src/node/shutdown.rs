@@ -98,8 +98,8 @@ impl Node {
         unstarted.map(|job| Change::Returned { id: job.id, attempt: job.attempt, worker: me }).collect()
     }
 
-    /// If this node is the leader, returns its successor: the server that stays longest, provided that it outlasts this
-    /// one.
+    /// If this node is the leader, returns its successor: the server that will shut down last, provided that it shuts
+    /// down after this node.
     fn successor(&self, now: Instant) -> Option<NodeId> {
         if self.raft.leader() != Some(self.me.node) {
             return None;
@@ -127,8 +127,8 @@ impl Node {
         }
         if 1 + alive.len() < majority {
             // Nothing can be committed without a majority, so there is no reason to stay. But a node that has just
-            // started has not received heartbeats from all peers yet. They may depend on its vote, because its shutdown
-            // is not announced.
+            // started has not received heartbeats from all peers yet. Those peers may depend on its vote, because its
+            // shutdown has not been announced.
             let is_new = self.peers.values().any(|peer| peer.heartbeat.is_none());
             return !is_new || self.leaderless_since.is_some_and(|since| now.since(since) >= LEASE);
         }
@@ -144,7 +144,7 @@ impl Node {
         let staying: Vec<u16> = staying.map(|(node, _)| *node).collect();
         // A leader that leaves earlier is about to transfer leadership, perhaps to this node.
         let is_led = self.raft.leader().is_some_and(|leader| staying.contains(&leader.0));
-        // A peer with a result that it does not yet know to be committed also needs a leader.
+        // A peer also needs a leader until it has learned that its results are committed.
         let has_result = |(_, peer): &(u16, &Peer)| {
             peer.heartbeat.as_ref().is_some_and(|(_, heartbeat)| !heartbeat.attempts.is_empty())
         };

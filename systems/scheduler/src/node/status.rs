@@ -1,4 +1,4 @@
-//! The state of the cluster as this node knows it, for pages and the JSON interface, and its metrics.
+//! This node's view of the cluster, for pages and the JSON API, and the node's metrics.
 
 use super::{Node, Peer};
 use crate::config::Member;

@@ -56,7 +56,7 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
     html
 }
 
-/// When a job was accepted, and how long its program ran or has been running.
+/// Renders when a job was accepted, and how long its program ran or has been running.
 fn times(job: &Value) -> String {
     let mut html = String::new();
     if let Some(at) = job["accepted_at"].as_u64() {
@@ -75,7 +75,7 @@ fn times(job: &Value) -> String {
     html
 }
 
-/// Where a job runs or ran, which attempt that was, and why it waits.
+/// Renders a job's worker, its attempt number, and the reason why it is waiting.
 fn placement(job: &Value) -> String {
     let mut html = String::new();
     if let Some(worker) = job["worker"].as_str() {
@@ -230,7 +230,7 @@ mod tests {
         }
         assert!(
             !job_rows(&[runs], false).contains("class=\"live\""),
-            "a node's page cannot ask another node"
+            "a node's page should not show live output"
         );
     }
 
@@ -247,11 +247,11 @@ mod tests {
     }
 
     #[test]
-    fn the_crash_table_has_every_point_and_each_row_held() {
-        let all: Vec<Value> = serde_json::from_str(CRASHES).expect("a list");
+    fn crash_table_covers_every_point_and_every_round_passed() {
+        let all: Vec<Value> = serde_json::from_str(CRASHES).expect("crashes.json should be a list");
         for point in CrashPoint::ALL {
             let is_known = all.iter().any(|row| row["name"] == point.name());
-            assert!(is_known, "nothing is known of {}", point.name());
+            assert!(is_known, "the crash table has no row for {}", point.name());
         }
         for row in &all {
             assert!(row["rounds"].as_u64() > Some(0) && row["held"] == row["rounds"], "{row}");
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_executing_until_its_result_is_there() {
+    fn job_is_shown_as_executing_until_it_ends() {
         #[track_caller]
         fn check(job: Value, expected: &str) {
             assert_eq!(result_text(&job), expected);

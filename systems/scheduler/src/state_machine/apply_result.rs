@@ -23,7 +23,7 @@ pub enum ApplyResult {
 /// Why a change was rejected. `Display` produces a message for the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// Another job has that key.
+    /// A different job already has this idempotency key.
     KeyInUse,
     NotFound,
     AlreadyEnded(JobState),

@@ -12,7 +12,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub origin: Origin,
-    /// Milliseconds since 1970, by the leader's clock.
+    /// When the entry was proposed, in Unix milliseconds by the leader's clock.
     pub at_ms: u64,
     pub change: Change,
 }
@@ -70,7 +70,7 @@ pub enum Change {
         id: JobId,
         attempt: u32,
     },
-    /// Jobs that ended before that time are removed.
+    /// Jobs that ended before `before_ms` are removed.
     Purged {
         before_ms: u64,
     },
@@ -94,7 +94,7 @@ impl Entry {
         to_bytes(self)
     }
 
-    /// Reads what [`to_bytes`](Self::to_bytes) wrote.
+    /// Deserializes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     /// Fails if the bytes are not a valid entry, because the disk is corrupt or another version wrote them.
@@ -107,7 +107,7 @@ impl Entry {
 pub(super) fn to_bytes(value: &impl Message) -> Vec<u8> {
     let mut batch = Batch::new();
     value.write(&mut batch, false);
-    batch.envelopes().next().expect("one was written").archive.to_vec()
+    batch.envelopes().next().expect("the batch has one envelope").archive.to_vec()
 }
 
 /// Validates and deserializes the output of [`to_bytes`].
@@ -143,7 +143,11 @@ mod tests {
         let bytes = entry().to_bytes();
         assert_eq!(Entry::from_bytes(&bytes), Ok(entry()));
         for cut in 0..bytes.len() {
-            assert!(Entry::from_bytes(&bytes[..cut]).is_err(), "{cut} bytes were taken for {}", bytes.len());
+            assert!(
+                Entry::from_bytes(&bytes[..cut]).is_err(),
+                "{cut} of {} bytes should have been rejected",
+                bytes.len()
+            );
         }
     }
 

@@ -13,12 +13,12 @@ const ENDED_MAX: usize = 50_000;
 /// The approximate maximum size of all jobs, in bytes. The oldest ended jobs are removed to stay within it.
 const BYTES_MAX: usize = 512 << 20;
 
-/// Nodes reject new jobs while unfinished ones use this many bytes, which leaves the rest for results. The API enforces
-/// this rather than the state machine, because replaying an old log must give the same result as before.
+/// Nodes reject new jobs while unfinished ones use this many bytes, which leaves the rest for results. This limit is
+/// enforced by the API and not by the state machine, because replaying an old log must give the same result as before.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 
-/// The maximum bytes of output from earlier attempts. The oldest jobs lose theirs first. The limit is separate, so that
-/// jobs that fail repeatedly do not displace results.
+/// The maximum bytes of output from earlier attempts. The output of the oldest jobs is dropped first. The limit is
+/// separate, so that jobs that fail repeatedly do not displace results.
 const EARLIER_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// All jobs. [`apply`](Self::apply) is the only way to change them.
@@ -41,7 +41,7 @@ pub struct JobStore {
     earlier_output_bytes: usize,
     late: u64,
     /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this, because no
-    /// change to a job depends on it. The leader learns it again from the next job that such a node returns.
+    /// change to a job depends on it. The leader learns of a shutdown again when the stopping node returns a job.
     stopping: Vec<(u16, u64)>,
 }
 
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn only_unfinished_jobs_count_towards_the_admission_limit() {
         let mut store = JobStore::default();
-        let spec = JobSpec::parse(br#"{"program":"print(1)"}"#).expect("it is valid");
+        let spec = JobSpec::parse(br#"{"program":"print(1)"}"#).expect("the job should be valid");
         let id = JobId::from_key("key");
         let mut apply = |index, change| {
             store
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn earlier_output_has_its_own_limit_and_evicts_the_oldest() {
-        let spec = JobSpec::parse(br#"{"program":""}"#).expect("it is valid");
+        let spec = JobSpec::parse(br#"{"program":""}"#).expect("the job should be valid");
         let stdout = "x".repeat(EARLIER_OUTPUT_BYTES_MAX / 2 - 100);
         let result = JobResult { exit: 1, stdout, ..JobResult::default() };
         let changes = |key: &str| {

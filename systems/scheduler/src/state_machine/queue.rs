@@ -91,7 +91,12 @@ mod tests {
     fn fitting_jobs_keep_their_queue_order() {
         let job = |(index, cpu): (u64, u32)| {
             let spec = JobSpec::parse(format!(r#"{{"program":"","cpu":{cpu}}}"#).as_bytes());
-            Job::accept(AppliedEntry { index, at_ms: 0 }, JobId(index), "", &spec.expect("it is valid"))
+            Job::accept(
+                AppliedEntry { index, at_ms: 0 },
+                JobId(index),
+                "",
+                &spec.expect("the job should be valid"),
+            )
         };
         let jobs: Vec<Job> = (1..).zip([2, 9, 1, 2, 3, 1]).map(job).collect();
         let mut queue = Queue::default();

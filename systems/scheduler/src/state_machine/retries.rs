@@ -1,5 +1,5 @@
-//! Retries. A job is retried automatically if its worker is lost or shuts down, after a failure if it has the `retries`
-//! option, and manually at a client's request.
+//! Retries. A job is retried automatically if its worker is lost or shuts down. It is also retried after a failure if
+//! it has the `retries` option. A client can request a retry manually.
 
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Rejection};
@@ -70,7 +70,7 @@ impl Job {
         ApplyResult::Changed(self.id)
     }
 
-    /// Whether the job's program may have run. Any attempt that was not returned may have.
+    /// Whether the job's program may have run. Every attempt may have run, unless its worker returned it.
     pub(super) fn may_have_started(&self) -> bool {
         let is_about_start = |event: &&JobEvent| matches!(event.what.as_str(), "assigned" | RETURNED);
         let last = self.history.iter().rfind(is_about_start);

@@ -101,11 +101,11 @@ mod tests {
     use crate::state_machine::{Change, Entry, Origin};
 
     #[test]
-    fn jobs_that_change_while_a_snapshot_is_written_are_in_it_as_they_were() {
+    fn snapshot_is_unaffected_by_changes_while_it_is_written() {
         let mut store = JobStore::default();
         let stdin = "x".repeat(PART_BYTES / 2);
         let json = serde_json::json!({"program": "", "stdin": stdin}).to_string();
-        let spec = JobSpec::parse(json.as_bytes()).expect("it is valid");
+        let spec = JobSpec::parse(json.as_bytes()).expect("the job should be valid");
         let keys = ["one", "two", "three", "four", "five"];
         let submitted = keys.map(|key| Change::Submitted { key: key.into(), spec: spec.clone() });
         let cancelled = keys.map(|key| Change::Cancelled { id: JobId::from_key(key) });
@@ -117,9 +117,10 @@ mod tests {
             let origin = Origin { node: 1, boot_id: 1, number: index };
             store.apply(index, &Entry { origin, at_ms: 1, change });
         }
-        let parts: Vec<Vec<u8>> = parts.expect("it has begun").collect();
+        let parts: Vec<Vec<u8>> = parts.expect("the snapshot should have started").collect();
         assert_eq!(parts.len(), 4);
-        let found = JobStore::from_snapshot_parts(5, parts.iter().map(Vec::as_slice)).expect("it is whole");
+        let found = JobStore::from_snapshot_parts(5, parts.iter().map(Vec::as_slice))
+            .expect("the snapshot should be valid");
         assert_eq!(found.count(), keys.len());
         assert!(found.newest().all(|job| job.state == JobState::Accepted));
     }
@@ -129,6 +130,9 @@ mod tests {
         let mut store = JobStore::default();
         let origin = Origin { node: 1, boot_id: 1, number: 1 };
         store.apply(1, &Entry { origin, at_ms: 77, change: Change::Cancelled { id: JobId(1) } });
-        assert_eq!(JobStore::from_snapshot(1, &store.snapshot()).expect("it is whole").now_ms(), 77);
+        assert_eq!(
+            JobStore::from_snapshot(1, &store.snapshot()).expect("the snapshot should be valid").now_ms(),
+            77
+        );
     }
 }

@@ -51,7 +51,7 @@ struct Stream {
     output: Output,
     /// `None` until the pipe is open.
     conn: Option<ConnId>,
-    /// How it ended, if it has.
+    /// How the stream ended, or `None` if it has not.
     end: Option<DisconnectReason>,
 }
 
@@ -91,9 +91,9 @@ pub(super) struct Attempt {
     stop_reason: Option<StopReason>,
     /// A description of the memory usage, if the process was killed for exceeding its limit.
     over_memory: Option<Box<str>>,
-    /// When its start or its result was proposed last.
+    /// When the attempt's start or result was last proposed.
     pub(super) reported_at: Option<Instant>,
-    /// How often its result was proposed.
+    /// The number of times that the result has been proposed.
     pub(super) results_sent: u32,
 }
 
@@ -273,7 +273,7 @@ mod tests {
     }
 
     fn result(attempt: &Attempt) -> &JobResult {
-        attempt.result().expect("all is known")
+        attempt.result().expect("the attempt should have a result")
     }
 
     #[test]
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_broke_makes_a_failure() {
+    fn broken_stream_fails_the_attempt() {
         let mut attempt = exited();
         attempt.on_close(ERR, DisconnectReason::Closed);
         attempt.on_close(OUT, DisconnectReason::Broken);

@@ -78,7 +78,7 @@ mod tests {
             let bytes: Vec<u8> = (0..2 * PART_BYTES).map(|at| b'a' + (at % 26) as u8).collect();
             let mut output = Output::default();
             bytes.chunks(piece).for_each(|piece| output.add(piece));
-            assert_eq!(output.to_text(), (String::from_utf8(bytes).expect("letters"), 0));
+            assert_eq!(output.to_text(), (String::from_utf8(bytes).expect("the output should be UTF-8"), 0));
         }
     }
 
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_character_that_is_cut_is_left_out() {
+    fn character_split_by_the_gap_is_omitted() {
         let mut output = Output::default();
         output.add(&"€".repeat(PART_BYTES).into_bytes());
         let (text, left_out) = output.to_text();
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_followed_by_positions() {
+    fn output_can_be_read_from_any_position() {
         let mut output = Output::default();
         output.add(b"abc");
         let whole = |bytes: &[u8], next| OutputPart { bytes: bytes.to_vec(), next, left_out: 0 };
@@ -116,7 +116,8 @@ mod tests {
         output.add(&vec![b'x'; 3 * PART_BYTES]);
         let OutputPart { bytes, next, left_out } = output.since(3);
         assert_eq!(left_out, PART_BYTES as u64 + 3);
-        let without_x = |bytes: Vec<u8>| String::from_utf8(bytes).expect("letters").replace('x', "");
+        let without_x =
+            |bytes: Vec<u8>| String::from_utf8(bytes).expect("the output should be UTF-8").replace('x', "");
         assert_eq!(bytes.iter().filter(|byte| **byte == b'x').count(), 2 * PART_BYTES - 3);
         assert_eq!((without_x(bytes), next), (gap_line(PART_BYTES as u64 + 3), 3 * PART_BYTES as u64 + 3));
         assert_eq!(without_x(output.since(2 * PART_BYTES as u64).bytes), "\n[3 bytes left out]\n");

@@ -22,17 +22,17 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest time that attempts, backoff and elections may take once faults have stopped.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(90);
 
-/// The core that has a node.
+/// The core on which a node runs.
 const CORE: CoreId = CoreId(0);
 
 /// The attempts that were started, in order.
 pub(crate) type Starts = Rc<RefCell<Vec<(JobId, u32)>>>;
 
-/// A job of a client.
+/// A job that a client submits.
 #[derive(Clone, Debug)]
 pub(crate) struct Submission {
     pub(crate) key: String,
-    /// How long it runs.
+    /// How long the job's program runs.
     pub(crate) takes: Duration,
     pub(crate) status: i32,
     pub(crate) at_most_once: bool,
@@ -123,8 +123,8 @@ fn script(starts: Starts) -> impl FnMut(&Command, &mut Rng) -> ChildScript + 'st
         let after = Duration::from_millis(words.next().unwrap_or_default());
         let status = words.next().unwrap_or_default() as i32;
         let failures = words.next().unwrap_or_default();
-        let job = JobId::parse(&id).expect("a program has the id of its job");
-        let number: u32 = attempt.parse().expect("a program has its attempt");
+        let job = JobId::parse(&id).expect("JOB_ID should be a job ID");
+        let number: u32 = attempt.parse().expect("ATTEMPT should be a number");
         starts.borrow_mut().push((job, number));
         let status = if u64::from(number) <= failures { 1 } else { status };
         ChildScript::Exits { says: format!("{id} {attempt}").into_bytes(), after, status }
@@ -152,12 +152,12 @@ impl Cluster {
         Self { simulation, submissions: Vec::new(), starts, size }
     }
 
-    /// A node that is alive.
+    /// Returns a node, which must be alive.
     pub(crate) fn node(&self, node: u16) -> &Node {
         self.simulation.shard(NodeId(node), CORE).node()
     }
 
-    /// The jobs of a node that is alive.
+    /// Returns the job store of a node, which must be alive.
     pub(crate) fn store(&self, node: u16) -> &JobStore {
         self.node(node).store()
     }
@@ -180,7 +180,7 @@ impl Cluster {
         self.leader().and_then(|leader| self.job(leader, submission))
     }
 
-    /// Submits a job to that node, or to any.
+    /// Submits a job to the node `at`, or to a random node if `at` is `None` or not alive.
     pub(crate) fn submit(&mut self, submission: Submission, at: Option<u16>) {
         self.submissions.push(submission);
         self.send_request(self.submissions.len() - 1, at);
@@ -210,7 +210,7 @@ impl Cluster {
             let response = String::from_utf8_lossy(self.simulation.received(client)).into_owned();
             let is_over =
                 self.simulation.is_closed(client) || self.simulation.now().since(since) >= CLIENT_TIMEOUT;
-            // A response may be cut anywhere, in its status too.
+            // A response may be truncated anywhere, even within its status code.
             let status = response.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3));
             match status {
                 Some("201") if response.contains("\"id\"") => {
@@ -228,7 +228,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs the nodes for `span`, and then the clients once.
+    /// Runs the nodes for `span`, and then lets each client check its response once.
     pub(crate) fn run_step(&mut self, span: Duration) -> Result<(), String> {
         self.simulation.run_for(span);
         self.check_responses()

@@ -33,7 +33,7 @@ pub(crate) fn until_job(
     cluster.run_until(what, |cluster| cluster.leaders_job(0).is_some_and(&condition))
 }
 
-/// Starts all nodes again, and checks the jobs.
+/// Restarts all dead nodes, and checks the jobs.
 pub(crate) fn settle(cluster: &mut Cluster) -> Result<(), String> {
     for node in 0..NODES {
         if !cluster.simulation.is_alive(NodeId(node)) {
@@ -48,7 +48,7 @@ pub(crate) fn kill(cluster: &mut Cluster, node: u16) {
 }
 
 #[test]
-fn a_leader_that_dies_before_it_acknowledges_loses_nothing_and_the_same_key_is_one_job() {
+fn job_resubmitted_after_leader_dies_before_acknowledging_is_stored_once() {
     over_seeds(|mut cluster| {
         let leader = cluster.leader().ok_or("no leader")?;
         cluster.submit(job(200), Some(leader));
@@ -73,7 +73,7 @@ fn next_leader_assigns_a_job_that_a_dead_leader_acknowledged() {
 }
 
 #[test]
-fn an_assignment_that_was_not_sent_is_sent_as_the_same_attempt_by_the_next_leader() {
+fn next_leader_sends_an_unsent_assignment_as_the_same_attempt() {
     over_seeds(|mut cluster| {
         let leader = cluster.leader().ok_or("no leader")?;
         // The leader dies as soon as the assignment is committed, before any message about it can have arrived.
@@ -92,7 +92,7 @@ fn an_assignment_that_was_not_sent_is_sent_as_the_same_attempt_by_the_next_leade
 }
 
 #[test]
-fn a_job_whose_worker_dies_is_elsewhere_within_two_seconds_as_the_next_attempt() {
+fn job_runs_on_another_worker_within_two_seconds_after_its_worker_dies() {
     over_seeds(|mut cluster| {
         cluster.submit(job(6000), None);
         until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
@@ -103,7 +103,7 @@ fn a_job_whose_worker_dies_is_elsewhere_within_two_seconds_as_the_next_attempt()
             job.state == JobState::Running && job.worker != Some(worker)
         })?;
         let took = cluster.simulation.now().since(died);
-        assert!(took <= Duration::from_secs(2), "elsewhere after {took:?}");
+        assert!(took <= Duration::from_secs(2), "moving the job to another worker took {took:?}");
         assert_eq!(cluster.leaders_job(0).map(|job| job.attempt), Some(2));
         settle(&mut cluster)
     });
@@ -116,7 +116,7 @@ fn a_worker_stores_a_result_until_it_is_committed() {
         until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
         let (leader, worker) =
             (cluster.leader().ok_or("no leader")?, cluster.leaders_job(0).and_then(|job| job.worker));
-        // It ends while there is no leader, for a shorter time than the worker's lease.
+        // The job ends while there is no leader. The period without a leader is shorter than the worker's lease.
         cluster.run_for(Duration::from_millis(300))?;
         kill(&mut cluster, leader);
         until_job(&mut cluster, "it has finished", |job| job.state == JobState::Finished)?;
@@ -177,9 +177,9 @@ fn a_node_whose_disk_failed_runs_nothing_and_others_take_its_jobs() {
 }
 
 #[test]
-fn a_node_whose_disk_is_full_holds_its_jobs_to_their_limits_and_others_take_new_ones() {
+fn node_with_full_disk_enforces_time_limits_and_new_jobs_run_elsewhere() {
     over_seeds(|mut cluster| {
-        // Its time limit is 20 s.
+        // The job would run for 60 s, but its time limit is 20 s.
         cluster.submit(job(60_000), None);
         until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
         let worker = cluster.leaders_job(0).and_then(|job| job.worker).ok_or("nobody has it")?;
@@ -223,7 +223,7 @@ fn cluster_survives_two_deaths_and_a_minority_rejects_requests() {
 }
 
 #[test]
-fn after_a_power_cut_everywhere_all_that_was_acknowledged_is_there() {
+fn acknowledged_jobs_survive_a_power_cut_on_all_nodes() {
     over_seeds(|mut cluster| {
         for number in 0..4 {
             cluster
@@ -241,7 +241,7 @@ fn after_a_power_cut_everywhere_all_that_was_acknowledged_is_there() {
 }
 
 #[test]
-fn a_large_snapshot_is_written_in_steps_and_is_whole_after_a_power_cut() {
+fn large_snapshot_is_written_in_steps_and_survives_a_power_cut() {
     over_seeds(|mut cluster| {
         for number in 0..24 {
             let mut submission = Submission::new(&format!("job-{number}"), Duration::from_millis(1));
@@ -262,7 +262,7 @@ fn a_large_snapshot_is_written_in_steps_and_is_whole_after_a_power_cut() {
 }
 
 #[test]
-fn a_job_that_kills_every_worker_is_dead_in_the_end_with_a_reason() {
+fn job_that_kills_every_worker_ends_as_dead_with_a_reason() {
     over_seeds(|mut cluster| {
         cluster.submit(job(60_000), None);
         loop {

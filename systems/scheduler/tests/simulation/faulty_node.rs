@@ -17,7 +17,7 @@ pub(crate) enum Defect {
     None,
     /// A job is acknowledged when it arrives.
     AcknowledgesEarly,
-    /// The result of an earlier attempt is accepted as that of the last.
+    /// The result of an earlier attempt is accepted as the result of the last attempt.
     AcceptsOldAttempts,
 }
 
@@ -38,10 +38,10 @@ pub(crate) struct FaultyNode {
 
 impl FaultyNode {
     pub(crate) fn node(&self) -> &Node {
-        self.inner.node().expect("one core has it")
+        self.inner.node().expect("the first core should run the node")
     }
 
-    /// Rewrites the result of an earlier attempt so that it appears to come from the last.
+    /// Rewrites the result of an earlier attempt so that it appears to come from the last attempt.
     fn falsified(&self, message: &ArchivedMessage) -> Option<Message> {
         let ArchivedMessage::Propose { origin, change } = message else { return None };
         let change = rkyv::deserialize::<Change, rkyv::rancor::Error>(change).ok()?;
@@ -94,8 +94,8 @@ impl Service for FaultyNode {
         let Some(falsified) = falsified else { return self.inner.on_message(from, message, cx) };
         let mut batch = Batch::new();
         falsified.write(&mut batch, false);
-        let envelope = batch.envelopes().next().expect("one was written");
-        let message = Message::access(envelope.archive).expect("it was just written");
+        let envelope = batch.envelopes().next().expect("the batch should have one envelope");
+        let message = Message::access(envelope.archive).expect("the message should be valid");
         self.inner.on_message(from, message, cx);
     }
 

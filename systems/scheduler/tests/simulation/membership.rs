@@ -1,6 +1,8 @@
-//! An operator restarts nodes with other lists and wipes disks at random moments, while all other faults occur too.
+//! An operator restarts nodes with different member lists and wipes disks at random moments, while all other faults
+//! occur too.
 //!
-//! At every step no term has had two leaders, and each new leader has every acknowledged job.
+//! After every step, the tests check that no term has had two leaders and that each new leader has every acknowledged
+//! job.
 
 use crate::cluster::{Cluster, Submission, config, member};
 use crate::faulty_node::{Defect, FaultyConfig};
@@ -12,13 +14,14 @@ use std::time::Duration;
 
 const SEEDS: u64 = 16;
 
-/// The cluster has the first three or five machines. Four empty ones are a majority of the list of all seven.
+/// The number of machines. The cluster consists of the first three or five. With three, the four empty machines form a
+/// majority of a member list that names all seven.
 const MACHINES: u16 = 7;
 
 const ACTIONS: usize = 24;
 const STEP: Duration = Duration::from_millis(10);
 
-/// How long a replaced node has voted before the operator relies on it.
+/// How long a wiped node must have been a voter before the operator relies on it.
 const TRUST_AFTER: Duration = Duration::from_secs(1);
 
 /// The most steps that a cluster may take to form.
@@ -29,7 +32,7 @@ struct Operator {
     config: FaultyConfig,
     rng: Rng,
     size: u16,
-    /// Wiped nodes that are not trusted yet, and for how long each has voted.
+    /// Wiped nodes that are not trusted yet, and how long each has been a voter.
     wiped: BTreeMap<u16, Duration>,
     leaders: BTreeMap<u64, (u16, u64)>,
     /// How often each machine was wiped, to tell its incarnations apart.
@@ -43,7 +46,7 @@ impl Operator {
     fn new(seed: u64) -> Self {
         let size = if seed.is_multiple_of(2) { 3 } else { 5 };
         let mut config = FaultyConfig { config: config(), defect: Defect::None, lists: BTreeMap::new() };
-        // Small, so that learners need snapshots.
+        // Use small values, so that learners need snapshots to catch up.
         (config.config.snapshot_every, config.config.raft.tail) = (20, 5);
         // A node that refuses its options stays inert until the operator restarts it.
         config.config.hooks.fail = |why| assert!(why.contains("--cluster"), "{why}");
@@ -152,8 +155,8 @@ impl Operator {
         self.cluster.leader().filter(|_| self.rng.below(2) == 0).unwrap_or(any)
     }
 
-    /// Restarts about half of the machines with one random list. It names a majority of the cluster, including node 0, because a
-    /// list of only empty nodes would rightly found a new cluster.
+    /// Restarts about half of the machines with the same random member list. The list names a majority of the cluster,
+    /// including node 0, because a list of only empty nodes would rightly found a new cluster.
     fn change_lists(&mut self) {
         let mut list: Vec<u16> = (0..MACHINES).collect();
         if self.rng.below(2) == 0 {
@@ -168,7 +171,8 @@ impl Operator {
         }
     }
 
-    /// Restarts the nodes that have a wrong list with the right one in reverse order.
+    /// Restarts each node that has a wrong member list. The node gets the correct list, with the members in reverse
+    /// order.
     fn restore_lists(&mut self) {
         let list: Vec<u16> = (0..self.size).rev().collect();
         for node in 0..self.size {

@@ -1,4 +1,5 @@
-//! Every kind of fault at random while jobs are submitted and run; then the faults end, and all jobs are checked.
+//! Injects every kind of fault at random while jobs are submitted and run. The faults then stop, and all jobs are
+//! checked.
 
 use crate::cluster::{Cluster, Submission};
 use crate::faulty_node::Defect;
@@ -44,7 +45,7 @@ fn without_faults_every_job_succeeds_at_its_first_attempt() {
         }
         cluster.settle().unwrap_or_else(|why| panic!("{why}"));
         for number in 0..JOBS {
-            let job = cluster.job(0, number).expect("it was acknowledged");
+            let job = cluster.job(0, number).expect("an acknowledged job should exist");
             assert_eq!((job.state, job.attempt), (JobState::Finished, 1), "{:#?}", job.history);
         }
     });
@@ -57,7 +58,7 @@ fn under_all_faults_a_job_ends_once_and_by_its_last_attempt() {
             .unwrap_or_else(|why| panic!("{why}"));
         if seed % 10 == 0 {
             let again = run(seed, all_faults(), BrokenGuarantees::none(), Defect::None);
-            assert_eq!(again, Ok(first), "the same seed took other steps");
+            assert_eq!(again, Ok(first), "the same seed produced a different trace");
         }
     });
 }
@@ -80,8 +81,8 @@ fn a_leader_that_accepts_results_of_old_attempts_is_noticed() {
 
 #[test]
 fn a_disk_that_loses_synced_data_is_noticed() {
-    // Every disk reports data as durable that is not: a power cut at a majority loses acknowledged jobs, or the Raft group
-    // itself finds a contradiction and stops.
+    // Every disk reports unsynced data as durable. Either a power cut on a majority of nodes loses acknowledged jobs,
+    // or the Raft group itself finds a contradiction and stops.
     let broken = BrokenGuarantees { unsynced: 700, ..BrokenGuarantees::none() };
     let is_unnoticed = (0..DEFECT_SEEDS).all(|seed| {
         let outcome = std::panic::catch_unwind(|| run(seed, all_faults(), broken, Defect::None));

@@ -85,7 +85,7 @@ fn a_cluster_that_stops_as_a_whole_stores_the_last_result_first() {
 }
 
 #[test]
-fn a_job_that_does_not_end_in_time_goes_elsewhere_with_that_reason() {
+fn job_that_outlasts_the_shutdown_deadline_is_reassigned_with_a_reason() {
     over_seeds(|mut cluster| {
         cluster.submit(job(8000), None);
         until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
@@ -114,7 +114,7 @@ fn stopping_leader_transfers_leadership() {
 }
 
 #[test]
-fn a_program_that_fails_is_tried_again_after_doubled_waits() {
+fn failed_program_is_retried_with_exponential_backoff() {
     over_seeds(|mut cluster| {
         let mut submission = job(100);
         submission.failures = 2;
@@ -133,7 +133,7 @@ fn a_program_that_fails_is_tried_again_after_doubled_waits() {
 }
 
 #[test]
-fn an_idle_cluster_sends_few_messages_and_notices_a_leader_that_stands_still() {
+fn idle_cluster_sends_few_messages_and_detects_a_paused_leader() {
     over_seeds(|mut cluster| {
         cluster.run_for(Duration::from_secs(3))?;
         let before = cluster.simulation.counts().of("on_peer");
@@ -149,7 +149,7 @@ fn an_idle_cluster_sends_few_messages_and_notices_a_leader_that_stands_still() {
         })?;
         let took = cluster.simulation.now().since(paused);
         // Allow for a split vote and a second election.
-        assert!(took <= Duration::from_secs(3), "another leads after {took:?}");
+        assert!(took <= Duration::from_secs(3), "electing a new leader took {took:?}");
         settle(&mut cluster)
     });
 }
