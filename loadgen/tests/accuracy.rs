@@ -1,6 +1,6 @@
 //! Checks loadgen's measurements against a server with known reply times. The server records its own timings, and a
-//! minimal client measures the round trip at the same time. Background load on the machine therefore delays all three
-//! alike and does not fail the tests.
+//! minimal client measures the round trip at the same time. Background load on the machine therefore delays the server,
+//! the minimal client and loadgen alike and does not fail the tests.
 
 mod support;
 
@@ -137,7 +137,7 @@ fn request_times(target: SocketAddr, interval: Duration, stop: &AtomicBool) -> V
     took
 }
 
-/// Noise from the machine can only lengthen a request, so the test compares the shortest of two hundred.
+/// Noise from the machine can only lengthen a request, so the test compares the shortest of two hundred requests.
 #[test]
 fn a_known_time_is_measured_to_two_percent() {
     let _alone = ALONE.lock();
@@ -206,7 +206,7 @@ fn redis_benchmark(target: SocketAddr) -> u64 {
     (p99.parse::<f64>().unwrap_or_else(|_| panic!("{row}")) * 1000.0) as u64
 }
 
-/// The generator is suspended for 60 ms of every 300.
+/// The generator is suspended for 60 ms of every 300 ms.
 #[test]
 fn a_machine_that_stalls_makes_a_run_invalid() {
     let _alone = ALONE.lock();

@@ -84,7 +84,7 @@ fn agents_match_one_process_with_the_same_number_of_cores() {
 }
 
 #[test]
-fn an_agent_with_a_key_refuses_others() {
+fn agent_with_a_key_refuses_a_wrong_or_missing_key() {
     let (key, other) = (temporary_path("key"), temporary_path("other-key"));
     std::fs::write(&key, "a key of more than sixteen bytes").unwrap();
     std::fs::write(&other, "another key of as many bytes....").unwrap();

@@ -22,7 +22,7 @@ pub(super) struct Redirect {
 
 impl Redirect {
     /// Parses an error message from the node `from`. Returns `None` if it is not a redirect. Host names are looked up
-    /// in `names`, and an empty or unknown (`?`) host means the address of `from`.
+    /// in `names`, and a host that is empty or `?` means the address of `from`.
     pub(super) fn parse(message: &[u8], names: &BTreeMap<String, IpAddr>, from: SocketAddr) -> Option<Self> {
         let message = core::str::from_utf8(message).ok()?;
         let mut words = message.split(' ');
@@ -45,7 +45,7 @@ impl Redirect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QueuedRequest {
     pub(super) request: Request,
-    /// Whether `ASKING` has to be sent before it.
+    /// Whether `ASKING` has to be sent before the request.
     pub(super) asking: bool,
 }
 
@@ -62,8 +62,11 @@ pub(super) struct ClusterRouting {
 
 impl ClusterRouting {
     pub(super) fn new(nodes: &[SocketAddr], owners: &[u16]) -> Self {
-        assert_eq!(owners.len(), SLOTS, "every slot has an owner");
-        assert!(owners.iter().all(|owner| usize::from(*owner) < nodes.len()), "owners are nodes");
+        assert_eq!(owners.len(), SLOTS, "every slot must have an owner");
+        assert!(
+            owners.iter().all(|owner| usize::from(*owner) < nodes.len()),
+            "every slot owner must be a known node"
+        );
         let queues = nodes.iter().map(|_| VecDeque::new()).collect();
         Self { owners: owners.into(), nodes: nodes.to_vec(), queues, queued: 0 }
     }
@@ -155,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_those_of_redis() {
+    fn key_slots_match_redis() {
         // 0x31c3 is the CRC16/XMODEM of "123456789". The other values come from redis-server.
         assert_eq!(slot_of(b"123456789"), 0x31c3);
         assert_eq!(slot_of(b"foo"), 12_182);

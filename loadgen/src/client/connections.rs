@@ -23,7 +23,7 @@ pub(super) struct Connections {
     depth: usize,
     /// How long a connection waits after a response before it is free.
     pub(super) think_time: Duration,
-    /// The connections in their think time, ordered by when it ends.
+    /// The connections that are waiting out their think time, ordered by the end of the wait.
     thinking: VecDeque<(Instant, u32)>,
     /// The number of open connections.
     pub(super) open: usize,
@@ -47,7 +47,8 @@ struct Connection {
 
 #[derive(Debug, Default)]
 struct Node {
-    /// Connections that had room when they were queued, the longest free first.
+    /// The connections that could take another request when they were queued. The connection that has been free the
+    /// longest comes first.
     free: VecDeque<u32>,
     open: usize,
 }
@@ -149,8 +150,8 @@ impl Connections {
         connection.dialled_at = now;
     }
 
-    /// Marks the connection as open, with the requests `first` in flight. It is free at once if `first` is empty.
-    /// Returns the time at which it was dialled.
+    /// Marks the connection as open, with the requests `first` in flight. If `first` is empty, the connection is free
+    /// immediately. Returns the time at which the connection was dialled.
     pub(super) fn on_open(&mut self, index: u32, first: &[Request], now: Instant) -> Instant {
         let connection = &mut self.all[index as usize];
         connection.is_open = true;
@@ -202,19 +203,19 @@ impl Connections {
         let connection = &mut self.all[index as usize];
         connection.is_queued = false;
         let first = self.nodes[usize::from(connection.node)].free.pop_front();
-        debug_assert_eq!(first, Some(index), "requests go to the first free connection");
+        debug_assert_eq!(first, Some(index), "a request must go to the first free connection");
         self.queue_if_free(index);
     }
 
-    /// Records a sent request without changing the queue of free connections, as for an `ASKING` that precedes the
-    /// actual request.
+    /// Records a sent request without changing the queue of free connections. This is used, for example, for the
+    /// `ASKING` that precedes the actual request.
     pub(super) fn on_sent_before(&mut self, index: u32, request: Request) {
         self.all[index as usize].in_flight.push_back(request);
         self.in_flight += 1;
     }
 
     /// Removes and returns the request that a reply answers, or `None` if no request is in flight. `flushed` is when
-    /// the connection's output was last passed to the kernel, which is the exact send time of the last request in
+    /// the connection's output was last passed to the kernel. That is the exact send time of the last request in
     /// flight.
     pub(super) fn on_reply(
         &mut self,
@@ -249,7 +250,8 @@ impl Connections {
         Some((index, opens))
     }
 
-    /// If this closed connection is in its think time, defers reopening it until that ends and returns true.
+    /// If this closed connection is in its think time, defers the reconnect until the think time ends, and returns
+    /// true.
     pub(super) fn opens_after_thinking(&mut self, index: u32) -> bool {
         let connection = &mut self.all[index as usize];
         connection.opens_after_thinking = connection.is_thinking;
@@ -296,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_take_turns_up_to_their_depth() {
+    fn connections_are_used_round_robin_up_to_the_pipeline_depth() {
         let mut conns = Slab::new();
         let mut connections = Connections::new(&Load::default(), 3, 2, 1);
         for index in 0..3 {

@@ -1,21 +1,21 @@
 //! Reads the response heads that curl and browsers accept but the strict parser of `wire` does not: heads beyond its size
 //! limits, lines that end with LF alone, and folded headers.
 //!
-//! The filter copies the few lines that loadgen needs into a small, regular head, which the strict parser then reads. It runs
-//! only after that parser has failed, so ordinary responses do not pay for it.
+//! The filter copies the few lines that loadgen needs into a small, regular head, which the strict parser then reads.
+//! The filter runs only after the strict parser has failed, so ordinary responses do not pay for it.
 
 use super::request::Malformed;
 use wire::Outcome;
 use wire::http::ParseError;
 
-/// The largest response head. This is more than curl (300 KiB) and Chromium (256 KiB) accept.
+/// The maximum size of a response head. This is more than curl (300 KiB) and Chromium (256 KiB) accept.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
 const NEEDED_HEADERS: [&[u8]; 4] = [b"content-length", b"transfer-encoding", b"connection", b"location"];
 
 #[derive(Debug, Default)]
 pub(super) struct HeadFilter {
-    /// The lines that are kept so far, without the end of the last one.
+    /// The lines kept so far. The last line has no line terminator.
     kept: Vec<u8>,
     /// The offset of the first line that has not been filtered.
     line_start: usize,

@@ -22,7 +22,7 @@ fn limits() -> Limits {
 pub(super) struct HttpResponses {
     request: Arc<HttpRequest>,
     heads: ResponseReader,
-    /// Present while a head that the strict parser has rejected is arriving.
+    /// Set after the strict parser has rejected a head, until the rest of that head has arrived.
     filter: Option<Box<HeadFilter>>,
     /// The response whose body is arriving.
     current: Option<Response>,
@@ -46,7 +46,7 @@ struct Response {
 #[derive(Debug, Default)]
 struct Search {
     found: bool,
-    /// The last bytes seen, in which a match may begin.
+    /// The last bytes seen. They are kept because a match may span two pieces.
     tail: Vec<u8>,
 }
 
@@ -177,9 +177,9 @@ impl HttpResponses {
         self.finish()
     }
 
-    /// Returns whether unanswered requests can be retried after an unannounced close. This assumes that the server
-    /// closed an idle keep-alive connection before it saw them, so it requires an earlier response on the connection,
-    /// idempotent requests, and no partial response.
+    /// Returns whether unanswered requests can be retried after an unannounced close. A retry assumes that the server
+    /// closed an idle keep-alive connection before reading the requests. The connection must therefore have received an
+    /// earlier response, the requests must be idempotent, and no part of the next response may have arrived.
     pub(super) fn can_retry(&self) -> bool {
         let has_begun = self.heads.has_begun() || self.filter.is_some() || self.current.is_some();
         self.has_answered && self.request.is_idempotent && !has_begun
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_can_end_with_its_connection() {
+    fn closing_the_connection_ends_a_body_without_a_content_length() {
         let mut cut = responses();
         assert!(matches!(cut.next(b"HTTP/1.1 200 OK\r\n\r\nuntil"), Outcome::Partial { .. }));
         assert_eq!(cut.take_read(), 24);
@@ -260,7 +260,7 @@ mod tests {
             short.next(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok!"),
             Outcome::Partial { .. }
         ));
-        assert_eq!(short.end(), None, "the body is shorter than its Content-Length");
+        assert_eq!(short.end(), None, "a body shorter than its Content-Length should not be accepted");
     }
 
     #[test]

@@ -28,8 +28,9 @@ pub(super) fn write_request(
     }
 }
 
-/// Writes the first request of a connection. Any reply to it shows that the server has accepted the connection. HTTP
-/// has no ping, because any request can have an effect on the server, and the server may close the connection after it.
+/// Writes the first request of a connection. Any reply to this ping shows that the server has accepted the connection.
+/// HTTP has no ping, because any HTTP request can have side effects, and the server may close the connection after
+/// responding.
 pub(super) fn write_ping(protocol: &Protocol, into: &mut Vec<u8>) {
     match protocol {
         Protocol::Resp => resp::write_request(into, &[b"PING"]),
@@ -77,7 +78,8 @@ impl ReplyReader {
         }
     }
 
-    /// Returns the HTTP reader, if any. Only HTTP lets a server close a connection without that being an error.
+    /// Returns the HTTP reader, if any. HTTP is the only protocol in which the server may close a connection without
+    /// causing an error.
     #[inline]
     pub(super) fn http(&mut self) -> Option<&mut HttpResponses> {
         match self {

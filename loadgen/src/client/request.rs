@@ -8,7 +8,8 @@ use machine::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) due: Instant,
-    /// When the request was both due and had a free connection. Any later delay is caused by the generator.
+    /// The first time at which the request was due and a connection was free. Any later delay is caused by the
+    /// generator.
     pub(super) ready: Instant,
     /// When the request was first written.
     pub(super) sent: Instant,

@@ -234,7 +234,8 @@ impl Service for Client {
         match message {
             ArchivedMessage::StageFinished { connections } => {
                 match self.barrier.core_finished(connections.to_native()) {
-                    // Other machines may not be ready yet. The reload completes when the coordinator starts the run.
+                    // Other machines may not be ready yet, so a configuration reload is used to wait for them. The
+                    // reload completes when the coordinator starts the run.
                     Some(Stage::Running) if self.load.core_range.is_some() => cx.reload_config(),
                     Some(stage) => self.begin_on_all_cores(stage, cx),
                     None => {}

@@ -38,7 +38,7 @@ mod tests {
     use crate::measurement::write_history;
 
     #[test]
-    fn an_empty_history_has_no_verdict() {
+    fn empty_history_is_an_error() {
         let file = std::env::temp_dir().join(format!("loadgen-history-empty-{}", std::process::id()));
         let mut without_entries = Vec::new();
         write_history(&[], &mut without_entries).unwrap();

@@ -17,7 +17,7 @@ const PORTS_DEFAULT: (u64, u64) = (32_768, 60_999);
 /// Prints every finding. Returns the exit status: 0 if all checks pass, otherwise 3.
 pub(super) fn doctor(args: &DoctorArgs) -> u8 {
     let sources = args.source.as_ref().map_or(1, Vec::len) as u64;
-    // A run raises this limit too.
+    // `loadgen run` raises the locked memory limit too, so check the raised limit.
     let _ = raise_locked_memory();
     let mut findings = examine(&needs(args.connections, default_cores().len()));
     findings.extend([ports(args.connections, sources, args.targets), backlog(), governor(), steal()]);
@@ -74,7 +74,7 @@ fn port_range(text: &str) -> Option<(u64, u64)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-/// Checks the listen backlog. If it is short, a server on this machine drops connections during a burst.
+/// Checks the listen backlog. If the backlog is small, a server on this machine drops connections during a burst.
 fn backlog() -> Finding {
     let text = fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
     let most: u64 = text.trim().parse().unwrap_or(u64::MAX);
@@ -99,7 +99,7 @@ fn steal() -> Finding {
         || "unknown".to_owned(),
         |share| format!("{:.1} % of CPU time since boot", share * 100.0),
     );
-    // A hypervisor can also take CPU time without reporting it. A run detects that from its late ticks.
+    // A hypervisor can also take CPU time without reporting it. A run detects this case because its ticks arrive late.
     let fix = share
         .filter(|share| *share > STEAL_MAX)
         .map(|_| "measure on a host with dedicated cores, or watch the st column of: vmstat 1 10".to_owned());

@@ -40,9 +40,9 @@ pub(super) fn run_locally(
 /// Returns the cores to run on, and whether to pin the workers. A local run uses no more cores than connections,
 /// because a core without a connection could not preload its keys.
 ///
-/// Most web servers use few cores, and a worker that shares one of them can halve the server's throughput. If the
-/// target is a web server on this machine, loadgen therefore starts workers for only half of the cores and leaves them
-/// unpinned, so that the kernel can move them away from the server.
+/// Most web servers use few cores, and a loadgen worker that shares a core with the server can halve the server's
+/// throughput. If the target is a web server on this machine, loadgen therefore starts workers for only half of the
+/// cores and leaves them unpinned, so that the kernel can move them away from the server.
 fn cores(plan: &RunPlan) -> (Vec<usize>, bool) {
     let is_agent = plan.load.core_range.is_some();
     let (mut cores, mut pinned) = (plan.cores.clone(), true);

@@ -30,8 +30,8 @@ pub(super) fn run(plan: RunPlan) -> Result<u8, ExitError> {
     Ok(status(&report))
 }
 
-/// Returns the exit status according to `--strict` and `--fail-if`. True conditions are printed to standard error, even
-/// if the run is invalid.
+/// Returns the exit status according to `--strict` and `--fail-if`. The `--fail-if` conditions that are true are
+/// printed to standard error, even if the run is invalid.
 pub(super) fn status(report: &Report) -> u8 {
     let failures = report.failures();
     failures.iter().for_each(|failure| eprintln!("FAILED: {failure}"));
@@ -85,7 +85,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
     Err(ExitError { status: STATUS_UNREACHABLE, sentence })
 }
 
-/// Writes the files that the options name, and prints the events.
+/// Writes the output files requested by the options, and prints the events.
 pub(super) fn write_files(report: &Report) -> Result<(), ExitError> {
     let args = &report.plan.args;
     let events = match &args.events {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_options_are_found_before_the_run() {
+    fn invalid_options_are_detected_before_the_run() {
         let error = error_with("--history /nowhere/at/all");
         let expected = "--history /nowhere/at/all cannot be written: ";
         assert!(error.status == 2 && error.sentence.starts_with(expected), "{error}");
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_server_is_found_before_the_run() {
+    fn unresponsive_server_is_detected_before_the_run() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let line = format!("resp://{} --timeout 100ms", listener.local_addr().unwrap());
         let error = measure(RunPlan::from_command_line(&line).unwrap()).unwrap_err();

@@ -84,7 +84,7 @@ pub(super) fn saturate(args: &SeriesArgs, random_seed: u64) -> Result<u8, ExitEr
     Ok(if matches!(search.found(), Found::Between(..)) { 0 } else { STATUS_NOT_FOUND })
 }
 
-/// Returns the plan of a trial. Only the first trial preloads the keys, and none does with `--no-preload`.
+/// Returns the plan of a trial. Only the first trial preloads the keys, unless `--no-preload` is given.
 fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> Result<RunPlan, ExitError> {
     let mut line = [arguments, &["--rate".to_owned(), format!("{rate:.0}")]].concat();
     line.extend(preloaded.then(|| "--no-preload".to_owned()));
@@ -93,8 +93,9 @@ fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> R
     Ok(plan)
 }
 
-/// Classifies a trial. The generator's own delays can only increase the times, so an objective is certainly met if it
-/// is met with those delays, and certainly missed if it is missed without them.
+/// Classifies a trial. The generator's own delays can only increase the times, so a trial that meets the objective
+/// despite those delays has certainly met it. A trial that misses the objective even without those delays has certainly
+/// missed it.
 fn judge(report: &Report, slo: Objective) -> Trial {
     let (latencies, verdict) = (&report.statistics.latencies, &report.verdict);
     let is_late = |times: &Histogram<u64>| times.value_at_quantile(slo.quantile) > slo.max_us;
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_key_is_an_error_only_where_keys_were_written() {
+    fn missing_key_is_an_error_only_if_keys_were_preloaded() {
         let check = |line: &str, expected: bool| {
             let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
             let first = plan(&arguments, 1_000.0, false, 1).unwrap().load;

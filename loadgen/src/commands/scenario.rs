@@ -1,4 +1,5 @@
-//! `loadgen scenario`: performs the runs of a scenario file and checks each verdict against the expected ones.
+//! `loadgen scenario`: performs the runs of a scenario file and checks each verdict against the verdicts that the file
+//! expects.
 
 use super::run::{self, measure, write_files};
 use crate::options::{Scenario, ScenarioArgs};

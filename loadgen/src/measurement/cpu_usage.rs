@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Instant;
 
-/// Clock ticks in /proc (USER_HZ), 100 on every architecture in use.
+/// The clock ticks per second in /proc (USER_HZ). The value is 100 on every architecture in use.
 pub(super) const TICKS_PER_SECOND: f64 = 100.0;
 /// The minimum time between the first and the last sample for a usable result, in seconds.
 const INTERVAL_MIN: f64 = 0.5;
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_thread_is_parsed() {
+    fn thread_cpu_time_is_parsed() {
         let stat = "7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0";
         assert_eq!(thread_seconds(stat), Some(2.0));
     }

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_of_the_kernel_are_parsed() {
+    fn proc_files_are_parsed() {
         assert_eq!(cpu_name("processor\t: 0\nmodel name\t: AMD EPYC\n"), "AMD EPYC");
         assert_eq!(cpu_name(""), "unknown");
         assert_eq!(steal_seconds("cpu  1 2 3 4 5 6 7 800 9 0\ncpu0 1 1"), Some(8.0));

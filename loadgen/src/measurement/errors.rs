@@ -31,8 +31,8 @@ error_kinds! {
     Closed = "closed",
     /// A connection broke in another way.
     Broken = "broken",
-    /// The request was pipelined behind another one on a connection that ended. Only the first request is counted under
-    /// the actual cause.
+    /// The request was pipelined behind another one on a connection that ended. Only the first request is counted with
+    /// the error that ended the connection.
     Lost = "lost",
     /// The request timed out, or was pipelined behind a request that timed out.
     Timeout = "timeout",
@@ -43,7 +43,7 @@ error_kinds! {
     /// The value's length differs from the length that was written.
     WrongLength = "wrong_length",
     WrongKey = "wrong_key",
-    /// A value that was never written.
+    /// The reply has a value that was never written.
     WrongValue = "wrong_value",
     /// A key that must exist was not found.
     Missing = "missing",
@@ -85,7 +85,7 @@ pub(crate) struct ErrorCounts {
     counts: [u64; NAMES.len()],
 }
 
-/// Deserializes the counts. Fails if the sender is a version with a different number of error kinds.
+/// Deserializes the counts. Fails if the sender's version of loadgen has a different number of error kinds.
 fn counts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u64; NAMES.len()], D::Error> {
     let counts = Vec::<u64>::deserialize(deserializer)?.try_into();
     counts.map_err(|_| serde::de::Error::custom(format!("expected {} error kinds", NAMES.len())))
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_their_kinds() {
+    fn error_names_match_their_kinds() {
         let mut errors = ErrorCounts::default();
         errors.add(ErrorKind::WrongStatus, 2);
         errors.add(ErrorKind::DialRefused, 1);

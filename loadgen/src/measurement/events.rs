@@ -1,5 +1,5 @@
-//! Events that disturbed the server during a run, such as a killed node or a cut link, and the time to recover from
-//! each.
+//! Events that disturbed the server during a run, such as a killed node or a cut link, and the server's recovery time
+//! after each event.
 //!
 //! The user writes events to a file or sends them by UDP during the run. Each line of the file has a time, a comma and
 //! a description: `12.5,node 2 killed`. The time is in seconds since the start of the run, or is a Unix time. A
@@ -18,11 +18,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const EVENTS_MAX: usize = 1_000;
 /// The maximum length of a description received by UDP, in bytes.
 const DESCRIPTION_MAX: usize = 200;
-/// Times from this value on are Unix times, because no run lasts that long.
+/// Values at or above this are treated as Unix times, because no run lasts that long.
 const EPOCH_MIN: f64 = 1e9;
 /// How often the listener checks whether the run is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of seconds needed before an event, and of consecutive good seconds after it.
+/// The number of seconds needed for the baseline before an event. Recovery requires the same number of consecutive good
+/// seconds after the event.
 const STEADY_SECONDS: usize = 3;
 const RECOVERED: f64 = 0.95;
 
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn received_events_are_counted_from_the_start() {
+    fn event_times_are_converted_to_seconds_since_the_run_started() {
         let listener = listen_for_events("127.0.0.1:0".parse().unwrap(), |_| ());
         assert!(listener.is_ok_and(|finish| finish().is_empty()));
         let event = |at: f64| Event { at, description: "x".to_owned() };

@@ -2,13 +2,13 @@
 //! checked.
 //!
 //! The call time is the last clock reading before the request was passed to the kernel, and the return time is the
-//! first reading after its reply arrived. The operation therefore took effect between the two, regardless of delays in
-//! the generator. An unacknowledged write has no return time. It may take effect at any time after its call, or never,
-//! so the checks assume neither.
+//! first clock reading after the reply arrived. The operation therefore took effect between the two, regardless of
+//! delays in the generator. An unacknowledged write has no return time. It may take effect at any time after its call,
+//! or never, so the checks assume neither.
 
 use machine::Instant;
 
-/// The maximum number of entries per core, at 40 bytes each. The run ends when it is reached.
+/// The maximum number of entries per core, at 40 bytes each. The run ends when this limit is reached.
 const ENTRIES_MAX: usize = 10_000_000;
 /// The version recorded for a read of a missing key.
 pub(crate) const NO_VALUE: u64 = u64::MAX;

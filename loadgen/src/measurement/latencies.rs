@@ -52,7 +52,7 @@ pub(crate) struct Latencies {
     pub(crate) connect: Histogram<u64>,
     /// From when a request was sent until its redirect was read.
     pub(crate) redirect: Histogram<u64>,
-    /// How late each tick came.
+    /// The delay of each tick.
     pub(crate) hiccup: Histogram<u64>,
     /// The response times without the generator's own delays.
     pub(crate) undelayed: Histogram<u64>,
@@ -96,7 +96,8 @@ impl Latencies {
 /// A histogram as pairs of value and count. Merging these on another machine gives the same result as merging locally.
 type Counts = Vec<(u64, u64)>;
 
-/// The position at which version 1 agents send a histogram of generator delays. Those agents do not send `undelayed`.
+/// The index of the generator delay histogram in the list that version 1 agents send. Those agents do not send
+/// `undelayed`.
 const RELEASED_GENERATOR_DELAY: usize = 3;
 
 impl Serialize for Latencies {
@@ -134,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn four_instants_give_five_times() {
+    fn request_times_are_computed_from_the_timestamps() {
         let at = |micros: u64| Instant::from_nanos(micros * 1000);
         let times = RequestTimes::new(at(100), at(130), at(150), at(400), at(450));
         let expected =

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn histories_are_linearizable_or_not() {
+    fn checker_classifies_example_histories() {
         let write = |version, called, returned| entry(EntryKind::Write, version, called, returned);
         let read = |version, called, returned| entry(EntryKind::Read, version, called, returned);
         check(&[write(1, 10, 20), read(1, 30, 40), write(2, 50, 60), read(2, 70, 80)], true);

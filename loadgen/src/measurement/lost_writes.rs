@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WriteCounts {
     pub(crate) acknowledged: u64,
-    /// Acknowledged writes whose key was missing after the run, or held a value written before they were called.
+    /// The number of acknowledged writes that were lost. A write is lost if, after the run, its key was missing or held
+    /// a value that was written before the write was called.
     pub(crate) lost: u64,
     /// Keys that could not be read after the run. Writes lost on these keys are not counted.
     pub(crate) unread_keys: u64,
@@ -58,11 +59,11 @@ mod tests {
         check(&[first, second, last(1)], 1);
         check(&[first, second, last(0)], 2);
         check(&[first, second, last(NO_VALUE)], 2);
-        // They overlap, so either may have been the last.
+        // The two writes overlap, so either may have been the last.
         check(&[first, write(2, 15, 40), last(1)], 0);
         // The first write was not acknowledged, so it may have taken effect at any time.
         check(&[write(1, 10, NEVER), second, last(1)], 0);
-        // The second was never acknowledged.
+        // The second write was never acknowledged.
         check(&[first, write(2, 30, NEVER), last(1)], 0);
         let expected = WriteCounts { acknowledged: 1, lost: 0, unread_keys: 5 };
         assert_eq!(WriteCounts::of(&[first], 5), expected);

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 const TIME_MIN_US: u64 = 1;
-/// Five minutes. Longer times are clamped to this value.
+/// The longest time that can be recorded, which is five minutes. Longer times are clamped to this value.
 pub(super) const TIME_MAX_US: u64 = 300_000_000;
 const SIGNIFICANT_DIGITS: u8 = 3;
 

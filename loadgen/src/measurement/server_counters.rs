@@ -1,5 +1,5 @@
 //! Reads the server's own request counter before and after a run. A mismatch with loadgen's count reveals replies that
-//! did not come from the server, such as those from a proxy. RESP servers are queried with INFO, and other servers
+//! did not come from the server, such as replies from a proxy. RESP servers are queried with INFO, and other servers
 //! through the counter that `--metric` names. If the counter cannot be read, no comparison is reported.
 
 use crate::plan::{Load, Protocol, connect, query_server, request_target};
@@ -30,7 +30,7 @@ impl CounterComparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CounterReading {
     requests: u64,
-    /// The requests made for this reading, which the next reading will include.
+    /// The number of requests sent to take this reading. The next reading will include them.
     own: u64,
 }
 
@@ -70,8 +70,9 @@ impl CounterReading {
         Ok(Some(Self { requests, own: load.targets.len() as u64 }))
     }
 
-    /// Compares this reading from before the run with the reading `after` it and the number of requests `written`.
-    /// Returns `None` if the counter went backwards because the server restarted.
+    /// Compares the counter's increase during the run with `written`, the number of requests sent. `self` is the
+    /// reading before the run, and `after` is the reading after the run. Returns `None` if the counter went backwards
+    /// because the server restarted.
     pub(crate) fn compare(self, after: Self, written: u64) -> Option<CounterComparison> {
         let counted = after.requests.checked_sub(self.requests)?;
         Some(CounterComparison { counted: counted.saturating_sub(self.own), written })
@@ -139,7 +140,7 @@ mod tests {
     use std::io::{BufRead as _, BufReader};
 
     #[test]
-    fn counters_of_servers_are_parsed() {
+    fn server_counters_are_parsed() {
         let info = b"# Stats\r\ntotal_connections_received:5\r\ntotal_commands_processed:123\r\n";
         assert_eq!(commands_processed(Reply::Bulk(info)), Some(123));
         assert_eq!(commands_processed(Reply::Error(b"ERR")), None);

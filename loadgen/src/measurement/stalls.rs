@@ -1,11 +1,11 @@
-//! Detects from late ticks when the machine has kept a worker off its CPU.
+//! Detects stalls, in which the machine keeps a worker off its CPU, by measuring how late each tick is.
 
 use machine::Instant;
 use std::time::Duration;
 
 /// The interval at which each core checks for timeouts and stalls.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// A timer's precision and the runtime's own work can make a tick this late.
+/// The tick delay that is tolerated, because timer precision and the runtime's own work can cause it.
 const LATE_MAX: Duration = Duration::from_millis(1);
 /// The time allowed for one request or reply, including its system calls. This is twice the actual cost.
 const WORK_MAX: Duration = Duration::from_micros(10);

@@ -1,5 +1,5 @@
-//! The measurements of one core, which can be merged with those of other cores. Recording a request does not allocate.
-//! Agents send the statistics as JSON, without the history and with the field names of protocol version 1.
+//! The measurements of one core, which can be merged with the measurements of other cores. Recording a request does not
+//! allocate. Agents send the statistics as JSON, without the history and with the field names of protocol version 1.
 
 use super::errors::{ErrorCounts, ErrorKind};
 use super::history::History;
@@ -12,17 +12,18 @@ use std::time::Duration;
 
 /// The maximum number of bytes kept of a server's error message.
 const REFUSAL_MAX: usize = 200;
-/// The waits of unsent requests are recorded in at most this many steps, each a ten-thousandth of the longest wait.
+/// The maximum number of buckets in which the waiting times of unsent requests are recorded. Each bucket spans a
+/// ten-thousandth of the longest wait.
 const UNSENT_STEPS: u64 = 10_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Statistics {
-    /// The latencies of measured requests, including failed ones, and those of connects, redirects and ticks.
+    /// The latencies of measured requests, including failed ones, and the latencies of connects, redirects and ticks.
     #[serde(rename = "histograms")]
     pub(crate) latencies: Latencies,
-    /// Requests written, measured or not.
+    /// The number of requests sent, including unmeasured requests.
     pub(crate) written: u64,
-    /// Bytes received, measured or not.
+    /// The number of bytes received, including replies to unmeasured requests.
     #[serde(default)]
     pub(crate) received: u64,
     /// The value of `received` at the first tick of the measurement, or `None` if the measurement ended before that
@@ -100,7 +101,7 @@ impl Statistics {
         }
     }
 
-    /// Returns the bytes received during the measurement, or `None` if it was too short.
+    /// Returns the bytes received during the measurement, or `None` if the measurement was too short.
     pub(crate) fn measured_bytes(&self) -> Option<u64> {
         Some(self.received - self.received_before?)
     }
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_of_all_cores_add_up() {
+    fn timelines_of_all_cores_are_merged_by_second() {
         let mut cores = [Statistics::default(), Statistics::default()];
         for (number, statistics) in cores.iter_mut().enumerate() {
             for second in 0..3_u64 {
@@ -198,7 +199,7 @@ mod tests {
         assert_eq!(
             response.count_between(499_000, 500_500),
             2,
-            "one timed out and one was due half a second ago"
+            "expected one request that timed out and one that was due half a second ago"
         );
         // The cost does not grow with the count, so this returns quickly.
         statistics.record_unsent(1 << 50, 1e12);

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Four hours. Later seconds count only towards the totals.
+/// The maximum length of the timeline, which is four hours. Later seconds count only towards the totals.
 const SECONDS_MAX: usize = 14_400;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -5,7 +5,8 @@ use super::cli::{Cli, Command, RunArgs};
 use clap::Parser;
 use reactor::ExitError;
 
-/// Removes an option and returns its last value: `--name value` and `--name=value`, under any of these names.
+/// Removes an option and returns its last value. The option may have any of `names`, and may be written as
+/// `--name value` or `--name=value`.
 pub(crate) fn take_option(arguments: &mut Vec<String>, names: &[&str]) -> Result<Option<String>, ExitError> {
     let mut found = None;
     let is_named = |argument: &String| argument.split('=').next().is_some_and(|name| names.contains(&name));
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_have_no_passwords() {
+    fn passwords_are_redacted() {
         for (argument, expected) in [
             ("redis://me:p@ss@host/2", "redis://me:***@host/2"),
             ("--metric=http://token@host/metrics", "--metric=http://***@host/metrics"),
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_is_taken_out_however_it_is_written() {
+    fn option_is_removed_in_every_spelling() {
         let check = |line: &str, expected: Option<&str>, left: &str| {
             let mut arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             let found = take_option(&mut arguments, &["--connections", "-c"]).unwrap();
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shell_reads_a_quoted_line_back() {
+    fn arguments_are_quoted_for_the_shell() {
         let arguments = ["run", "a b", "it's", ""].map(String::from);
         assert_eq!(shell_quoted(&arguments), r"run 'a b' 'it'\''s' ''");
     }

@@ -59,14 +59,14 @@ pub(crate) enum Command {
 #[derive(Args, Clone, Debug)]
 #[command(args_override_self = true)] // options typed after those of a scenario replace them
 pub(crate) struct RunArgs {
-    /// The server, or several of one kind separated by commas:
+    /// The server, or several servers of the same kind separated by commas:
     /// http://HOST:PORT/PATH - see the options that begin with HTTP;
-    /// redis://USER:PASSWORD@HOST:PORT/DATABASE or resp://... - all but the host can be left out;
-    /// resp-cluster://HOST:PORT - its nodes are looked up, and each request goes to the one that has its key;
+    /// redis://USER:PASSWORD@HOST:PORT/DATABASE or resp://... - only the host is required;
+    /// resp-cluster://HOST:PORT - a cluster: each request goes to the node that owns its key;
     /// frame://HOST:PORT - framed text;
     /// jobs://HOST:PORT - a scheduler: each request submits a job (`true`, or --body) and succeeds when it is acknowledged;
     /// faas://HOST:PORT/FUNCTION-ID - each request calls the function, with --body as its arguments, and waits for its result;
-    /// waves://HOST:PORT - a network of units: each request starts an echo and waits for its tree.
+    /// waves://HOST:PORT - a network of units: each request starts an echo wave and waits for the resulting tree.
     #[arg(verbatim_doc_comment)]
     pub(crate) target: String,
 
@@ -78,16 +78,16 @@ pub(crate) struct RunArgs {
     #[arg(short = 'P', long, default_value = "1", value_parser = units::count)]
     pub(crate) pipeline: u64,
 
-    /// Requests per second (200k, 1.5M), sent on schedule regardless of the server's responses. Without it, the run is
-    /// a closed loop: each connection sends its next request when the previous one is answered.
+    /// Requests per second (200k, 1.5M), sent on schedule regardless of the server's responses. Without this option,
+    /// the run is a closed loop: each connection sends its next request when the previous one is answered.
     #[arg(short = 'r', long, value_parser = units::rate)]
     pub(crate) rate: Option<Rate>,
 
-    /// How requests at a --rate are spaced: evenly, or at random like those of many independent users.
+    /// How requests at a --rate are spaced: evenly, or at random, like requests from many independent users.
     #[arg(long, value_enum, default_value = "constant")]
     pub(crate) arrival: Arrival,
 
-    /// New connections per second (1000/s). Without it, as fast as the server accepts them.
+    /// New connections per second (1000/s). By default, connections are opened as fast as the server accepts them.
     #[arg(long, value_parser = units::rate)]
     pub(crate) ramp: Option<Rate>,
 
@@ -95,7 +95,7 @@ pub(crate) struct RunArgs {
     #[arg(short = 'd', long, value_parser = units::duration)]
     pub(crate) duration: Option<Duration>,
 
-    /// How long to send before measuring.
+    /// How long to send requests before the measurement starts.
     #[arg(short = 'w', long, default_value = "0s", value_parser = units::duration)]
     pub(crate) warm_up: Duration,
 
@@ -132,7 +132,7 @@ pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) http: HttpArgs,
 
-    /// Random seed. The same seed gives the same operations, and the report shows it [default: random]
+    /// Random seed. The same seed gives the same operations. The report shows the seed [default: random]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
 
@@ -184,15 +184,15 @@ pub(crate) struct RunArgs {
     #[arg(long, alias = "no-stamps")]
     pub(crate) no_rx_timestamps: bool,
 
-    /// Record every read and write, with its start and end, in this file for `loadgen check`.
+    /// Record every read and write, with its start and end times, in this file for `loadgen check`.
     #[arg(long)]
     pub(crate) history: Option<PathBuf>,
 
-    /// Events during the run, such as a killed node. Either a file, read after the run, whose lines have a time (seconds
-    /// since the start of the run, or Unix time), a comma and a description (12.5,node 2 killed); or a UDP address that
-    /// receives descriptions during the run (127.0.0.1:9999; in bash `echo node 2 killed >/dev/udp/127.0.0.1/9999`).
-    /// Events are marked on the timeline with their recovery time, and every key is read after the run to count lost
-    /// acknowledged writes.
+    /// Events during the run, such as a killed node. The value is a file or a UDP address. A file is read after the
+    /// run, and each of its lines has a time (seconds since the start of the run, or Unix time), a comma and a
+    /// description (12.5,node 2 killed). A UDP address receives descriptions during the run (127.0.0.1:9999; in bash
+    /// `echo node 2 killed >/dev/udp/127.0.0.1/9999`). Events are marked on the timeline with their recovery time, and
+    /// every key is read after the run to count lost acknowledged writes.
     #[arg(long, value_parser = event_source)]
     pub(crate) events: Option<EventSource>,
 
@@ -295,7 +295,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, default_value = "127.0.0.1:7300", value_parser = units::socket_address)]
     pub(crate) listen: SocketAddr,
 
-    /// File with a key of at least 16 bytes. A run must have the same key.
+    /// File with a key of at least 16 bytes. `loadgen run` must be given the same key.
     #[arg(long)]
     pub(crate) key_file: Option<PathBuf>,
 
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_show_what_to_write() {
+    fn parse_errors_show_an_example_of_valid_input() {
         let refused = |line: &str| Cli::try_parse_from(line.split_whitespace()).unwrap_err().to_string();
         assert!(refused("loadgen run resp://h:1 --rate fast").contains("write 200k"));
         assert!(refused("loadgen run resp://h:1 --duration 30").contains("write 30s"));

@@ -10,7 +10,7 @@ pub(crate) struct FailIf {
     pub(crate) figure: Figure,
     /// Whether the run fails above the limit rather than below it.
     above: bool,
-    /// Whether the limit itself fails too.
+    /// Whether a value equal to the limit also fails the run.
     or_equal: bool,
     limit: f64,
     typed: String,

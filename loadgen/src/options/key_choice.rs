@@ -1,6 +1,6 @@
 //! The key distributions of `--key-choice`.
 
-/// The default of YCSB.
+/// The default zipfian skew, as in YCSB.
 const THETA: f64 = 0.99;
 /// Above this value, one key gets nearly all operations.
 const THETA_MAX: f64 = 5.0;

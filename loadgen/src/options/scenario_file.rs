@@ -85,7 +85,8 @@ impl Scenario {
     }
 }
 
-/// Gives each option the name of its flag, so that a run's value replaces the shared one however either is spelled.
+/// Normalizes each option name to the current flag name, so that a run's value overrides the shared value even if the
+/// two names are spelled differently.
 fn with_current_names(
     options: &BTreeMap<String, toml::Value>,
 ) -> Result<BTreeMap<String, &toml::Value>, String> {

@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// The maximum file size. It is well above the limit on the total size of all requests, so only a wrong file, such as
-/// `/dev/zero`, reaches it.
+/// The maximum file size. It is well above the limit on the total size of all requests, so only a file given by
+/// mistake, such as `/dev/zero`, reaches this limit.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The byte order mark of UTF-8.
@@ -63,7 +63,7 @@ pub(crate) fn normalize_text(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     Ok(text)
 }
 
-/// Returns the text of valid UTF-16 that begins with a byte order mark, without the mark.
+/// Decodes UTF-16 and removes its byte order mark. Returns `None` if the mark is missing or the text is invalid.
 pub(crate) fn decode_utf16(bytes: &[u8]) -> Option<String> {
     let (from_bytes, rest): (fn([u8; 2]) -> u16, _) = match bytes {
         [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),

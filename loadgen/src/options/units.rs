@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A week.
+/// The longest accepted duration, which is one week.
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The maximum rate, in requests per second.
 const RATE_MAX: u64 = 1_000_000_000;

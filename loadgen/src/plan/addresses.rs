@@ -17,8 +17,8 @@ pub(crate) fn connect(host: impl ToSocketAddrs, timeout: Duration) -> io::Result
     Err(last_error)
 }
 
-/// Returns the first address that accepts a connection, or the first of all if none does. Addresses of the same family as
-/// `preferred` come first. A single address is returned without connecting.
+/// Returns the first address that accepts a connection, or simply the first address if none accepts. Addresses of the
+/// same family as `preferred` come first. A single address is returned without connecting.
 pub(super) fn resolve(
     host: impl ToSocketAddrs,
     preferred: Option<IpAddr>,
@@ -48,7 +48,7 @@ mod tests {
     fn an_address_that_refuses_is_skipped() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let open = listener.local_addr().unwrap();
-        // A connection's local port is reserved for it, and has no listener.
+        // Use a connection's local port as the closed port, because that port is reserved and has no listener.
         let client = TcpStream::connect(open).unwrap();
         let closed = client.local_addr().unwrap();
         assert_eq!(resolve(&[closed, open][..], None, TIMEOUT).unwrap(), open);

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_announce_names_are_looked_up() {
+    fn node_host_names_are_resolved() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let node = listener.local_addr().unwrap();
         let reply = format!("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$9\r\nlocalhost\r\n:{}\r\n", node.port());

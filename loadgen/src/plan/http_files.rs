@@ -28,8 +28,9 @@ fn body_lines(bytes: Vec<u8>) -> Result<Vec<Vec<u8>>, String> {
 
 /// Returns a file as one body. Line ends are kept, because multipart bodies depend on them.
 ///
-/// Most servers reject text with a byte order mark, which editors add unasked. The mark of UTF-8 is removed. UTF-16 is refused
-/// rather than converted, because the text may declare its own encoding, as XML does.
+/// Most servers reject text with a byte order mark, which some editors add automatically. A UTF-8 byte order mark is
+/// therefore removed. UTF-16 is refused rather than converted, because the text may declare its own encoding, as XML
+/// does.
 fn whole_body(mut bytes: Vec<u8>, content_type: &str) -> Result<Vec<u8>, String> {
     let content_type = content_type.to_ascii_lowercase();
     if content_type.contains("utf-16") || content_type.contains("application/octet-stream") {

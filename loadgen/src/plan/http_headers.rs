@@ -67,7 +67,7 @@ impl Header {
         let mut head = HeadWriter::request(&mut scratch, Method::Get, "/").expect("GET / is valid");
         let bare_value = value.unwrap_or_default().trim_start_matches([' ', '\t']);
         match head.field(&name.replace(KEY, "k"), bare_value) {
-            // The request checks a framing header against its body.
+            // Framing headers are accepted here, because they are checked against the body when the request is built.
             Ok(()) | Err(Unsayable::Framing) if !bare_value.contains(['\r', '\n']) => {
                 Ok(Self { name: name.to_owned(), value: value.map(str::to_owned) })
             }

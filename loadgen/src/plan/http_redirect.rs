@@ -6,7 +6,8 @@ use super::http_url::{Site, authority};
 use std::fmt::Write as _;
 use url::{Position, Url};
 
-/// Stands for the previous request's `Host` header in the base URL, because that header need not be a valid host.
+/// A placeholder for the host in the base URL. The previous request's `Host` header cannot be used, because it need not
+/// be a valid host name.
 const SAME_HOST: &str = "same.invalid";
 
 /// The headers that are dropped together with the body.
@@ -59,7 +60,7 @@ pub(super) fn next_request(
     Ok([head.as_bytes(), b"\r\n", body].concat())
 }
 
-/// Percent-encodes each byte above 0x7f, so that a `Location` in any character set leads back to the same bytes.
+/// Percent-encodes each byte above 0x7f, so that a `Location` in any character set is requested with the same bytes.
 fn encode_non_ascii(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for byte in bytes {

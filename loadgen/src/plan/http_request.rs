@@ -1,5 +1,5 @@
-//! The requests sent to an HTTP server, and the expectations for their responses. A request consists of a head, one per
-//! URL, and a framed body. Both are templates that are built before the run.
+//! The requests sent to an HTTP server, and the expectations for their responses. A request consists of a head and a
+//! framed body, and each URL has its own head. Heads and bodies are templates that are built before the run.
 
 use super::http_headers::Headers;
 use super::http_redirect::next_request;
@@ -118,7 +118,8 @@ impl HttpRequest {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Returns the other heads and bodies and the weights, which distinguish loads that have the same first request.
+    /// Returns the URL weights and every head and body except the first. These bytes distinguish loads that have the
+    /// same first request.
     pub(crate) fn variants(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let others = self.heads.iter().skip(1).chain(self.bodies.iter().skip(1));
@@ -141,7 +142,7 @@ fn check_method(method: Method<'_>) -> Result<(), String> {
 /// Returns the part of a request that follows the user's headers: `Content-Length` unless the user has given a framing
 /// header, the empty line, and the body.
 fn frame_body(body: Option<&[u8]>, options: &HttpOptions, key_size: usize) -> Result<Template, String> {
-    // Servers such as IIS answer these methods with 411 if they have no length.
+    // Servers such as IIS answer these methods with 411 if the request has no `Content-Length`.
     let needs_length = body.is_some() || matches!(&*options.method, "POST" | "PUT" | "PATCH");
     let body = body.unwrap_or_default();
     let template = if is_binary(body) { Template::literal } else { Template::new };
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_its_template_with_the_key() {
+    fn key_is_substituted_into_the_request_template() {
         let request = HttpRequest::new(&options(), 5).unwrap();
         let expected =
             "POST /a/k0000?b=k0000 HTTP/1.1\r\nHost: h:1\r\nX-Y: z\r\nContent-Length: 7\r\n\r\n<k0000>";
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_come_in_turn_and_urls_by_weight() {
+    fn bodies_are_chosen_round_robin_and_urls_by_weight() {
         let paths = vec![(3, "/often".to_owned()), (1, "/seldom".to_owned()), (0, "/never".to_owned())];
         let bodies = vec![b"one".to_vec(), b"two".to_vec()];
         let request = HttpRequest::new(&HttpOptions { paths, bodies, ..options() }, 5).unwrap();

@@ -52,7 +52,7 @@ pub(super) fn http_request(
                 ..typed
             }
         }
-        // Starts an echo wave over a network of units; the response is its tree.
+        // Starts an echo wave over a network of units; the response is the tree that the wave builds.
         Scheme::Waves => HttpOptions {
             method: "GET".to_owned(),
             paths: only("/echo".to_owned()),

@@ -1,7 +1,7 @@
 //! Encodes URLs as browsers do (the WHATWG URL Standard), and decides whether a URL belongs to the server under test.
 //!
-//! Requests only ever go to the target's addresses. A server has several names, though: with `-H 'Host: shop.test'`, it writes
-//! that name in its redirects and sitemaps, and nginx adds the port at which it listens.
+//! Requests only ever go to the target's addresses. A server has several names, though: with `-H 'Host: shop.test'`,
+//! the server uses `shop.test` in its redirects and sitemaps, and nginx also adds its listening port.
 
 use super::template::KEY;
 use std::net::SocketAddr;
@@ -14,7 +14,8 @@ pub(crate) fn request_target(path: &str) -> Result<String, String> {
     if path.contains(|letter: char| letter.is_ascii_control()) {
         return Err(format!("{path:?} contains a control character: remove it or percent-encode it"));
     }
-    // The parser would encode the braces of a placeholder, so a word that is not in the path takes its place.
+    // The parser would encode the braces of a placeholder, so the placeholder is temporarily replaced by a word that
+    // does not occur in the path.
     let mut marker = "KEY".to_owned();
     while path.contains(&marker) {
         marker.push('_');
@@ -68,8 +69,9 @@ impl Site {
         authority(self.custom.as_ref().unwrap_or(&self.target))
     }
 
-    /// Returns the `Host` header with which to request `url`, or `None` if `url` is on another server. `current` is the header
-    /// of the request that led to `url`; it can differ from the user's text by a `{key}` or by an earlier redirect.
+    /// Returns the `Host` header with which to request `url`, or `None` if `url` is on another server. `current` is the
+    /// header of the request that led to `url`. That header can differ from the user's text if a `{key}` was
+    /// substituted or an earlier redirect changed the host.
     pub(super) fn host_for<'a>(&self, url: &'a Url, current: &'a str) -> Option<&'a str> {
         if url.scheme() != "http" {
             return None;
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_is_known_by_its_target_its_address_and_its_host_header() {
+    fn site_matches_urls_by_target_address_or_host_header() {
         let check = |host_header: Option<&str>, url: &str, expected: Option<&str>| {
             let site = Site::new("localhost:81", ([127, 0, 0, 1], 81).into(), host_header).unwrap();
             assert_eq!(site.host_for(&Url::parse(url).unwrap(), site.first_host()), expected, "{url}");

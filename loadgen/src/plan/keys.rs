@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn zipfian_keys_come_in_proportion_to_their_rank() {
+    fn zipfian_key_frequencies_match_the_distribution() {
         for theta in [0.5, 0.99, 1.0, 1.2, 2.0] {
             let keys = 1000;
             let mut counts = counts(KeyChoice::Zipfian { theta }, keys);
@@ -216,7 +216,7 @@ mod tests {
         let mut counts = [0; 100];
         (0..10_000).for_each(|_| counts[keys.draw(OperationKind::Get, &mut rng) as usize] += 1);
         let most_read = (0..100).max_by_key(|key| counts[*key]);
-        assert_eq!(most_read, Some(49), "250 sequential writes to 100 keys end at key 49");
+        assert_eq!(most_read, Some(49), "250 sequential writes to 100 keys should end at key 49");
         assert!(counts[49] > counts[48] && counts[48] > counts[40]);
     }
 

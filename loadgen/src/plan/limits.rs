@@ -6,7 +6,7 @@ use crate::options::{Arrival, RunArgs};
 use reactor::ExitError;
 use std::time::Duration;
 
-/// This is above the default file descriptor limit of any machine.
+/// The maximum number of connections. It is above the default file descriptor limit of any machine.
 const CONNECTIONS_MAX: u64 = 10_000_000;
 const PIPELINE_MAX: u64 = 65_536;
 /// The maximum number of bytes in flight on a connection: half of the runtime's limit on buffered output.

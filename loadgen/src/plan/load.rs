@@ -38,7 +38,7 @@ pub(crate) struct Load {
     pub(crate) mix: OperationMix,
     /// For a cluster, the index in `targets` of each slot's owner.
     pub(crate) slot_owners: Option<Arc<[u16]>>,
-    /// The addresses of cluster nodes that announce names.
+    /// The addresses of cluster nodes that announce host names.
     pub(crate) node_names: Arc<BTreeMap<String, IpAddr>>,
     pub(crate) seed: u64,
     /// In a closed loop, the pause between a response and the next request on the same connection.

@@ -5,7 +5,7 @@
 //! omission. In a closed loop, a request is due whenever a connection is free.
 //!
 //! Arrivals at a fixed rate are either evenly spaced or a Poisson process, which models many independent users. The
-//! Poisson processes of all cores add up to one with the total rate.
+//! Poisson processes of all cores add up to a single Poisson process with the total rate.
 
 use super::load::Load;
 use crate::options::{Arrival, Rate};
@@ -111,7 +111,7 @@ impl Poisson {
         due
     }
 
-    /// Counts the untaken requests by generating them, at about 20 ns each. There are many only if the server has
+    /// Counts the untaken requests by generating them, at about 20 ns each. The count is large only if the server has
     /// fallen far behind.
     fn untaken(&self, from: Instant, until: Instant) -> u64 {
         let mut ahead = self.clone();
@@ -163,7 +163,7 @@ impl Constant {
 
     /// Returns how many requests of this core are due before `then`.
     fn before(&self, then: Instant) -> u64 {
-        // The i-th request of all is due at floor(i * 10^12 / milli); it is before `then` when i is under
+        // Across all cores, request i is due at floor(i * 10^12 / milli). That is before `then` if i is less than
         // ceil(span * milli / 10^12).
         let span = u128::from(then.nanos_since(self.start));
         let all = (span * u128::from(self.milli)).div_ceil(MILLI_NANOS) as u64;
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn untaken_requests_are_those_that_can_be_taken() {
+    fn untaken_count_matches_the_number_of_due_requests() {
         for milli in [1_000, 333_333, 7_777_777] {
             for core in 0..2 {
                 let mut pacing = Pacing::new(rate(milli), core, 2, at(50));
@@ -260,7 +260,7 @@ mod tests {
         let deviation = (gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>() / gaps.len() as f64).sqrt();
         assert!(
             (deviation / mean - 1.0).abs() < 0.02,
-            "the standard deviation of exponential gaps equals their mean"
+            "the standard deviation of exponential gaps should equal their mean"
         );
         assert_eq!(
             due_times(&mut poisson(), 7 + second),

@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an idle worker on a dedicated core spins. It exceeds the interval between requests at any rate at which
-/// wake-up latency matters.
+/// How long an idle worker on a dedicated core spins. Whenever the request rate is high enough for wake-up latency to
+/// matter, the next request is due within this time.
 const SPIN: Duration = Duration::from_millis(1);
 /// The duration of a run for which neither a duration nor a number of requests is given.
 const DURATION: Duration = Duration::from_secs(10);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scheme_is_written_once() {
+    fn repeated_scheme_in_a_target_list_is_refused() {
         for line in ["resp://127.0.0.1:1,resp://127.0.0.1:2", "http://127.0.0.1:1,http://127.0.0.1:2/a"] {
             let error = RunPlan::from_command_line(line).unwrap_err();
             assert!(error.status == 2 && error.sentence.contains("write the scheme only once"), "{error}");

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stage_begins_when_all_have_finished_the_one_before() {
+    fn stage_begins_when_all_cores_have_finished_the_previous_stage() {
         let mut barrier = StageBarrier::new(2, true);
         assert_eq!(barrier.core_finished(5), None);
         assert_eq!(barrier.core_finished(0), Some(Stage::Preloading));

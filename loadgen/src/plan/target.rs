@@ -132,7 +132,7 @@ fn with_port(host: &str, default: Option<u16>) -> Option<String> {
     }
 }
 
-/// Converts an international host name to Punycode, which is the form that resolvers know.
+/// Converts an international host name to Punycode, which is the form that DNS resolvers expect.
 fn to_ascii(address: String) -> String {
     let converted = || {
         let (name, port) = address.rsplit_once(':').filter(|_| !address.is_ascii())?;
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_parsed_as_people_type_them() {
+    fn common_target_spellings_are_parsed() {
         let check = |text: &str, address: &str, path: &str| {
             let target = Target::parse(text).unwrap();
             assert_eq!((&target.addresses[0][..], target.path), (address, path), "{text}");

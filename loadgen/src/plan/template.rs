@@ -1,7 +1,7 @@
 //! Byte templates with placeholders for the key. All keys have the same length, so the output length is known in
 //! advance.
 
-/// Stands for the key in a path, a header or a body.
+/// The placeholder for the key in a path, a header or a body.
 pub(super) const KEY: &str = "{key}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

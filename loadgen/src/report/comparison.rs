@@ -14,8 +14,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 const STATUS_SLOWER: u8 = 8;
-/// If B's fraction of failed requests exceeds A's by more than this, B counts as slower regardless of its latencies,
-/// because the two sides then measured different work.
+/// The largest tolerated increase in the fraction of failed requests from A to B. With a larger increase, the two sides
+/// measured different work, so B counts as slower regardless of its latencies.
 const FAILED_MORE: f64 = 0.01;
 const EQUAL_FIELDS: [&str; 6] = ["cpu", "cpus", "kernel", "mitigations", "limits", "governor"];
 
@@ -25,7 +25,8 @@ struct Side {
     seconds: Vec<Vec<Histogram<u64>>>,
 }
 
-/// Prints how the second result differs from the first. Returns the exit status: 0 unless it is slower.
+/// Prints how the second result differs from the first. Returns the exit status, which is 0 unless the second result is
+/// slower.
 pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
     let (a, b) = (open(&args.a)?, open(&args.b)?);
     let (first, others) = (&a.runs[0], || a.runs.iter().chain(&b.runs).skip(1));
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_side_is_a_folder_or_several() {
+    fn side_can_name_one_or_several_run_directories() {
         let root = std::env::temp_dir().join(format!("loadgen-sides-{}", std::process::id()));
         for name in ["one", "all/02", "all/01", "all/other"] {
             std::fs::create_dir_all(root.join(name)).unwrap();

@@ -12,8 +12,8 @@ use std::time::Duration;
 const INTERVALS_MAX: usize = 100_000;
 /// Logs are in nanoseconds, as HdrHistogram's own tools expect.
 const NANOS: u64 = 1_000;
-/// The maximum (five minutes) and precision of a log. It has one more digit than our histograms, so that each value is
-/// read back into the same bucket.
+/// The maximum (five minutes) and precision of a log. A log has one more significant digit than our histograms, so that
+/// each value is read back into the same bucket.
 const LOG_BOUNDS: (u64, u8) = (300_000_000 * NANOS, 4);
 /// The end of the first line in logs from earlier versions, which are in microseconds.
 const RELEASED_UNIT: &[u8] = b"in microseconds";
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn percentile_text_is_what_plotters_read() {
+    fn hgrm_output_matches_the_plotter_format() {
         let mut values = histogram();
         for micros in [1000, 2000, 3000, 4000] {
             values.record(micros).unwrap();

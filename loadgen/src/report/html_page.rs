@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_of_results_becomes_one_page_without_a_network() {
+    fn result_directory_becomes_a_self_contained_page() {
         let folder = std::env::temp_dir().join(format!("loadgen-html-{}", std::process::id()));
         let mut report = sample_report();
         report.plan.args.arguments = vec!["<b>".to_owned()];

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 pub(crate) const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
-/// The bar and a line beside it fit the 80 columns of a terminal, with one left for the cursor.
+/// The bar and its message fit in an 80-column terminal, with one column left for the cursor.
 const BAR_STYLE: &str = "{bar:10} {wide_msg}";
 const COLUMNS_BESIDE_BAR: usize = 68;
 
@@ -48,7 +48,7 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    /// Returns `None` if a core has not reported its metrics. The stage is that of the slowest core.
+    /// Returns `None` if a core has not reported its metrics. The snapshot has the stage of the slowest core.
     fn new(cores: &[Metrics]) -> Option<Self> {
         if cores.is_empty() || cores.iter().any(|core| core.entries().is_empty()) {
             return None;
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_is_shown_once_and_for_all_cores() {
+    fn each_second_is_shown_once_with_the_totals_of_all_cores() {
         let mut progress = Progress::new(&sample_plan());
         // Remove the bar, which exists if the tests run in a terminal.
         progress.bar = None;
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_bar_times_are_whole_or_left_out() {
+    fn times_that_do_not_fit_beside_the_bar_are_omitted() {
         let times = ["12.3 ms", "45.6 ms", "78.9 ms"].map(str::to_owned);
         let times: Vec<_> = ["p50", "p99", "max"].into_iter().zip(times).collect();
         let check = |line: &str, expected: &str| assert_eq!(with_times(line.to_owned(), &times), expected);

@@ -9,13 +9,14 @@ use crate::options::format_micros;
 use crate::plan::Load;
 use hdrhistogram::Histogram;
 
-/// The name and quantile of each checked percentile, and the error in µs that is always tolerated. The tolerance covers
-/// the wake-up latency for the median, and the timer precision and the length of an event loop turn for the tail.
+/// The name and quantile of each checked percentile, and the error in µs that is always tolerated. For the median, the
+/// tolerance covers the wake-up latency. For the tail, it covers the timer precision and the length of an event loop
+/// turn.
 const FIGURES: [(&str, f64, u64); 3] = [("p50", 0.5, 200), ("p90", 0.9, 500), ("p99", 0.99, 1_000)];
 /// An error above that tolerance is still accepted up to this fraction of the percentile.
 const CHANGE_MAX: f64 = 0.10;
-/// A percentile is checked only if at least this many requests lie above it. With fewer it is too noisy, and a single
-/// late request would invalidate the run.
+/// A percentile is checked only if at least this many requests lie above it. With fewer requests the percentile is too
+/// noisy, and a single late request would invalidate the run.
 const SLOWER_MIN: f64 = 5.0;
 /// The maximum utilization of a worker at a fixed rate. It applies only if the read delay is unknown or requests were
 /// not sent, because the worker may then be the bottleneck.
@@ -30,7 +31,7 @@ const STALLED_MAX: f64 = 0.01;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InvalidReason {
-    /// The measured times are too high. An objective that they meet is still met.
+    /// The measured times are too high. If they meet a latency objective anyway, the true times meet it too.
     Delayed,
     /// A worker was so busy that it may not have offered the requested load.
     Overloaded,
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn own_delays_are_a_reason_when_they_change_a_figure() {
+    fn generator_delays_invalidate_a_run_if_they_change_a_figure() {
         check(|_| {}, "");
         check(|run| run.times = times(250, 200, 0), "");
         let late = "generator-limited: requests were sent or replies read late, so ";
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_is_a_reason_when_it_changes_a_figure() {
+    fn stall_invalidates_a_run_if_it_changes_a_figure() {
         check(|run| run.stats.stalled = Duration::from_secs(1), "");
         check(
             |run| {
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn each_other_rule_applies_at_its_limit() {
+    fn busy_unsent_and_incomplete_runs_are_invalid_beyond_their_thresholds() {
         let busy = |run: &mut Run, read_delay| (run.busy, run.times) = (Some(0.86), times(90, read_delay, 0));
         check(|run| busy(run, 1), "");
         check(|run| busy(run, 0), "generator-limited: a worker was 86 % busy");

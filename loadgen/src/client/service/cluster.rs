@@ -77,7 +77,7 @@ impl Client {
         }
     }
 
-    /// Fails with a timeout the requests that have been waiting for a connection since before `then`.
+    /// Times out the requests that have been waiting for a connection since before `then`.
     pub(super) fn expire_queued(&mut self, then: Instant, now: Instant) {
         let mut expired = self.routing.as_mut().map(|routing| routing.expire(then)).unwrap_or_default();
         self.resend_queue.retain(|request| {

@@ -75,7 +75,7 @@ fn serve(cluster: Rc<RefCell<ClusterState>>, node: usize) -> impl FnMut(sim::Cli
     }
 }
 
-/// Runs against three nodes. The client knows two of them, and assumes that the first owns all slots.
+/// Runs against three nodes. The client knows only two of the nodes, and assumes that the first node owns all slots.
 fn run(load: Load, owners: Vec<usize>, moving: BTreeMap<u16, usize>) -> (Statistics, u64) {
     let load = Load {
         targets: vec![address(0), address(1)],

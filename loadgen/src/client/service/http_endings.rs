@@ -1,9 +1,9 @@
 //! Handles HTTP redirects and graceful closes.
 //!
-//! A server may close a connection after a response that announces the close, to mark the end of a body, or after an
-//! idle timeout. None of these is an error, and unanswered requests are resent. As in a browser, the connection is
-//! reopened only when a request is due, because an idle connection could block a server that serves one connection at a
-//! time.
+//! A server may close a connection in three cases: a response has announced the close, the close marks the end of a
+//! body, or the connection has been idle for too long. None of these is an error, and unanswered requests are resent.
+//! As in a browser, the connection is reopened only when a request is due, because an idle connection could block a
+//! server that serves one connection at a time.
 
 use super::Client;
 use crate::client::message::Message;
@@ -12,14 +12,15 @@ use crate::measurement::ErrorKind;
 use crate::plan::{NextRequest, Protocol, Stage, write_key};
 use machine::{Context, Instant};
 
-/// The maximum number of due requests that connections are opened for at once. It equals the limit on dials in flight.
+/// The maximum number of connections that are reopened at once for due requests. It equals the limit on dials in
+/// flight.
 const DUE_MAX: usize = 128;
 /// The maximum number of redirects that one request follows, as in browsers.
 const REDIRECTS_MAX: u8 = 20;
 
 impl Client {
-    /// Handles the last response of a connection, or a redirect that is followed. Returns whether the connection has
-    /// ended.
+    /// Handles a response that is the last on its connection, or that is a redirect to follow. Returns whether the
+    /// connection has ended.
     #[cold]
     pub(super) fn on_http_response(
         &mut self,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
 
-/// Runs against a server that closes each connection after `each` responses, the last of which has the head `last`.
+/// Runs against a server that closes each connection after `each` responses. The final response has the head `last`.
 /// Later requests on that connection are not answered. Returns the statistics and the number of connections made.
 fn run(options: &str, each: usize, last: &'static str) -> (Statistics, u64) {
     let load = RunPlan::from_command_line(&format!("http://10.9.0.1:80/x --seed 1 {options}")).unwrap().load;
@@ -46,7 +46,7 @@ fn run(options: &str, each: usize, last: &'static str) -> (Statistics, u64) {
     });
     assert!(simulation.run_within(Duration::from_secs(60), |simulation| simulation.drained(NODE)));
     let client = simulation.shard(NODE, CoreId(0));
-    assert!(client.redirected.is_empty(), "all requests have ended");
+    assert!(client.redirected.is_empty(), "redirect state was left after all requests ended");
     let result = client.result.clone();
     let connections = result.latencies.connect.len();
     (result, connections)

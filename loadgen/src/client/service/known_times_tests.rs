@@ -10,7 +10,8 @@ use sim::{Say, Setup, Simulation};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_millis(100);
-/// Each delay in milliseconds, and how many of every hundred requests get it. The hundredth request is never answered.
+/// Each delay in milliseconds, and the percentage of requests that get this delay. The hundredth request is never
+/// answered.
 const DELAYS_MS: [(u64, usize); 3] = [(10, 80), (20, 13), (40, 6)];
 
 /// Checks that the percentiles measured at this rate are within 2 % of the true ones.
@@ -56,7 +57,7 @@ fn check(rate: u64, connections: u32, seconds: u64) {
 }
 
 #[test]
-fn percentiles_are_right_at_any_rate() {
+fn percentiles_are_accurate_at_any_rate() {
     check(10, 10, 60);
     check(1_000, 100, 10);
     check(50_000, 2_000, 1);

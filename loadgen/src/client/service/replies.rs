@@ -91,11 +91,11 @@ impl Client {
         self.result.record_failure(kind, times, request.measured);
     }
 
-    /// Counts the errors of a lost connection, and reopens it if it had been open.
+    /// Counts the errors of a lost connection. If the connection had been established, it is reopened.
     ///
     /// The first request in flight fails with `kind`, and the others count as lost (or as timeouts, after a timeout).
-    /// If no request was in flight, the connection itself counts as one error. The exception is a failed dial at a
-    /// fixed rate, because the requests that it could not send are already counted.
+    /// If no request was in flight, the connection itself counts as one error. A failed dial in a fixed-rate run is not
+    /// counted, because the requests that could not be sent are counted instead.
     pub(super) fn on_connection_lost(&mut self, index: u32, kind: ErrorKind, now: Instant) {
         let stage = self.stage;
         let reads_back = stage == Stage::ReadingBack;

@@ -10,7 +10,8 @@ use crate::options::OperationKind;
 use crate::plan::{NextRequest, Operation, Stage, value_size, write_key, write_value};
 use machine::{ConnId, Context, Instant};
 
-/// The maximum number of requests sent per event. The rest are sent in the next turn, after pending replies are read.
+/// The maximum number of requests sent per event. The rest are sent in the next event loop turn, after pending replies
+/// are read.
 const BURST_MAX: usize = 1024;
 /// The maximum number of value bytes in flight during preloading.
 const PRELOAD_BYTES: usize = 8 << 20;

@@ -1,5 +1,5 @@
-//! Moves one core through the stages of a run. Events end with a call to [`Client::advance`], which does the work that
-//! the current stage allows.
+//! Moves one core through the stages of a run. Event handlers end with a call to [`Client::advance`], which does the
+//! work that the current stage allows.
 
 use super::{Client, END_TIMER, PACING_TIMER, RAMP_TIMER, TICK_TIMER};
 use crate::client::dialler::{NextDial, dial};
@@ -10,14 +10,14 @@ use crate::plan::{MeasurementWindow, Pacing, Stage};
 use machine::{Context, CoreId, Instant};
 use std::time::Duration;
 
-/// Each connection is checked for timeouts once in this many ticks. Every tick checks a share of the connections,
-/// because replacing fifty at once would delay other requests by milliseconds.
+/// The number of ticks between two timeout checks of a connection. Each tick checks only a share of the connections,
+/// because replacing fifty timed-out connections at once would delay other requests by milliseconds.
 const OVERDUE_TICKS: u64 = 100;
-/// A stage is announced this long before it begins, so that every core receives the message in time.
+/// The delay between announcing a stage and beginning it, so that every core receives the message in time.
 const START_AHEAD: Duration = Duration::from_millis(10);
 /// The number of requests that preloading keeps in flight, across all connections of a core.
 const PRELOAD_IN_FLIGHT: usize = 64;
-/// The time limit for reading back. A killed node has usually restarted by then.
+/// The time limit for reading the keys back after the run. A killed node has usually restarted by then.
 const READ_BACK_MAX: Duration = Duration::from_secs(30);
 
 impl Client {

@@ -31,7 +31,7 @@ struct Server {
     delay: Duration,
     /// The index of a connection on which only the ping is answered.
     silent: Option<usize>,
-    /// Computes a wrong reply to a read.
+    /// If set, this function computes an incorrect reply to each GET.
     wrong_value: Option<WrongValue>,
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     received: Vec<(OperationKind, Vec<u8>)>,
@@ -179,7 +179,7 @@ fn a_fixed_rate_sends_each_request_when_it_is_due() {
 /// The server stalls for 200 ms of every 2 s, so one request in ten is due during a stall. A generator with coordinated
 /// omission would see only one slow request in two hundred.
 #[test]
-fn a_stall_of_the_server_counts_for_every_request_that_was_due_in_it() {
+fn server_stall_adds_to_the_response_time_of_every_request_due_during_it() {
     let load = Load { rate: per_second(1_000), duration: Some(seconds(20)), ..load() };
     let stalls = Some((seconds(2), Duration::from_millis(200)));
     let (result, _) = run(load, Server { stalls, ..Server::default() });
@@ -190,9 +190,12 @@ fn a_stall_of_the_server_counts_for_every_request_that_was_due_in_it() {
     assert!((170_000..190_000).contains(&response(0.99)), "{}", response(0.99));
     assert!((195_000..210_000).contains(&response(1.0)), "{}", response(1.0));
     let service = result.latencies.service.value_at_quantile(0.99);
-    assert!(service < 1_000, "only the ten that were in flight were served slowly: {service}");
+    assert!(
+        service < 1_000,
+        "only the ten requests in flight should have had a long service time: {service}"
+    );
     let late = result.latencies.response.max() - result.latencies.undelayed.max();
-    assert!(late <= TIMER_LATE_US, "the delay was the server's, not ours: {late}");
+    assert!(late <= TIMER_LATE_US, "the server's delay was attributed to the generator: {late}");
 }
 
 #[test]
@@ -204,7 +207,7 @@ fn requests_unsent_at_the_end_are_counted() {
     assert_eq!(answered + unsent, 2_000);
     assert!(
         (900..1_010).contains(&answered),
-        "ten connections at 20 ms give 500 requests per second: {answered}"
+        "ten connections at 20 ms should give 500 requests per second: {answered}"
     );
 }
 
@@ -279,7 +282,7 @@ fn a_connection_that_is_not_answered_is_closed_counted_and_replaced() {
 }
 
 #[test]
-fn the_end_does_not_wait_for_a_server_that_never_answers() {
+fn run_ends_even_if_the_server_never_answers() {
     let load = Load { preload: false, duration: Some(seconds(1)), connections: 1, ..load() };
     let mut test = Test::new(load, 1, Server { silent: Some(0), ..Server::default() }, Faults::none());
     test.until(|simulation| simulation.drained(NODE));
@@ -358,7 +361,7 @@ fn a_shutdown_ends_a_run_early_and_keeps_its_measurements() {
 }
 
 #[test]
-fn rough_networks_cause_no_errors() {
+fn rough_network_conditions_cause_no_errors() {
     let value_sizes = ValueSizes::Range(1_000, 5_000);
     let load = Load { pipeline: 4, value_sizes, duration: Some(seconds(2)), ..load() };
     let (result, _) = Test::new(load, 2, Server::default(), Faults::rough()).result();

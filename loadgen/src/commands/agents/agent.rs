@@ -127,8 +127,8 @@ fn serve_run(mut stream: TcpStream, key: Option<&Key>, args: &AgentArgs) -> Resu
     send(&mut stream, &message)
 }
 
-/// Stops the load when the coordinator disconnects. The coordinator sends nothing after `Start`, so the thread only
-/// waits for the connection to close.
+/// Stops the load when the coordinator disconnects. The coordinator sends nothing after `Start`, so the spawned thread
+/// only waits for the connection to close.
 fn end_with_coordinator(connection: &TcpStream) -> io::Result<()> {
     let mut connection = connection.try_clone()?;
     connection.set_read_timeout(None)?;

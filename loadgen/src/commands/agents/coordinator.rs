@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agents_get_options_that_earlier_versions_know() {
+    fn forwarded_options_are_compatible_with_older_agents() {
         let line = "t -c 5 --agents a:1 --no-preload --no-rx-timestamps --strict --json --fail-if errors>0 --out=d --cores 1";
         let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
         assert_eq!(arguments_for_agents(&arguments).unwrap().join(" "), "t -c 5 --no-load --no-stamps");

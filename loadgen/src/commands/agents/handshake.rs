@@ -1,5 +1,5 @@
-//! The handshake between a coordinator and an agent. If a key is configured, both sides prove that they have it before
-//! anything else is read. The connection is not encrypted.
+//! The handshake between a coordinator and an agent. If a key is configured, both sides prove that they have the key
+//! before anything else is read. The connection is not encrypted.
 
 use super::messages::REPLY_TIMEOUT;
 use crate::options::text_file::{decode_text, read_bytes};
@@ -21,8 +21,8 @@ pub(super) fn read_key(file: &Path) -> Result<Key, ExitError> {
     Key::new(&bytes).ok_or_else(|| wrong(format!("the key must have at least {KEY_MIN} bytes")))
 }
 
-/// Performs the handshake. A peer that rejects it closes the connection without a reply, so the error suggests the
-/// likely cause.
+/// Performs the handshake. A peer that rejects the handshake closes the connection without giving a reason, so the
+/// error message can only suggest the likely cause.
 pub(super) fn handshake(stream: &mut TcpStream, own_end: End, key: Option<&Key>) -> io::Result<()> {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof, WouldBlock};
     let likely = match key {
@@ -78,7 +78,8 @@ fn exchange(stream: &mut TcpStream, own_end: End, key: Option<&Key>) -> io::Resu
     }
 }
 
-/// Rewords a handshake refusal, which is written for cluster nodes, for agents.
+/// Returns the error message for a refused handshake. The default messages refer to cluster nodes, so they are reworded
+/// for agents.
 fn describe(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Stranger => "the peer did not send a loadgen handshake".to_owned(),

@@ -1,4 +1,4 @@
-//! The messages between a coordinator and an agent, sent as length-prefixed JSON. The serialized names are those of
+//! The messages between a coordinator and an agent, sent as length-prefixed JSON. The serialized names must match
 //! protocol version 1.
 
 use crate::measurement::Statistics;
@@ -8,11 +8,11 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// The timeout for the handshake, and for replies that need no work.
+/// The timeout for the handshake, and for replies that the peer can send immediately.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for connecting and preloading every key.
 pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(900);
-/// Large enough for a four-hour timeline with one histogram per second.
+/// The maximum message size. It is large enough for a four-hour timeline with one histogram per second.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub(super) enum ToAgent {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromAgent {
-    /// The agent accepts the run and has this many cores.
+    /// The agent accepts the run. The value is its number of cores.
     Ready(u16),
     #[serde(rename = "No")]
     Failed(String),

@@ -36,7 +36,7 @@ impl RunProcess {
         Ok(Self { child, socket: Arc::new(ours) })
     }
 
-    /// Ends the run early, and kills the process when it does not end in time.
+    /// Ends the run early, and kills the process if it does not exit in time.
     pub(super) fn stop(&mut self) -> io::Result<()> {
         self.socket.shutdown(Shutdown::Write)?;
         self.socket.set_read_timeout(Some(STOP_TIMEOUT))?;
@@ -56,8 +56,8 @@ pub(super) fn wait_for_end(mut socket: &UnixStream) -> io::Result<()> {
     io::copy(&mut socket, &mut io::sink()).map(drop)
 }
 
-/// Called in the child to make it exit when the agent stops it or dies. If `has_begun` is set, the run first gets time
-/// to send its result.
+/// Makes the child process exit when the agent stops the run or dies. This is called in the child. If `has_begun` is
+/// set, the run first gets time to send its result.
 pub(super) fn end_with_agent(has_begun: Arc<AtomicBool>) -> io::Result<()> {
     let mut socket = io::stdout().as_fd().try_clone_to_owned().map(UnixStream::from)?;
     std::thread::spawn(move || {

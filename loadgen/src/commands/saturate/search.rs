@@ -3,7 +3,7 @@
 //! random.
 
 const TRIALS_MAX: usize = 64;
-/// The bisection ends when the ratio between the failed and the successful rate is at most this.
+/// The bisection ends when the lowest failed rate is within this factor of the highest successful rate.
 const PRECISION: f64 = 1.03;
 /// The number of successful trials needed to confirm a rate.
 const CONFIRMATIONS: usize = 5;
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_that_succeeds_only_sometimes_is_not_the_answer() {
+    fn rate_that_succeeds_only_intermittently_is_rejected() {
         let limit = 10_000.0;
         // Near the limit every third trial fails.
         let (found, _) = search(1_000.0, |rate, trial| match rate {

@@ -5,11 +5,11 @@
 //! percentiles estimates the error.
 //!
 //! Runs vary more than the seconds within a run do, for example because of memory layout or temperature. If a side has
-//! several runs, its error is therefore at least the standard error of their percentiles.
+//! several runs, its error is therefore at least the standard error of the percentiles of those runs.
 //!
 //! With few seconds, the bootstrap underestimates the spread. The interval is therefore widened with Student's t
-//! quantile for the degrees of freedom that the blocks leave. A test on generated pairs checks that the false alarm
-//! rate matches the confidence level.
+//! quantile for the degrees of freedom given by the number of blocks. A test on generated pairs checks that the false
+//! alarm rate matches the confidence level.
 
 use hdrhistogram::Histogram;
 use machine::Rng;
@@ -19,7 +19,7 @@ pub(super) const SECONDS_MIN: usize = 8;
 pub(super) const RESAMPLES: usize = 1_000;
 /// The joint confidence level of all intervals.
 const CONFIDENCE: f64 = 0.95;
-/// The quantiles that are compared. A typical run has too few requests per second for higher ones.
+/// The quantiles that are compared. A typical run has too few requests per second for higher quantiles.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
 /// One row per second of a run, with the count of each value of the [`Scale`].
@@ -80,7 +80,8 @@ impl Seconds {
         sum
     }
 
-    /// Draws as many seconds as there are, in random blocks that wrap around the end, and stores their total in `sum`.
+    /// Draws a resample with the same number of seconds as the original, and stores its total counts in `sum`. The
+    /// seconds are drawn in random blocks that wrap around at the end.
     fn resample(&self, block: usize, rng: &mut Rng, sum: &mut [u64]) {
         sum.fill(0);
         let count = self.rows.len();
@@ -123,8 +124,8 @@ impl Side {
         }
     }
 
-    /// Returns the variance of a percentile's logarithm, given its bootstrap variance `resampled`, and this side's term
-    /// in the denominator of the Welch-Satterthwaite degrees of freedom.
+    /// Returns two values: the variance of a percentile's logarithm, and this side's term in the denominator of the
+    /// Welch-Satterthwaite degrees of freedom. `resampled` is the bootstrap variance of that logarithm.
     fn error(&self, scale: &Scale, quantile: f64, resampled: f64) -> (f64, f64) {
         let blocks = self.seconds.rows.len() as f64 / self.seconds.block_size() as f64;
         // Correct the bias of the bootstrap variance, which is too small by a factor of (blocks - 1) / blocks.
@@ -140,7 +141,7 @@ impl Side {
     }
 }
 
-/// How a percentile of B differs from that of A.
+/// How a percentile of B differs from the same percentile of A.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Difference {
     pub(super) quantile: f64,
@@ -206,7 +207,7 @@ fn variance(values: &[f64]) -> f64 {
     values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0).max(1.0)
 }
 
-/// Student's quantile for this tail, by the Cornish-Fisher expansion around the normal one.
+/// Student's quantile for this tail, by the Cornish-Fisher expansion around the normal quantile.
 fn student(tail: f64, freedom: f64) -> f64 {
     let z = normal(tail);
     let (z3, z5, z7) = (z.powi(3), z.powi(5), z.powi(7));
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_percentile_of_merged_seconds_is_that_of_all_requests() {
+    fn percentiles_of_merged_seconds_cover_all_requests() {
         let mut one = crate::measurement::histogram();
         let mut two = crate::measurement::histogram();
         (1..=90).for_each(|value| one.record(value).unwrap());
