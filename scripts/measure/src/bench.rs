@@ -1,5 +1,5 @@
-//! `scripts/bench`: runs scenarios from `loadgen/scenarios` against dht and then, if it is installed, against
-//! redis-server on the same core. It also runs the stall experiment.
+//! `scripts/bench`: runs scenarios from `loadgen/scenarios` against dht and then against redis-server on the same core,
+//! if redis-server is installed. The script also runs the stall experiment.
 
 mod stall;
 

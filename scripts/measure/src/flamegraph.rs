@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 /// The sampling frequency in Hz. It is a prime, so that it does not synchronize with timers.
 const SAMPLE_HZ: &str = "1999";
-/// The client runs this much longer than the sampling.
+/// The number of seconds by which the client's run exceeds the sampling time.
 const SPARE_SECONDS: u64 = 3;
 /// The number of symbols in the table.
 const SYMBOLS: usize = 25;

@@ -57,7 +57,7 @@ enum Benchmark {
     Faas(functions::Options),
     /// Jobs: scheduler against beanstalkd and etcd, and its recovery from killed processes
     Jobs(jobs::Options),
-    /// Messages between cores: the reactor's channels against others
+    /// Messages between cores: the reactor's channels against other channel libraries
     Hops(core_channels::Options),
     /// The reactor's way of driving io_uring against the alternatives
     Driver(driver::Options),
@@ -71,7 +71,7 @@ enum Benchmark {
     DhtEviction(eviction::Options),
     /// The same offered rate for dht on one core and on all cores
     DhtCores(cores::Options),
-    /// The cost of requests that cross cores and of those that do not, for dht on all cores
+    /// The cost of requests that cross cores and of requests that stay on one core, for dht on all cores
     DhtHops(hops::Options),
 }
 

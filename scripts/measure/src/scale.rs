@@ -32,7 +32,7 @@ use scenario::Program;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The maximum number of keys per client. Each client uses the six-digit keys with one leading digit.
+/// The maximum number of keys per client. Keys have six digits, and the first digit identifies the client.
 const COUNT_MAX: u32 = 100_000;
 
 /// The name prefix of every resource that a run creates.
@@ -87,7 +87,7 @@ pub(crate) struct Options {
     /// Cores per node; cores are assigned in rotation, and shared if there are too few
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     cores_each: u16,
-    /// Concurrent clients in each round; at most 9, because each uses the keys with one leading digit
+    /// Concurrent clients in each round; at most 9, because the first digit of a key identifies its client
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4, 8], value_parser = clap::value_parser!(u16).range(1..=9))]
     clients: Vec<u16>,
     /// Operations of each kind per client
@@ -204,8 +204,9 @@ mod tests {
     fn record_is_refused_for_other_actions() {
         let parser = Options::augment_args(clap::Command::new("scale"));
         let matches = parser.get_matches_from(["scale", "report", "nowhere", "--record"]);
-        let options = Options::from_arg_matches(&matches).expect("the arguments are valid");
-        let why = run(Path::new("nowhere"), &options).expect_err("a report is not recorded");
+        let options = Options::from_arg_matches(&matches).expect("the arguments should be valid");
+        let why =
+            run(Path::new("nowhere"), &options).expect_err("--record should have been refused for `report`");
         assert!(why.starts_with("--record"), "{why}");
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Lines {
     pub(crate) lines: Vec<(String, Vec<(f64, f64)>)>,
 }
 
-/// Draws bars.
+/// Draws a bar chart as SVG.
 pub(super) fn bars(bars: &Bars) -> String {
     let most = 1.0;
     let mut text = begin_chart(&bars.title, &bars.unit, most, RIGHT_OF_BARS, |value| format!("{value:.1}"));
@@ -70,7 +70,7 @@ pub(super) fn bars(bars: &Bars) -> String {
     text + &label(right, TOP + 16.0, "end", 12, &format!("dashed: even, {:.3}", bars.even)) + "</svg>\n"
 }
 
-/// Draws lines.
+/// Draws a line chart as SVG.
 pub(crate) fn lines(lines: &Lines) -> String {
     let points = || lines.lines.iter().flat_map(|(_, points)| points.iter().copied());
     let most = points().map(|(_, y)| y).fold(1.0, f64::max) * 1.05;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_round() {
+    fn axis_steps_are_rounded_up_to_round_numbers() {
         assert_eq!([round_step(0.16), round_step(900.0), round_step(1.0)], [0.2, 1000.0, 1.0]);
     }
 }

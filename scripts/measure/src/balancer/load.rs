@@ -27,7 +27,7 @@ type FirstAnswers = Arc<Mutex<BTreeMap<u64, Instant>>>;
 pub(super) struct Totals {
     pub(super) failed: u64,
     pub(super) failures: Vec<String>,
-    /// In microseconds. [`Load::stop`] sorts them.
+    /// The latencies in microseconds. [`Load::stop`] sorts them.
     pub(super) latencies: Vec<u32>,
 }
 

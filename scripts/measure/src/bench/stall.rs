@@ -2,7 +2,7 @@
 //!
 //! A small server stalls for 200 ms every 2 s. loadgen sends to it at a fixed rate. redis-benchmark is a closed loop,
 //! so each of its connections sees a stall only once and sends nothing during it. The true distribution can be
-//! calculated: one in ten evenly spaced requests arrives during a stall and waits for the rest of it.
+//! calculated: one in ten evenly spaced requests arrives during a stall and waits until the stall ends.
 
 use crate::balancer::chart::{self, Lines};
 use crate::peers::process::output;
@@ -21,10 +21,10 @@ const PERIOD: Duration = Duration::from_secs(2);
 const STALL: Duration = Duration::from_millis(200);
 /// The arguments for loadgen.
 const LOAD: &str = "--no-load --mix get=1 -c 20 --rate 1000 -d 30s --seed 1";
-/// The arguments for redis-benchmark, chosen to take about as long.
+/// The arguments for redis-benchmark, chosen so that it runs about as long as loadgen.
 const CLOSED: &str = "-c 20 -n 500000 GET k000000000000001";
 
-/// A distribution: quantiles and ms.
+/// A distribution, as pairs of a quantile and its latency in ms.
 type Points = Vec<(f64, f64)>;
 
 /// The results: a Markdown table, an SVG chart and the raw numbers.

@@ -1,6 +1,6 @@
 //! Draws a flame graph (Gregg, "The flame graph", CACM 2016). Each frame is a box as wide as its share of the samples,
-//! on top of its caller's box. The usual crate for this has a licence that `deny.toml` does not allow, and the code is
-//! short.
+//! on top of its caller's box. The drawing is implemented here because the usual crate has a licence that `deny.toml`
+//! does not allow, and little code is needed.
 
 use super::stack::Stacks;
 use std::fmt::Write as _;
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_end_in_dots() {
+    fn long_names_are_truncated_with_an_ellipsis() {
         assert_eq!(shortened("abcdef", 4), "abc…");
         assert_eq!(shortened("abcd", 4), "abcd");
     }

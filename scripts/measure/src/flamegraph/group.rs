@@ -46,7 +46,7 @@ const RECEIVES: &[&str] = &["io_recv", "tcp_recvmsg", "sock_recvmsg", "__sys_rec
 const ENTERS: &[&str] = &["io_uring_enter", "io_cqring_wait"];
 
 impl Group {
-    /// Classifies a stack, given outermost frame first. Kernel frames end in `_[k]`.
+    /// Classifies a stack whose frames are listed outermost first. Kernel frames end in `_[k]`.
     pub(super) fn of(frames: &[String]) -> Self {
         let kernel = || frames.iter().filter_map(|frame| frame.strip_suffix("_[k]"));
         let in_kernel = |names: &[&str]| kernel().any(|frame| names.iter().any(|name| frame.contains(name)));

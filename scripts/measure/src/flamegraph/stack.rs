@@ -24,7 +24,7 @@ struct Frame {
     /// A kernel address, or an offset in the program's file.
     address: u64,
     symbol: String,
-    /// The file's name without its folder.
+    /// The file name without its directory.
     file: String,
 }
 
@@ -121,8 +121,8 @@ fn frame(line: &str) -> Option<Frame> {
     Some(Frame { address: u64::from_str_radix(address, 16).ok()?, symbol, file: file.to_owned() })
 }
 
-/// Returns the depth and the offset to look up for each frame in `program`. An outer frame has a return address, so one
-/// is subtracted to get an address inside the call instruction.
+/// Returns the depth and the offset to look up for each frame in `program`. The address of an outer frame is a return
+/// address, so 1 is subtracted to get an address inside the call instruction.
 fn places(stack: &[Frame], program: &str) -> Vec<(usize, u64)> {
     let own = stack.iter().enumerate().filter(|(_, frame)| frame.file == program);
     own.map(|(depth, frame)| (depth, frame.address - u64::from(depth > 0))).collect()

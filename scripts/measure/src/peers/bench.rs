@@ -42,7 +42,8 @@ pub(super) fn read(text: &str) -> Option<Value> {
         .filter(|line: &Value| line["way"].is_string() && line["p99_ns"].is_number())
 }
 
-/// Runs a Python script and returns the result in its line `JSON …`. Other lines are printed as progress.
+/// Runs a Python script and returns the result from the output line that starts with `JSON `. Other lines are printed
+/// as progress.
 pub(super) fn run_script(command: &mut Command) -> Result<Value, String> {
     let mut result = None;
     run_and_read("Python", command.env("PYTHONDONTWRITEBYTECODE", "1"), |line| {

@@ -1,8 +1,8 @@
 //! Compares dht with redis-server, memcached and minimal io_uring and epoll servers. Each server runs on one core, and
 //! the client on another.
 //!
-//! Within a cell the servers alternate, with a fresh process for each run. They are compared by requests per second of
-//! server CPU time.
+//! Each workload is called a cell. Within a cell the servers alternate, with a fresh process for each run. They are
+//! compared by requests per second of server CPU time.
 
 pub(crate) mod cell;
 pub(crate) mod client;
@@ -51,7 +51,8 @@ pub(super) struct Options {
     #[arg(long, value_enum, value_delimiter = ',')]
     #[arg(default_values_t = [ClientKind::Loadgen, ClientKind::Lg, ClientKind::RedisBenchmark, ClientKind::Plain])]
     by: Vec<ClientKind>,
-    /// The directory of the minimal servers kv_uring and kv_epoll and their client lg; they are skipped without it
+    /// The directory of the minimal servers kv_uring and kv_epoll and their client lg; without this option, all three
+    /// are skipped
     #[arg(long, value_name = "DIR")]
     bare: Option<PathBuf>,
     /// The loadgen binary to run instead of the release build
@@ -67,7 +68,7 @@ struct Plan {
     core_note: String,
     rounds: u32,
     first: Kind,
-    /// In execution order. All rounds of a cell run together.
+    /// The measurements, in execution order. All rounds of a cell run together.
     measurements: Vec<Measurement>,
     busy: Option<String>,
 }

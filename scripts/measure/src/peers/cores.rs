@@ -2,7 +2,7 @@
 //! requests that cross cores, and latency.
 //!
 //! The load runs on the last core, which dht also uses in the second case. The result therefore does not show how dht
-//! scales. It shows the overhead of sharding when one core would be enough.
+//! scales. Instead, it shows the overhead of sharding when one core would be enough.
 
 use super::comparison::cell::{Cell, Operation, Size};
 use super::comparison::client::{ClientKind, Clients, Sample, require_file};

@@ -1,5 +1,5 @@
-//! Measures the cost of durability. dht with `memory`, `batch` and `sync` is compared with redis-server without a log,
-//! with an fsync every second, and with an fsync before each reply.
+//! Measures the cost of durability. dht runs at the levels `memory`, `batch` and `sync`. These are compared with three
+//! redis-server settings: no log, an fsync every second, and an fsync before each reply.
 //!
 //! Disk speed varies from minute to minute. Each round therefore runs all six configurations, ratios are computed
 //! within a round, and the median ratio is reported.
@@ -47,9 +47,9 @@ named! {
     enum Durability {
         /// No log
         Memory = "memory",
-        /// A crash may lose the latest writes: batch, and appendfsync everysec
+        /// A crash may lose the latest writes (dht's batch, redis-server's appendfsync everysec)
         Batch = "batch",
-        /// Acknowledged writes survive a crash: sync, and appendfsync always
+        /// Acknowledged writes survive a crash (dht's sync, redis-server's appendfsync always)
         Sync = "sync",
     }
 }

@@ -1,8 +1,9 @@
 //! Measures the hit ratio and memory use of a read-through cache with zipfian keys, of which half fit within the memory
 //! limit.
 //!
-//! A server applies the limit to the memory that it accounts for, which differs from its resident memory. Both are
-//! sampled throughout. The excess of resident memory over the limit is reported but not treated as a failure.
+//! A server applies the limit to the memory that it accounts for, which differs from its resident memory. Both values
+//! are sampled throughout the run. The excess of resident memory over the limit is reported but not treated as a
+//! failure.
 
 use super::process::split_cores;
 use super::record::{Columns, Results, Table, mebibytes};
@@ -18,7 +19,7 @@ use std::path::Path;
 const BATCH: usize = 64;
 /// The number of memory samples in a run.
 const SAMPLES: u64 = 100;
-/// Bytes of `key:000000000042`.
+/// The length of a key such as `key:000000000042`, in bytes.
 const KEY_BYTES: u64 = 16;
 /// The zipfian skew, as in YCSB.
 const THETA: f64 = 0.99;
@@ -146,7 +147,7 @@ fn run_load(server: &Server, zipf: &Zipf, options: &Options) -> Result<Load, Str
 }
 
 impl Load {
-    /// Reads all `keys`, then writes those that missed.
+    /// Reads all `keys`, then writes the keys that were not found.
     fn batch(
         &mut self,
         client: &mut Client,
@@ -256,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_have_the_units_of_redis() {
+    fn sizes_are_parsed_with_redis_units() {
         assert_eq!(bytes("64mb"), Ok(64 << 20));
         assert_eq!(bytes("1GB"), Ok(1 << 30));
         assert_eq!(bytes("7"), Ok(7));
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn another_keys_value_is_noticed() {
+    fn value_of_another_key_is_detected() {
         assert!(is_value_of(b"key:1xx", "key:1", b"xx"));
         assert!(!is_value_of(b"key:2xx", "key:1", b"xx"));
         assert!(!is_value_of(b"key:1x", "key:1", b"xx"));

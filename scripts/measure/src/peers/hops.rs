@@ -23,7 +23,8 @@ use std::time::{Duration, Instant};
 const KEYS: usize = 100_000;
 /// The pipeline depths to measure.
 const PIPELINES: [usize; 2] = [1, 16];
-/// Pipelined requests are cheaper, so a round has this many times more. It must span many CPU time ticks.
+/// The factor by which a pipelined round sends more requests. Pipelined requests are cheaper, so more of them are
+/// needed for a round to span many CPU time ticks.
 const MORE_PIPELINED: usize = 4;
 /// The time limit of a round, which keeps the whole run under 90 s.
 const ROUND_MAX: Duration = Duration::from_secs(5);
@@ -186,8 +187,8 @@ impl Bench {
         Ok(Round { port, pipeline, requests, hops: self.hops_since(hops)?, seconds, cpu_seconds })
     }
 
-    /// Measures latency on one connection to the shared port for each owner's keys in turn, one set of which is local
-    /// to the accepting core. Then measures it on an owner's port.
+    /// Measures latency on one connection to the shared port, with the keys of each owner in turn. One of those owners
+    /// is the core that accepted the connection. Latency is then measured on an owner's port.
     fn single_connections(&self, count: usize) -> Result<Vec<SingleConnection>, String> {
         let mut shared = connect(self.server.at)?;
         let mut all = Vec::new();

@@ -54,7 +54,8 @@ named! {
         Workers = "workers",
         /// Time from killing the leader until the next acknowledgement
         Leaders = "leaders",
-        /// Latency for one client: until a majority of three nodes acknowledges, and until the result of `true`
+        /// Latency for one client: until a majority of three nodes acknowledges a job, and until the result of the job
+        /// `true` is available
         Alone = "alone",
         /// Memory, log size, compaction and restart time with many finished jobs
         Many = "many",

@@ -3,7 +3,7 @@
 use super::resp::{Client, Reply};
 use std::net::SocketAddr;
 
-/// Slots of the Redis Cluster specification.
+/// The number of slots in the Redis Cluster specification.
 const SLOTS: usize = 16_384;
 
 /// The owners' addresses, and for each slot the index of its owner.
@@ -76,9 +76,9 @@ mod tests {
     #[test]
     fn each_key_has_the_owner_of_its_slot() {
         let whole = Reply::Array(vec![run(0, 99, 7000), run(100, 12_738, 7001), run(12_739, 16_383, 7000)]);
-        let owners = Owners::read(&whole).expect("it is whole");
+        let owners = Owners::read(&whole).expect("a complete slot map should be accepted");
         assert_eq!(owners.addresses.len(), 2);
-        // Its slot is 0x31c3, which is 12739.
+        // The key's slot is 0x31c3, which is 12739.
         assert_eq!(owners.addresses[owners.of(b"123456789")].port(), 7000);
     }
 

@@ -1,7 +1,7 @@
 //! Starts, pins, monitors and stops the programs that a benchmark uses.
 //!
 //! No process may be left behind. Programs are started through `setpriv --pdeathsig`, so the kernel signals them when
-//! the thread that started them exits for any reason. This needs no unsafe code here.
+//! the thread that started them exits for any reason. Using `setpriv` avoids unsafe code in this crate.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_cores_are_read() {
+    fn core_ranges_are_parsed() {
         assert_eq!(parse_cores("\t0-2,5\n"), [0, 1, 2, 5]);
     }
 }

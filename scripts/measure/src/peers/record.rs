@@ -62,7 +62,7 @@ pub(crate) struct OutputOptions {
 }
 
 impl OutputOptions {
-    /// Returns a warning if other processes are loading the machine. With `--record`, that is an error.
+    /// Returns a warning if other processes are loading the machine. With `--record`, a busy machine is an error.
     pub(crate) fn busy(&self) -> Result<Option<String>, String> {
         match busy() {
             Some(busy) if self.record => {
@@ -188,7 +188,7 @@ impl Environment {
     }
 }
 
-/// Replaces an absolute path in an argument with `PATH`, because it means nothing on other machines.
+/// Replaces an absolute path in an argument with `PATH`, because the path means nothing on other machines.
 fn without_folder(word: &str) -> String {
     let (option, path) = match word.split_once('=') {
         Some((option, path)) => (format!("{option}="), path),
@@ -294,7 +294,7 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("measure-record-{}", std::process::id()));
         let environment = |commit: &str| Environment(json!({"commit": commit, "processor": "any"}));
         let kept = json!({"environment": environment("a").0}).to_string();
-        write_all(&folder, &[("result.json", kept)]).expect("it is written");
+        write_all(&folder, &[("result.json", kept)]).expect("failed to write the saved result");
         let extends = |record, commit, only: &[&str]| {
             let only: Vec<String> = only.iter().map(|cell| (*cell).to_owned()).collect();
             let output = OutputOptions { save: None, record };
@@ -306,7 +306,7 @@ mod tests {
             extends(false, "b", &["get"]),
             extends(true, "b", &["get"]).map_err(|_| String::new()),
         ];
-        fs::remove_dir_all(&folder).expect("it is removed");
+        fs::remove_dir_all(&folder).expect("failed to remove the directory");
         assert_eq!(results, [Ok(true), Ok(false), Ok(false), Err(String::new())]);
     }
 

@@ -14,7 +14,7 @@ const ARRAY_MAX: usize = 1 << 17;
 const DEPTH_MAX: usize = 8;
 /// The size of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Writes that [`Client::set_all`] sends at once.
+/// The number of SETs per batch in [`Client::set_all`].
 pub(super) const SET_BATCH: usize = 1000;
 
 /// A RESP2 reply.
@@ -187,12 +187,12 @@ mod tests {
 
     /// Returns the client's result when a server sends exactly `bytes`.
     fn reply_to(bytes: &'static [u8]) -> Result<Reply, String> {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let at = listener.local_addr().expect("its address");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind failed");
+        let at = listener.local_addr().expect("the listener has no local address");
         let server = std::thread::spawn(move || listener.accept().map(|(mut to, _)| to.write_all(bytes)));
-        let mut client = Client::connect(at).expect("it listens");
+        let mut client = Client::connect(at).expect("connect failed");
         let reply = client.reply();
-        server.join().expect("it ends").expect("it accepts").expect("it writes");
+        server.join().expect("the server thread panicked").expect("accept failed").expect("write failed");
         reply
     }
 
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_info_is_found_by_its_whole_name() {
+    fn info_field_is_matched_by_its_full_name() {
         let info = Info("# Memory\r\nused_memory_rss:9\r\nused_memory:7\r\nname:x\r\n".into());
         assert_eq!(info.number("used_memory"), Ok(7));
         assert!(info.number("name").is_err() && info.number("used").is_err());

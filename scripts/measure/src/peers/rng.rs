@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_stay_in_their_bounds_and_reach_them() {
+    fn random_numbers_stay_in_range_and_cover_the_range() {
         let mut rng = Rng::new(1);
         let mut seen = [0; 3];
         (0..3000).for_each(|_| seen[rng.below(3)] += 1);

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_of_two_lies_between_them() {
+    fn median_of_two_values_is_their_midpoint() {
         assert!((median([4.0, 1.0]) - 2.5).abs() < 1e-9);
         assert!((median([7.0]) - 7.0).abs() < 1e-9);
         assert_eq!([figure(median([]), 1), figure(median([2.0, 1.0, 9.0]), 1)], ["–", "2.0"]);

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 /// The timeout for the reply to a readiness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The servers' client limit: 10,000 plus some for filling and queries. The open file limit must allow as many.
+/// The servers' client limit: 10,000 plus some for filling and queries. The open file limit must allow that many
+/// connections.
 const CLIENTS_MAX: u32 = 12_000;
 /// The listen backlog, sized so that none of 10,000 simultaneous connections is lost.
 const BACKLOG: u32 = 4096;

@@ -1,7 +1,7 @@
 //! Measures HTTP servers with wrk. The servers alternate, with a fresh process for each run.
 //!
-//! They are compared by responses per second of server CPU time. This covers the whole run including connection setup,
-//! because wrk does not report when its measurement begins.
+//! They are compared by responses per second of server CPU time. The CPU time covers the whole run including connection
+//! setup, because wrk does not report when its measurement begins.
 
 use super::process::{Process, output, require};
 use super::record;
@@ -169,10 +169,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_report_of_wrk_is_read() {
+    fn wrk_report_is_parsed() {
         let report = "Running 2s test\n  161802 requests in 2.00s, 177.76MB read\n  Socket errors: connect 0, read 3, \
                       write 0, timeout 0\n  Non-2xx or 3xx responses: 9\nFOUND 161802 2000000 580 1250 9000 12\n";
-        let sample = Sample::read(report).expect("it is a report");
+        let sample = Sample::read(report).expect("failed to parse wrk's report");
         assert_eq!((sample.requests, sample.rate, sample.wrong), (161_802, 80_901.0, 12));
         assert_eq!(sample.latency_us, [580.0, 1250.0, 9000.0]);
         let errors = "Socket errors: connect 0, read 3, write 0, timeout 0; Non-2xx or 3xx responses: 9";

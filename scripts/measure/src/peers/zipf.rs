@@ -67,6 +67,6 @@ mod tests {
         let tail: f64 = (500..1000).map(of_rank).sum();
         let expected_tail: f64 = (500..1000).map(expected).sum();
         assert!((tail / expected_tail - 1.0).abs() < 0.1, "{tail} {expected_tail}");
-        assert!(seen.iter().all(|count| *count > 0), "every number is drawn");
+        assert!(seen.iter().all(|count| *count > 0), "some numbers were never drawn");
     }
 }

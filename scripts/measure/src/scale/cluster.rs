@@ -13,7 +13,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The servers of a step.
 pub(super) struct Cluster<'a> {
     layout: Layout<'a>,
-    /// In the order of the layout's machines. A killed server is `None`.
+    /// The servers, in the order of the layout's machines. A killed server is `None`.
     servers: Vec<Option<RunningProgram>>,
     /// Nodes that are cut off.
     cut: Vec<usize>,
@@ -40,7 +40,8 @@ impl<'a> Cluster<'a> {
         // Check the front server first: if it failed to start, the nodes may wait for it forever.
         (0..new.servers.len()).rev().try_for_each(|number| new.await_ready(number))?;
         let serving = layout.await_serving();
-        // If a server has exited, its error is more useful than the others' failure to reach it.
+        // If a server has exited, its error is more useful than the errors of the other servers that could not reach
+        // it.
         new.servers.iter_mut().flatten().try_for_each(RunningProgram::check)?;
         serving.map(|()| new)
     }

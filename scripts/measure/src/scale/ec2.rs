@@ -1,8 +1,8 @@
 //! Rents EC2 instances through the `aws` command line.
 //!
-//! A forgotten instance costs money for months, so three mechanisms terminate it. The run does so however it ends.
-//! `scripts/scale sweep` finds instances by the tag that they get at launch. Finally, each instance shuts itself down
-//! after a time limit.
+//! A forgotten instance costs money for months, so three mechanisms terminate it. The run terminates its instances no
+//! matter how it ends. `scripts/scale sweep` finds instances by the tag that they get at launch. Finally, each instance
+//! shuts itself down after a time limit.
 
 mod aws;
 mod ending;

@@ -1,6 +1,6 @@
 //! One round of the classic experiment. Several clients each put, get and delete their own keys, with one request in
-//! flight. All clients start a phase together and it ends when the last one finishes, so its rate is the real combined
-//! throughput.
+//! flight. All clients start a phase together, and the phase ends when the last client finishes. The rate of a phase is
+//! therefore the real combined throughput.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -95,8 +95,9 @@ impl Client {
     fn start(mut command: Command, first: usize) -> Result<Self, String> {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = child.map_err(|error| format!("a client does not start: {error}"))?;
-        let input = child.stdin.take().expect("it is piped");
-        let lines = BufReader::new(child.stdout.take().expect("it is piped"));
+        let input = child.stdin.take().expect("the client's standard streams should be piped");
+        let lines =
+            BufReader::new(child.stdout.take().expect("the client's standard streams should be piped"));
         Ok(Self { child, lines, input, first })
     }
 
@@ -123,8 +124,9 @@ impl Client {
     }
 }
 
-/// Parses the operation count and mean latency from a client's result line. Any further fields report a problem, except
-/// that deletes may miss, because the warm-up deletes keys that do not exist.
+/// Parses the operation count and mean latency from a client's result line. Any further field in the line reports a
+/// problem. The only exception is a count of deletes that found no key, because the warm-up deletes keys that do not
+/// exist.
 fn parse(line: &str, verb: &str) -> Result<(u64, f64), String> {
     let wrong = || format!("unexpected output from a client: {line}");
     let rest = line.strip_prefix(verb).and_then(|rest| rest.strip_prefix(": ")).ok_or_else(wrong)?;
@@ -152,11 +154,17 @@ mod tests {
             "del: 5 operations in 0.001 s, 0.2000 ms on average, 5000 operations/s, 5 answered NONE";
         assert_eq!(parse(removed, "del"), Ok((5, 0.2)));
         let missed = removed.replace("del", "get");
-        assert!(parse(&missed, "get").expect_err("values are missing").contains("5 answered NONE"));
+        assert!(
+            parse(&missed, "get").expect_err("missing values should be an error").contains("5 answered NONE")
+        );
         let failed = format!("{line}, 3 failed, the first with \"FAILURE\"");
         assert!(parse(&failed, "put").is_err());
         let cut = format!("{line}, then a server was lost");
-        assert!(parse(&cut, "put").expect_err("the run was cut short").contains("a server was lost"));
+        assert!(
+            parse(&cut, "put")
+                .expect_err("an interrupted run should be an error")
+                .contains("a server was lost")
+        );
         assert!(parse(&format!("{removed}, then a server was lost"), "del").is_err());
         assert!(parse("", "put").is_err());
     }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The file's name in the folder of a run.
+/// The name of the findings file in a run's directory.
 pub(crate) const FILE: &str = "findings.json";
 
 /// The results of all steps, and the machines that they ran on.
@@ -30,7 +30,7 @@ pub(crate) struct MachineInfo {
     pub(crate) cores: u16,
     pub(crate) processor: String,
     pub(crate) kernel: String,
-    /// The offset of its clock from ours. `clock_known_to_ms` is the uncertainty of that offset.
+    /// The offset of the machine's clock from ours. `clock_known_to_ms` is the uncertainty of that offset.
     pub(crate) clock_ahead_ms: f64,
     pub(crate) clock_known_to_ms: f64,
     /// The warnings from `doctor`.
@@ -86,7 +86,7 @@ pub(crate) struct Event {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Time {
     pub(crate) machine: String,
-    /// Utilization of the cores that it may use, from 0 to 1.
+    /// Utilization of the cores that the machine may use, from 0 to 1.
     pub(crate) busy: f64,
     /// Each group's share of the samples, from 0 to 1. Empty without `perf`.
     pub(crate) groups: Vec<(String, f64)>,

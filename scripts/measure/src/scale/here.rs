@@ -3,7 +3,7 @@
 //!
 //! To leave nothing behind, the whole run happens in its own network, mount and PID namespaces. When the first process
 //! exits, the kernel kills all others, and the links, addresses and mounts disappear with them. Cgroups do not belong
-//! to a namespace, so a process outside removes them.
+//! to a namespace, so a process outside the namespaces removes them.
 
 use super::machine::{CleanupGuard, Machine, Provider, Role, Wanted};
 use crate::peers::process::{allowed_cores, output, require, with_parent_death_signal};
@@ -75,7 +75,7 @@ pub(crate) fn sweep() -> Vec<String> {
     ours.filter_map(|entry| remove(entry.path())).collect()
 }
 
-/// Returns whether a cgroup belongs to a run that has exited. Its name ends with the run's PID.
+/// Returns whether a cgroup belongs to a run that has exited. The cgroup's name ends with the run's PID.
 fn is_orphaned(group: &str, is_running: impl Fn(&str) -> bool) -> bool {
     let run = group.strip_prefix(super::TAG).and_then(|rest| rest.strip_prefix('-'));
     run.is_some_and(|run| run.parse::<u32>().is_ok() && !is_running(run))
@@ -93,7 +93,7 @@ struct LocalMachine {
     /// The CPUs shared by all servers, or by all clients. The sets are separate, because a load generator that waited
     /// for a node's CPU would report that wait as latency.
     processors: Vec<usize>,
-    /// The fraction of each core that it may use. `group` is the cgroup that enforces this.
+    /// The fraction of each core that the machine may use. `group` is the cgroup that enforces this limit.
     share: f64,
     group: Option<PathBuf>,
 }
@@ -156,7 +156,8 @@ impl Provider for Here {
     }
 }
 
-/// Returns the number of CPUs for servers: one per server core if that leaves one per client, otherwise about half.
+/// Returns the number of CPUs for servers: one CPU per server core if that leaves one CPU per client, and otherwise
+/// about half of all CPUs.
 fn for_servers(wanted: &Wanted, processors: usize) -> usize {
     let cores = wanted.servers() * usize::from(wanted.cores);
     if cores + wanted.clients <= processors {
@@ -166,8 +167,8 @@ fn for_servers(wanted: &Wanted, processors: usize) -> usize {
     }
 }
 
-/// Returns the fraction of a CPU that each node may use, or `None` if nodes need not share. A front server is left as
-/// much as all nodes together.
+/// Returns the fraction of a CPU that each node may use, or `None` if nodes need not share. If there is a front server,
+/// it is left as much CPU time as all nodes together.
 fn share(wanted: &Wanted, processors: usize) -> Option<f64> {
     let processors = for_servers(wanted, processors);
     let parts = wanted.nodes * if wanted.has_front { 2 } else { 1 };
@@ -291,12 +292,12 @@ mod tests {
     fn only_cgroups_of_exited_runs_are_swept() {
         let is_orphaned = |group| is_orphaned(group, |run| run == "7");
         assert!(is_orphaned("ringwise-scale-8"));
-        assert!(!is_orphaned("ringwise-scale-7"), "the run is in progress");
+        assert!(!is_orphaned("ringwise-scale-7"), "the cgroup of a run in progress should be kept");
         assert!(!is_orphaned("ringwise-scale-x") && !is_orphaned("other-8"));
     }
 
     #[test]
-    fn sharing_nodes_split_half_of_the_cpus_equally() {
+    fn nodes_share_half_of_the_cpus_equally_when_cpus_are_scarce() {
         let wanted =
             |nodes, cores, clients| Wanted { tag: String::new(), nodes, cores, has_front: false, clients };
         assert_eq!(share(&wanted(8, 1, 8), 2), Some(0.125));

@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn options_become_loadgen_arguments() {
         let options = "connections = 5\nduration = \"1m\"\nno-check = true\nno-preload = false\n";
-        let options: BTreeMap<String, toml::Value> = toml::from_str(options).expect("it is TOML");
+        let options: BTreeMap<String, toml::Value> =
+            toml::from_str(options).expect("the options should be valid TOML");
         let words: Vec<String> =
             options.iter().flat_map(|(option, value)| arguments(option, value)).collect();
         assert_eq!(words.join(" "), "--connections 5 --duration 1m --no-check");

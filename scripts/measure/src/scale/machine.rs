@@ -1,8 +1,8 @@
 //! The machines on which a run starts programs, and the providers of those machines.
 //!
 //! Programs must behave the same on local and remote machines, and must not outlive this process. Each program
-//! therefore runs under a wrapper shell that reads its standard input from us. Each line names a signal to forward.
-//! When the input closes, which happens however this process ends, the wrapper stops the program.
+//! therefore runs under a wrapper shell that reads its standard input from us. Each line names a signal to forward. The
+//! input closes no matter how this process ends, and the wrapper then stops the program.
 
 use crate::named::named;
 use std::collections::VecDeque;
@@ -62,11 +62,11 @@ pub(crate) trait Machine: Send + Sync {
     /// The address that the other machines use.
     fn address(&self) -> IpAddr;
     fn cores(&self) -> u16;
-    /// The fraction of each core that it may use.
+    /// The fraction of each core that the machine may use.
     fn share(&self) -> f64 {
         1.0
     }
-    /// Its index among the machines that share its host.
+    /// The machine's index among the machines that share its host.
     fn place(&self) -> u16 {
         0
     }
@@ -84,12 +84,13 @@ pub(crate) trait Machine: Send + Sync {
         self.command(words)
     }
 
-    /// The IDs of its CPUs, if it has only some of its host's.
+    /// The IDs of the machine's CPUs, if the machine has only some of its host's CPUs.
     fn processors(&self) -> Option<&[usize]> {
         None
     }
 
-    /// Returns a list of `wanted` cores. It picks the last ones, to leave the first for interrupts if there are enough.
+    /// Returns a list of `wanted` cores. The last cores are picked, so that the first core is left for interrupts if
+    /// there are enough cores.
     fn core_list(&self, wanted: u16) -> String {
         let all = (0..self.cores()).rev().cycle().skip(usize::from(self.place()) * usize::from(wanted));
         all.take(wanted.into()).map(|core| core.to_string()).collect::<Vec<_>>().join(",")
@@ -153,9 +154,9 @@ pub(crate) trait Provider {
     fn end(&mut self) -> Result<(), String>;
 }
 
-/// The wrapper script. It starts a program, prints its PID and forwards signals. When the program exits, it prints the
-/// end of the log and the exit status. PIDs may be reused, so it signals a process only if its working directory is the
-/// run's.
+/// The wrapper script. It starts a program, prints its PID and forwards signals. When the program exits, the wrapper
+/// prints the end of the log and the exit status. PIDs may be reused, so the wrapper signals a process only if that
+/// process's working directory is the run's directory.
 const WRAPPER: &str = r#"log=$1; shift
 exec 4<&0
 (sh -c 'echo "PID $$"; exec "$@"' sh "$@" 2>>"$log" </dev/null; status=$?; tail -n 5 "$log"; printf '\nENDED %s\n' "$status") &
@@ -192,7 +193,7 @@ impl RunningProgram {
         let wrapper = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut wrapper = wrapper.map_err(|error| format!("{name}: {error}"))?;
         let (sender, lines) = channel();
-        let stdout = BufReader::new(wrapper.stdout.take().expect("it is piped"));
+        let stdout = BufReader::new(wrapper.stdout.take().expect("the wrapper's stdout should be piped"));
         std::thread::spawn(move || {
             stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
@@ -253,7 +254,7 @@ impl RunningProgram {
         }
     }
 
-    /// Stops the program with SIGTERM and shell for it to exit.
+    /// Stops the program with SIGTERM and waits for it to exit.
     pub(crate) fn stop(mut self) -> Result<(), String> {
         self.check()?;
         self.signals = None;
@@ -361,9 +362,12 @@ mod tests {
     fn early_exit_ends_the_wait_and_reports_the_last_output() {
         let log = std::env::temp_dir().join(format!("scale-log-{}", std::process::id()));
         let program = ["sh", "-c", "echo begins; echo why >&2; exit 2"].map(str::to_owned);
-        let mut started = ThisMachine.start(&program, &log.display().to_string()).expect("it starts");
-        let why = started.line("READY ", Duration::from_secs(10)).expect_err("it is never ready");
-        std::fs::remove_file(log).expect("it has a log");
+        let mut started =
+            ThisMachine.start(&program, &log.display().to_string()).expect("failed to start the program");
+        let why = started
+            .line("READY ", Duration::from_secs(10))
+            .expect_err("the program should not have become ready");
+        std::fs::remove_file(log).expect("failed to remove the log");
         assert!(why.ends_with(" ended with status 2. Its last output:\n  begins\n  why"), "{why}");
     }
 }

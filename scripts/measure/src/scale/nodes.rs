@@ -11,7 +11,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// The timeout for a node to become ready. It takes a few hundredths of a second on an idle machine.
+/// The timeout for a node to become ready. Start-up takes a few hundredths of a second on an idle machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for a node to exit after its input is closed. Draining may take 10 s.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -28,7 +28,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Writes the list, starts every node, and waits until all are ready.
+    /// Writes the node list, starts every node, and waits until all are ready.
     pub(super) fn start(program: &Path, folder: &Path, options: &Options) -> Result<Self, String> {
         let ports = ports(usize::from(options.nodes), options.base_port)?;
         let file = folder.join("config.json");
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cores_are_given_in_turn() {
+    fn cores_are_assigned_round_robin() {
         let all = |each| (0..4).map(|id| cores_of(id, each, &[0, 1, 5])).collect::<Result<Vec<_>, _>>();
         assert_eq!(all(1), Ok(vec!["0".into(), "1".into(), "5".into(), "0".into()]));
         assert_eq!(all(2), Ok(vec!["0,1".into(), "5,0".into(), "1,5".into(), "0,1".into()]));
@@ -164,9 +164,9 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_what_nodes_read() {
+    fn node_list_has_the_format_that_nodes_expect() {
         let text = list(&[21_000, 21_001], 2);
-        let read: Value = serde_json::from_str(&text).expect("it is JSON");
+        let read: Value = serde_json::from_str(&text).expect("the node list should be valid JSON");
         assert_eq!(read["1"], json!({"ip": "127.0.0.1", "port": 21_001, "cores": 2}));
     }
 }

@@ -52,7 +52,8 @@ impl<'a> Layout<'a> {
         [words(&line).as_slice(), options].concat()
     }
 
-    /// Returns whether that server prints a READY line. A replica does not; the balancer's health checks detect it.
+    /// Returns whether the server on machine `number` prints a READY line. A replica does not; the balancer's health
+    /// checks detect when a replica is ready.
     pub(super) fn prints_ready(&self, number: usize) -> bool {
         self.scenario.program != Program::Balancer || number == self.nodes.len()
     }
@@ -201,7 +202,7 @@ fn pickled_argument(text: &str) -> Vec<u8> {
     [b"\x80\x02X".as_slice(), &(text.len() as u32).to_le_bytes(), text.as_bytes(), b"\x85}\x86."].concat()
 }
 
-/// Sends an HTTP request from the server's own machine, which we may be able to reach only by ssh.
+/// Sends an HTTP request from the server's own machine, because that machine may be reachable only by ssh.
 fn curl(machine: &dyn Machine, path: &str, options: &[&str]) -> Result<String, String> {
     let url = format!("http://{}{path}", machine.socket(HTTP));
     let line = r#"curl -gsSf -m 5 --noproxy '*' -H "Authorization: Bearer $(cat password)" "$@""#;

@@ -17,7 +17,7 @@ use crate::flamegraph;
 use curve::Over;
 use std::path::{Component, Path, PathBuf};
 
-/// The file's name in the folder of a run.
+/// The name of the HTML report in a run's directory.
 const FILE: &str = "report.html";
 /// The extension of stack files.
 const STACKS: &str = ".folded";
@@ -33,7 +33,7 @@ pub(crate) fn write(folder: &Path) -> Result<PathBuf, String> {
     Ok(file)
 }
 
-/// Draws the flame graphs of the last step that has stacks. Those of all steps would be too much for one page.
+/// Draws the flame graphs of the last step that has stacks. The flame graphs of all steps would not fit on one page.
 fn flames(folder: &Path, findings: &Findings) -> Result<Vec<page::Flame>, String> {
     let stacks = |files: &[String]| -> Vec<String> {
         files.iter().filter(|file| file.ends_with(STACKS)).cloned().collect()
@@ -110,7 +110,7 @@ mod tests {
         findings.steps[0].files = vec!["../other.folded".into()];
         assert!(
             flames(Path::new("."), &findings)
-                .expect_err("it is outside")
+                .expect_err("a path outside the run's directory should have been refused")
                 .contains("outside the run's directory")
         );
     }

@@ -40,7 +40,7 @@ pub(super) fn run(root: &Path, named: &str, options: &Options) -> Result<(), Str
     let machines = provider.machines(&scenario.wanted(&tag));
     let found =
         machines.and_then(|machines| Run::new(root, &scenario, options, &machines)?.all(&load_before));
-    // Release the machines even if the run failed. If both fail, report the run's error.
+    // Release the machines even if the run failed. If the release fails too, report the run's error.
     let ended = provider.end();
     found.and(ended)
 }

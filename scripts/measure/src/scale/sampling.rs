@@ -11,7 +11,7 @@ use xtask::process::cpu_seconds;
 
 /// The sampling frequency in Hz. It is a prime, so that it does not synchronize with timers.
 const SAMPLE_HZ: u16 = 499;
-/// The sampling time for a step of unknown duration, such as that of the classic experiment.
+/// The sampling time for a step of unknown duration, such as a step of the classic experiment.
 const SECONDS: f64 = 5.0;
 /// The time allowed for `perf` to process its recording.
 const PERF_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +42,8 @@ pub(super) fn snapshot(machine: &dyn Machine, pid: Option<u32>) -> Result<CpuSna
 fn ticks(line: &str, among: Option<&[usize]>) -> Option<(f64, f64)> {
     let (number, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
     number.parse().ok().filter(|number| among.is_none_or(|among| among.contains(number)))?;
-    // The fields are user nice system idle iowait irq softirq steal. Later ones are included in these (proc(5)).
+    // The fields are user nice system idle iowait irq softirq steal. The remaining fields are already included in these
+    // eight (proc(5)).
     let ticks: Vec<f64> = fields.split_whitespace().take(8).flat_map(str::parse).collect();
     let all: f64 = ticks.iter().sum();
     Some((all - ticks.get(3)? - ticks.get(4)?, all))
@@ -59,7 +60,7 @@ fn tree_seconds(stat: &str, all: &[&str]) -> Option<f64> {
     Some(cpu_seconds(stat, 14)? + cpu_seconds(stat, 16)? + below)
 }
 
-/// Returns a node's CPU usage between two snapshots, as a fraction of its allowance.
+/// Returns a node's CPU usage between two snapshots, as a fraction of the CPU time that the node may use.
 pub(super) fn node_busy(
     machine: &dyn Machine,
     cores: u16,

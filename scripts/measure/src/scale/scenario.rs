@@ -35,7 +35,7 @@ pub(crate) struct Scenario {
     /// The timed events, which are applied in every step.
     #[serde(default, rename = "event")]
     pub(crate) events: Vec<Planned>,
-    /// Whether to profile every node for flame graphs. This costs a few percent.
+    /// Whether to profile every node for flame graphs. Profiling adds a few percent of overhead.
     #[serde(default)]
     pub(crate) flame_graphs: bool,
 }
@@ -207,7 +207,7 @@ impl Scenario {
         }
     }
 
-    /// Returns the machines needed for the largest step. Smaller steps use a prefix of them.
+    /// Returns the machines needed for the largest step. Smaller steps use only the first machines of each role.
     pub(crate) fn wanted(&self, tag: &str) -> Wanted {
         Wanted {
             tag: tag.to_owned(),
@@ -230,8 +230,8 @@ mod tests {
 
     #[test]
     fn largest_step_determines_the_machines() {
-        let read =
-            parse("[[step]]\nnodes = 4\n[[step]]\nnodes = 2\nclients = 3\n").expect("the scenario is valid");
+        let read = parse("[[step]]\nnodes = 4\n[[step]]\nnodes = 2\nclients = 3\n")
+            .expect("the scenario should be valid");
         assert_eq!(
             read.wanted("t"),
             Wanted { tag: "t".to_owned(), nodes: 4, cores: 1, has_front: false, clients: 3 }
@@ -262,9 +262,15 @@ mod tests {
 
     #[test]
     fn built_in_scenarios_are_valid() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("it has a root");
-        for entry in std::fs::read_dir(root.join("scripts/scenarios")).expect("they are there").flatten() {
-            Scenario::read(root, &entry.path().display().to_string()).expect("the scenario is valid");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .ancestors()
+            .nth(2)
+            .expect("the crate should be two levels below the repository root");
+        for entry in std::fs::read_dir(root.join("scripts/scenarios"))
+            .expect("failed to list scripts/scenarios")
+            .flatten()
+        {
+            Scenario::read(root, &entry.path().display().to_string()).expect("the scenario should be valid");
         }
     }
 }

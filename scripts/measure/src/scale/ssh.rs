@@ -1,7 +1,7 @@
 //! Machines reached by `ssh`: those listed in a file (`--on hosts.toml`) and rented EC2 instances.
 //!
 //! Each machine has a directory for the run. A remote shell waits for its input to close, which happens however this
-//! process ends. It then stops every process still running in that directory and removes the directory.
+//! process ends. The shell then stops every process still running in that directory and removes the directory.
 
 use super::machine::{Machine, Provider, Wanted};
 use serde::Deserialize;
@@ -27,7 +27,8 @@ pub(crate) struct Host {
     pub(crate) port: Option<u16>,
     /// The private key's file.
     pub(crate) key: Option<PathBuf>,
-    /// A file in which new host keys are accepted and stored. Without it, the host must be in ~/.ssh/known_hosts.
+    /// A file in which new host keys are accepted and stored. Without this file, the host must be in
+    /// ~/.ssh/known_hosts.
     pub(crate) known_hosts: Option<PathBuf>,
     pub(crate) cores: u16,
 }
@@ -64,7 +65,7 @@ impl SshMachine {
         let holder = command.arg(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut holder = holder.map_err(|error| format!("ssh: {error}"))?;
         let mut line = String::new();
-        let stdout = holder.stdout.take().expect("it is piped");
+        let stdout = holder.stdout.take().expect("ssh's stdout should be piped");
         let _ = BufReader::new(stdout).read_line(&mut line);
         let new = Self { host, place: 0, folder, holder };
         match line.trim_end() {
@@ -161,8 +162,8 @@ impl Hosts {
         Ok(Self { hosts: read.host })
     }
 
-    /// Returns each machine's host and its index on that host. If there are too few hosts, the servers share some and
-    /// the clients share the rest.
+    /// Returns each machine's host and its index on that host. If there are too few hosts, the servers share some of
+    /// the hosts and the clients share the remaining hosts.
     fn assign(&self, wanted: &Wanted) -> Result<Vec<(&Host, u16)>, String> {
         let count = wanted.roles().count();
         let hosts = &self.hosts[..self.hosts.len().min(count)];

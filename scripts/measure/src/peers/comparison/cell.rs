@@ -90,7 +90,7 @@ mod tests {
 
     #[track_caller]
     fn check(patterns: &[&str], expected: &[&str]) {
-        let cells = Cell::chosen(patterns).expect("they name cells");
+        let cells = Cell::chosen(patterns).expect("the patterns should match cells");
         assert_eq!(cells.iter().map(Cell::to_string).collect::<Vec<_>>(), expected);
     }
 
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn unknown_pattern_error_lists_the_cells() {
-        let error = Cell::chosen(&["50x17"]).expect_err("there is none");
+        let error = Cell::chosen(&["50x17"]).expect_err("the pattern should match no cell");
         assert!(error.contains("50x17") && error.contains("10000x1/mix/1kb"), "{error}");
     }
 }

@@ -2,8 +2,9 @@
 //! on the load core and reports its request rate and latencies.
 //!
 //! The server's CPU time must cover only the measured requests. An external client first fills and warms up the server,
-//! and does not signal when its measurement begins. The server's CPU time is therefore sampled throughout, and its
-//! utilization is taken from the middle of the measured period, which ends shortly before the client exits.
+//! and does not signal when its measurement begins. The server's CPU time is therefore sampled throughout the run. The
+//! measured period ends shortly before the client exits, and the server's utilization is taken from the middle of that
+//! period.
 
 use super::cell::{Cell, Operation};
 use super::plain::{self, Protocol};
@@ -29,10 +30,10 @@ const ENDING_SECONDS: f64 = 0.1;
 const CLOSES_PER_SECOND: f64 = 20_000.0;
 /// The lowest observed rate at which a client opens connections.
 const CONNECTS_PER_SECOND: f64 = 3000.0;
-/// A client is considered hung after twice its expected time plus this.
+/// A client is considered hung after twice its expected time plus this margin.
 const OVERTIME_MAX: Duration = Duration::from_secs(30);
-/// The approximate maximum rates of redis-benchmark without and with pipelining. It takes a request count instead of a
-/// duration, so the count is derived from these.
+/// The approximate maximum rates of redis-benchmark without and with pipelining. redis-benchmark takes a request count
+/// instead of a duration, so the count is derived from these rates.
 const BENCHMARK_RATE: f64 = 90_000.0;
 const BENCHMARK_RATE_PIPELINED: f64 = 1_400_000.0;
 
@@ -85,7 +86,7 @@ pub(crate) struct Clients {
     pub(crate) loadgen: PathBuf,
     /// The directory of the minimal servers and `lg`.
     pub(crate) bare: Option<PathBuf>,
-    /// The load's core.
+    /// The core on which the clients run.
     pub(crate) core: String,
     pub(crate) duration: Duration,
     /// The directory for the clients' output.
@@ -318,21 +319,25 @@ mod tests {
     fn parses_the_output_of_each_client() {
         let text = r#"{"rate": 1e5, "verdict": "INVALID", "why": "slow", "errors": {},
             "latency_us": {"service": {"p50": 400, "p99": 900, "p99_9": 1000}}}"#;
-        let sample = loadgen_sample(text, "service", 0.5).expect("valid output");
+        let sample = loadgen_sample(text, "service", 0.5).expect("failed to parse the client's output");
         assert_eq!((sample.rate, sample.per_cpu_second()), (1e5, 2e5));
         assert_eq!(sample.latency_us, [400.0, 900.0, 1000.0]);
         assert_eq!(sample.invalid_reason.as_deref(), Some("INVALID: slow"));
         let failed = text.replace("{},", "{\"missing\": 2},");
-        assert!(loadgen_sample(&failed, "service", 0.5).expect_err("there are errors").contains("missing"));
+        assert!(
+            loadgen_sample(&failed, "service", 0.5)
+                .expect_err("a run with errors should have been rejected")
+                .contains("missing")
+        );
 
         let output = "rps=187306 p50us=264 p99us=410 p999us=702 max=1 conn_s=0.01 lg_cpu=0.97\n";
-        let sample = lg_sample(output, 1.0).expect("valid output");
+        let sample = lg_sample(output, 1.0).expect("failed to parse the client's output");
         assert_eq!((sample.rate, sample.latency_us[2]), (187_306.0, 702.0));
         assert!(lg_sample("thread 'main' panicked", 1.0).is_err());
 
         let output =
             "\"test\",\"rps\"\n\"GET\",\"90000.0\",\"0.5\",\"0.1\",\"0.4\",\"0.8\",\"0.9\",\"4.4\"\n";
-        let sample = benchmark_sample(output, 180_000.0, 1.0).expect("valid output");
+        let sample = benchmark_sample(output, 180_000.0, 1.0).expect("failed to parse the client's output");
         assert_eq!((sample.share, sample.latency_us[0]), (0.5, 400.0));
         assert!(benchmark_sample("Could not connect", 1.0, 1.0).is_err());
     }
@@ -347,7 +352,7 @@ mod tests {
             (start + Duration::from_secs_f64(seconds), taken)
         };
         let readings: Vec<_> = (0..=150).map(reading).collect();
-        let share = share(&readings, 2.0, 0.1).expect("enough readings");
+        let share = share(&readings, 2.0, 0.1).expect("there should be enough readings");
         assert!((share - 0.5).abs() < 1e-6, "{share}");
         assert!(super::share(&readings[..2], 2.0, 0.1).is_err());
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// One server, one client, one cell.
+/// Identifies a measurement by its cell, client and server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Measurement {
     pub(super) cell: Cell,
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     fn outcomes() -> Outcomes {
-        let cell = Cell::chosen(&["50x16/get/small"]).expect("there is one")[0];
+        let cell = Cell::chosen(&["50x16/get/small"]).expect("the cell should exist")[0];
         let mut outcomes = Outcomes::new(Kind::Redis);
         for (kind, rates) in [(Kind::Redis, [100.0, 300.0, 200.0]), (Kind::Dht, [500.0, 250.0, 300.0])] {
             let latency_us = [9.0, f64::NAN, f64::NAN];
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn medians_spread_and_ratio_are_of_the_same_client_and_cell() {
+    fn median_spread_and_ratio_are_computed_per_client_and_cell() {
         let rows = outcomes().table().rows;
         assert_eq!(rows[0][2..7], ["dht", "600", "500 to 1000", "1.50", "300"]);
         assert_eq!(rows[1][2..7], ["redis-server", "400", "200 to 600", "1.00", "200"]);
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(
             joined.join(&saved, |of| of.by == ClientKind::Lg),
             0,
-            "repeated measurements are not copied"
+            "repeated measurements should not have been copied"
         );
         assert_eq!(joined.join(&saved, |of| of.by == ClientKind::Loadgen), 6);
         assert_eq!(joined.table().rows, outcomes().table().rows);

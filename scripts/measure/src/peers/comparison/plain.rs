@@ -2,9 +2,9 @@
 //! is the only client here that supports both RESP and memcached's text protocol, so it is used for the comparison with
 //! memcached.
 //!
-//! While it blocks on one connection, the server still has work from the others, so the server's CPU time per request
-//! is accurate. Replies may wait to be read, so latency is reported only for a single connection. To keep the client
-//! cheap, requests and expected replies are prepared in advance and compared as bytes.
+//! While the client blocks on one connection, the server still has work from the other connections, so the server's CPU
+//! time per request is accurate. Replies may wait to be read, so latency is reported only for a single connection. To
+//! keep the client cheap, requests and expected replies are prepared in advance and compared as bytes.
 
 use super::cell::{Cell, Operation};
 use crate::balancer::load::connected;
@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 pub(super) const KEYS: usize = 100_000;
 /// The number of prepared requests: enough to cover many keys, and few enough to keep in memory with their replies.
 const PREPARED: usize = 16_384;
-/// Writes sent at once while filling.
+/// The number of SETs per batch while filling the server.
 const FILL_BATCH: usize = 100;
 /// The zipfian skew of the mix, as in YCSB.
 const THETA: f64 = 0.99;
-/// One request in this many is a write.
+/// The number of requests per write in the mixed workload.
 const MIX_ONE_WRITE_IN: usize = 10;
 
 /// The wire protocol.
@@ -204,17 +204,18 @@ mod tests {
 
     #[test]
     fn a_wrong_reply_ends_the_run() {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let at = listener.local_addr().expect("its address");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind failed");
+        let at = listener.local_addr().expect("the listener has no local address");
         let server = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().expect("one comes");
-            stream.write_all(b"$3\r\nyyy\r\n").expect("it is there");
+            let (mut stream, _) = listener.accept().expect("accept failed");
+            stream.write_all(b"$3\r\nyyy\r\n").expect("failed to write the reply");
             let _ = stream.read(&mut [0; 100]);
         });
         let cell = Cell { operation: Operation::Get, size: Size::Small, connections: 1, pipeline: 1 };
         let short = Duration::from_millis(1);
-        let error = run(at, Protocol::Resp, &cell, short, short, || Ok(())).expect_err("it is wrong");
+        let error = run(at, Protocol::Resp, &cell, short, short, || Ok(()))
+            .expect_err("the wrong reply should have failed the run");
         assert!(error.contains("yyy"), "{error}");
-        server.join().expect("it ends");
+        server.join().expect("the server thread panicked");
     }
 }

@@ -1,8 +1,8 @@
 //! Clients for low request rates. Each blocks on its own connection and follows a precomputed schedule.
 //!
 //! Only delays caused by the server should count. A sleeping client wakes about 60 µs late, which is as long as a
-//! response takes, so latency is measured from the send. If a request had to wait for the previous response, that wait
-//! is the server's doing and is added.
+//! response takes, so latency is measured from the send. If a request had to wait for the previous response, the server
+//! caused that wait, so it is added to the latency.
 
 use super::super::resp;
 use super::super::rng::Rng;
@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-/// A client that falls this far behind the end of its schedule skips its remaining requests.
+/// How far a client may run past the end of its schedule before it skips its remaining requests.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
 /// One client.
@@ -131,11 +131,19 @@ mod tests {
     }
 
     #[test]
-    fn a_late_client_is_not_blamed_on_the_server_but_a_late_answer_is() {
+    fn latency_excludes_client_delay_and_includes_the_wait_for_the_previous_response() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let ms = Duration::from_millis;
-        assert_eq!(waited(at(10), at(5), at(11), at(13)), ms(2), "woken up late");
-        assert_eq!(waited(at(10), at(25), at(25), at(27)), ms(17), "the answer before was late");
+        assert_eq!(
+            waited(at(10), at(5), at(11), at(13)),
+            ms(2),
+            "a late wake-up of the client should not count"
+        );
+        assert_eq!(
+            waited(at(10), at(25), at(25), at(27)),
+            ms(17),
+            "the wait for the previous response should count"
+        );
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Ratios above this are shown in bold.
 const BOLD_ABOVE: f64 = 1.2;
 
-/// The minimum number of responses for reporting p99. With fewer, it would be close to the maximum.
+/// The minimum number of responses for reporting p99. With fewer responses, p99 would be close to the maximum.
 const P99_ANSWERS_MIN: usize = 500;
 
 /// One sample per round, keyed by client count, service and rate.

@@ -16,9 +16,10 @@ use std::time::Duration;
 
 /// The number of keys that clients read.
 const KEYS: usize = 100;
-/// The size of the file that nginx serves, which is about that of our pages.
+/// The size of the file that nginx serves, which is about the size of our pages.
 const PAGE_BYTES: usize = 4000;
-/// Services get SIGTERM, so that they clean up child processes and temporary files. They are killed after this time.
+/// How long a service may take to exit after SIGTERM before it is killed. SIGTERM lets a service clean up its child
+/// processes and temporary files.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The HTTP requests. /home is the path that the balancer's built-in replicas serve.
 const GET_HOME: &[u8] = b"GET /home HTTP/1.1\r\nHost: x\r\n\r\n";
@@ -67,7 +68,7 @@ fn chosen(only: &[String], cores: usize) -> Vec<ServiceKind> {
 pub(super) struct Service {
     pub(super) kind: ServiceKind,
     process: Process,
-    /// Clients are assigned to these in rotation.
+    /// Clients are assigned to these targets round-robin.
     targets: Vec<Target>,
 }
 

@@ -133,19 +133,19 @@ mod tests {
         | run | p50, p99 | in doubt |\n|---|--:|---|\n| 50 | 70123 (1.2) |  |\n| 60 | 6 | 1 of 3 |\n";
 
     #[test]
-    fn a_figure_is_found_by_its_cells_and_left_out_when_doubted() {
+    fn figure_is_looked_up_by_its_cells_and_omitted_if_its_row_is_invalid() {
         let found = |cells| figure(README, "p50, p99", cells);
         assert_eq!(found("50"), Ok(Some("9".to_owned())));
         assert_eq!(found("50 | redis-server"), Ok(Some("70,123".to_owned())));
         assert_eq!((found("60"), found("60 | redis-server")), (Ok(None), Ok(None)));
-        assert!(found("70").is_err_and(|why| why.contains("`70`")), "a row that is not there is an error");
+        assert!(found("70").is_err_and(|why| why.contains("`70`")), "a missing row should be an error");
     }
 
     #[test]
     fn page_matches_the_recorded_runs() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let page = read(&root, PAGE).expect("the page is there");
-        let renewed = renewed(&root, &page).expect("every run is there");
+        let page = read(&root, PAGE).expect("failed to read the page");
+        let renewed = renewed(&root, &page).expect("failed to regenerate the tables from the recorded runs");
         assert!(page == renewed, "{PAGE} does not match bench-results: run `cargo measure bench --renew`");
     }
 }

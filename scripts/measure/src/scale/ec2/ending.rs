@@ -1,7 +1,8 @@
 //! Terminates a run's instances from a shell script that outlives the run.
 //!
 //! If the run is killed during a launch request, its instances may appear only later. The script therefore checks three
-//! times before it concludes that there are none. After terminating instances, it repeats until a check finds none.
+//! times before it concludes that the run has no instances. After terminating instances, the script checks again until
+//! none is left.
 
 use super::aws;
 use crate::scale::machine;

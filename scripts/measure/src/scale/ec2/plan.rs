@@ -4,7 +4,7 @@ use super::super::machine::{Wanted, words};
 use super::{Ec2Options, aws};
 use serde_json::Value;
 
-/// Only a few regions serve the pricing API, but it covers all regions.
+/// Only a few regions serve the pricing API, but the API has the prices of all regions.
 const PRICES_REGION: &str = "us-east-1";
 
 /// Machines of one type in one region.

@@ -1,7 +1,7 @@
 //! Groups the steps of a run into curves. The steps of a curve differ only in their number of nodes, cores or clients.
 //!
-//! The number of clients usually grows with the number of nodes. It therefore separates curves only if the same nodes
-//! were measured with different numbers of clients.
+//! The number of clients usually grows with the number of nodes. Steps are therefore split into curves by client count
+//! only if the same nodes were measured with different numbers of clients.
 
 use super::super::findings::Step;
 use super::fit::Fit;
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_curve_has_steps_that_differ_in_one_number() {
+    fn steps_that_differ_in_one_quantity_form_a_curve() {
         let more_nodes = [step(2, 1, 4, 0.0), step(1, 1, 2, 0.0)];
         assert_eq!(summary(&more_nodes), [(Over::Nodes, String::new(), vec![1.0, 2.0])]);
         let classic = [step(8, 1, 1, 0.0), step(8, 1, 2, 0.0), step(8, 1, 4, 0.0)];

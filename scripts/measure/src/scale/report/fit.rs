@@ -100,7 +100,7 @@ impl Fit {
         let range = self.error().and_then(|error| {
             let spread = product(&terms, &solve(self.sums, terms, self.free)?).max(0.0);
             let t = T_95.get(self.degrees_of_freedom - 1).copied().unwrap_or(T_95_BEYOND_TABLE);
-            // Combine the variance of the curve with that of a new measurement.
+            // Combine the variance of the curve with the variance of a new measurement.
             let margin = t * error * expected.mul_add(expected, spread).sqrt();
             let high = if margin < expected { n / (expected - margin) } else { f64::INFINITY };
             Some((n / (expected + margin), high))
@@ -157,38 +157,39 @@ mod tests {
         for (alone, contention, crosstalk) in
             [(14_800.0, 0.05, 0.002), (2.0, 0.3, 0.0), (1e6, 0.0, 0.01), (1000.0, 0.0, 0.0)]
         {
-            let fit = Fit::of(&points(alone, contention, crosstalk, 0.0)).expect("there are enough points");
+            let fit = Fit::of(&points(alone, contention, crosstalk, 0.0)).expect("the fit should succeed");
             near(fit.alone(), alone);
             near(fit.contention(), contention);
             near(fit.crosstalk(), crosstalk);
             let next = alone * 32.0 / (1.0 + contention * 31.0 + crosstalk * 32.0 * 31.0);
             near(fit.predict(32.0).per_second, next);
             near(fit.at(32.0), next);
-            assert!(fit.error().expect("it is known") < 1e-6);
+            assert!(fit.error().expect("the fit should have an error estimate") < 1e-6);
         }
     }
 
     #[test]
     fn error_reflects_the_noise_and_the_interval_contains_the_true_value() {
-        let fit = Fit::of(&points(1000.0, 0.05, 0.002, 0.03)).expect("there are enough points");
-        let error = fit.error().expect("it is known");
+        let fit = Fit::of(&points(1000.0, 0.05, 0.002, 0.03)).expect("the fit should succeed");
+        let error = fit.error().expect("the fit should have an error estimate");
         assert!((0.01..0.06).contains(&error), "{error}");
         let truth = 32_000.0 / (1.0 + 0.05 * 31.0 + 0.002 * 32.0 * 31.0);
-        let (low, high) = fit.predict(32.0).range.expect("it is known");
+        let (low, high) = fit.predict(32.0).range.expect("the prediction should have an interval");
         assert!(low < truth && truth < high && low > 0.0, "{low} {truth} {high}");
     }
 
     #[test]
     fn superlinear_data_fits_a_straight_line_with_an_error() {
-        let fit = Fit::of(&[(1.0, 100.0), (2.0, 220.0), (4.0, 500.0), (8.0, 1100.0)]).expect("it is fitted");
+        let fit = Fit::of(&[(1.0, 100.0), (2.0, 220.0), (4.0, 500.0), (8.0, 1100.0)])
+            .expect("the fit should succeed");
         assert_eq!((fit.contention(), fit.crosstalk(), fit.peak_at()), (0.0, 0.0, None));
-        assert!(fit.error().expect("it is known") > 0.05);
+        assert!(fit.error().expect("the fit should have an error estimate") > 0.05);
     }
 
     #[test]
     fn peak_is_the_maximum_of_the_curve() {
-        let fit = Fit::of(&points(1000.0, 0.0, 0.01, 0.0)).expect("there are enough points");
-        near(fit.peak_at().expect("there is one"), 10.0);
+        let fit = Fit::of(&points(1000.0, 0.0, 0.01, 0.0)).expect("the fit should succeed");
+        near(fit.peak_at().expect("the curve should have a peak"), 10.0);
         assert!(fit.at(10.0) > fit.at(9.0) && fit.at(10.0) > fit.at(11.0));
     }
 
@@ -196,7 +197,8 @@ mod tests {
     fn fit_needs_three_points_and_error_needs_four() {
         assert!(Fit::of(&[(1.0, 10.0), (2.0, 19.0), (2.0, 18.0)]).is_none());
         assert!(Fit::of(&[(1.0, 10.0), (2.0, 0.0), (4.0, 18.0)]).is_none());
-        let fit = Fit::of(&[(1.0, 10.0), (2.0, 18.0), (4.0, 29.0)]).expect("three are enough");
+        let fit = Fit::of(&[(1.0, 10.0), (2.0, 18.0), (4.0, 29.0)])
+            .expect("three points should be enough for a fit");
         assert_eq!((fit.error(), fit.predict(8.0).range), (None, None));
     }
 }
