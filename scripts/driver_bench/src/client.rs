@@ -35,13 +35,14 @@ struct Connection {
     since: Instant,
 }
 
-/// Loads `server` for `duration` and then stops it. Returns the results as JSON, to which the caller adds the variant
-/// and the round.
+/// Sends load to `server` for `duration`, and then stops the server. Returns the results as JSON, to which the caller
+/// adds the variant and the round.
 pub(crate) fn run(server: Running, load: Load, core: usize, duration: Duration) -> Value {
     assert!(core_affinity::set_for_current(core_affinity::CoreId { id: core }), "cannot pin to core {core}");
     let batch = REQUEST.repeat(load.pipeline);
-    let mut ring = Ring::new(Setup::Deferred).expect("a ring");
-    let mut pool = Pool::new(&ring.uring, 8192, 2048, false).expect("provided buffers");
+    let mut ring = Ring::new(Setup::Deferred).expect("failed to create the ring");
+    let mut pool =
+        Pool::new(&ring.uring, 8192, 2048, false).expect("failed to register the provided buffers");
     let mut all: Vec<Connection> =
         (0..load.connections).map(|_| Connection::connect(server.address)).collect();
     for (index, connection) in all.iter_mut().enumerate() {
@@ -52,7 +53,8 @@ pub(crate) fn run(server: Running, load: Load, core: usize, duration: Duration) 
     let began = Instant::now();
     let mut counted: Option<(Instant, f64)> = None;
     let mut requests = 0;
-    let mut waits = Histogram::<u64>::new_with_bounds(1, WAIT_MAX_NS, 3).expect("these bounds are allowed");
+    let mut waits =
+        Histogram::<u64>::new_with_bounds(1, WAIT_MAX_NS, 3).expect("the histogram bounds should be valid");
     let mut taken = Vec::new();
     loop {
         ring.submit(1);
@@ -71,10 +73,10 @@ pub(crate) fn run(server: Running, load: Load, core: usize, duration: Duration) 
             assert!(entry.user_data() & !INDEX_MASK == RECEIVE, "sending failed: {}", entry.result());
             let connection = &mut all[index];
             if entry.result() != -libc::ENOBUFS {
-                let length = usize::try_from(entry.result()).expect("the server answers");
-                pool.give(cqueue::buffer_select(entry.flags()).expect("bytes come in a buffer"));
+                let length = usize::try_from(entry.result()).expect("receiving from the server failed");
+                pool.give(cqueue::buffer_select(entry.flags()).expect("the completion has no buffer"));
                 connection.awaited =
-                    connection.awaited.checked_sub(length).expect("the server sends only the expected bytes");
+                    connection.awaited.checked_sub(length).expect("the server sent more bytes than expected");
                 if connection.awaited == 0 {
                     requests += load.pipeline as u64;
                     waits.saturating_record((now - connection.since).as_nanos() as u64);
@@ -87,14 +89,14 @@ pub(crate) fn run(server: Running, load: Load, core: usize, duration: Duration) 
         }
         pool.publish();
     }
-    let (since, spent) = counted.expect("the warm-up has ended");
+    let (since, spent) = counted.expect("the warm-up should have ended");
     let seconds = since.elapsed().as_secs_f64();
     // The user and kernel time of the server's thread.
     let processor_seconds = seconds_of(clock) - spent;
     server.is_over.store(true, Ordering::Release);
     drop(ring);
     drop(all);
-    server.thread.join().expect("the server thread does not panic");
+    server.thread.join().expect("the server thread panicked");
     json!({
         "connections": load.connections,
         "pipeline": load.pipeline,
@@ -107,10 +109,10 @@ pub(crate) fn run(server: Running, load: Load, core: usize, duration: Duration) 
 
 impl Connection {
     fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_nodelay(true).expect("TCP_NODELAY can be set");
+        let stream = TcpStream::connect(address).expect("failed to connect to the server");
+        stream.set_nodelay(true).expect("failed to set TCP_NODELAY");
         // Close with a reset. Thousands of sockets in TIME_WAIT would slow down the next measurement.
-        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("SO_LINGER can be set");
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("failed to set SO_LINGER");
         Self { stream, awaited: 0, since: Instant::now() }
     }
 
@@ -132,7 +134,7 @@ fn processor_clock(server: &Running) -> libc::clockid_t {
     let mut clock = 0;
     // SAFETY: the thread has not been joined, and `clock` is valid for writes.
     let failed = unsafe { libc::pthread_getcpuclockid(server.thread.as_pthread_t(), &raw mut clock) };
-    assert!(failed == 0, "a thread has a clock");
+    assert!(failed == 0, "pthread_getcpuclockid failed");
     clock
 }
 
@@ -140,6 +142,6 @@ fn seconds_of(clock: libc::clockid_t) -> f64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is valid for writes.
     let failed = unsafe { libc::clock_gettime(clock, &raw mut time) };
-    assert!(failed == 0, "the server's thread runs");
+    assert!(failed == 0, "failed to read the CPU clock of the server thread");
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }

@@ -3,8 +3,8 @@
 //!
 //! A server on one core counts requests and replies to each with the same 39 bytes. A closed-loop client runs on
 //! another core. Only the variant changes, so differences in the server's CPU time per request are due to the variant.
-//! They amount to a few percent, which is less than the machine's own variation. Variants therefore alternate within a
-//! round, and only ratios within a round are meaningful.
+//! These differences amount to a few percent, which is less than the machine's own variation. Variants therefore
+//! alternate within a round, and only ratios within a round are meaningful.
 //!
 //! `driver_bench --cores A,B --milliseconds MS --rounds N [--only WORDS]` prints a line of JSON for each variant, load
 //! and round.
@@ -27,7 +27,8 @@ const LOADS: [Load; 4] = [
     Load { connections: 50, pipeline: 1 },
     Load { connections: 50, pipeline: 16 },
     Load { connections: 1000, pipeline: 1 },
-    // Both ends are in this process, so this is near the maximum for a limit of 20,000 descriptors.
+    // Both ends are in this process, so each connection takes two descriptors. This count is near the maximum for a
+    // limit of 20,000 descriptors.
     Load { connections: 9000, pipeline: 1 },
 ];
 

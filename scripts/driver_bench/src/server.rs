@@ -29,11 +29,15 @@ pub(crate) struct Running {
 
 /// Starts the server on a thread pinned to `core`.
 pub(crate) fn start(variant: Variant, core: usize) -> Running {
-    let listener = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    listener.set_tcp_nodelay(true).expect("TCP_NODELAY can be set");
-    listener.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a free port");
-    listener.listen(4096).expect("a listener");
-    let address = listener.local_addr().ok().and_then(|address| address.as_socket()).expect("it is bound");
+    let listener = Socket::new(Domain::IPV4, Type::STREAM, None).expect("failed to create a socket");
+    listener.set_tcp_nodelay(true).expect("failed to set TCP_NODELAY");
+    listener.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("bind failed");
+    listener.listen(4096).expect("listen failed");
+    let address = listener
+        .local_addr()
+        .ok()
+        .and_then(|address| address.as_socket())
+        .expect("the listener has no local address");
     let is_over = Arc::new(AtomicBool::new(false));
     let stop = Arc::clone(&is_over);
     let serve = move || {
@@ -50,7 +54,7 @@ pub(crate) fn start(variant: Variant, core: usize) -> Running {
 #[derive(Default)]
 struct Connection {
     is_open: bool,
-    /// Replies that have not been submitted yet. `in_flight` has those of a send that is still in the ring.
+    /// Replies that have not been submitted yet. `in_flight` holds the replies of a send that has not completed.
     pending: Vec<u8>,
     in_flight: Vec<u8>,
     is_listed: bool,
@@ -70,12 +74,12 @@ struct Server {
 
 impl Server {
     fn new(variant: Variant, listener: Socket) -> Self {
-        let ring = Ring::new(variant.setup).expect("a ring");
+        let ring = Ring::new(variant.setup).expect("failed to create the ring");
         let incremental = variant.receive == Receive::Incremental;
-        let pool =
-            Pool::new(&ring.uring, variant.buffers, variant.buffer, incremental).expect("provided buffers");
+        let pool = Pool::new(&ring.uring, variant.buffers, variant.buffer, incremental)
+            .expect("failed to register the provided buffers");
         if variant.send == Send::EntryOfRegistered {
-            ring.uring.submitter().register_files_sparse(FILES).expect("file slots can be registered");
+            ring.uring.submitter().register_files_sparse(FILES).expect("failed to register the file slots");
         }
         let connections = (0..CONNECTIONS_MAX).map(|_| Connection::default()).collect();
         Self { variant, listener, ring, pool, connections, open: 0, listed: Vec::new() }
@@ -132,7 +136,7 @@ impl Server {
         let index = (entry.user_data() & INDEX_MASK) as usize;
         match entry.user_data() & !INDEX_MASK {
             ACCEPT => {
-                let slot = usize::try_from(entry.result()).expect("accept succeeds");
+                let slot = usize::try_from(entry.result()).expect("accept failed");
                 self.connections[slot] = Connection { is_open: true, ..Connection::default() };
                 self.open += 1;
                 self.receive(slot);
@@ -156,7 +160,7 @@ impl Server {
     fn received(&mut self, index: usize, entry: &cqueue::Entry) {
         let length = entry.result();
         if length == -libc::ENOBUFS {
-            // All buffers are in use. Publish those that the current completions have returned, and retry.
+            // All buffers are in use. Publish the buffers that the current completions have freed, and retry.
             self.pool.publish();
             self.receive(index);
             return;
@@ -167,7 +171,7 @@ impl Server {
             self.close(index);
             return;
         }
-        let (length, number) = (length as usize, buffer.expect("bytes come in a buffer"));
+        let (length, number) = (length as usize, buffer.expect("the completion has no buffer"));
         match self.variant.receive {
             Receive::Bundle => {
                 for (number, length) in self.pool.bundle(number, length) {

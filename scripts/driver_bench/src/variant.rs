@@ -1,4 +1,4 @@
-//! The variants. Each is named by how it differs from the reactor's.
+//! The variants. Each is named by how it differs from the reactor's settings.
 
 /// How data is received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
