@@ -1,5 +1,5 @@
 //! The reactor's own channels: a service on two cores, one of which sends requests that the other echoes. The messages
-//! of one event loop turn travel in one batch, so these channels batch automatically when many are in flight.
+//! of one event loop turn travel in one batch, so these channels batch automatically when many messages are in flight.
 
 use crate::message::{ArchivedMessage, Message};
 use crate::workload::{Asker, Outcome, Workload};
@@ -17,7 +17,7 @@ struct Hopper {
 }
 
 impl Hopper {
-    /// Fills the window, which is smaller than the number of messages that one event may send.
+    /// Sends requests until the window is full. The window is smaller than the limit on messages sent per event.
     fn fill(&mut self, cx: &mut impl Context<Message = Message>) {
         if let Some(asker) = &mut self.asker {
             asker.fill(|request| cx.send_to_core(ANSWERER, request));

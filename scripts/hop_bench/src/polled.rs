@@ -12,7 +12,7 @@ enum Idle {
     Ended,
 }
 
-/// Converts a channel's error, given the value that means that the channel is empty.
+/// Converts a channel's receive error. `empty` is the error that an empty channel returns.
 fn idle<E: PartialEq>(error: E, empty: E) -> Idle {
     if error == empty { Idle::Empty } else { Idle::Ended }
 }
@@ -53,7 +53,8 @@ pub(crate) fn tokio(workload: Workload) -> Outcome {
     })
 }
 
-/// Runs two threads with a channel in each direction. Each thread owns its ends, so when one exits the other does too.
+/// Runs two threads with a channel in each direction. Each thread owns its ends of the channels, so when one thread
+/// exits, the other sees a closed channel and exits too.
 fn between<S, N>(workload: Workload, channel: impl Fn() -> (S, N)) -> Outcome
 where
     S: FnMut(Batch) -> bool + Send + 'static,
@@ -73,8 +74,12 @@ where
     });
     let asking = std::thread::spawn(move || {
         core_affinity::set_for_current(CoreId { id: workload.asker });
-        let mut send =
-            |message: Message| assert!(request_tx(message.into_batch()), "there is room for all in flight");
+        let mut send = |message: Message| {
+            assert!(
+                request_tx(message.into_batch()),
+                "the channel should have room for all messages in flight"
+            )
+        };
         let mut asker = Asker::new(workload);
         asker.fill(&mut send);
         loop {
@@ -86,7 +91,7 @@ where
             }
         }
     });
-    let outcome = asking.join().expect("the asking thread ends by itself");
-    answering.join().expect("the answering thread ends by itself");
+    let outcome = asking.join().expect("the requesting thread panicked");
+    answering.join().expect("the replying thread panicked");
     outcome
 }

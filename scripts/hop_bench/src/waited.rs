@@ -22,16 +22,16 @@ pub(crate) fn glommio(workload: Workload, spin: Duration) -> Outcome {
             answer_all(async || request_rx.recv().await, async |batch| reply_tx.send(batch).await.is_ok())
                 .await;
         })
-        .expect("an executor starts");
+        .expect("failed to start an executor");
     let asking = executor(workload.asker, spin)
         .spawn(move || async move {
             let (request_tx, reply_rx) = (request_tx.connect().await, reply_rx.connect().await);
             ask_all(workload, |batch| request_tx.try_send(batch).is_ok(), async || reply_rx.recv().await)
                 .await
         })
-        .expect("an executor starts");
-    let outcome = asking.join().expect("the thread does not panic");
-    answering.join().expect("the thread does not panic");
+        .expect("failed to start an executor");
+    let outcome = asking.join().expect("a benchmark thread panicked");
+    answering.join().expect("a benchmark thread panicked");
     outcome
 }
 
@@ -56,14 +56,14 @@ pub(crate) fn tokio(workload: Workload) -> Outcome {
                 .await
         })
     });
-    let outcome = asking.join().expect("the thread does not panic");
-    answering.join().expect("the thread does not panic");
+    let outcome = asking.join().expect("a benchmark thread panicked");
+    answering.join().expect("a benchmark thread panicked");
     outcome
 }
 
 fn alone_on(core: usize) -> tokio::runtime::Runtime {
     core_affinity::set_for_current(CoreId { id: core });
-    tokio::runtime::Builder::new_current_thread().build().expect("a runtime starts")
+    tokio::runtime::Builder::new_current_thread().build().expect("failed to start a tokio runtime")
 }
 
 /// Sends requests until the measurement is over.
@@ -74,7 +74,9 @@ async fn ask_all(
 ) -> Outcome {
     let mut asker = Asker::new(workload);
     loop {
-        asker.fill(|message| assert!(send(message.into_batch()), "there is room for all in flight"));
+        asker.fill(|message| {
+            assert!(send(message.into_batch()), "the channel should have room for all messages in flight")
+        });
         match next().await {
             Some(batch) if asker.take(read(&batch)) => {}
             _ => return asker.end(),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// Longer round trips are recorded as this value.
 const ROUND_TRIP_MAX_NS: u64 = 60_000_000_000;
 
-/// The capacity of a channel in envelopes. It exceeds the number in flight under any load.
+/// The capacity of a channel in envelopes. It exceeds the number of envelopes in flight under any load.
 pub(crate) const CHANNEL_MAX: usize = 4096;
 
 /// The parameters of one measurement.
@@ -18,7 +18,7 @@ pub(crate) struct Workload {
     pub(crate) answerer: usize,
     /// Messages in flight.
     pub(crate) window: usize,
-    /// Messages in one envelope; divides `window`.
+    /// The number of messages per envelope. `window` must be a multiple of it.
     pub(crate) batch: usize,
     pub(crate) duration: Duration,
 }
@@ -38,8 +38,8 @@ pub(crate) type Outcome = Value;
 impl Asker {
     pub(crate) fn new(workload: Workload) -> Self {
         // Allocate the full range now. Otherwise the histogram would grow during the measurement or lose large values.
-        let round_trips =
-            Histogram::new_with_bounds(1, ROUND_TRIP_MAX_NS, 3).expect("these bounds are allowed");
+        let round_trips = Histogram::new_with_bounds(1, ROUND_TRIP_MAX_NS, 3)
+            .expect("the histogram bounds should be valid");
         Self { workload, began: Instant::now(), asked: 0, answered: 0, round_trips }
     }
 
@@ -55,7 +55,10 @@ impl Asker {
     /// Records a reply. Returns false when the measurement is over.
     pub(crate) fn take(&mut self, reply: &ArchivedMessage) -> bool {
         let Some((count, number, sent)) = reply.answered() else { return false };
-        assert!(number == self.answered && count == self.workload.batch, "replies are complete and in order");
+        assert!(
+            number == self.answered && count == self.workload.batch,
+            "a reply is incomplete or out of order"
+        );
         self.answered += count as u64;
         let elapsed = self.began.elapsed();
         self.round_trips.saturating_record((elapsed.as_nanos() as u64).saturating_sub(sent));
