@@ -122,7 +122,7 @@ impl Clients {
         true
     }
 
-    /// Takes a session out to read requests from `input` bytes. The caller must then call
+    /// Takes a session out in order to read its requests. `input` is the number of available bytes. The caller must then call
     /// [`end_reading`](Self::end_reading).
     #[inline]
     pub(crate) fn begin_reading(
@@ -137,7 +137,7 @@ impl Clients {
         Some(session)
     }
 
-    /// Returns a session after reading. The event had `before` bytes of input, of which `unread` remain.
+    /// Puts a session back after reading. The event had `before` bytes of input, of which `unread` remain.
     #[inline]
     pub(crate) fn end_reading(
         &mut self,
@@ -178,8 +178,8 @@ impl Clients {
         session.is_blocked(&self.limits) || self.writer.is_full() || self.is_held_up(session)
     }
 
-    /// Whether a client waits for the disk, for its previous request or for other nodes. A node never waits for nodes, because two
-    /// could wait for each other.
+    /// Whether a client waits for the disk, for its previous request or for other nodes. A client that is itself a node never waits for
+    /// other nodes, because two nodes could deadlock.
     #[inline]
     fn is_held_up(&self, session: &Session) -> bool {
         self.is_log_congested
@@ -286,8 +286,7 @@ impl Clients {
         true
     }
 
-    /// Returns a session that was taken out. Sends its replies, then closes it if it is finished, or resumes it if
-    /// possible.
+    /// Puts back a session that was taken out. Sends its replies, then closes it if it is finished, or resumes it if possible.
     pub(crate) fn release(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
         session.is_at_barrier &= session.is_pipelining();

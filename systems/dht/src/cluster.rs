@@ -112,7 +112,7 @@ impl Cluster {
         let to = &self.nodes[usize::from(node.0)];
         let slot = slot.number();
         match to.resp {
-            // Without brackets also for IPv6, as in Redis.
+            // As in Redis, an IPv6 address is written without brackets.
             Some(resp) => format!("MOVED {slot} {}:{}", resp.ip(), resp.port()).into(),
             None => format!(
                 "ERR slot {slot} is on node {}, whose RESP port is not in the list of nodes; it speaks framed text at {}",

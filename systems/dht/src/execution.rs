@@ -60,7 +60,7 @@ pub(crate) struct Engine {
     now: WallTime,
     locks: Locks<Box<Transaction>>,
     pipelined_writes: PipelinedWrites,
-    /// The transactions under way that need strict order.
+    /// The number of running transactions that need strict order.
     strict_transactions: usize,
     pub(crate) outbox: Outbox,
     memory: MemoryLimit,
@@ -142,12 +142,12 @@ impl Engine {
         self.store.as_deref()
     }
 
-    /// Panics on any core but that of the sequencer.
+    /// Returns the sequencer. Panics if it runs on another core.
     pub(crate) fn sequencer(&mut self) -> &mut Sequencer {
         self.sequencer.as_mut().expect("only core 0 gets the work of the sequencer")
     }
 
-    /// Whether a transaction needs the clients of this core to have one request under way at a time.
+    /// Whether a running transaction limits each client of this core to one outstanding request.
     #[inline]
     pub(crate) fn is_order_strict(&self) -> bool {
         self.strict_transactions > 0
@@ -196,7 +196,7 @@ impl Engine {
         self.end_execution()
     }
 
-    /// Checks that the log takes writes and, for a write that needs memory, makes room for its bytes.
+    /// Checks that the log accepts writes and, for a write that needs memory, makes room for its bytes.
     #[inline]
     fn admit_write(&mut self, bytes: Option<impl FnOnce() -> usize>) -> Result {
         match (self.log_state, bytes) {

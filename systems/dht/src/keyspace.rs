@@ -32,7 +32,7 @@ use store::Store;
 /// The latest expiry, in milliseconds, that the table can represent.
 const EXPIRY_MAX_MS: u64 = u64::MAX / 1000 - 1;
 
-/// Converts Unix milliseconds to an expiry. A time before 1970 becomes 1970, which is past too.
+/// Converts Unix milliseconds to an expiry. A time before 1970 becomes 1970, which is also in the past.
 pub(crate) fn expiry_at(at_ms: i64) -> WallTime {
     WallTime::from_millis(u64::try_from(at_ms).unwrap_or(0).min(EXPIRY_MAX_MS))
 }

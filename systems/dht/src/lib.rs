@@ -1,8 +1,8 @@
 //! A distributed hash table for clients of RESP, the protocol of Redis, and of framed text. Every core owns a part of all keys.
 //!
-//! A client is connected to one core, and its key may be owned by another. If they are the same, a request is read, executed and
-//! answered within one call. Otherwise the client's core reserves a place for the reply and sends the request to the owner. So replies
-//! keep the order of requests, and no core waits for another.
+//! A client is connected to one core, and its key may be owned by another. If the client's core owns the key, a request is read, executed
+//! and answered within one call. Otherwise the client's core reserves a place for the reply and sends the request to the owner. So
+//! replies keep the order of requests, and no core waits for another.
 //!
 //! These invariants hold:
 //!

@@ -23,7 +23,7 @@ pub enum Message {
         id: u64,
         result: QueryResult,
     },
-    /// Core 0 repeats each CONFIG SET of another core, so that concurrent changes end alike on all cores.
+    /// Core 0 rebroadcasts each CONFIG SET from another core, so that all cores end up with the same values after concurrent changes.
     Repeat(Query),
     ClientLoad(ClientLoad),
     MemoryUse(MemoryUse),
@@ -43,15 +43,15 @@ pub enum QueryResult {
     Runtime(Box<RuntimeStats>),
 }
 
-/// The clients of the sender.
+/// The client load of the sending core.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientLoad {
     pub clients: u32,
-    /// The bytes of replies that wait for them to read.
+    /// The bytes of replies that these clients have not read yet.
     pub waiting: u64,
 }
 
-/// The keys of the sender.
+/// The memory that the sending core's keys use.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryUse {
     pub bytes: u64,
@@ -105,12 +105,12 @@ pub enum FromSequencer {
     Stopped,
 }
 
-/// Whether the log takes writes.
+/// Whether the log accepts writes.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogState {
     #[default]
     Open,
-    /// So much waits for the disk that no core reads further requests.
+    /// So much data is waiting for the disk that no core reads further requests.
     Congested,
     /// Writes get this error, and reads go on.
     Refusing(StorageError),

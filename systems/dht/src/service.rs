@@ -61,7 +61,7 @@ impl Service for Dht {
     type Config = Config;
     type Message = Message;
 
-    /// The order of the log and the order of a pipeline's writes both depend on it.
+    /// The order of the log and the order of a pipeline's writes both depend on causal delivery.
     const CAUSAL_DELIVERY: bool = true;
     const COALESCE_WAKEUPS: bool = true;
 

@@ -83,7 +83,7 @@ impl Stats {
         self.times.reset();
     }
 
-    /// Returns these counters combined with the store's. The caller adds those of the other components.
+    /// Returns these counters combined with the store's. The caller adds the counters of the other components.
     pub(crate) fn report(&self, StoreStats { databases, bytes, counters }: StoreStats) -> CoreStats {
         let before = &self.before_reset;
         CoreStats {

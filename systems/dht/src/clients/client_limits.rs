@@ -17,7 +17,7 @@ const STEPS: usize = 64;
 /// This core's view of the clients on the whole node.
 #[derive(Debug)]
 pub(crate) struct ClientCounts {
-    /// By core, as last received.
+    /// The load that each core last reported, indexed by core.
     others: Vec<ClientLoad>,
     others_clients: usize,
     others_waiting: usize,

@@ -6,7 +6,7 @@
 
 use crate::commands::row::{COPIES, Command, FAST, READONLY};
 
-/// The requests that a new connection may have outstanding, and any connection after a command such as HGET.
+/// The number of outstanding requests allowed on a new connection. A command such as HGET also narrows the window to this.
 const WINDOW_FIRST: usize = 64;
 /// The window after a command such as LRANGE or HGETALL, whose reply can be as long as a whole collection.
 const WINDOW_SLOW: usize = 16;
@@ -51,7 +51,7 @@ impl Forwarding {
         }
     }
 
-    /// Later requests never prolong a wait that has begun.
+    /// Makes the next send wait for the requests that this event forwarded. If a send is already waiting, its wait is not extended.
     #[inline]
     pub(super) fn end_reading(&mut self) {
         let forwarded = core::mem::take(&mut self.in_event);
@@ -60,7 +60,7 @@ impl Forwarding {
         }
     }
 
-    /// A reply with this many copied bytes has arrived.
+    /// Records the arrival of a reply. `bytes` is its length, not counting blobs.
     #[inline]
     pub(crate) fn on_reply(&mut self, bytes: usize) {
         self.awaited = self.awaited.saturating_sub(1);

@@ -8,7 +8,7 @@ use crate::config::output_limits::OutputLimit;
 use core::time::Duration;
 use machine::Instant;
 
-/// The bytes of requests that are read from one client per turn of the event loop. They take up to a millisecond,
+/// The maximum bytes of requests that are read from one client per turn of the event loop. Executing them takes up to a millisecond,
 /// during which other clients wait.
 const READ_PER_TURN: usize = 128 * 1024;
 
@@ -90,7 +90,7 @@ mod tests {
     fn events_of_one_turn_share_the_read_budget() {
         let mut pace = Pace::default();
         pace.begin_event(READ_PER_TURN - 1, at(1));
-        assert!(!pace.has_read_enough(1), "all of it may be read");
+        assert!(!pace.has_read_enough(1), "the whole input should fit the budget");
         pace.end_event(READ_PER_TURN - 1);
         pace.begin_event(100, at(1));
         assert!(!pace.has_read_enough(100) && pace.has_read_enough(99));

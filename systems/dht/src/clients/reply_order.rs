@@ -10,7 +10,7 @@ use machine::{Context, Piece, Ticket};
 
 /// The capacity, in bytes, that the buffer keeps between events.
 const CAPACITY_MAX: usize = 1024 * 1024;
-/// Replies of this many bytes are worth a send of their own.
+/// Once the withheld replies reach this many bytes, they are sent without waiting for forwarded requests.
 const WITHHELD_MAX: usize = 16 * 1024;
 
 /// The replies of one event that are next in order.

@@ -29,7 +29,7 @@ pub(crate) struct Session {
     pub(super) replies: ReplyQueue,
     /// Replies that did not fit into the connection's output buffer.
     pub(super) waiting: WaitingReplies,
-    /// Replies that are next in order, and wait to be sent together with those of forwarded requests.
+    /// Replies that are ready to send, but are held back so that they go out together with the replies to forwarded requests.
     pub(super) withheld: Vec<u8>,
     pub(crate) forwarding: Forwarding,
     pub(super) pace: Pace,
@@ -148,7 +148,7 @@ impl Session {
         matches!(self.protocol, Protocol::FramedText)
     }
 
-    /// The limits of RESP requests, if short ones can be read ahead: the client has authenticated, and no request is half read.
+    /// Returns the RESP limits if short requests may be parsed ahead. That requires an authenticated client and no partly read request.
     #[inline]
     pub(crate) fn short_request_limits(&self) -> Option<resp::Limits> {
         let Protocol::Resp { reader, .. } = &self.protocol else { return None };
@@ -202,7 +202,7 @@ impl Session {
         }
     }
 
-    /// The address of a reply to the current request, without a reserved place.
+    /// Returns the reply address of the current request, without reserving a place in the reply queue.
     #[inline]
     pub(crate) fn reply_to(&self) -> ReplyTo {
         ReplyTo { conn: self.conn, ticket: Ticket(u64::MAX), format: self.format() }

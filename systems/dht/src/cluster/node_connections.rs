@@ -39,7 +39,7 @@ pub(crate) struct NodeConnections {
     /// The maximum length of a frame's text, in bytes.
     text_max: usize,
     has_timer: bool,
-    /// The number of forwarded requests, and of those that failed because their connection was lost.
+    /// The number of forwarded requests, and the number that failed because their connection was lost.
     pub(crate) forwarded: u64,
     pub(crate) failed: u64,
 }

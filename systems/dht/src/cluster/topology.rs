@@ -179,7 +179,7 @@ impl View<'_> {
     fn owners_as(&self, names_cores: bool) -> Vec<Owner> {
         let own_id = self.own_id();
         let mut owners: Vec<Owner> = Vec::new();
-        // By node and core, so that the owner of a range is found without comparing ids.
+        // The index in `owners` of each node and core, so that the owner of a range is found without comparing ids.
         let mut positions: Vec<(Member, Option<usize>)> = Vec::new();
         for member in self.placement.members() {
             let position = self.address(*member, names_cores).map(|(at, core)| {

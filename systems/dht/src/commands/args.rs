@@ -25,7 +25,7 @@ impl<'r> Args<'r> {
         self.words.len()
     }
 
-    /// Panics beyond the last word. The arity has been checked.
+    /// Returns the word at `index`. Panics if there is none, so use it only for words that the arity guarantees.
     #[inline]
     pub(crate) fn at(&self, index: usize) -> &'r [u8] {
         self.words[index]
@@ -111,7 +111,7 @@ impl<'r> Args<'r> {
         span_ms.and_then(|span_ms| span_ms.checked_add(since_ms)).ok_or_else(|| self.invalid_expiry())
     }
 
-    /// The same for a number that must be positive.
+    /// Like [`time_ms`](Self::time_ms), but the number must be positive.
     pub(super) fn positive_time_ms(&self, index: usize, unit: TimeUnit, now_ms: i64) -> Result<i64> {
         if self.integer(index)? <= 0 { Err(self.invalid_expiry()) } else { self.time_ms(index, unit, now_ms) }
     }

@@ -92,10 +92,10 @@ fn hello(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Hello(hello))
 }
 
-/// Bytes of the name of a client or a library. Redis has no limit here; this one bounds the memory of a connection.
+/// The maximum length of a client or library name, in bytes. Redis has no limit here; this one bounds the memory of a connection.
 const NAME_MAX: usize = 1024;
 
-/// A name that can stand in a line of CLIENT LIST: printable, without spaces.
+/// Checks that a name can appear in a line of CLIENT LIST: it must be printable and contain no spaces.
 fn printable<'r>(name: &'r [u8], what: &str) -> Result<&'r [u8]> {
     if name.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
         return Err(format!("ERR {what} cannot contain spaces, newlines or special characters.").into());

@@ -9,7 +9,7 @@ use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
 use wire::resp::Writer;
 
-/// The names that one COMMAND INFO or COMMAND DOCS considers. There are fewer commands, and this bounds the reply.
+/// The maximum number of names that one COMMAND INFO or COMMAND DOCS considers. It exceeds the number of commands, and bounds the reply.
 const NAMES_MAX: usize = 1024;
 
 /// All ACL categories, in the order in which Redis lists them.

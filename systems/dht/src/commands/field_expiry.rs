@@ -28,7 +28,7 @@ pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"],
 /// The latest expiry of a field in Unix milliseconds, as in Redis.
 const EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
-// The replies about one field.
+// The reply codes for one field.
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 const NOT_CHANGED: i64 = 0;
@@ -57,7 +57,7 @@ fn parse_expiry(args: &Args<'_>, index: usize, unit: TimeUnit, now_ms: i64) -> R
     if at_ms > EXPIRY_MAX_MS { Err(args.invalid_expiry()) } else { Ok(at_ms as u64) }
 }
 
-/// Sets the expiry of a field, or deletes the field if the time is past. Returns the reply about it.
+/// Sets the expiry of a field, or deletes the field if the time is past. Returns the field's reply code.
 fn expire_field(hash: &mut HashEditor<'_, '_>, name: &[u8], at_ms: u64, now_ms: i64) -> i64 {
     if at_ms <= now_ms as u64 {
         hash.remove(name);
@@ -67,7 +67,7 @@ fn expire_field(hash: &mut HashEditor<'_, '_>, name: &[u8], at_ms: u64, now_ms: 
     CHANGED
 }
 
-/// Removes the expiry of a field. Returns the reply about it.
+/// Removes the expiry of a field. Returns the field's reply code.
 fn persist_field(hash: &mut HashEditor<'_, '_>, name: &[u8]) -> i64 {
     match hash.get(name).map(|field| field.expiry) {
         None => NO_FIELD,

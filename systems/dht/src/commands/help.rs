@@ -1,4 +1,4 @@
-//! The replies to CLIENT HELP, CONFIG HELP and their like, a line each.
+//! The replies to CLIENT HELP, CONFIG HELP and similar commands, with one string per line.
 
 pub(super) const CLIENT: &[&str] = &[
     "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

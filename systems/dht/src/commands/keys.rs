@@ -116,7 +116,7 @@ fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     Ok(())
 }
 
-/// The keys are gone at once, and their memory is freed in steps, with SYNC as with ASYNC.
+/// FLUSHDB and FLUSHALL. With both SYNC and ASYNC, the keys are removed immediately and their memory is freed in steps.
 fn flush(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

@@ -124,7 +124,8 @@ fn move_element(
     let source = args.key(1, keyspace);
     let element = keyspace.edit_list(source, |list| list.list().peek(from).map(<[u8]>::to_vec))?;
     if let Some(element) = &element {
-        // The push comes first. It may fail for the type, and a list that is rotated must never become empty and lose its expiry.
+        // Push before popping, for two reasons. The push fails if the destination has another type. Also, a list that is rotated must
+        // never become empty, or it would lose its expiry.
         let destination = args.key(2, keyspace);
         keyspace.edit_list(destination, |list| list.push(to, element))?;
         keyspace.edit_list(source, |list| list.trim(from, 1))?;

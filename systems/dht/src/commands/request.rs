@@ -1,4 +1,4 @@
-//! A request whose command is known, and its encoding for the way to another core or for the queue of a transaction.
+//! A request whose command is known, and the encoding in which it is sent to another core or queued in a transaction.
 //!
 //! The encoding never leaves the process. It is a fixed header followed by the words, each with a 32-bit length. A long last word
 //! is a blob of the buffer.

@@ -31,7 +31,7 @@ pub(crate) struct Command {
     /// The index of the command that a subcommand belongs to, or else `id`. Statistics are kept by it.
     pub(crate) parent: u16,
     pub(crate) subcommands: u8,
-    /// It is a data command whose only key is word 1.
+    /// Whether this is a data command whose only key is word 1.
     pub(crate) has_one_key: bool,
 }
 
@@ -49,9 +49,10 @@ pub(crate) enum Handler {
 /// The stores that a command needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reach {
-    /// Those of all cores.
+    /// The stores of all cores.
     Node,
-    /// The same, but only the core's own store at its own port, because a cluster client adds up the replies of all ports.
+    /// The stores of all cores, except at a core's own port. There only that core's store is used, because a cluster client adds up the
+    /// replies of all ports.
     Port,
     /// The store that the arguments select.
     One(fn(&Args<'_>) -> Option<StoreOf>),
@@ -186,7 +187,7 @@ pub(crate) type Flags = u32;
 
 pub(crate) const WRITE: Flags = 1;
 pub(crate) const READONLY: Flags = 1 << 1;
-/// It may need more memory, so it is refused at the memory limit.
+/// The command may need more memory, so it is refused at the memory limit.
 pub(crate) const DENYOOM: Flags = 1 << 2;
 pub(crate) const ADMIN: Flags = 1 << 3;
 pub(crate) const NOSCRIPT: Flags = 1 << 4;
@@ -195,16 +196,16 @@ pub(crate) const LOADING: Flags = 1 << 6;
 pub(crate) const STALE: Flags = 1 << 7;
 pub(crate) const SKIP_SLOWLOG: Flags = 1 << 8;
 pub(crate) const FAST: Flags = 1 << 9;
-/// A client can use it before it has authenticated.
+/// A client can use the command before it has authenticated.
 pub(crate) const NO_AUTH: Flags = 1 << 10;
 pub(crate) const NO_ASYNC_LOADING: Flags = 1 << 11;
 pub(crate) const NO_MULTI: Flags = 1 << 12;
 pub(crate) const ALLOW_BUSY: Flags = 1 << 13;
-/// Only the service sends it. Clients can neither use it nor see it.
+/// Only the service itself sends the command. Clients can neither use it nor see it.
 pub(crate) const INTERNAL: Flags = 1 << 14;
 /// Word 2 is a field of the hash that word 1 names, so it can be prefetched.
 pub(crate) const ON_FIELD: Flags = 1 << 15;
-/// Its reply is a copy of elements that stay stored, so a short pipeline can have very long replies.
+/// The command's reply is a copy of elements that stay stored, so a short pipeline can have very long replies.
 pub(crate) const COPIES: Flags = 1 << 16;
 
 /// The names of the flags in COMMAND, in the order of their bits.

@@ -1,5 +1,5 @@
-//! The commands about the server: INFO, CONFIG, SLOWLOG, SAVE, SHUTDOWN and others. Those about replicas reply as a server that has
-//! none.
+//! The commands about the server: INFO, CONFIG, SLOWLOG, SAVE, SHUTDOWN and others. The replication commands reply as a server without
+//! replicas would.
 
 use crate::commands::args::Args;
 use crate::commands::help;
@@ -79,7 +79,7 @@ fn query(query: Query) -> Result<ServerCommand<'static>> {
     Ok(ServerCommand::Query(query))
 }
 
-/// Sections that one INFO may name. There are fewer; this bounds the memory of a request.
+/// The maximum number of sections that one INFO may name. It exceeds the number that exist, and bounds the memory of a request.
 const SECTIONS_MAX: usize = 64;
 
 fn info(args: Args<'_>) -> Result<ServerCommand<'_>> {
@@ -112,7 +112,7 @@ fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
     }
 }
 
-/// CONFIG SET name value …: all or none.
+/// `CONFIG SET name value …`. Either all parameters are set or none is.
 fn config_set(args: Args<'_>) -> Result<ServerCommand<'_>> {
     if args.len().is_multiple_of(2) {
         return Err(Error::arity("config|set"));
@@ -136,7 +136,7 @@ fn slowlog_get(args: Args<'_>) -> Result<ServerCommand<'_>> {
     query(Query::Slowlog(count))
 }
 
-/// Kinds of events that one LATENCY RESET may name. There are fewer.
+/// The maximum number of event kinds that one LATENCY RESET may name. It exceeds the number that exist.
 const EVENTS_MAX: usize = 64;
 
 fn latency_reset(args: Args<'_>) -> Result<ServerCommand<'_>> {
@@ -162,8 +162,8 @@ fn debug(_: Args<'_>) -> Result<ServerCommand<'_>> {
     )
 }
 
-/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] | ABORT`. Every form finishes requests and stores what the durability
-/// requires; SAVE makes a snapshot first, so that the next start is short.
+/// `SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] | ABORT`. Every form finishes requests and stores what the durability requires; SAVE makes a
+/// snapshot first, so that the next start-up is fast.
 fn shutdown(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let (mut saves, mut is_nosave, mut aborts, mut others) = (false, false, false, false);
     for index in 1..args.len() {
@@ -201,7 +201,7 @@ fn bgsave(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Snapshot(SnapshotRequest::BgSave { is_scheduled }))
 }
 
-/// REPLICAOF and SLAVEOF: this server is no replica, and cannot become one.
+/// REPLICAOF and SLAVEOF: this server is not a replica, and cannot become one.
 fn replicaof(args: Args<'_>) -> Result<ServerCommand<'_>> {
     if args.is(1, "NO") && args.is(2, "ONE") {
         return Ok(ServerCommand::Ok);

@@ -8,7 +8,7 @@ use wire::resp::Version;
 /// A command that the client's own core carries out.
 #[derive(Debug)]
 pub(crate) enum ServerCommand<'r> {
-    /// It replies OK and changes nothing.
+    /// A command that replies OK and changes nothing.
     Ok,
     Fixed(FixedReply),
     /// The lines of a HELP subcommand.
@@ -108,7 +108,7 @@ pub(crate) enum ClusterQuery<'r> {
     Slots,
     /// Owners, each with its ranges of slots.
     Shards,
-    /// The same as lines of text.
+    /// The owners and their slots, as lines of text.
     Nodes,
     /// The replicas of the node with this id.
     Replicas(&'r [u8]),
@@ -152,7 +152,7 @@ pub enum Query {
 /// The sections of INFO that a client asks for.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum InfoSections {
-    /// All but the one about single commands.
+    /// All sections except `commandstats`.
     Default,
     All,
     /// The names are in lower case.
@@ -162,13 +162,13 @@ pub enum InfoSections {
 /// Selects the clients that meet all the given conditions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFilter {
-    /// It names a type of client that does not exist here.
+    /// The filter names a client type that does not exist here, so it matches no client.
     pub is_none: bool,
     pub ids: Option<Vec<u64>>,
     pub address: Option<String>,
     pub listener: Option<String>,
     pub user: Option<String>,
-    /// It excludes the client that asks.
+    /// The filter excludes the client that sent the command.
     pub skip_self: bool,
 }
 

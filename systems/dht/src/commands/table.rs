@@ -70,7 +70,7 @@ const fn is_subcommand(name: &str) -> bool {
     index < name.len()
 }
 
-/// The id of a command. In a constant, an unknown name does not compile.
+/// The id of a command. In a const context, an unknown name is a compile error.
 pub(crate) const fn id_of(name: &str) -> usize {
     let rows = &COMMANDS;
     let mut id = 0;
@@ -112,7 +112,7 @@ const fn place_of(fingerprint: u64) -> usize {
     (fingerprint.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - PLACE_BITS)) as usize
 }
 
-/// The ids of commands by the place of their fingerprint, with open addressing, and the fingerprints by id.
+/// An open-addressing table that maps fingerprints to command IDs, and the fingerprint of each command, indexed by ID.
 static LOOK_UP: ([u16; 1 << PLACE_BITS], [u64; COUNT]) = {
     let (mut places, mut fingerprints) = ([EMPTY; 1 << PLACE_BITS], [0; COUNT]);
     let rows = &COMMANDS;

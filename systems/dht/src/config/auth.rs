@@ -37,9 +37,8 @@ impl fmt::Debug for Users {
 }
 
 impl Users {
-    /// Reads lines of `user:password`, or of a password alone, which is the default user's. Lines that are empty or
-    /// begin with `#` are skipped; a password with a colon needs its user's name before it. A user may have several
-    /// passwords, on several lines.
+    /// Reads lines of `user:password`, or of a password alone, which belongs to the default user. Lines that are empty or begin with `#`
+    /// are skipped. A password that contains a colon must be preceded by `user:`. A user may have several passwords, on several lines.
     ///
     /// # Errors
     /// Returns a message if a line is invalid or there is no user.

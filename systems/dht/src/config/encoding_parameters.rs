@@ -14,7 +14,7 @@ pub(super) enum Syntax {
     Memory,
 }
 
-/// The names of each parameter, its default and its syntax. A second name is the one from before Redis 7.
+/// The names of each parameter, its default and its syntax. A second name is the alias that was used before Redis 7.
 #[rustfmt::skip]
 static PARAMETERS: [(&[&str], i64, Syntax); 9] = [
     (&["hash-max-listpack-entries", "hash-max-ziplist-entries"], 128, COUNT),

@@ -51,7 +51,7 @@ const FIXED: &[(&str, &str)] = &[
     ("min-replicas-to-write", "0"),
     ("notify-keyspace-events", ""),
     ("rdbcompression", "no"),
-    // No snapshot is started by time.
+    // Snapshots are never started on a schedule.
     ("save", ""),
     ("stop-writes-on-bgsave-error", "no"),
 ];

@@ -56,15 +56,15 @@ impl Engine {
         self.journal.take_must_wait() && !matches!(self.log_state, LogState::Refusing(_))
     }
 
-    /// Takes the reply to a client of this core, which is the end of `buffer` from `start` on, and delivers it to its ticket when
-    /// the log is durable.
+    /// Moves a reply for a client of this core out of `buffer`, and holds it until the log is durable. The reply extends from `start` to
+    /// the end of the buffer.
     pub(crate) fn hold(&mut self, to: ReplyTo, is_write: bool, buffer: &mut Buffer, start: Mark) {
         let header = Header { to, kind: Kind::Reply, is_write };
         let held = self.held.buffer(self.journal.last_batch(), self.shard.core);
         replies::write(header, held, |held| buffer.move_tail(start, held));
     }
 
-    /// The same for encoded entries.
+    /// Like [`hold`](Self::hold), for encoded reply entries whose clients are on core `home`.
     pub(super) fn hold_entries(&mut self, home: CoreId, buffer: &mut Buffer, start: Mark) {
         buffer.move_tail(start, self.held.buffer(self.journal.last_batch(), home));
     }
@@ -78,7 +78,7 @@ impl Engine {
         }
     }
 
-    /// At the end of a turn, arranges for paused commands to go on unless the disk is behind.
+    /// At the end of a turn, sets the timer that resumes paused commands, unless the log is congested.
     #[inline]
     pub(super) fn schedule_resume(&self, cx: &mut impl DhtContext) {
         if self.locks.is_paused && self.log_state != LogState::Congested {

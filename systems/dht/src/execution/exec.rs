@@ -1,4 +1,4 @@
-//! The commands of an EXEC, once all their keys are on this core.
+//! Executes the commands of an EXEC, once all their keys are on this core.
 
 use super::{Engine, call};
 use crate::commands::request::{self, Request};
@@ -12,7 +12,7 @@ use crate::protocol::reply::{Reply, ReplyFormat};
 
 /// Once the reply to an EXEC has this many bytes, further reads and long replies become an error. Its writes are still executed.
 pub(super) const EXEC_REPLY_MAX: usize = 1 << 30;
-/// The bytes of a status or a number.
+/// The maximum length of a status or integer reply, in bytes.
 const SHORT_REPLY_MAX: usize = 64;
 
 /// The commands that a client has queued.
@@ -21,7 +21,7 @@ pub(crate) struct Queued {
     /// `count` encoded [requests](crate::commands::request).
     pub(crate) requests: Buffer,
     pub(crate) count: usize,
-    /// The flags of all commands together.
+    /// The union of the commands' flags.
     pub(crate) flags: Flags,
 }
 

@@ -11,7 +11,8 @@ use smallvec::SmallVec;
 use state::table::{EntryLocation, PREFETCH_MAX, Warming};
 
 impl Engine {
-    /// Passes on a request on one key that cannot be executed here and now. A place for its reply has been reserved.
+    /// Forwards a single-key request to the core that owns the key, or queues it if its slot is locked on this core. A place for its
+    /// reply has been reserved.
     #[inline]
     pub(crate) fn forward(&mut self, request: &Request<'_>) {
         let owner = self.cluster.core_of(request.slot);

@@ -4,8 +4,8 @@
 //! for earlier transactions on this core and for higher cores, and there can be no deadlock. A lock on the whole store waits at a
 //! gate until all earlier locks are released, and all later ones wait behind it.
 //!
-//! Slots are locked instead of keys because that needs no copies, hashing or comparisons. Two keys share a slot by a chance of one in
-//! 16,384, or because they have the same hash tag and so are used together anyway.
+//! Slots are locked instead of keys because that needs no copies, hashing or comparisons. Two unrelated keys share a slot with a
+//! probability of 1 in 16,384. Keys with the same hash tag always share one, but they are used together anyway.
 
 use machine::Slab;
 use machine::id::Key;
@@ -27,11 +27,11 @@ pub(crate) enum Access {
 #[derive(Debug)]
 pub(super) struct Locks<T> {
     locks: Slab<Lock<T>>,
-    /// By slot. It is allocated for the first lock.
+    /// The state of each slot. The vector is allocated when the first lock is requested.
     slots: Vec<SlotLock>,
     /// The locks that wait for a slot, in the order of their arrival.
     queues: BTreeMap<Slot, VecDeque<Key>>,
-    /// It begins with a lock on the store, which is followed by every later lock.
+    /// The oldest lock on the whole store, followed by every lock that was requested after it.
     gate: VecDeque<Key>,
     granted: VecDeque<Key>,
     /// While this is set, everything counts as locked and no waiter gets its turn.
@@ -42,7 +42,7 @@ pub(super) struct Locks<T> {
 struct Lock<T> {
     access: Access,
     slots: Vec<Slot>,
-    /// The number of slots that it still waits for. A lock at the gate waits for one thing.
+    /// The number of slots that the lock still waits for. It is 1 while the lock waits at the gate.
     missing: usize,
     waiter: Option<T>,
 }
@@ -130,7 +130,7 @@ impl<T> Locks<T> {
         self.open_gate();
     }
 
-    /// Lets locks through the gate up to the next lock on the store, which is granted when it is the oldest lock.
+    /// Lets locks through the gate until it reaches a lock on the whole store. That lock is granted once no older lock remains.
     fn open_gate(&mut self) {
         while let Some(&key) = self.gate.front() {
             let is_oldest = self.locks.len() == self.gate.len();

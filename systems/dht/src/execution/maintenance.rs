@@ -11,11 +11,11 @@ use state::table::{Compactor, purge_free_pages};
 
 /// The pause between steps while work is left.
 const BUSY_INTERVAL: Duration = Duration::from_millis(1);
-/// The least time until a step for an expiry, so that keys are removed in groups. An expired key is never visible.
+/// The minimum delay before an expiry step, so that keys are removed in groups. An expired key is never visible.
 const EXPIRY_WAIT_MIN: Duration = Duration::from_millis(10);
-/// The longest such time, which bounds the effect of a change of the wall clock.
+/// The maximum delay before an expiry step, which bounds the effect of a change of the wall clock.
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The keys that one step evicts at most, which takes about a millisecond.
+/// The maximum number of keys that one step evicts. Evicting them takes about a millisecond.
 const EVICTIONS_MAX: usize = 1024;
 /// The time from the last step that freed much memory until that memory is returned. It must exceed the allocator's purge delay.
 const PURGE_WAIT: Duration = Duration::from_millis(100);
@@ -27,7 +27,7 @@ pub(super) struct Maintenance {
     /// The last step left work behind.
     has_backlog: bool,
     compactor: Compactor,
-    /// When a step last freed much memory, until the allocator has returned it.
+    /// The time at which a step last freed a large amount of memory. It is cleared once the allocator has returned that memory.
     freed_at: Option<WallTime>,
 }
 
@@ -60,7 +60,7 @@ impl Maintenance {
 }
 
 impl Engine {
-    /// Sets the timer if there is work, or moves it forward.
+    /// Sets the timer if there is work, or moves it to an earlier time.
     #[inline]
     pub(super) fn schedule_maintenance(&mut self, cx: &mut impl DhtContext) {
         let Some(store) = &self.store else { return };

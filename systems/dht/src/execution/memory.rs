@@ -1,8 +1,8 @@
 //! The memory limit of the node.
 //!
-//! Each core tells the others how much it uses whenever that has changed by a small part of the limit, so every core knows the sum
-//! without asking. Redis evicts from all keys alike. To come close to that, the cores with the most evictable keys do the evicting,
-//! even if one large value on another core is most of the data.
+//! Each core broadcasts its memory use whenever it has changed by a small fraction of the limit, so every core knows the total without a
+//! query. Redis evicts from all keys alike. To come close to that, the cores with the most evictable keys do the evicting, even if one
+//! large value on another core is most of the data.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
@@ -10,11 +10,11 @@ use crate::message::{DhtContext, MemoryUse, Message};
 use crate::protocol::errors::{Error, Result};
 use machine::{CoreId, ShardInfo};
 
-/// A core publishes its use when that has changed by this part of its equal share of the limit.
+/// A core publishes its memory use when it has changed by `1 / PUBLISH_STEPS` of the core's equal share of the limit.
 const PUBLISH_STEPS: u64 = 256;
 /// The bytes that a write may need besides its arguments.
 const WRITE_OVERHEAD: u64 = 64;
-/// Once the node exceeds its limit by this part of it, every core that writes also evicts.
+/// Once the node exceeds its limit by `1 / EXCESS_SHARE` of the limit, every core that writes also evicts.
 const EXCESS_SHARE: u64 = 64;
 
 #[derive(Debug)]

@@ -19,7 +19,7 @@ pub(crate) enum Shipment {
     Release(Box<Release>),
     /// The receiver begins [strict order](super::transaction::Order) for this transaction, and passes it on to the next core.
     BeginStrictOrder(Box<Transaction>),
-    /// One such transaction has been executed.
+    /// A transaction that needed strict order has been executed.
     EndStrictOrder,
     Log(LogInput),
 }
@@ -106,7 +106,7 @@ impl Outbox {
         preallocated(&mut self.to(core).replies)
     }
 
-    /// Adds encoded replies behind those that were gathered.
+    /// Adds encoded replies after the replies that are already queued for `core`.
     pub(super) fn add_replies(&mut self, core: CoreId, replies: Buffer) {
         let destination = self.to(core);
         destination.close_replies();
@@ -119,7 +119,7 @@ impl Outbox {
         destination.shipments.push_back(shipment);
     }
 
-    /// Sends a message behind everything that was gathered for its destination.
+    /// Sends a message after everything that was gathered for its destination.
     pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
         if core != self.own {
             self.flush_to(core, cx);

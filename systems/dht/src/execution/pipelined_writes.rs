@@ -1,4 +1,4 @@
-//! The writes that may have overtaken an earlier request of their pipeline.
+//! Tracks the writes that may have overtaken an earlier request of their pipeline.
 //!
 //! The commands of a pipeline run in parallel. In `SET x 1; SET y 1`, the first write can find `x` locked by an `MGET x y` that is on
 //! its way to the core of `y`, where the second write has already been executed. The `MGET` would see the later write without the
@@ -14,19 +14,20 @@ use machine::Instant;
 use state::Slot;
 use std::collections::VecDeque;
 
-/// The generations whose times are kept. A transaction that is older than all of them conflicts with every slot.
+/// The number of generations whose times are kept. A transaction that is older than all of them conflicts with every slot.
 const GENERATIONS_MAX: usize = 1024;
 const NOT_SENT_YET: Instant = Instant::from_nanos(u64::MAX);
 
 /// The pipelined writes of one turn form a generation.
 #[derive(Debug)]
 pub(super) struct PipelinedWrites {
-    /// By slot, the generation of its last such write. The numbers wrap around, which can only cause a needless restart.
+    /// For each slot, the generation of its last pipelined write. The numbers wrap around, which can only cause a needless restart.
     generations: Box<[u16; Slot::COUNT]>,
     /// The generation of this turn.
     current: u16,
     has_written: bool,
-    /// For the earlier generations, newest first, the start of the following turn. A core sends its requests when its turn ends.
+    /// For each earlier generation, newest first, the time at which the following turn began. A core sends its requests when its turn
+    /// ends, so they had been sent by that time.
     sent_by: VecDeque<Instant>,
 }
 
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_conflicts_until_the_turn_after_it_began() {
+    fn a_write_conflicts_with_transactions_begun_by_the_next_turn() {
         let mut writes = PipelinedWrites::default();
         writes.record(Slot::new(7).unwrap());
         assert!(has_since(&writes, 99, 7) && !has_since(&writes, 0, 8));

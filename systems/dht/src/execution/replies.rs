@@ -15,7 +15,7 @@ pub(crate) enum Kind {
     /// The start of the reply to an EXEC that contains commands about the connection or the server. It has no ticket, because
     /// the client is blocked.
     BeginExec,
-    /// The client's core carries out the next of those commands, and then continues the reply with these bytes.
+    /// The client's core executes the EXEC's next connection or server command, and then continues the reply with these bytes.
     ContinueExec,
     /// The client's transaction has been executed, so its next request cannot overtake it. There are no bytes.
     Unblock,
@@ -25,7 +25,7 @@ pub(crate) enum Kind {
 pub(crate) struct Header {
     pub(crate) to: ReplyTo,
     pub(crate) kind: Kind,
-    /// It acknowledges a write, so it becomes an error if the log fails first.
+    /// The reply acknowledges a write, so it becomes an error if the log fails first.
     pub(crate) is_write: bool,
 }
 

@@ -1,4 +1,4 @@
-//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer as far as it has credit.
+//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer while it has credit.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
@@ -12,7 +12,7 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::{LogPosition, StorageEvent};
 
-/// The entries and bytes of a step. It takes some tens of microseconds, so that requests behind it hardly wait.
+/// The maximum entries and bytes that one step copies. A step takes some tens of microseconds, so that requests behind it hardly wait.
 const STEP_ENTRIES: usize = 128;
 const STEP_BYTES: usize = 32 * 1024;
 /// The pause between steps, which leaves clients nearly all of the core's time and copies some 500,000 keys per second.
@@ -23,12 +23,14 @@ const CREDIT: i64 = 4;
 #[derive(Debug, Default)]
 pub(super) struct SnapshotCopy {
     current: Option<SnapshotStart>,
-    /// The number of the last snapshot that has ended. That message may arrive before the store is back from its start.
+    /// The number of the last snapshot that has ended. The end may be reported while the store is still lent to the transaction that
+    /// began the snapshot.
     ended: u64,
-    /// It is negative if changes have forced more keys to be copied than the disk takes.
+    /// The number of chunks that this core may still send. It is negative if writes have forced keys to be copied faster than the disk
+    /// accepts them.
     credit: i64,
     has_timer: bool,
-    /// The journal's change counter at the start of the latest snapshot, and at that of the last committed one.
+    /// The journal's change counter at the start of the latest snapshot, and at the start of the last committed snapshot.
     changes_at_start: u64,
     changes_saved: u64,
     /// This core's own, empty log has a snapshot.

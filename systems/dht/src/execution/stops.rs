@@ -81,7 +81,8 @@ impl Engine {
         }
     }
 
-    /// Returns a transaction that has reached its keys on this core, unless it has to start again.
+    /// Checks a transaction that has reached its keys on this core for conflicts with pipelined writes. Returns `None` if it was
+    /// restarted.
     fn check_order(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
         let slots = transaction.stops[transaction.next_stop].loans.iter().map(|loan| loan.slot);
         if let (Order::Optimistic { began_at }, 1..) = (transaction.order, transaction.next_stop) {
@@ -169,7 +170,7 @@ impl Engine {
     fn finish(&mut self, transaction: &mut Transaction) {
         self.advance_time(transaction.now);
         transaction.stops.pop();
-        // Eviction comes first, because it must never see the guests.
+        // Evict before the borrowed keys are inserted into this core's store, because eviction must never choose one of them.
         let bytes = transaction.needs_memory.then_some(|| transaction.requests.len());
         let admission = if transaction.writes { self.admit_write(bytes) } else { Ok(()) };
         let changes = self.journal.changes;

@@ -30,10 +30,10 @@ pub(crate) struct Transaction {
     pub(super) requests: Buffer,
     pub(super) access: Access,
     pub(super) stops: Vec<Stop>,
-    /// The index of the stop that it is at, or on its way to.
+    /// The index of the stop that the transaction is at or travelling to.
     pub(super) next_stop: usize,
     pub(crate) order: Order,
-    /// An earlier request of its client had no reply yet when it began.
+    /// An earlier request of the same client had no reply yet when the transaction began.
     pub(super) is_pipelined: bool,
     pub(super) writes: bool,
     pub(super) needs_memory: bool,
@@ -43,7 +43,7 @@ pub(crate) struct Transaction {
     pub(super) scan_end: u16,
     /// The latest time of the cores that it has visited.
     pub(super) now: WallTime,
-    /// It has borrowed a key with a change that was not durable yet.
+    /// The transaction has borrowed a key with a change that was not durable yet.
     pub(super) saw_pending_write: bool,
 }
 
@@ -57,13 +57,13 @@ pub(super) enum Purpose {
 /// How a transaction avoids seeing a later write of a pipeline without an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// It only waits for the lock of one key, or begins a snapshot.
+    /// No check is needed, because the transaction only waits for the lock of one key, or begins a snapshot.
     Unchecked,
-    /// At each stop but the first, it checks for [pipelined writes](super::pipelined_writes). If it finds one, it releases its
-    /// locks and starts again in strict order.
+    /// At each stop but the first, the transaction checks for [pipelined writes](super::pipelined_writes). If it finds one, it releases
+    /// its locks and starts again in strict order.
     Optimistic { began_at: Instant },
-    /// It has first visited every core. Until it ends, no core reads a client's request while an earlier one has no reply, so it
-    /// needs no second restart.
+    /// The transaction first visits every core. From then until it ends, no core reads a client's request while an earlier one has no
+    /// reply, so a second restart is never needed.
     Strict,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Stop {
     pub(super) loans: Vec<Loan>,
     pub(super) store: Option<Box<Store>>,
     pub(super) lock: Option<Key>,
-    /// The memory that the core's store lost by the loans.
+    /// The bytes that lending these keys removed from the core's store.
     pub(super) lent_bytes: u64,
 }
 
@@ -180,8 +180,8 @@ impl Transaction {
         transaction
     }
 
-    /// Whether its client must not send further requests before it has been executed. They could overtake it on a later stop, or
-    /// depend on one of its commands about the connection.
+    /// Whether the client's further requests must wait until this transaction has been executed. They could overtake it at a later stop,
+    /// or depend on one of its connection commands.
     pub(crate) fn blocks_client(&self) -> bool {
         self.stops.len() > 1 || self.has_server_commands
     }
@@ -230,7 +230,7 @@ impl Transaction {
                     self.scan_end = router.shard.cores;
                     CoreId(core as u16)
                 }
-                // The function reports the wrong argument, or finds nothing.
+                // On this core, the command's function will report the invalid argument or find no keys.
                 Some(StoreOf::Scan(_)) | None => own,
             }),
         };

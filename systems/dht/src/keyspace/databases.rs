@@ -45,7 +45,7 @@ impl Databases {
         self.numbers().zip(&self.tables)
     }
 
-    /// Replaces a table with an empty one, and returns it.
+    /// Replaces a table with an empty one, and returns the old table.
     pub(super) fn take(&mut self, database: u8) -> Table {
         let mut empty = Table::new(&mut self.hash_keys.clone());
         empty.track(self.track);

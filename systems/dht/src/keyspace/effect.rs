@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Writes the effects that give a key without a value the value and expiry of `entry`.
+/// Writes the effects that recreate the value and expiry of `entry` under a key that does not exist yet.
 pub(super) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
     match ValueRef::of(entry) {
         ValueRef::String(value) => {

@@ -1,7 +1,7 @@
 //! Prefetches the fields of large hashes for a batch of requests.
 //!
-//! A look-up in a large hash waits for memory three times, as one in the table does. The waits of a batch overlap when each step is
-//! made for all requests before the next.
+//! A look-up in a large hash has three cache misses, like a look-up in the main table. The misses of a batch overlap if each step is done
+//! for all requests before the next step begins.
 
 use crate::values::ValueRef;
 use crate::values::hash::{FieldSearch, HashRef};

@@ -1,4 +1,4 @@
-//! The effects of this core that have not yet been sent to the log, and the knowledge of which ones are durable.
+//! Collects this core's effects until they are sent to the log, and tracks which effects are durable.
 //!
 //! Effects leave in numbered batches. Under `sync` the journal remembers the last batch that changed each slot, so a reply waits
 //! for the disk only if its command wrote, or used a slot with a write that is not durable yet.

@@ -51,8 +51,8 @@ impl Store {
         }
     }
 
-    /// Moves the contents of a loan into this store, as guests or back home. A snapshot in progress ignores guests, and must skip a
-    /// key that comes home new.
+    /// Moves the contents of a loan into this store, as guests or back home. A snapshot in progress ignores guests. It must also skip a
+    /// key that was created while it was on loan.
     pub(crate) fn accept(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for (database, entry) in loan.entries.drain(..) {

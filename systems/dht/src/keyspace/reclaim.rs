@@ -11,7 +11,7 @@ use state::{Slot, Table};
 const EXPIRY_ENTRIES: usize = 1024;
 /// The segments of hashes, each with at most 128 fields, that one step looks at in a database.
 const EXPIRY_SEGMENTS: usize = 32;
-/// How often a victim is drawn for one eviction while the chosen ones are locked.
+/// The maximum number of attempts, per eviction, to pick a victim that is not locked.
 const DRAWS_MAX: usize = 16;
 
 impl Store {
@@ -53,7 +53,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// A snapshot in progress may miss these keys, which is harmless because they have expired.
+    /// Removes a bounded number of expired keys. A snapshot in progress may miss these keys, which is harmless because they have expired.
     pub(super) fn expire_keys(&mut self, store: usize, database: u8) {
         let Store { databases, field_expiries, watches, counters, garbage, .. } = &mut *self.stores[store];
         databases.table_mut(database).take_expired(self.now, EXPIRY_ENTRIES, |slot, key, object| {

@@ -3,7 +3,7 @@
 use super::Keyspace;
 use state::{Entry, Slot};
 
-/// The draws of RANDOMKEY before it gives up. Each expired key that it draws is removed.
+/// The maximum number of keys that RANDOMKEY draws before it gives up. Each expired key that it draws is removed.
 const DRAWS_MAX: usize = 1024;
 
 /// A position in the keys of a node.
@@ -59,7 +59,7 @@ impl Keyspace<'_> {
         (core < self.scan_end.into()).then_some(Cursor { core, ..Cursor::default() })
     }
 
-    /// The number of keys in the selected database. Expired keys count only if there are very many of them.
+    /// The number of keys in the selected database. Expired keys are removed first, but that work is bounded, so some may be counted.
     pub(crate) fn count_keys(&mut self) -> usize {
         (0..self.stores.len()).for_each(|store| self.expire_keys(store, self.database));
         self.stores.iter().map(|store| store.databases.table(self.database).len()).sum()

@@ -20,7 +20,7 @@ const LARGE_MIN: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Snapshot {
-    /// The current table of each database of the snapshot's moment.
+    /// For each database, where to find the table that it had when the snapshot began.
     sources: [Source; DATABASES as usize],
     /// The [position](position_of) from which nothing has been copied yet.
     next: u64,
@@ -72,12 +72,12 @@ impl Snapshot {
         self.next >= position_of(DATABASES, Slot::default(), 0)
     }
 
-    /// The memory that it uses, in bytes, without chunks that it shares or once shared.
+    /// The memory that the snapshot uses, in bytes, not counting chunks that it shares or once shared.
     pub(crate) fn memory(&self) -> usize {
         self.output.effects.len() + self.ahead.len() * size_of::<u64>() * 3 / 2
     }
 
-    /// Returns the number that the table which is now `database` had at the snapshot's moment.
+    /// Returns the database number that this table had when the snapshot began. `database` is its current number.
     fn origin_of(&self, database: u8) -> Option<u8> {
         let is_it = |source: &Source| matches!(source, Source::Live(live) if *live == database);
         self.sources.iter().position(is_it).map(|origin| origin as u8)
@@ -116,7 +116,7 @@ impl Snapshot {
         }
     }
 
-    /// Goes on until it has looked at about `entries_max` entries or has added about `bytes_max` bytes.
+    /// Continues the copy until it has looked at about `entries_max` entries or has added about `bytes_max` bytes.
     pub(crate) fn copy_some(&mut self, databases: &Databases, entries_max: usize, bytes_max: usize) {
         let length_max = self.output.effects.len() + bytes_max;
         if let Some(large) = self.output.large.last_mut() {

@@ -37,7 +37,7 @@ pub(crate) struct Store {
     pub(crate) snapshot: Option<Box<Snapshot>>,
     pub(crate) counters: Counters,
     pub(super) random: Rng,
-    /// Keys the tables of large hashes.
+    /// The hash seed for the tables of large hashes.
     pub(super) hash_seed: u64,
     pub(super) garbage: Garbage,
 }

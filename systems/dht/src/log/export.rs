@@ -1,5 +1,5 @@
-//! Export and import: every key as the RESP requests that rebuild it, which `dht import` and `redis-cli --pipe` both read. An expiry
-//! is exported as a date, so a key expires at the same time wherever it is imported.
+//! Export and import: every key as the RESP requests that rebuild it, which `dht import` and `redis-cli --pipe` both read. An expiry is
+//! exported as an absolute time, so a key expires at the same time wherever it is imported.
 
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::store::Store;
@@ -23,19 +23,19 @@ pub fn write_set(into: &mut Vec<u8>, key: &[u8], value: &[u8], expiry: Option<Wa
     }
 }
 
-/// Reads requests with values as long as any server can have.
+/// Returns a request parser that accepts the longest value that any server can store.
 #[must_use]
 pub fn requests() -> Reader {
     Reader::new(Limits { bulk_max: VALUE_MAX, request_max: 2 * VALUE_MAX, ..Limits::default() })
 }
 
-/// Reads replies with values of at most that length.
+/// Returns a reply parser with the same limit on values as [`requests`].
 #[must_use]
 pub fn replies() -> Replies {
     Replies::new(ReplyLimits { bulk_max: VALUE_MAX, ..ReplyLimits::default() })
 }
 
-/// Bytes of the longest value that Redis can have.
+/// The maximum length of a value in Redis, in bytes.
 const VALUE_MAX: usize = 512 * 1024 * 1024;
 
 /// A request for a collection is ended once it has this many words or bytes.
@@ -58,12 +58,12 @@ impl Default for Restored {
 }
 
 impl Restored {
-    /// Reads a piece, in the order in which the runtime gives them.
+    /// Reads a record or a part of a snapshot. They must be passed in the order in which the runtime delivers them.
     pub fn take(&mut self, stored: Recovered<'_>) {
         self.recovery.read(stored, &mut self.store);
     }
 
-    /// Ends the reading. Returns how many pieces could not be understood.
+    /// Finishes the recovery. Returns the number of records and snapshot parts that could not be parsed.
     pub fn end(&mut self) -> u64 {
         let summary = core::mem::take(&mut self.recovery).finish(&mut self.store);
         self.last_snapshot = summary.last_snapshot;

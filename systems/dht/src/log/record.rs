@@ -8,7 +8,7 @@ const WHOLE: u8 = 128;
 const FIRST_PIECE: u8 = 129;
 const MIDDLE_PIECE: u8 = 130;
 const LAST_PIECE: u8 = 131;
-/// It is followed by the number of the snapshot in eight bytes, and no effects.
+/// This kind is followed by the number of the snapshot in eight bytes, and no effects.
 const SNAPSHOT_START: u8 = 132;
 
 /// The most bytes of effects in one record.
@@ -88,7 +88,7 @@ impl RecordReader {
     pub(super) fn read<'a>(&'a mut self, record: &'a [u8]) -> Option<Record<'a>> {
         let (kind, rest) = record.split_first()?;
         if !matches!(*kind, MIDDLE_PIECE | LAST_PIECE) {
-            // Earlier pieces have been used, or a crash has cut off their last one.
+            // Any buffered pieces have already been applied, or their last piece was lost in a crash.
             self.pieces = Vec::new();
         }
         match *kind {
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_count_only_together() {
+    fn a_split_record_is_returned_only_after_its_last_piece() {
         for length in 0..10 {
             let effects: Vec<u8> = (0..length).collect();
             let mut writer = RecordWriter::default();

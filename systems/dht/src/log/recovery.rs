@@ -1,5 +1,5 @@
-//! Rebuilds a store from the stored snapshots and records. Each core reads all of them and keeps its own slots, so the number of
-//! cores may differ from that of the last start.
+//! Rebuilds a store from the stored snapshots and records. Each core reads all of them and keeps its own slots, so the number of cores
+//! may change between restarts.
 
 use crate::keyspace::apply::apply;
 use crate::keyspace::store::Store;

@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 const BATCH_TIME: Duration = Duration::from_millis(5);
 /// Effects of this many bytes are appended without waiting.
 const BATCH_BYTES: usize = 1024 * 1024;
-/// The log is congested from this many bytes that are not durable, until half of them are.
+/// The log becomes congested when this many bytes are not yet durable. It stays congested until the backlog is below half of this.
 const CONGESTED_BYTES: usize = 16 * 1024 * 1024;
 
 /// Work for the sequencer that must keep its order.
@@ -110,7 +110,7 @@ impl Sequencer {
         self.snapshots.on_message(from, message, cx);
     }
 
-    /// Appends the effects of this turn, or lets them wait for more. `snapshot_after` is the limit of that name.
+    /// Appends the effects of this turn, or lets them wait for more. `snapshot_after` is the value of `Limits::snapshot_after`.
     #[inline]
     pub(crate) fn on_turn_end(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
         self.snapshots.begin_if_due(snapshot_after, cx);
@@ -203,7 +203,7 @@ impl Sequencer {
     }
 }
 
-/// Tells each core the last of its batches that are durable.
+/// Sends each core the number of its last durable batch.
 fn acknowledge(mut batches: Vec<(CoreId, u64)>, cx: &mut impl DhtContext) {
     batches.sort_unstable_by(|one, other| other.cmp(one));
     batches.dedup_by_key(|(core, _)| *core);

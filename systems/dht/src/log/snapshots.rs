@@ -17,7 +17,7 @@ use machine::{CoreId, Instant, LogPosition, StorageEvent};
 
 /// After a failure, only a client can start a snapshot for this long.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
-/// How often a busy disk is asked whether it takes more.
+/// The interval at which a busy disk is polled for room.
 const DISK_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) const LAST_SNAPSHOT_LOST: &str = "the last snapshot could not be written, or not within --drain-timeout: what has changed since the one before is lost";
@@ -44,9 +44,10 @@ pub(super) struct Snapshots {
 #[derive(Debug, Default)]
 struct Current {
     began_at: Instant,
-    /// The core and the waiter that asked for it. They get their answer at the point, so no later write is in the snapshot.
+    /// The core and the waiter that requested the snapshot. The reply is sent only once the snapshot's point is fixed, so the snapshot
+    /// contains none of the client's later writes.
     requested_by: Option<(CoreId, u64)>,
-    /// The process ends after it.
+    /// The process exits after this snapshot.
     is_last: bool,
     /// The position in the log and the value of `log_bytes` there, once they are known.
     point: Option<(LogPosition, u64)>,
@@ -117,7 +118,7 @@ impl Snapshots {
         }
     }
 
-    /// Nothing changes any more. The last snapshot replaces one in progress, which would miss the latest writes.
+    /// Called when all cores have drained. The last snapshot replaces one in progress, which would miss the latest writes.
     fn stop(&mut self, cx: &mut impl DhtContext) {
         match &self.current {
             _ if !self.saves_at_stop => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),

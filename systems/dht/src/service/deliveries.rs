@@ -16,7 +16,7 @@ impl Dht {
         self.clients.is_order_strict = self.engine.is_order_strict();
     }
 
-    /// Handles what this core has addressed to itself. No session may be taken out.
+    /// Handles the shipments that this core has addressed to itself. No session may be taken out.
     #[inline]
     pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
         while let Some(shipment) = self.engine.outbox.take_own() {

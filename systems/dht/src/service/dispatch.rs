@@ -77,7 +77,8 @@ impl Dht {
     ) -> Result {
         let words = parsed.words;
         let Some(command) = parsed.command else {
-            // A web page can make a browser send an HTTP request to any port. That must neither change nor read anything.
+            // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the
+            // connection is closed.
             session.is_closing =
                 [&b"POST"[..], b"HOST:"].iter().any(|http| words[0].eq_ignore_ascii_case(http));
             self.engine.stats.counters.unknown_commands += u64::from(!session.is_closing);

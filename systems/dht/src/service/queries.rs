@@ -92,7 +92,7 @@ impl Dht {
         }
         let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
         results.add(self.answer(&query, cx));
-        // The client's own session is taken out, so it was not among those that were asked.
+        // The client's own session is taken out, so `answer` has not seen it.
         match &query {
             Query::ListClients(filter) if session.info.matches(filter) => {
                 results.text.push_str(&session.describe(cx.now(), self.shard.core.0));

@@ -19,9 +19,9 @@ use state::table::{EntryLocation, PREFETCH_MAX, Warming};
 use wire::Outcome;
 use wire::resp::{self, split_short};
 
-/// From this many keys on, it pays to prefetch their memory.
+/// The minimum number of keys for which prefetching is worthwhile.
 const PREFETCH_MIN: usize = 4;
-/// The words of all requests of a batch, and of a request that is prefetched alone.
+/// The maximum number of words in a batch, and in a request that is prefetched alone.
 const BATCH_WORDS: usize = 4 * PREFETCH_MAX;
 const REQUEST_WORDS: usize = 8;
 
@@ -159,7 +159,7 @@ impl Dht {
     /// Prefetches the keys of several connections that have each sent one request. A pipeline prefetches for itself.
     pub(super) fn prefetch_single_requests(&self, coming: &[&[u8]]) {
         let Some(store) = self.engine.store().filter(|_| coming.len() >= PREFETCH_MIN) else { return };
-        // For a client that has selected another database this is of no use, and does no harm.
+        // This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.
         let table = store.databases.table(0);
         let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
         let mut warming = Warming::default();
@@ -177,8 +177,8 @@ impl Dht {
     }
 }
 
-/// Consumes a request of `used` bytes. If its last word, at `last`, is long, that is returned as a blob, which is usually the very
-/// buffer that it was received into.
+/// Consumes a request of `used` bytes. If its last word, at `last`, is long, the word is returned as a blob. The blob is usually the
+/// receive buffer itself.
 pub(super) fn consume(
     input: &mut Input<'_>,
     used: usize,

@@ -37,7 +37,7 @@ impl Dht {
         }
     }
 
-    /// Replies unless it fails.
+    /// Executes a command and writes its reply. On an error, the caller writes the reply.
     fn carry_out(
         &mut self,
         session: &mut Session,
@@ -137,7 +137,7 @@ impl Dht {
         self.reply_resp(session, |writer| writer.ok())
     }
 
-    /// Replies, and returns the success of the command.
+    /// Writes a RESP reply. Always returns `Ok`, so that a command can return the result directly.
     fn reply_resp(&mut self, session: &mut Session, write: impl FnOnce(&mut Writer<'_>)) -> Result {
         self.clients.reply(session, |reply| write(&mut reply.resp()));
         Ok(())
@@ -203,7 +203,7 @@ impl Dht {
     }
 
     fn config_get(&mut self, session: &mut Session, args: Args<'_>) -> Result {
-        // A name is shown as it was typed, one that matches a pattern as it is.
+        // An exact name is echoed in the client's spelling. A name that matches a pattern is shown in lower case.
         let shown_as = |name: &'static str| {
             args.from(1).find_map(|pattern| {
                 let is_same = pattern.eq_ignore_ascii_case(name.as_bytes());
@@ -225,7 +225,7 @@ impl Dht {
     }
 }
 
-/// To a HELLO without credentials, where they are needed.
+/// The error for a HELLO without credentials when authentication is required.
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same \
     time";
@@ -259,7 +259,7 @@ fn write_role(writer: &mut Writer<'_>) {
     writer.array(0);
 }
 
-/// Seconds since 1970, and the microseconds of this one.
+/// TIME: the Unix time in seconds, and the microseconds within the current second.
 fn write_time(now: WallTime, writer: &mut Writer<'_>) {
     let micros = now.micros();
     writer.array(2);

@@ -1,5 +1,4 @@
-//! The end of the process. Requests that were read are answered, the log or the last snapshot gets every change, and then the
-//! connections are closed.
+//! Shutdown. Requests that were read are answered, the log or the last snapshot gets every change, and then the connections are closed.
 
 use super::Dht;
 use crate::config::Durability;
@@ -19,9 +18,9 @@ pub(super) enum Shutdown {
     Draining {
         saves: bool,
     },
-    /// This core's clients change nothing any more, and the sequencer knows that.
+    /// This core's clients make no more changes, and the sequencer has been notified.
     Drained,
-    /// That is true of all cores, and the data are safe. Clients may still have to read replies.
+    /// All cores have drained, and the data are safe. Clients may still have to read replies.
     Stopped,
     Complete,
 }

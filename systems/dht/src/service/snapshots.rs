@@ -12,7 +12,7 @@ use crate::stats::info::SnapshotInfo;
 use machine::id::Key;
 use machine::{Instant, Slab};
 
-/// The clients that wait for a snapshot, and what INFO shows of snapshots.
+/// The clients that wait for a snapshot, and the snapshot values that INFO shows.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotRequests {
     waiters: Slab<Waiter>,

@@ -143,7 +143,8 @@ impl Dht {
         session.deferred = Some(deferred);
     }
 
-    /// A later write cannot overtake the requests to the owners, because delivery between cores is causal.
+    /// Executes WATCH by sending a request to the owner of each key. A later write cannot overtake these requests, because delivery
+    /// between cores is causal.
     pub(super) fn watch(&mut self, session: &mut Session, keys: &[&[u8]]) -> Result {
         if session.multi.is_some() {
             return Err("ERR WATCH inside MULTI is not allowed".into());
@@ -190,7 +191,7 @@ impl Dht {
         }
     }
 
-    /// Has the owner of a key execute an internal command on it, in order with the client's other requests.
+    /// Sends an internal command to the core that owns a key. It is executed in order with the client's other requests.
     fn tell_owner(&mut self, command: usize, reply_to: ReplyTo, database: u8, key: &[u8]) {
         let command = &COMMANDS[command];
         self.engine.forward(&Request {

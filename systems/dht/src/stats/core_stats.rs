@@ -29,7 +29,7 @@ pub struct CoreStats {
     pub misses: u64,
     pub expired: u64,
     pub expired_fields: u64,
-    /// Requests forwarded to other cores, requests forwarded to other nodes, and those of the latter that failed.
+    /// Requests forwarded to other cores, requests forwarded to other nodes, and failed requests to other nodes.
     pub forwarded_to_core: u64,
     pub forwarded: u64,
     pub forward_failures: u64,
@@ -55,7 +55,7 @@ pub struct CoreStats {
     pub log_undone: u64,
     /// Writes are refused because of the disk.
     pub is_log_refused: bool,
-    /// Bytes of the log that the next start would read after the last snapshot.
+    /// Bytes of the log that a restart would read after the last snapshot.
     pub log_bytes: u64,
     /// Changes since that snapshot.
     pub unsaved: u64,

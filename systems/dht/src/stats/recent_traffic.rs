@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_those_of_the_last_seconds() {
+    fn rates_cover_only_the_last_two_seconds() {
         #[track_caller]
         fn check(events_ms: &[u64], now_ms: u64, expected: u64) {
             let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);

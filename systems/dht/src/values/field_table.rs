@@ -1,8 +1,8 @@
 //! The fields of a large hash, sorted by a keyed hash of their names and divided into copy-on-write segments.
 //!
-//! The table grows by splitting one segment, so it never rehashes. A field never changes its position in the order, so a hash value
-//! is a valid HSCAN cursor whatever happens between calls. The cursor also has a fingerprint of the hash key, and a scan starts again
-//! if RENAME or a restart has replaced the table by one with another order.
+//! The table grows by splitting one segment, so it never rehashes. A field never changes its position in the order, so a hash value is a
+//! valid HSCAN cursor whatever happens between calls. The cursor also contains a fingerprint of the hash seed. If RENAME or a restart has
+//! replaced the table with one in another order, the fingerprint differs and the scan starts again.
 
 use crate::values::block_size::BlockSize;
 use crate::values::field::Field;
@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 /// A segment with more fields is split.
 const SEGMENT_MAX: usize = 128;
-/// Two neighbours with no more fields than this together are merged, which keeps random draws fast.
+/// Two neighbouring segments are merged if together they have at most this many fields, which keeps random draws fast.
 const MERGE_MAX: usize = SEGMENT_MAX / 2;
 /// The bytes that a field costs besides its encoding: reference counts, allocator rounding, and its share of a segment.
 const FIELD_OVERHEAD: usize = 16 + 8 + 32;
 const NEVER: u64 = u64::MAX;
-/// With this many bits of fingerprint, a cursor still fits the numbers of JavaScript.
+/// With this many bits of fingerprint, a JavaScript number can still represent a cursor exactly.
 const FINGERPRINT_BITS: u32 = 20;
 
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ impl Segment {
         (position.fraction * self.hashes.len() as f32) as usize
     }
 
-    /// Returns the index of the first hash that is not less than that of `position`.
+    /// Returns the index of the first hash that is not less than `position.hash`.
     #[inline]
     fn lower_bound(&self, position: Position) -> usize {
         let mut index = self.estimate(position);

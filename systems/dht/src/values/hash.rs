@@ -100,7 +100,7 @@ impl<'a> HashRef<'a> {
 #[derive(Clone, Debug)]
 pub(crate) enum Hash {
     Packed(Vec<u8>),
-    /// A copy for another core costs the same for any size.
+    /// The `Arc` makes a copy for another core O(1).
     Table(Arc<FieldTable>),
 }
 
@@ -119,7 +119,7 @@ impl Hash {
         }
     }
 
-    /// Stores a field and returns whether it is new. `seed` keys the table if the hash outgrows the packed form.
+    /// Stores a field and returns whether it is new. `seed` is the table's hash seed, used if the hash outgrows the packed form.
     #[inline]
     pub(crate) fn set(&mut self, field: Field<'_>, seed: u64) -> bool {
         let bytes = match self {

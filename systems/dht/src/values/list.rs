@@ -186,7 +186,7 @@ impl<'a> ListRef<'a> {
 /// A list that can be changed. No chunk is empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct List {
-    /// A copy for another core costs the same for any length.
+    /// The outer `Arc` makes a copy for another core O(1).
     chunks: Arc<VecDeque<Arc<Chunk>>>,
     len: usize,
     bytes: usize,
@@ -225,7 +225,7 @@ impl List {
         self.block.update(self.bytes, self.chunks.len());
     }
 
-    /// Adds an empty chunk at one end. The chunk that was there gives up its free bytes if they are many.
+    /// Adds an empty chunk at one end. The chunk that was at that end is shrunk if much of its buffer is unused.
     fn add_chunk(&mut self, end: End) {
         let number = self.chunk_at(end);
         let chunks = Arc::make_mut(&mut self.chunks);

@@ -188,7 +188,7 @@ fn compare(simulation: &Simulation<Dht>, session: &Session) -> Result<(), String
 }
 
 #[test]
-fn every_reply_equals_the_models() {
+fn every_reply_matches_the_model() {
     let mut counts = Counts::new();
     for_seeds(SEEDS, |seed| {
         let (hash, seen) = run(seed, BrokenGuarantees::none()).unwrap_or_else(|why| panic!("{why}"));
@@ -219,7 +219,10 @@ fn a_reset_affects_no_other_client() {
         let mut sessions = connect(&mut simulation);
         sessions.retain(|session| session.protocol != RESP3);
         send_all(&mut simulation, &mut sessions);
-        assert!(all_ended(&mut simulation, &sessions), "a client that has sent everything is not closed");
+        assert!(
+            all_ended(&mut simulation, &sessions),
+            "a client that has sent everything should have been closed"
+        );
         for session in &sessions {
             match simulation.disconnected(session.client) {
                 Some(DisconnectReason::Reset) => {
@@ -239,7 +242,7 @@ fn a_reset_affects_no_other_client() {
     counts.assert_all(&["on_end reset"]);
 }
 
-/// The test can fail: the model notices a runtime that breaks its guarantees.
+/// Checks the test itself: the model must detect a runtime that breaks its guarantees.
 #[test]
 fn broken_guarantees_are_noticed() {
     let all = [

@@ -225,7 +225,7 @@ impl Run {
         self.run_for_up_to(Duration::from_millis(limit_ms));
     }
 
-    /// Replaces a client. An idle one first sends a transaction without its end, which must have no effect.
+    /// Replaces a client. An idle client first sends a truncated transaction, which must have no effect.
     fn disconnect(&mut self) {
         let index = self.simulation.workload().below(CLIENTS as u64) as usize;
         let client = self.clients[index].connection.client;

@@ -1,5 +1,5 @@
-//! After a power cut or a kill at any moment, the data are the result of a prefix of the history, which contains
-//! everything that the durability promises.
+//! After a power cut or a kill at any moment, the data are the result of a prefix of the history, which contains every write that the
+//! durability level guarantees.
 
 use crate::concurrent::{Disturbances, Run};
 use crate::history::{OPERATIONS_MAX, Required};

@@ -29,7 +29,7 @@ fn a_snapshot_replaces_the_log_and_there_is_one_at_a_time() {
             ("BGSAVE", "-ERR Background save already in progress"),
             ("SAVE", "-ERR Background save already in progress"),
             ("BGSAVE SCHEDULE", "+Background saving scheduled"),
-            // The keys are removed while it is written: it starts again without them.
+            // The keys are removed while the snapshot is being written.
             ("FLUSHALL", "+OK"),
         ];
         check(&mut simulation, other, &dialog);
@@ -100,7 +100,7 @@ fn without_a_log_a_clean_stop_saves_and_a_kill_does_not() {
         check(&mut simulation, client, &[("SELECT 2", "+OK"), ("SET e 5", "+OK")]);
         simulation.drain(NODE);
         simulation.run_until(|simulation| simulation.drained(NODE));
-        // Its process has ended by itself.
+        // The node has shut down cleanly, so this only simulates the exit of the process.
         simulation.kill(NODE);
         simulation.restart(NODE);
         let client = simulation.client();
@@ -132,7 +132,7 @@ fn on_a_full_disk_a_snapshot_fails_and_the_log_continues() {
 }
 
 #[test]
-fn a_snapshot_lacks_the_writes_that_follow_its_command() {
+fn a_snapshot_excludes_writes_pipelined_after_save() {
     for_seeds(16, |seed| {
         let config = Config { has_data: true, ..config(Limits::default()) };
         let mut simulation: Simulation<Dht> = Simulation::new(seed, racing_setup(seed, config));

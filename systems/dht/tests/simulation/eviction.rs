@@ -1,5 +1,5 @@
-//! Many seeded simulations with too little memory: with every policy the limit holds, each write is executed or
-//! refused, and a read gives the last written value or, if that may have been evicted, nothing.
+//! Many seeded simulations with too little memory. Under every policy, the limit must hold and each write must be executed or refused. A
+//! read must return the last written value, or null if that value may have been evicted.
 
 use crate::{NODE, ask, check, config};
 use dht::{Dht, EvictionPolicy, Limits};

@@ -65,7 +65,7 @@ impl History {
         self.ended
     }
 
-    /// The requests that got a reply other than an error of the disk.
+    /// The requests that got a reply other than a disk error.
     pub(crate) fn acknowledged(&self) -> Operations {
         self.acknowledged
     }

@@ -79,14 +79,14 @@ fn a_client_that_does_not_read_is_not_closed() {
     simulation.stall(client);
     simulation.send(client, (0..100).map(|number| format!("GET key{}\r\n", number % 8)).collect::<String>());
     simulation.run_for(Duration::from_secs(5));
-    assert!(simulation.is_open(client), "it was closed");
+    assert!(simulation.is_open(client), "the client should still be connected");
     simulation.unstall(client);
     let each = "$1048576\r\n".len() + (1 << 20) + 2;
     simulation.run_until(|simulation| simulation.received(client).len() == 100 * each);
 }
 
 #[test]
-fn commands_on_many_cores_stay_within_the_messages_of_an_event() {
+fn multi_core_commands_respect_the_message_limit_per_event() {
     let mut simulation = simulation(16, Limits { pending_max: 100_000, ..Limits::default() });
     let client = simulation.client();
     set_many(&mut simulation, client, 200);
@@ -121,7 +121,7 @@ fn commands_about_the_server_ask_all_cores() {
         ],
     );
     let forwarded = metric(&simulation, "forwarded_to_core_total");
-    assert!(forwarded - before <= 2, "each asks one core");
+    assert!(forwarded - before <= 2, "each command should query only one core");
     assert_eq!(forwarded, metric(&simulation, "hops_total"));
     check(&mut simulation, client, &[("FLUSHALL\r\nDBSIZE", "+OK\r\n:0")]);
 }
@@ -144,7 +144,7 @@ fn a_shutdown_executes_deferred_requests() {
     set_many(&mut simulation, client, 100);
     simulation.send(client, (0..1000).map(|key| format!("GET key{}\r\n", key % 100)).collect::<String>());
     simulation.run_until(|simulation| metric(simulation, GETS) > 0);
-    assert!(metric(&simulation, GETS) < 500, "most requests are deferred");
+    assert!(metric(&simulation, GETS) < 500, "most requests should have been deferred");
     simulation.drain(NODE);
     simulation.send(client, b"GET key0\r\n");
     simulation.run_until(|simulation| simulation.drained(NODE) && simulation.is_closed(client));
@@ -277,7 +277,8 @@ fn client_kill_closes_clients_of_all_cores() {
         check(&mut simulation, *client, &[(&format!("CLIENT SETNAME other{index}"), "+OK")]);
     }
     let list = ask(&mut simulation, admin, "CLIENT LIST", "\n\r\n");
-    let line = list.lines().find(|line| line.contains("name=other2 ")).expect("it is listed");
+    let line =
+        list.lines().find(|line| line.contains("name=other2 ")).expect("CLIENT LIST should show the client");
     let id = line.trim_start_matches("id=").split(' ').next().expect("a number");
     check(&mut simulation, admin, &[(&format!("CLIENT KILL ID {id}"), ":1")]);
     simulation.run_until(|simulation| simulation.is_closed(others[2]));
@@ -333,7 +334,7 @@ fn commands_need_authentication() {
 }
 
 #[test]
-fn framed_text_is_refused_where_there_are_passwords() {
+fn framed_text_requires_authentication() {
     let mut simulation = simulation_with_users();
     let framed = simulation.connect(NODE, 1);
     simulation.send(framed, b"\0\0\0\x05get k");

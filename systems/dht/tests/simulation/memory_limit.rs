@@ -16,7 +16,7 @@ fn ask(simulation: &mut Simulation<Dht>, client: Client, request: impl AsRef<[u8
     String::from_utf8_lossy(&simulation.take_received(client)).into_owned()
 }
 
-/// Stores one value under all keys with MSET, MSETNX or EXEC. Returns whether that was executed or refused.
+/// Stores one value under all keys with MSET, MSETNX or EXEC. Returns true if the command was executed, and false if it was refused.
 fn store(simulation: &mut Simulation<Dht>, client: Client, name: &str, keys: &[String], value: &str) -> bool {
     let mut request = Vec::new();
     let pairs = keys.iter().map(|key| [key.as_bytes(), value.as_bytes()]);
@@ -114,7 +114,7 @@ fn used_memory(simulation: &mut Simulation<Dht>, client: Client) -> usize {
     let info = crate::ask(simulation, client, "INFO memory\r\nPING", "+PONG\r\n");
     info.lines()
         .find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok())
-        .expect("INFO has it")
+        .expect("INFO should report used_memory_dataset")
 }
 
 #[test]

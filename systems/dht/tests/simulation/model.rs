@@ -53,7 +53,7 @@ impl Model {
         Self { now_ms, ..Self::default() }
     }
 
-    /// Executes a request of the connection `client`. `prefers_abort` decides if `EXEC` may either run or abort.
+    /// Executes a request of the connection `client`. If `EXEC` may either run or abort, `prefers_abort` chooses the outcome.
     pub(crate) fn execute(&mut self, client: usize, request: &Request, prefers_abort: bool) -> Reply {
         match request {
             Request::Command(command) => self.execute_command(client, command),

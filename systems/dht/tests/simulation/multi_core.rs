@@ -28,7 +28,7 @@ fn write_requests(writer: usize, rng: &mut machine::Rng) -> String {
 /// The requests of a reader. The missing keys give a read a longer route, on which a RENAME could overtake it.
 const READS: &str = "MGET a b c d e\r\nEXISTS here there m1 m2 m3 m4 m5 m6\r\nEXISTS p q r s\r\n";
 
-/// Checks the replies to `count` times [`READS`].
+/// Checks the replies to `count` repetitions of [`READS`].
 fn check(received: &str, count: usize) -> Result<(), String> {
     let mut lines = received.lines();
     let mut next = || lines.next().ok_or("a reply is missing");
@@ -121,7 +121,7 @@ fn a_transaction_of_a_closed_client_leaves_no_lock() {
 }
 
 #[test]
-fn concurrent_changes_of_the_configuration_end_alike_on_all_cores() {
+fn concurrent_config_sets_converge_on_all_cores() {
     for_seeds(16, |seed| {
         let mut simulation: Simulation<Dht> =
             Simulation::new(seed, racing_setup(seed, config(Limits::default())));

@@ -1,5 +1,5 @@
-//! Static nodes on a ring: clients of framed text ask any node, and nodes forward requests for keys of others, while
-//! connections are reset, dials fail, and nodes are killed and restarted.
+//! Static nodes on a ring: framed text clients send requests to any node, which forwards them to the key's owner. Meanwhile connections
+//! are reset, dials fail, and nodes are killed and restarted.
 //!
 //! The tests check the protocol's guarantees. Replies must come in request order; each value contains its key and a
 //! number, so a misplaced reply is detected. A request that failed, or whose client lost its connection, may have been
@@ -71,7 +71,7 @@ struct PossibleValues {
     last: Option<Option<Vec<u8>>>,
     /// Values from requests of unknown outcome, which may also be executed later.
     uncertain: BTreeSet<Option<Vec<u8>>>,
-    /// Its node may be killed, which removes the key.
+    /// The key's node may be killed, which removes the key.
     can_vanish: bool,
 }
 
@@ -109,7 +109,7 @@ impl Session {
         self.received.extend(simulation.take_received(self.client));
         while let wire::Outcome::Done { value, used } = frame::read(&self.received, usize::MAX) {
             let Pending { key, request } = self.pending.pop_front().ok_or("a reply without a request")?;
-            let possible = self.keys.get_mut(&key).expect("it is one of the keys");
+            let possible = self.keys.get_mut(&key).expect("the key belongs to this session");
             if possible.is_failure(&request, value, &key)? {
                 self.failures += 1;
             }
@@ -121,7 +121,7 @@ impl Session {
     /// The connection is lost: requests without a reply may be executed or not.
     fn disconnect(&mut self) {
         for Pending { key, request } in self.pending.drain(..) {
-            self.keys.get_mut(&key).expect("it is one of the keys").add_uncertain(request);
+            self.keys.get_mut(&key).expect("the key belongs to this session").add_uncertain(request);
         }
         self.received.clear();
     }
@@ -272,7 +272,7 @@ fn requests_are_forwarded_and_answered() {
     for_seeds(SEEDS, |seed| {
         let (hash, failures, seen) =
             run(seed, Faults::rough(), BrokenGuarantees::none()).unwrap_or_else(|why| panic!("{why}"));
-        assert_eq!(failures, 0, "no connection was lost, so no request fails");
+        assert_eq!(failures, 0, "no request should fail, because no connection was lost");
         counts.add(&seen);
         if seed % 20 == 0 {
             let again = run(seed, Faults::rough(), BrokenGuarantees::none()).map(|(hash, ..)| hash);
@@ -309,7 +309,7 @@ fn requests_to_a_killed_node_fail_until_it_restarts() {
     counts.assert_all(&["kill", "restart", "on_open dialled"]);
 }
 
-/// The test can fail: it notices a runtime that breaks its guarantees.
+/// Checks the test itself: it must detect a runtime that breaks its guarantees.
 #[test]
 fn broken_guarantees_are_noticed() {
     let all = [
@@ -341,7 +341,7 @@ fn resp_clients_are_redirected() {
     let nodes = nodes(2, 1);
     let (here, there) = (key_of(&nodes, NodeId(0)), key_of(&nodes, NodeId(1)));
     let slot = Slot::of(there.as_bytes()).number();
-    let moved = format!("-MOVED {slot} {}", nodes[1].resp.expect("it has one"));
+    let moved = format!("-MOVED {slot} {}", nodes[1].resp.expect("the node has a RESP address"));
     let crossed = "-CROSSSLOT Keys in request don't hash to the same slot";
     let client = simulation.client();
     for (request, reply) in [
@@ -368,7 +368,7 @@ fn a_node_with_another_list_of_nodes_is_refused() {
         ask(&mut simulation, client, requests),
         String::from_utf8_lossy(&framed("FAILURE this node has another list of nodes"))
     );
-    assert!(simulation.is_closed(client), "it is closed");
+    assert!(simulation.is_closed(client), "the connection should have been closed");
     let client = simulation.connect(NodeId(0), 1);
     assert_eq!(ask(&mut simulation, client, framed(&format!("get {key}"))), "\0\0\0\u{4}NONE");
 }

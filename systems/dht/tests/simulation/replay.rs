@@ -123,8 +123,8 @@ fn replaying_the_log_restores_the_live_data() {
     assert!(evictions > 0, "no key was evicted");
 }
 
-/// Each transaction adds a key and lists all keys. If transaction `n` is the last one that survives, the recovered keys
-/// must lie between its list and the next one.
+/// Each transaction adds a key and lists all keys. If transaction `n` is the last one that survives, the recovered keys must be a subset
+/// of the keys that it listed. They must also include every older key that the next transaction listed.
 #[test]
 fn a_crash_keeps_a_prefix_of_the_evictions() {
     let key = |number: usize| format!("key{number}");

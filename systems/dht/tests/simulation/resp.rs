@@ -112,11 +112,11 @@ pub(crate) enum Reply {
     Status(String),
     Error(String),
     Array(Vec<Reply>),
-    /// Only expected: a null that RESP2 encodes as an array.
+    /// Used only in expectations: a null that RESP2 encodes as an array.
     NilArray,
-    /// Only expected: a count that may include expired items.
+    /// Used only in expectations: a count that may include expired items.
     AtLeast(i64),
-    /// Only expected: fields and values in any order.
+    /// Used only in expectations: fields and values in any order.
     Pairs(BTreeMap<Bytes, Bytes>),
 }
 

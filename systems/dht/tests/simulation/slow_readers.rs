@@ -42,7 +42,7 @@ fn field_of_other(simulation: &mut Simulation<Dht>, client: Client, name: &str) 
 }
 
 #[test]
-fn a_pipeline_is_carried_out_before_anything_is_read() {
+fn a_pipeline_is_executed_before_the_client_reads_any_reply() {
     const PAIRS: usize = 150_000;
     // In each pair, one request goes to the key's core and the other is answered immediately.
     let mut resp = (String::new(), Vec::new());
@@ -90,7 +90,7 @@ fn a_client_that_never_reads_is_closed_at_the_limit() {
         simulation.run_for(Duration::from_secs(8));
         let waiting = field_of_other(&mut simulation, other, "omem");
         assert!((600_000..1_100_000).contains(&waiting), "{waiting} bytes wait");
-        assert!(simulation.is_open(client), "it may still begin to read");
+        assert!(simulation.is_open(client), "the client was closed before its timeout");
         simulation.run_for(Duration::from_secs(5));
         assert!(simulation.is_closed(client));
         assert_eq!(metric(&simulation, "overfull_total"), 1);
@@ -122,7 +122,11 @@ fn the_client_with_the_largest_backlog_is_paused_first() {
     let before = metric(&simulation, ECHOS);
     let modest = ask_without_reading(&mut simulation, 8_000);
     simulation.run_for(Duration::from_secs(1));
-    assert_eq!(metric(&simulation, ECHOS) - before, 8_000, "the first leaves room for others");
+    assert_eq!(
+        metric(&simulation, ECHOS) - before,
+        8_000,
+        "the first client should leave room for the second"
+    );
     simulation.unstall(modest);
     simulation.run_until(|simulation| simulation.received(modest).len() == 8_000 * 99);
     simulation.run_until(|simulation| simulation.is_closed(greedy));
@@ -130,7 +134,7 @@ fn the_client_with_the_largest_backlog_is_paused_first() {
 }
 
 #[test]
-fn the_soft_limit_closes_after_its_seconds() {
+fn a_client_over_the_soft_limit_is_closed_after_soft_seconds() {
     let mut simulation = simulation(1, output("normal 0 1mb 3"));
     let client = ask_without_reading(&mut simulation, 30_000);
     simulation.run_for(Duration::from_secs(3));

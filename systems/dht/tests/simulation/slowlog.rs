@@ -70,8 +70,10 @@ fn slowlog_has_work_for_other_cores() {
     assert!(shown.contains("$3\r\nset\r\n$5\r\nkey") && shown.contains("$5\r\ncore"), "{shown}");
     assert!(shown.contains("$4\r\nmset\r\n"), "{shown}");
     let info = ask_for_a_second(&mut simulation, client, "INFO commandstats\r\n");
-    let line =
-        info.lines().find(|line| line.starts_with("cmdstat_set:calls=20,usec=")).expect("it is counted");
+    let line = info
+        .lines()
+        .find(|line| line.starts_with("cmdstat_set:calls=20,usec="))
+        .expect("INFO should count 20 SETs");
     let usec: u64 = line.split(['=', ',']).nth(3).and_then(|usec| usec.parse().ok()).expect("a number");
     // Each SET takes 0.2 to 20 microseconds on the client's core, and as much again if another core owns the key.
     assert!((4..=800).contains(&usec), "{line}");
@@ -115,6 +117,9 @@ fn info_has_turns_and_memory() {
         let line = info.lines().find_map(|line| line.strip_prefix(name)).expect(name);
         line.parse::<u64>().expect("a number")
     };
-    assert!(value("used_memory_peak:") > value("used_memory:"), "a key was removed: {info}");
+    assert!(
+        value("used_memory_peak:") > value("used_memory:"),
+        "the peak should exceed the current use after a DEL: {info}"
+    );
     assert!(info.contains("used_memory_rss:") && info.contains("core1_turns:turns="), "{info}");
 }

@@ -1,4 +1,4 @@
-//! Random requests on a few keys, so that commands meet on them.
+//! Random requests on a few keys, so that commands often conflict.
 //!
 //! A command is drawn from a table of templates. Each `$name` in a template is replaced with a random argument.
 

@@ -60,7 +60,7 @@ fn the_shared_port_is_not_a_master() {
     assert_eq!((&*all[0].1, &*all[0].2, all[0].3), ("127.0.0.1:6379@16379", "myself,slave", 0));
     assert_eq!(all[1..].iter().filter(|line| line.2 == "master").count(), usize::from(SHARD.cores));
     let slots = reply(&config, false, ClusterQuery::Slots);
-    assert!(!slots.contains("127.0.0.1\r\n:6379"), "it owns nothing");
+    assert!(!slots.contains("127.0.0.1\r\n:6379"), "the shared port should own no slots");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn replies_about_slots_are_cached() {
     assert_eq!(made[0][..], *reply(&config, false, ClusterQuery::Slots).as_bytes());
 }
 
-/// Clients remember ids.
+/// Node IDs must be stable, because clients remember them.
 #[test]
 fn ids_are_fixed() {
     assert_eq!(id(0, 0), id(0, 0));

@@ -1,10 +1,10 @@
 //! Recovery of formats 1 and 2. A core rebuilds its tables from the snapshots and logs of all cores, because the number
 //! of cores may have changed. It reads everything and applies the changes to its own slots.
 //!
-//! A transaction is committed only if all its parts are found, or a snapshot that includes it. Until that is known, its
-//! changes are recorded so that they can be undone. A later change to the same key is never undone: with `sync`, no
-//! command could use the key before all parts were durable, and with `batch` the last change wins. With `batch`,
-//! several incomplete transactions may have changed one key, and they are undone in reverse order.
+//! A transaction is committed only if all its parts are found, or if a snapshot includes it. Until that is known, its changes are
+//! recorded so that they can be undone. A later change to the same key is never undone: with `sync`, no command could use the key before
+//! all parts were durable, and with `batch` the last change wins. With `batch`, several incomplete transactions may have changed one key,
+//! and they are undone in reverse order.
 
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases, visit_slot};
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_a_snapshot_includes_stays() {
+    fn a_transaction_included_in_a_snapshot_is_not_undone() {
         for (snapshot, value) in [(3, Some("1")), (2, None)] {
             let (part, point) =
                 (part(7, &[put(b"a", b"1")]), record(|entries| entries.begin_snapshot(3, CoreId(0))));

@@ -1,4 +1,4 @@
-//! Lists against a `Vec`.
+//! Tests lists against a `Vec` as the model.
 
 use super::*;
 use machine::Seed;

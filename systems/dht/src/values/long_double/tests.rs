@@ -13,7 +13,7 @@ fn check(value: &str, increment: &str, expected: &str) {
 }
 
 #[test]
-fn sums_are_those_of_an_x87() {
+fn sums_match_x87_arithmetic() {
     check("0", "0.1", "0.1");
     check("0.1", "0.2", "0.3");
     check("3.0e3", "0", "3000");
