@@ -62,8 +62,8 @@ impl fmt::Display for Refused {
         match self {
             Self::Nobody => write!(f, "no core would be left to own the slots"),
             Self::TooMany => write!(f, "more than {MEMBERS_MAX} cores cannot share the slots"),
-            Self::Twice((node, core)) => write!(f, "core {} of node {} is there already", core.0, node.0),
-            Self::Stranger((node, core)) => write!(f, "core {} of node {} is no member", core.0, node.0),
+            Self::Twice((node, core)) => write!(f, "core {} of node {} is already a member", core.0, node.0),
+            Self::Stranger((node, core)) => write!(f, "core {} of node {} is not a member", core.0, node.0),
         }
     }
 }

@@ -83,9 +83,8 @@ pub(crate) fn hosts(text: &str) -> Result<Vec<IpAddr>, String> {
         return Ok(vec![ip]);
     }
     if text.is_empty() || text.contains([':', '/', ' ']) {
-        return Err(
-            "it is neither an address nor the name of a host; a port has an option of its own".to_owned()
-        );
+        return Err("it is neither an address nor the name of a host; the port is set by a separate option"
+            .to_owned());
     }
     let found = (text, 0).to_socket_addrs().map_err(|error| format!("the name does not resolve: {error}"))?;
     let all = machine::distinct_addresses(found.map(|at| at.ip()));

@@ -124,9 +124,9 @@ impl AgentConnection {
     fn unexpected(&self, message: &FromAgent) -> ExitError {
         match message {
             FromAgent::Failed(why) => self.error(why),
-            FromAgent::Finished(..) => {
-                self.error("the run ended before it started: check that the agent can reach the target")
-            }
+            FromAgent::Finished(..) => self.error(
+                "the run was aborted before its load began: check that the agent can reach the target",
+            ),
             FromAgent::Ready(_) | FromAgent::Prepared => self.error("received an unexpected message"),
         }
     }

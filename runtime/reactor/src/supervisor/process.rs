@@ -292,7 +292,7 @@ impl Supervisor {
                 }
                 ChildEvent::Started { pid: owned.program.unsigned_abs() }
             }
-            None => ChildEvent::Unstarted("it ended before it was taken over".into()),
+            None => ChildEvent::Unstarted("the child exited before the new process took it over".into()),
         };
         self.report(index, child, what, Vec::new());
     }

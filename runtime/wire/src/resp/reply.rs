@@ -63,7 +63,7 @@ impl fmt::Display for ReplyFault {
         match self {
             ReplyFault::Kind(byte) => write!(f, "no reply begins with '{}'", byte.escape_ascii()),
             ReplyFault::Line(kind) => write!(f, "malformed text in a '{}' reply", kind.escape_ascii()),
-            ReplyFault::End => f.write_str("a reply does not end with a line end"),
+            ReplyFault::End => f.write_str("a reply does not end with CRLF"),
             ReplyFault::LineTooLong => f.write_str("a reply's line is too long"),
             ReplyFault::BulkLength => f.write_str("a bulk reply's length is negative or too large"),
             ReplyFault::Count => f.write_str("a list reply's count is negative or too large"),

@@ -54,7 +54,7 @@ impl Proxy {
             Some(slow) if slow.until > cx.now() => self.set_deadline(conn, slow.until, cx),
             Some(SlowReader { is_replica: true, .. }) => {
                 self.metrics.timeouts += 1;
-                self.send_error_response(conn, 504, "The replica did not take the request in time", cx);
+                self.send_error_response(conn, 504, "The replica did not read the request in time", cx);
             }
             Some(SlowReader { .. }) | None => self.on_timeout(conn, cx),
         }

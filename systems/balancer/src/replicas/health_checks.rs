@@ -188,7 +188,7 @@ impl ReplicaRegistry {
             return;
         }
         let until = now + ejection_time(&mut replica.ejections, &self.config.health);
-        replica.last_error = Some("failed requests, one after another".to_owned());
+        replica.last_error = Some("failed several requests in a row".to_owned());
         replica.enter(ReplicaState::Ejected { until }, now);
         self.actions.push(Action::SendChange(instance, ReplicaChange::Eject));
     }

@@ -92,7 +92,7 @@ impl NodeConnections {
     /// Checks that a node with this fingerprint may forward requests here. The error is the reason for refusing.
     pub(crate) fn check_fingerprint(&self, theirs: u64) -> Result<(), &'static str> {
         if self.nodes.is_empty() {
-            Err("this node has all keys and shares none")
+            Err("this node is not part of a list of nodes")
         } else if theirs != self.fingerprint {
             Err("this node has another list of nodes")
         } else {

@@ -175,11 +175,11 @@ pub(super) const OBJECT: &[&str] = &[
     "ENCODING <key>",
     "    How the value would be kept by Redis: int, embstr or raw.",
     "FREQ <key>",
-    "    An error: how often keys are used is not counted.",
+    "    Returns the access frequency of a key under an LFU policy.",
     "IDLETIME <key>",
     "    Seconds since the key was last used.",
     "REFCOUNT <key>",
-    "    How many hold the value.",
+    "    Returns the number of references to the value.",
     "HELP",
     "    Prints this help.",
 ];

@@ -20,7 +20,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 /// The interval at which a busy disk is polled for room.
 const DISK_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(crate) const LAST_SNAPSHOT_LOST: &str = "the last snapshot could not be written, or not within --drain-timeout: what has changed since the one before is lost";
+pub(crate) const LAST_SNAPSHOT_LOST: &str = "the last snapshot could not be written, or not within --drain-timeout: the changes since the previous snapshot are lost";
 
 #[derive(Debug)]
 pub(super) struct Snapshots {

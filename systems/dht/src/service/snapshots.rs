@@ -66,7 +66,7 @@ impl Dht {
         saves: Option<bool>,
         cx: &mut impl DhtContext,
     ) -> Result {
-        let terminate = self.config.terminate.ok_or("ERR this server is ended by who runs it")?;
+        let terminate = self.config.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
         if saves == Some(true) {
             return self.request_snapshot(session, SnapshotRequest::Shutdown, cx);
         }

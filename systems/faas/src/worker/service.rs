@@ -216,7 +216,7 @@ impl Worker {
             Frame::Ack(Ack::Welcome { .. })
                 if self.pool.config.token.is_empty() && cx.user(conn) == User::Other =>
             {
-                let why = "another user of this machine answers there: it is trusted only with a token (--auth-file)";
+                let why = "the service at that address belongs to another user, so the worker needs a token (--auth-file)";
                 self.lose_service(why, cx);
             }
             Frame::Ack(Ack::Welcome { heartbeat, session, version }) => {

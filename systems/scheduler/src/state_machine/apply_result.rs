@@ -48,8 +48,12 @@ impl fmt::Display for Rejection {
                 "only a job that is failed, dead, cancelled or lost can be tried again; it is {}",
                 state.name()
             ),
-            Self::StartedOnce => f.write_str("the job may be started at most once, and may have been"),
-            Self::Full => write!(f, "{UNFINISHED_MAX} jobs wait or run: send it again later"),
+            Self::StartedOnce => {
+                f.write_str("the job may be started at most once, and may already have started")
+            }
+            Self::Full => {
+                write!(f, "{UNFINISHED_MAX} jobs are queued or running; submit this job again later")
+            }
         }
     }
 }

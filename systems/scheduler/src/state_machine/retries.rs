@@ -136,7 +136,7 @@ impl Job {
             self.store_output((attempt, worker), &result);
         }
         self.not_before_ms = at.at_ms;
-        self.log(at, "accepted", "somebody asked for another try");
+        self.log(at, "accepted", "a user requested a retry");
         ApplyResult::Changed(self.id)
     }
 }

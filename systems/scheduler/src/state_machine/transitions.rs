@@ -114,7 +114,7 @@ impl Job {
     pub(super) fn cancel(&mut self, at: AppliedEntry) -> ApplyResult {
         match self.state {
             JobState::Accepted | JobState::Assigned | JobState::Running => {
-                self.finish(at, JobState::Cancelled, "somebody asked for it")
+                self.finish(at, JobState::Cancelled, "a user requested it")
             }
             JobState::Cancelled => ApplyResult::AlreadyDone(self.id),
             JobState::Finished | JobState::Failed | JobState::Dead | JobState::Lost => {

@@ -264,7 +264,7 @@ impl Serve {
     fn config(&self, traffic: SocketAddr, admin: SocketAddr, cores: usize) -> Result<Config, ExitError> {
         if (self.replica_max as usize) < cores {
             return Err(ExitError::misuse(format!(
-                "--replica-max {} leaves some of {cores} cores without a request: give at least {cores}, or fewer --cores",
+                "--replica-max {} leaves some of {cores} cores unable to send a request: give at least {cores}, or fewer --cores",
                 self.replica_max
             )));
         }

@@ -17,7 +17,7 @@ use std::path::Path;
 pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
     (
         "md5-mod",
-        "Node int(md5(key)) mod n. The client picks the node, and a node stores any key it receives",
+        "A key belongs to node number int(md5(key)) mod n. The client picks the node, and a node stores any key it receives",
         Rule::Md5Mod,
     ),
     (

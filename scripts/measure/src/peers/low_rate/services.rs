@@ -123,7 +123,7 @@ impl Services {
         let chosen = chosen(only, allowed_cores().len());
         if chosen.is_empty() {
             let names: Vec<String> = ServiceKind::ALL.iter().map(ServiceKind::to_string).collect();
-            return Err(format!("--only names none of: {}", names.join("; ")));
+            return Err(format!("--only must name one of: {}", names.join("; ")));
         }
         let all = chosen.into_iter().map(|kind| setup.start(kind)).collect::<Result<_, String>>()?;
         Ok(Self { all, _origin: origin })

@@ -67,12 +67,15 @@ fn from_directory(path: &Path, id: u16, output: &mut Output<impl Write>) -> Resu
     let mut take = |_, kept: machine::Recovered<'_>| restored.take(kept);
     let looked = reactor::inspect_logs(path, NodeId(id), "dht", dht::LOG_VERSION, &mut take)?;
     if looked.is_empty() {
-        let sentence = format!("{} holds no logs: pass the directory that was given to --data", path.display());
+        let sentence =
+            format!("{} holds no logs: pass the directory that was given to --data", path.display());
         return Err(ExitError::unreadable(sentence));
     }
     let unread = restored.end();
     if unread > 0 {
-        return Err(ExitError::unreadable(format!("{unread} records have a format that this version does not recognize")));
+        return Err(ExitError::unreadable(format!(
+            "{unread} records have a format that this version does not recognize"
+        )));
     }
     write_restored(&restored, output)
 }
