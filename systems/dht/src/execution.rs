@@ -5,7 +5,7 @@
 //! This layer does not know sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
 
 mod durability;
-pub(crate) mod exec;
+mod exec;
 mod forwarded;
 mod locks;
 mod maintenance;

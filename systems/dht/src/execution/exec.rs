@@ -2,9 +2,9 @@
 
 use super::{Engine, call};
 use crate::commands::request::{self, Request};
-use crate::commands::row::{DENYOOM, Flags, WRITE};
+use crate::commands::row::{DENYOOM, WRITE};
 use crate::config::Limits;
-use crate::execution::transaction::WatchedKeys;
+use crate::execution::transaction::{Queued, WatchedKeys};
 use crate::keyspace::Keyspace;
 use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::{Error, Result};
@@ -14,16 +14,6 @@ use crate::protocol::reply::{Reply, ReplyFormat};
 pub(super) const EXEC_REPLY_MAX: usize = 1 << 30;
 /// The maximum length of a status or integer reply, in bytes.
 const SHORT_REPLY_MAX: usize = 64;
-
-/// The commands that a client has queued.
-#[derive(Debug, Default)]
-pub(crate) struct Queued {
-    /// `count` encoded [requests](crate::commands::request).
-    pub(crate) requests: Buffer,
-    pub(crate) count: usize,
-    /// The union of the commands' flags.
-    pub(crate) flags: Flags,
-}
 
 impl Engine {
     /// Executes data commands whose keys are here and not locked, for a client that watches no key. They need no transaction, because

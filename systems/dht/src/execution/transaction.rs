@@ -6,9 +6,8 @@
 
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
-use crate::commands::row::{DENYOOM, Handler, Reach, StoreOf, WRITE};
+use crate::commands::row::{DENYOOM, Flags, Handler, Reach, StoreOf, WRITE};
 use crate::config::Limits;
-use crate::execution::exec::Queued;
 use crate::execution::locks::Access;
 use crate::keyspace::loan::Loan;
 use crate::keyspace::store::Store;
@@ -20,6 +19,16 @@ use state::Slot;
 
 /// The keys that a client watches, each with its database.
 pub(crate) type WatchedKeys = std::collections::BTreeSet<(u8, Box<[u8]>)>;
+
+/// The commands that a client has queued.
+#[derive(Debug, Default)]
+pub(crate) struct Queued {
+    /// `count` encoded [requests](crate::commands::request).
+    pub(crate) requests: Buffer,
+    pub(crate) count: usize,
+    /// The union of the commands' flags.
+    pub(crate) flags: Flags,
+}
 
 #[derive(Debug)]
 pub(crate) struct Transaction {
