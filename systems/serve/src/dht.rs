@@ -61,6 +61,10 @@ struct Serve {
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", default_value = "yes", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     cluster_enabled: bool,
+    /// Execute the commands of a pipeline one after another, as a single Redis does, instead of in parallel on their
+    /// cores. Pipelines are then much slower
+    #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
+    strict_pipelines: bool,
     #[command(flatten)]
     cluster: static_nodes::Options,
     #[command(flatten)]
@@ -178,6 +182,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let addresses = ports.into_addresses();
     listeners.add_unix_socket(&args.redis, &addresses)?;
     args.warn_of_data_loss();
+    let pending_max = if asked.strict_pipelines { 1 } else { Limits::default().pending_max };
     let pid = std::process::id();
     let ready = format!("READY dht {listeners} pid={pid}");
     let config = Config {
@@ -190,7 +195,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         announce,
         announce_ip: args.limits.cluster_announce_ip,
         users,
-        limits: Limits { cluster_enabled, ..args.redis.limits(args.limits.limits()) },
+        limits: Limits { cluster_enabled, pending_max, ..args.redis.limits(args.limits.limits()) },
         durability,
         has_data: common.data.is_some(),
         pid,

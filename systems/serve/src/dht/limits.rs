@@ -49,10 +49,6 @@ pub struct LimitOptions {
     /// Disconnect clients that are idle for this long; 0 for never
     #[arg(long, env = "RINGWISE_TIMEOUT", default_value = "0", value_parser = crate::values::span)]
     pub timeout: Duration,
-    /// Execute the commands of a pipeline one after another, as a single Redis does, instead of in parallel on their
-    /// cores. Pipelines are then much slower
-    #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
-    pub strict_pipelines: bool,
     /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most once a
     /// minute, unless they occurred because the CPU was running another process
     #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = crate::values::span)]
@@ -118,7 +114,6 @@ impl LimitOptions {
             snapshot_after: self.snapshot_after,
             // Round up, because 0 would turn the timeout off.
             idle_max_s: u32::try_from(self.timeout.as_millis().div_ceil(1000)).unwrap_or(u32::MAX),
-            pending_max: if self.strict_pipelines { 1 } else { Limits::default().pending_max },
             ..Limits::default()
         }
     }
