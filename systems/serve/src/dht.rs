@@ -182,7 +182,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let addresses = ports.into_addresses();
     listeners.add_unix_socket(&args.redis, &addresses)?;
     args.warn_of_data_loss();
-    let pending_max = if asked.strict_pipelines { 1 } else { Limits::default().pending_max };
+    let pending_max = if args.strict_pipelines { 1 } else { Limits::default().pending_max };
     let pid = std::process::id();
     let ready = format!("READY dht {listeners} pid={pid}");
     let config = Config {
