@@ -20,47 +20,32 @@ use crate::time::{Instant, Now};
 use hdrhistogram::Histogram;
 use std::borrow::Cow;
 
-// Prefer type aliases, because rustc may print the name of a renaming `pub use` in its error messages. A tuple struct
-// needs `pub use`, because an alias cannot be used as a constructor or in a pattern.
-pub use crate::id::LogPosition as LogMark;
-
-/// The former name of `ShardInfo`.
-pub type Seat = crate::id::ShardInfo;
-/// The former name of [`Metrics`].
-pub type Gauges = Metrics;
-/// The former name of [`ReplyQueue`].
-pub type Pipeline = ReplyQueue;
-/// The former name of [`Rng`].
-pub type Stream = Rng;
-/// The former name of `Seed`.
-pub type Chance = crate::rng::Seed;
-/// The former name of `Timers`.
-pub type Deadlines = crate::timers::Timers;
-/// The former name of `EventTiming`.
-pub type Spent = crate::timing::EventTiming;
+pub use crate::id::{LogPosition as LogMark, ShardInfo as Seat};
+pub use crate::metrics::Metrics as Gauges;
+pub use crate::reply_queue::ReplyQueue as Pipeline;
+pub use crate::rng::{Rng as Stream, Seed as Chance};
+pub use crate::timers::Timers as Deadlines;
+pub use crate::timing::EventTiming as Spent;
 
 /// `metrics`.
 pub mod gauges {
-    pub use super::Gauges;
-    pub use crate::metrics::{Entry, Value};
+    pub use crate::metrics::{Entry, Metrics as Gauges, Value};
 }
 /// `timers`.
 pub mod deadlines {
-    pub use super::Deadlines;
+    pub use crate::timers::Timers as Deadlines;
 }
 /// `reply_queue`.
 pub mod pipeline {
-    pub use super::Pipeline;
-    pub use crate::reply_queue::{Piece, Ticket};
+    pub use crate::reply_queue::{Piece, ReplyQueue as Pipeline, Ticket};
 }
 /// `rng`.
 pub mod chance {
-    pub use super::{Chance, Stream};
+    pub use crate::rng::{Rng as Stream, Seed as Chance};
 }
 /// `timing`.
 pub mod spent {
-    pub use super::Spent;
-    pub use crate::timing::Event;
+    pub use crate::timing::{Event, EventTiming as Spent};
 }
 /// `Service::on_reload` and `Service::on_shutdown`.
 pub mod order {
