@@ -76,7 +76,7 @@ def options() -> str:
     for section in sections:
         if all(row in rows(section) for row in shared):
             own = "".join(line for line in section.splitlines(keepends=True) if line not in shared)
-            section = own.replace(OPTIONS, "Besides [those of all](#programs-that-serve):\n\n" + OPTIONS)
+            section = own.replace(OPTIONS, "Besides [the common options](#programs-that-serve):\n\n" + OPTIONS)
         text += "\n" + section.rstrip("\n") + "\n"
     return text
 

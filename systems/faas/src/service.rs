@@ -184,10 +184,14 @@ impl Service for Faas {
         into.counter("faas_attempts_lost_total", "attempts whose worker or slot was lost", counts.lost);
         into.counter(
             "faas_retries_total",
-            "attempts that raised and were followed by another",
+            "attempts that raised an exception and were retried",
             counts.retried,
         );
-        into.counter("faas_results_late_total", "results of attempts that had ended", counts.late);
+        into.counter(
+            "faas_results_late_total",
+            "results that arrived after their attempt had ended",
+            counts.late,
+        );
         into.counter("faas_tasks_forgotten_total", "results that were too old or too many", counts.expired);
         into.counter("faas_logged_bytes_total", "bytes logged", store.log.appended_bytes);
         into.gauge("faas_tasks_ready", "tasks that wait for a slot", queued.ready as i64);

@@ -22,7 +22,7 @@ impl<M> CoreContext<M> {
             ("reactor_parks_total", "times that the core slept", sleeps),
             ("reactor_long_parks_total", "sleeps that ended with nothing to do", idle_sleeps),
             ("reactor_idle_us_total", "time with nothing to do, asleep or polling", idle),
-            ("reactor_sends_total", "times that bytes of a connection were handed to the kernel", sends),
+            ("reactor_sends_total", "sends submitted to the kernel", sends),
             ("reactor_accepted_total", "connections accepted", accepted),
             ("reactor_received_bytes_total", "bytes received", bytes_in),
             ("reactor_sent_bytes_total", "bytes sent", bytes_out),
@@ -56,11 +56,7 @@ fn write_memory(into: &mut Metrics) {
     };
     for (field, name, help) in [
         ("VmRSS:", "process_resident_memory_bytes", "bytes of the process in memory"),
-        (
-            "VmHWM:",
-            "process_resident_memory_peak_bytes",
-            "the most bytes of the process in memory since its start",
-        ),
+        ("VmHWM:", "process_resident_memory_peak_bytes", "peak resident memory of the process, in bytes"),
     ] {
         if let Some(bytes) = bytes(field) {
             into.gauge(name, help, bytes);

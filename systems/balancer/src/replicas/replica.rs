@@ -120,7 +120,7 @@ pub struct Replica {
     /// The state of the replacement rate limit: when the next replacement would be due if all had been evenly spaced.
     pub(super) replacements_due: Instant,
     pub(super) ejections: u32,
-    /// The addition that the replica belongs to, until that request is answered.
+    /// The `/add` request that created the replica. It is cleared when the request is answered.
     pub(super) addition: Option<u32>,
     /// This initial replica must join after its predecessors. Shares in the 512-slot ring depend on the join order, and
     /// `Server-1` must get the first number.

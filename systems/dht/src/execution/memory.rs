@@ -99,8 +99,8 @@ impl Engine {
 
     /// Evicts keys to make room for a write.
     ///
-    /// A write frees at most twice its own size and leaves the rest to the maintenance timer. So writes cannot outrun eviction, and
-    /// none of them waits long after the limit was lowered.
+    /// A write frees at most twice its own size and leaves the rest to the maintenance timer. Eviction therefore keeps up with
+    /// writes, and none of them waits long after the limit was lowered.
     pub(super) fn make_room(&mut self, bytes: u64) -> Result {
         let needed = bytes + WRITE_OVERHEAD;
         let excess = self.excess(needed);

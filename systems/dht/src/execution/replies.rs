@@ -56,7 +56,7 @@ pub(super) fn finish(start: Mark, into: &mut Buffer) {
     lengths[8..].copy_from_slice(&((end.blobs - start.blobs) as u32).to_le_bytes());
 }
 
-/// Appends an entry whose bytes `write` appends.
+/// Appends an entry. The closure `write` supplies its contents.
 #[inline]
 pub(super) fn write<R>(header: Header, into: &mut Buffer, write: impl FnOnce(&mut Buffer) -> R) -> R {
     let start = begin(header, into);

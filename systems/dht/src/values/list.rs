@@ -8,9 +8,9 @@ use state::table::{Object, Relocator};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The most bytes of a packed list. A change copies all of them.
+/// The maximum size of a packed list, in bytes. A change copies all of them.
 const PACKED_BYTES_MAX: usize = 1024;
-/// The most bytes of a chunk. A longer element has a chunk of its own.
+/// The maximum size of a chunk, in bytes. A longer element has a chunk of its own.
 const CHUNK_BYTES_MAX: usize = 4096;
 /// The bytes that a chunk costs besides its buffer.
 const CHUNK_OVERHEAD: usize = 80;
@@ -263,7 +263,7 @@ impl List {
         self.splice(index, 1, element);
     }
 
-    /// Inserts an element at an index of at most the length.
+    /// Inserts an element at `index`, which must not exceed the length.
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
         if index == self.len { self.push(End::Back, element) } else { self.splice(index, 0, element) }
     }

@@ -26,7 +26,7 @@ pub(crate) enum Record<'a> {
     Retried { id: Uuid },
     /// A task or a function was removed.
     Removed { id: Uuid },
-    /// An idempotency key has mapped to the task since time `at`.
+    /// An idempotency key was assigned to the task at time `at`.
     Key { id: Uuid, at: u64, key: &'a [u8] },
     /// A task's output, traceback and error, and the large data of its result. It precedes the `Ended` record.
     Output { id: Uuid, output: &'a str, traceback: &'a str, error: &'a str, data: &'a [[u8; 32]] },

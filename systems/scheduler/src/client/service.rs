@@ -369,6 +369,6 @@ impl Service for ClientPage {
     fn metrics(&self, into: &mut Metrics) {
         self.server.metrics(into);
         let requests = self.http_client.len() as i64;
-        into.gauge("scheduler_client_requests", "requests to nodes under way", requests);
+        into.gauge("scheduler_client_requests", "requests in flight to the nodes", requests);
     }
 }
