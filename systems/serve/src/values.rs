@@ -147,7 +147,7 @@ mod tests {
         check("localhost", "127.0.0.1");
         assert!(host(NO_NAME).unwrap_err().starts_with("the name does not resolve"));
         for wrong in ["", "localhost:80", "[::1]:80", "http://localhost", "a b"] {
-            assert!(host(wrong).unwrap_err().contains("a port has an option"), "{wrong}");
+            assert!(host(wrong).unwrap_err().contains("the port is set by a separate option"), "{wrong}");
         }
     }
 

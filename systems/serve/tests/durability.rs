@@ -39,10 +39,14 @@ fn acknowledged_writes_survive_a_kill_and_a_change_of_cores() {
             }
             if saves {
                 save(&server);
+                // The old generation is removed in the background, after the reply to SAVE.
+                let began = Instant::now();
+                while fs::read_dir(scratch.path()).expect("the path exists").count() > 1 {
+                    assert!(began.elapsed() < TIMEOUT, "the snapshot should have removed the old generation");
+                    std::thread::sleep(Duration::from_millis(20));
+                }
             }
         }
-        let eras = fs::read_dir(scratch.path()).expect("the path exists").count();
-        assert_eq!(eras, 1, "a snapshot on the new cores should have removed the old era");
     }
 }
 
