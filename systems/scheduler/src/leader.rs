@@ -5,7 +5,7 @@
 //! that dies therefore has no private state that its successor needs.
 //!
 //! The job store does not reflect a proposal until it is committed. The leader remembers each proposal until it takes
-//! effect, or until so much time has passed that it must have been lost.
+//! effect, or until a timeout shows that it was lost.
 
 mod placement;
 mod reservation;

@@ -3,7 +3,7 @@
 //! A core that is woken for each request spends more time on sleeping and waking than on the request. When many clients
 //! send at a high rate, the core therefore sleeps for a short fixed time, during which neither input nor other cores
 //! wake it. The delay is a third of the time that clients take between a reply and their next request. There is no
-//! delay with few clients or at a low rate.
+//! delay at a low rate, or with a few clients that wait for their replies.
 
 use machine::Instant;
 use std::time::Duration;
