@@ -29,6 +29,9 @@ impl Service for WhoAmI {
 
     fn start(listen: &SocketAddr, cx: &mut impl Context<Message = ()>) -> Self {
         cx.listen(*listen);
+        if std::env::args().nth(1).is_some_and(|mode| mode == "early") && cx.shard().core == CoreId(0) {
+            signal_first_process();
+        }
         Self { predecessor: 0, is_shutting_down: false }
     }
 
@@ -56,6 +59,15 @@ impl Service for WhoAmI {
 
     fn on_import_state(&mut self, _: CoreId, state: &[u8]) {
         self.predecessor = u32::from_le_bytes(state.try_into().expect("a process id"));
+    }
+}
+
+/// Requests an upgrade of this process while it is still starting, unless it is itself the result of an upgrade.
+fn signal_first_process() {
+    if std::env::var("TEST_PROCESS") == Ok(std::os::unix::process::parent_id().to_string()) {
+        signal("-USR2", std::process::id());
+        // This gives the main thread time to receive the signal before this core reports its start.
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -88,6 +100,7 @@ fn main() {
         let runtime = Runtime::new(at).hot_upgrade();
         let ended = match &mode[..] {
             "serve" => runtime.metrics(metrics_address(at)).run::<WhoAmI>(),
+            "early" => runtime.run::<WhoAmI>(),
             _ => runtime.shutdown_timeout(SHUTDOWN).with(may_stay).run::<NeverExits>(),
         };
         return ended.unwrap_or_else(|error| panic!("{error:?}"));
@@ -100,6 +113,7 @@ fn main() {
     };
     let trials = vec![
         trial("a_new_process_takes_over_listeners_and_state", takes_over),
+        trial("an_upgrade_requested_during_startup_begins_afterwards", upgrades_after_startup),
         trial("clients_of_the_old_process_may_stay_longer_than_in_a_shutdown", may_stay_longer),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
@@ -130,11 +144,14 @@ fn start(mode: &str) -> (Server, SocketAddr) {
     let program = std::env::current_exe().expect("the path of the test binary");
     wait_for(|| {
         let at = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
-        let server = Command::new(&program).args([mode, &at.to_string()]).spawn().expect("the server starts");
-        let mut server = Server(server);
-        let has_ended = |server: &mut Server| server.0.try_wait().expect("the child's status").is_some();
-        wait_for(|| (has_ended(&mut server) || query(at).is_some()).then_some(()));
-        (!has_ended(&mut server)).then_some((server, at))
+        let mut command = Command::new(&program);
+        command.args([mode, &at.to_string()]).env("TEST_PROCESS", std::process::id().to_string());
+        let mut server = Server(command.spawn().expect("the server starts"));
+        let has_failed = |server: &mut Server| {
+            server.0.try_wait().expect("the child's status").is_some_and(|status| !status.success())
+        };
+        wait_for(|| (has_failed(&mut server) || query(at).is_some()).then_some(()));
+        (!has_failed(&mut server)).then_some((server, at))
     })
 }
 
@@ -152,6 +169,7 @@ fn query_on(mut stream: &TcpStream) -> Option<(u32, u32)> {
     Some((own.parse().ok()?, predecessor.parse().ok()?))
 }
 
+#[track_caller]
 fn wait_for<T>(mut found: impl FnMut() -> Option<T>) -> T {
     let until = Instant::now() + TIMEOUT;
     loop {
@@ -187,6 +205,12 @@ fn takes_over() {
     assert!(std::io::read_to_string(scraper).expect("a response").starts_with("HTTP/1.1 200"));
     signal("-TERM", second_id);
     wait_for(|| query(at).is_none().then_some(()));
+}
+
+fn upgrades_after_startup() {
+    let (first, at) = start("early");
+    let (second_id, _) = wait_for(|| query(at).filter(|(_, predecessor)| *predecessor == first.0.id()));
+    signal("-TERM", second_id);
 }
 
 fn may_stay_longer() {

@@ -51,6 +51,8 @@ struct State {
     /// The shutdown deadline, or `None` if no shutdown has begun.
     ends_at: Option<Instant>,
     failure: Option<ExitError>,
+    /// SIGUSR2 arrived before all cores had reported their start. A core may already have answered clients by then.
+    is_upgrade_deferred: bool,
     upgrade: Upgrade,
 }
 
@@ -137,9 +139,10 @@ impl<C: Clone> MainThread<'_, C> {
     fn handle_signal(&mut self, signal: i32, state: &mut State) -> ControlFlow<()> {
         match signal {
             libc::SIGHUP => self.reload(),
-            libc::SIGUSR2 if state.ends_at.is_some() || state.started < self.cores.len() => {
-                (self.config.warn)("a hot upgrade is not possible during startup or shutdown");
+            libc::SIGUSR2 if state.ends_at.is_some() => {
+                (self.config.warn)("a hot upgrade is not possible during shutdown");
             }
+            libc::SIGUSR2 if state.started < self.cores.len() => state.is_upgrade_deferred = true,
             libc::SIGUSR2 => self.start_upgrade(&mut state.upgrade),
             _ if state.ends_at.is_some() => state.ends_at = state.ends_at.map(|at| self.end_sooner(at)),
             // During recovery there is no work to finish, and recovery may take a long time, so abort it.
@@ -161,6 +164,9 @@ impl<C: Clone> MainThread<'_, C> {
                     std::mem::replace(&mut self.config.on_ready, Box::new(|| {}))();
                     if let Some(handover) = self.config.handover.take() {
                         handover.report_serving();
+                    }
+                    if state.is_upgrade_deferred {
+                        return self.handle_signal(libc::SIGUSR2, state);
                     }
                 }
             }
