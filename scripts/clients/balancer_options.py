@@ -74,15 +74,23 @@ def test_a_slow_request_finishes_on_a_worker_that_cannot_answer_checks():
         assert (balancer.folder / "log").read_text().count("hello on standard output") == 2
 
 
+def is_rolled_out(balancer):
+    status, body = balancer.ask("GET", "/")
+    assert status == 200, (status, body, report(balancer), (balancer.folder / "log").read_text())
+    return not report(balancer)["held_back"]
+
+
 def test_a_new_command_is_held_back_until_every_replica_runs_it():
-    common = ["replicas = 2", 'drain-timeout = "1s"', 'health-path = "/"']
+    # gunicorn binds its port late, so the range is one that no other test uses. A busy machine must not fail a check.
+    common = ["replicas = 2", 'drain-timeout = "1s"', 'health-path = "/"', 'health-timeout = "30s"']
+    common += ['replica-ports = "30000-30999"']
     with configured(gunicorn(1), *common) as balancer:
         balancer.settled(2)
         held = reload(balancer, gunicorn(2), 'tcp-keepalive = "7s"', 'stop-timeout = "6s"', *common)
         assert [each.split()[0] for each in held] == ["tcp-keepalive", "replica-command", "drain-timeout"], held
         pid = upgrade(balancer, Lines(balancer.process.stdout), balancer.process.pid)
         try:
-            until(lambda: balancer.ask("GET", "/")[0] == 200 and not report(balancer)["held_back"], "it is rolled out")
+            until(lambda: is_rolled_out(balancer), "the rollout ends")
             assert {balancer.ask("GET", "/")[1][0] for _ in range(20)} == {"2"}
             assert report(balancer)["failed"] == 0
             balancer.settled(2)
