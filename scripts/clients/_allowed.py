@@ -9,7 +9,7 @@ import re
 from collections import namedtuple
 
 from _resp import Error, Wire, decoded
-from _requests import COMMANDS, NAMES
+from _requests import COMMANDS, MORE_FAMILIES, NAMES
 
 Asked = namedtuple("Asked", "request relative redis previous version")
 Allowed = namedtuple("Allowed", "names judge reason")
@@ -122,6 +122,7 @@ def fields_of_the_hash(theirs, ours, asked):
 
 def encodings_of_one_type(theirs, ours, _):
     types = [{b"listpack", b"listpackex", b"hashtable"}, {b"listpack", b"quicklist"}, {b"int", b"embstr", b"raw"}]
+    types += [{b"intset", b"listpack", b"hashtable"}, {b"listpack", b"skiplist"}]
     return any({theirs, ours} <= encodings for encodings in types)
 
 
@@ -368,12 +369,15 @@ TABLE = [
     ),
     Allowed(["slowlog|get"], slow_entries, "what was slow"),
     Allowed(["slowlog|len"], both_integers, "what was slow"),
+    *(Allowed(*entry) for family in MORE_FAMILIES.values() for entry in family.allowed),
 ]
 
 
 def is_comparable(request, version):
     """Returns false for the few requests that this version of Redis gets wrong, that changed before 7.4, or that
     exceed a limit of the dht."""
+    if not all(family.is_comparable(request, version) for family in MORE_FAMILIES.values()):
+        return False
     smallest, largest = b"%d" % -(2**63), b"%d" % (2**63 - 1)
     if request.name == "lset":
         # Redis 7.4 truncates the index to 32 bits.

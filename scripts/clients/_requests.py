@@ -5,10 +5,31 @@ So a key's time to live is either long past or far away, two times that are comp
 equal, and whatever depends on the server alone is asked for in a way that the table in compare_redis.py judges.
 """
 
+import _bitmap_requests
+import _dump_requests
+import _geo_requests
+import _hyperloglog_requests
+import _restore_requests
+import _set_requests
+import _sort_requests
+import _sorted_set_requests
+import _stream_requests
 from _data_requests import COMPARING_STRINGS, HASHES, LISTS, initial_field_expiry, initial_hash, initial_list, initial_string
 from _resp import encoded, inline
 from _server_requests import ADMINISTRATION, EXACT
 
+# The families that have a module of their own.
+MORE_FAMILIES = {
+    "set": _set_requests.FAMILY,
+    "sorted_set": _sorted_set_requests.FAMILY,
+    "stream": _stream_requests.FAMILY,
+    "bitmap": _bitmap_requests.FAMILY,
+    "hyperloglog": _hyperloglog_requests.FAMILY,
+    "geo": _geo_requests.FAMILY,
+    "sort": _sort_requests.FAMILY,
+    "dump": _dump_requests.FAMILY,
+    "restore": _restore_requests.FAMILY,
+}
 KEYS = [b"a", b"b", b"c", b"n", b"{tag}a", b"{tag}b", b"", b"\x00\xff\r\n", b"key with space", b"A*[?]"]
 # 44 and 45 bytes: on both sides of the longest string that is embedded.
 TEXTS = [
@@ -78,12 +99,15 @@ PRECEDED_BY = {
     "dbsize": ["keys", b"*"],
     "hrandfield": ["hgetall", None],
     **{name: ["object|encoding", None] for name in ("hgetall", "hkeys", "hvals", "hscan", "hscan novalues")},
+    **{name: before for family in MORE_FAMILIES.values() for name, before in family.preceded_by.items()},
 }
 # Commands that are never in a pipeline or a transaction. The first is judged by asking the reference again. Redis refuses
 # the others before it queues them.
 ALONE = ["info|keyspace", "debug", "client|maint_notifications"]
+ALONE += [name for family in MORE_FAMILIES.values() for name in family.alone]
 # One word less could end redis-server, take the memory that the rest needs, or scan from a cursor of nobody's.
 NEVER_SPOILT = ["shutdown", "config", "scan", "hscan", *EXACT]
+NEVER_SPOILT += [name for family in MORE_FAMILIES.values() for name in family.never_spoilt]
 # The longest value, where redis-server is told the same bound as the dht has.
 VALUE_BYTES_MAX = 16 * 1024 * 1024
 
@@ -456,9 +480,11 @@ SERVER = {
 }
 
 FAMILIES = {"string": {**STRINGS, **COMPARING_STRINGS}, "hash": HASHES, "list": LISTS}
+FAMILIES |= {kind: family.commands for kind, family in MORE_FAMILIES.items()}
 # The keys that usually hold each type. Commands use other keys too, and so meet the wrong type.
 USUAL_KEYS = {"string": KEYS[0::3], "hash": KEYS[1::3], "list": KEYS[2::3]}
-DATA = {**FAMILIES["string"], **HASHES, **LISTS, **KEYSPACE}
+USUAL_KEYS |= {kind: (KEYS * 2)[number : number + 4] for number, kind in enumerate(MORE_FAMILIES)}
+DATA = {name: make for family in [*FAMILIES.values(), KEYSPACE] for name, make in family.items()}
 COMMANDS = {**CONNECTION, **DATA, **SERVER, **ADMINISTRATION}
 # Names that no server lists, each with a command that a server must have to be their reference.
 FORMS = {
@@ -467,6 +493,7 @@ FORMS = {
     "info|keyspace": "info",
     "client|maint_notifications": "client",
     **{name: "ping" for name in COMMANDS if "nosuch" in name},
+    **{name: needed for family in MORE_FAMILIES.values() for name, needed in family.forms.items()},
 }
 NAMES = sorted({name.split("|")[0] for name in COMMANDS if name not in FORMS})
 
@@ -542,8 +569,8 @@ def with_context(each):
     return [*with_context(exactly(name, argument or key)), each]
 
 
-def initial_keys(random, names):
-    """Returns requests that create strings, hashes and lists, small and large."""
+def initial_keys(random, names, main_kind=None):
+    """Returns requests that create small and large values of several types, with those of `main_kind` last."""
     maker = Maker(random, False, names)
     created = []
     for kind, create in (("string", initial_string), ("hash", initial_hash), ("list", initial_list)):
@@ -553,6 +580,14 @@ def initial_keys(random, names):
                 created.append(initial_field_expiry(maker, key))
             if maker.chance(0.2):
                 created.append([b"PEXPIREAT", key, random.choice(FAR_MILLISECONDS)])
+    for kind in (random.choice(list(MORE_FAMILIES)), main_kind):
+        if kind in MORE_FAMILIES and MORE_FAMILIES[kind].create:
+            maker.usual_keys = USUAL_KEYS[kind]
+            for key in random.sample(USUAL_KEYS[kind], 4 if kind == main_kind else 2):
+                created.append([b"DEL", key])
+                created += MORE_FAMILIES[kind].create(maker, key) if maker.chance(0.9) else []
+                if maker.chance(0.2):
+                    created.append([b"PEXPIREAT", key, random.choice(FAR_MILLISECONDS)])
     return [exactly(name.decode().lower(), *arguments) for name, *arguments in created]
 
 
@@ -561,7 +596,7 @@ def iteration(m):
     options = m.some(
         lambda: ["MATCH", m.random.choice(PATTERNS)],
         lambda: ["COUNT", m.one(b"1", b"2", b"10", b"1000")],
-        lambda: ["TYPE", m.one("string", "hash", "list")],
+        lambda: ["TYPE", m.one("string", "hash", "list", "set", "zset", "stream")],
     )
     words = [word if isinstance(word, bytes) else m.cased(word).encode() for word in options]
     scan = Request("scan", None, f"'SCAN' from 0 until 0 {shown(words)}", "scan")

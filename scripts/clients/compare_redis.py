@@ -10,6 +10,7 @@ differs. _reference_servers.py describes which server is the reference for which
 
     RINGWISE_SEEDS=n     seeds 0 to n-1 (3 unless told); m..n: from m on
     RINGWISE_SEED=s      that seed alone
+    RINGWISE_FAMILY=f    only the commands of this key of `FAMILIES` in _requests.py
     RINGWISE_REQUESTS=n  requests a seed for the main reference (3000 unless told), besides those that look at the tables in between
 """
 
@@ -23,7 +24,7 @@ import _command_table
 from _allowed import TABLE, Asked, allowed, is_comparable
 from _redis_server import Redis
 from _reference_servers import references
-from _requests import COMMANDS, DATA, DATABASES, FAMILIES, FORMS, VALUE_BYTES_MAX
+from _requests import COMMANDS, DATA, DATABASES, FAMILIES, FORMS, MORE_FAMILIES, VALUE_BYTES_MAX
 from _requests import exactly, initial_keys, request, strange, with_context
 from _resp import Closed, Error, Wire, decoded, elements, encoded
 from _server import Server
@@ -40,7 +41,8 @@ STRANGE_SHARE = 0.03
 SECOND_DATABASE_SHARE = 0.3
 TRANSACTION_SHARE = 0.08
 # Episodes whose commands all work on one type, so that many of them change the same value.
-ONE_FAMILY_SHARE = 0.4
+ONE_FAMILY_SHARE = 0.6
+ONLY_FAMILY = os.environ.get("RINGWISE_FAMILY")
 # The reference has no cluster support, so these commands are compared with the standalone dht only.
 CLUSTER_COMMANDS = ("cluster", "asking", "readonly", "readwrite", "replicaof", "slaveof")
 QUIET = ("--log-level", "error")
@@ -88,7 +90,7 @@ class Report:
                 print(f"    request  {shown}\n    redis    {brief(theirs)}\n    dht      {brief(ours)}")
         reasons = {name: entry.reason for entry in TABLE for name in entry.names}
         print("\n  allowed: " + "; ".join(f"{name} ({reasons[name]})" for name in sorted(self.allowed)))
-        missed = [name for name in COMMANDS if not self.compared[name] and name not in skipped]
+        missed = [name for name in FAMILIES.get(ONLY_FAMILY, COMMANDS) if not self.compared[name] and name not in skipped]
         total, differing = sum(self.compared.values()), sum(self.differing.values())
         print(f"\n  {total} compared, {differing} differing, {sum(self.allowed.values())} allowed")
         if differing:
@@ -117,9 +119,10 @@ class Episode:
         self.token = 0
         self.queued = []
         self.previous = None
-        family = [name for name in self.random.choice(list(FAMILIES.values())) if name in names.compared]
-        self.family = family if self.random.random() < ONE_FAMILY_SHARE else []
-        self.requests = initial_keys(self.random, names.available)
+        is_one_family = self.random.random() < ONE_FAMILY_SHARE
+        kind = ONLY_FAMILY or (self.random.choice(list(FAMILIES)) if is_one_family else None)
+        self.family = [name for name in FAMILIES.get(kind, []) if name in names.compared]
+        self.requests = initial_keys(self.random, names.available, kind)
         if self.random.random() < SECOND_DATABASE_SHARE:
             self.requests += [exactly("select", self.random.choice(DATABASES)), *initial_keys(self.random, names.available)]
         for _ in range(self.random.randint(1, EPISODE_MAX)):
@@ -267,6 +270,9 @@ class Episode:
             return [*reads, exactly("lrange", key, b"0", b"-1")]
         if kind == b"string":
             return [*reads, exactly("get", key)]
+        for family in MORE_FAMILIES.values():
+            if kind == family.type_name:
+                return reads + [each for words in family.read(key, redis) for each in with_context(exactly(*words))]
         if "hpexpiretime" in self.names.available:
             fields = decoded(redis.ask("HKEYS", key))
             reads.append(exactly("hpexpiretime", key, b"FIELDS", b"%d" % len(fields), *fields))

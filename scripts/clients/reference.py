@@ -35,8 +35,14 @@ COMMANDS = "| command | access | description |\n|---|---|---|\n"
 # The headings of the groups that `COMMAND DOCS` reports, in the order of the page.
 GROUPS = {
     "string": "Strings and counters",
+    "bitmap": "Bitmaps",
+    "hyperloglog": "HyperLogLogs",
     "hash": "Hashes",
     "list": "Lists",
+    "set": "Sets",
+    "sorted-set": "Sorted sets",
+    "geo": "Geospatial indexes",
+    "stream": "Streams",
     "generic": "Keys and expiry",
     "transactions": "Transactions",
     "connection": "Connections",

@@ -5,23 +5,32 @@
 //! into a [`ServerCommand`](server_command::ServerCommand), which the service carries out.
 
 pub(crate) mod args;
+mod bitmaps;
 mod cluster;
 mod connection;
 pub(crate) mod describe;
+mod dump;
 mod expiry;
 mod field_expiry;
 mod functions;
+mod geo;
 mod hashes;
 mod help;
+mod hyperloglog;
 mod keys;
 mod lcs;
 mod lists;
 pub(crate) mod request;
+mod restore;
 pub(crate) mod row;
 mod scan;
 mod server;
 pub(crate) mod server_command;
 mod set_options;
+mod sets;
+mod sort;
+mod sorted_sets;
+mod streams;
 mod strings;
 pub(crate) mod table;
 mod transactions;

@@ -16,8 +16,11 @@ pub(crate) mod lists;
 pub(crate) mod loan;
 mod reclaim;
 pub(crate) mod scan;
+pub(crate) mod sets;
 pub(crate) mod snapshot;
+pub(crate) mod sorted_sets;
 pub(crate) mod store;
+pub(crate) mod streams;
 mod strings;
 mod watches;
 

@@ -12,8 +12,8 @@
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `config`, `values`, `keyspace`, `commands`,
-//! `stats`, `message`, `log`, `cluster`, `execution`, `clients` and `service`. None knows about sockets, threads, clocks or files.
+//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `config`, `values`, `keyspace`, `rdb`,
+//! `commands`, `stats`, `message`, `log`, `cluster`, `execution`, `clients` and `service`. None knows about sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
 
@@ -26,6 +26,7 @@ mod keyspace;
 mod log;
 mod message;
 mod protocol;
+mod rdb;
 mod service;
 mod stats;
 mod timer;

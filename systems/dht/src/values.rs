@@ -9,13 +9,19 @@ mod field_table;
 pub(crate) mod hash;
 pub(crate) mod list;
 pub(crate) mod long_double;
+pub(crate) mod set;
+pub(crate) mod sorted_set;
+pub(crate) mod stream;
 pub(crate) mod varint;
 
 use core::any::Any;
 use hash::{Hash, HashRef};
 use list::{List, ListRef};
+use set::{Set, SetRef};
+use sorted_set::{SortedSet, SortedSetRef};
 use state::table::Object;
 use state::{Entry, View};
+use stream::{Stream, StreamRef};
 
 /// The type of a value. Its number is the type tag in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +29,19 @@ pub(crate) enum Type {
     String = 0,
     Hash = 1,
     List = 2,
+    Set = 3,
+    SortedSet = 4,
+    Stream = 5,
 }
 
 impl Type {
+    /// All types, in the order of their tags.
+    pub(crate) const ALL: [Self; 6] =
+        [Self::String, Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream];
+
     #[inline]
     pub(crate) fn of(entry: &Entry<'_>) -> Self {
-        [Self::String, Self::Hash, Self::List][usize::from(entry.tag())]
+        Self::ALL[usize::from(entry.tag())]
     }
 
     /// The name that TYPE returns.
@@ -37,6 +50,9 @@ impl Type {
             Self::String => "string",
             Self::Hash => "hash",
             Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 }
@@ -47,6 +63,9 @@ pub(crate) enum ValueRef<'a> {
     String(View<'a>),
     Hash(HashRef<'a>),
     List(ListRef<'a>),
+    Set(SetRef<'a>),
+    SortedSet(SortedSetRef<'a>),
+    Stream(StreamRef<'a>),
 }
 
 impl<'a> ValueRef<'a> {
@@ -54,25 +73,52 @@ impl<'a> ValueRef<'a> {
     pub(crate) fn of(entry: &Entry<'a>) -> Self {
         match (Type::of(entry), entry.object()) {
             (Type::String, _) => Self::String(entry.value),
+            (kind, Some(object)) => Self::of_object(kind, object),
             (Type::Hash, None) => Self::Hash(HashRef::Packed(entry.as_bytes())),
             (Type::List, None) => Self::List(ListRef::Packed(entry.as_bytes())),
-            (Type::Hash | Type::List, Some(object)) => Self::of_object(object),
+            (Type::Set, None) => Self::Set(SetRef::Packed(entry.as_bytes())),
+            (Type::SortedSet, None) => Self::SortedSet(SortedSetRef::Packed(entry.as_bytes())),
+            (Type::Stream, None) => Self::Stream(StreamRef::Packed(entry.as_bytes())),
         }
     }
 
     #[inline]
-    pub(crate) fn of_object(object: &'a dyn Object) -> Self {
-        let object: &dyn Any = object;
-        match object.downcast_ref::<Hash>() {
-            Some(hash) => Self::Hash(hash.as_ref()),
-            None => {
-                Self::List(ListRef::Chunked(object.downcast_ref().expect("an object is a hash or a list")))
-            }
+    fn of_object(kind: Type, object: &'a dyn Object) -> Self {
+        match kind {
+            Type::String => unreachable!("a string is not an object"),
+            Type::Hash => Self::Hash(downcast::<Hash>(object).as_ref()),
+            Type::List => Self::List(ListRef::Chunked(downcast(object))),
+            Type::Set => Self::Set(downcast::<Set>(object).as_ref()),
+            Type::SortedSet => Self::SortedSet(downcast::<SortedSet>(object).as_ref()),
+            Type::Stream => Self::Stream(downcast::<Stream>(object).as_ref()),
+        }
+    }
+
+    /// The number of elements, or the length of a string in bytes.
+    pub(crate) fn len(self) -> usize {
+        match self {
+            Self::String(value) => value.as_bytes().len(),
+            Self::Hash(hash) => hash.len(),
+            Self::List(list) => list.len(),
+            Self::Set(set) => set.len(),
+            Self::SortedSet(set) => set.len(),
+            Self::Stream(stream) => stream.len(),
         }
     }
 }
 
-/// A hash or a list in the form in which it is changed.
+#[inline]
+fn downcast<C: Collection>(object: &dyn Object) -> &C {
+    (object as &dyn Any).downcast_ref().expect("the tag names the type")
+}
+
+/// Returns the collection of an object whose tag is that of `C`.
+#[inline]
+pub(crate) fn downcast_mut<C: Collection>(object: &mut dyn Object) -> &mut C {
+    (object as &mut dyn Any).downcast_mut().expect("the tag names the type")
+}
+
+/// A value with elements, in the form in which it is changed.
 pub(crate) trait Collection: Object + Default {
     const TYPE: Type;
 
@@ -82,7 +128,11 @@ pub(crate) trait Collection: Object + Default {
     /// Returns the packed form if the collection is small enough for it.
     fn packed(&self) -> Option<&[u8]>;
 
+    /// Whether the key does not exist with this value. A stream exists even without entries.
     fn is_empty(&self) -> bool;
+
+    /// Frees about a thousand allocations of a collection that was removed. Returns whether more are left.
+    fn free_some(&mut self) -> bool;
 
     /// A time, in Unix milliseconds, before which no element expires. `None` if none has an expiry.
     fn next_expiry(&self) -> Option<u64> {
@@ -90,11 +140,12 @@ pub(crate) trait Collection: Object + Default {
     }
 }
 
-/// Frees about a thousand allocations of an object that was removed. Returns whether more are left.
+/// Calls [`Collection::free_some`] for an object of any type.
 pub(crate) fn free_some(object: &mut dyn Object) -> bool {
-    let object: &mut dyn Any = object;
-    if let Some(hash) = object.downcast_mut::<Hash>() {
-        return hash.free_some();
+    fn free<C: Collection>(object: &mut dyn Any) -> bool {
+        object.downcast_mut().is_some_and(C::free_some)
     }
-    object.downcast_mut::<List>().is_some_and(List::free_some)
+    [free::<Hash>, free::<List>, free::<Set>, free::<SortedSet>, free::<Stream>]
+        .iter()
+        .any(|free| free(object))
 }

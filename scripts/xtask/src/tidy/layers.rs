@@ -27,6 +27,7 @@ const TABLE: &[Layers] = &[
             "config",
             "values",
             "keyspace",
+            "rdb",
             "commands",
             "stats",
             "message",

@@ -1,7 +1,9 @@
 //! COMMAND: the command table, as clients read it.
 
 use crate::commands::args::Args;
-use crate::commands::row::{ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeySpec, READONLY, WRITE};
+use crate::commands::row::{
+    ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, READONLY, WRITE,
+};
 use crate::commands::set_options::COMPARISONS;
 use crate::commands::table::{self, subcommands, top_level};
 use crate::protocol::errors::Result;
@@ -13,7 +15,8 @@ use wire::resp::Writer;
 const NAMES_MAX: usize = 1024;
 
 /// All ACL categories, in the order in which Redis lists them.
-const CATEGORIES: &str = "keyspace read write hash list string admin fast slow blocking dangerous connection transaction scripting";
+const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream admin fast slow blocking \
+    dangerous connection transaction scripting";
 
 /// Writes the reply to COMMAND or to one of its subcommands.
 pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {
@@ -59,10 +62,10 @@ fn info(command: &Command, into: &mut Writer<'_>) {
     into.array(10);
     into.bulk(command.name.as_bytes());
     into.integer(command.arity.into());
-    let has_counted_keys = command.keys.iter().any(|spec| matches!(spec.find, Find::Counted { .. }));
+    let has_movable_keys = command.keys.iter().any(KeySpec::is_movable);
     let flags = FLAG_NAMES.iter().enumerate().filter(|(bit, _)| command.has(1 << bit)).map(|(_, name)| *name);
-    write_set(flags.chain(has_counted_keys.then_some("movablekeys")), "", into);
-    let range: [i64; 3] = match (command.keys.first(), command.keys.last()) {
+    write_set(flags.chain(has_movable_keys.then_some("movablekeys")), "", into);
+    let range: [i64; 3] = match (command.keys.first(), command.keys.iter().rfind(|spec| !spec.is_movable())) {
         (Some(first), Some(KeySpec { begin, find: Find::One, .. })) => {
             [first.begin.into(), (*begin).into(), 1]
         }
@@ -88,27 +91,42 @@ fn key_specification(spec: &KeySpec, into: &mut Writer<'_>) {
     into.map(3);
     into.bulk(b"flags");
     write_set(spec.usage.split(' '), "", into);
-    let mut write = |name: &str, kind: &str, numbers: &[(&str, i64)]| {
-        into.bulk(name.as_bytes());
-        into.map(2);
-        write_field(into, "type", kind);
-        into.bulk(b"spec");
-        into.map(numbers.len());
-        for (name, number) in numbers {
-            into.bulk(name.as_bytes());
-            into.integer(*number);
+    into.bulk(b"begin_search");
+    match spec.find {
+        Find::Options(KeyOptions { keyword: None, .. }) => write_search("unknown", None, &[], into),
+        Find::Options(options) => {
+            write_search("keyword", options.keyword, &[("startfrom", spec.begin.into())], into)
+        }
+        _ => write_search("index", None, &[("index", spec.begin.into())], into),
+    }
+    let range = |last: i64, step: u8, limit: i64| {
+        ("range", vec![("lastkey", last), ("keystep", step.into()), ("limit", limit)])
+    };
+    let (kind, numbers) = match spec.find {
+        Find::Options(KeyOptions { keyword: None, .. }) => ("unknown", Vec::new()),
+        Find::Options(KeyOptions { is_half: true, .. }) => range(-1, 1, 2),
+        Find::One | Find::Options(_) => range(0, 1, 0),
+        Find::Two => range(1, 1, 0),
+        Find::Rest { step } => range(-1, step, 0),
+        Find::Counted { step } => {
+            ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", step.into())])
         }
     };
-    write("begin_search", "index", &[("index", spec.begin.into())]);
-    match spec.find {
-        Find::One => write("find_keys", "range", &[("lastkey", 0), ("keystep", 1), ("limit", 0)]),
-        Find::Two => write("find_keys", "range", &[("lastkey", 1), ("keystep", 1), ("limit", 0)]),
-        Find::Rest { step } => {
-            write("find_keys", "range", &[("lastkey", -1), ("keystep", step.into()), ("limit", 0)])
-        }
-        Find::Counted { step } => {
-            write("find_keys", "keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", step.into())])
-        }
+    into.bulk(b"find_keys");
+    write_search(kind, None, &numbers, into);
+}
+
+fn write_search(kind: &str, keyword: Option<&str>, numbers: &[(&str, i64)], into: &mut Writer<'_>) {
+    into.map(2);
+    write_field(into, "type", kind);
+    into.bulk(b"spec");
+    into.map(usize::from(keyword.is_some()) + numbers.len());
+    if let Some(keyword) = keyword {
+        write_field(into, "keyword", keyword);
+    }
+    for (name, number) in numbers {
+        into.bulk(name.as_bytes());
+        into.integer(*number);
     }
 }
 

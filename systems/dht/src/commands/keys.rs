@@ -196,6 +196,9 @@ fn encoding(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
         ValueRef::Hash(hash) if hash.next_expiry().is_some() => "listpackex",
         ValueRef::Hash(_) | ValueRef::List(ListRef::Packed(_)) => "listpack",
         ValueRef::List(ListRef::Chunked(_)) => "quicklist",
+        ValueRef::Set(set) => set.encoding(),
+        ValueRef::SortedSet(sorted_set) => sorted_set.encoding(),
+        ValueRef::Stream(stream) => stream.encoding(),
     });
     reply.optional(name.map(str::as_bytes));
     Ok(())

@@ -203,7 +203,7 @@ pub(crate) const NO_MULTI: Flags = 1 << 12;
 pub(crate) const ALLOW_BUSY: Flags = 1 << 13;
 /// Only the service itself sends the command. Clients can neither use it nor see it.
 pub(crate) const INTERNAL: Flags = 1 << 14;
-/// Word 2 is a field of the hash that word 1 names, so it can be prefetched.
+/// Word 2 is a field or a member of the collection that word 1 names, so it can be prefetched.
 pub(crate) const ON_FIELD: Flags = 1 << 15;
 /// The command's reply is a copy of elements that stay stored, so a short pipeline can have very long replies.
 pub(crate) const COPIES: Flags = 1 << 16;
@@ -236,7 +236,7 @@ pub(crate) struct KeySpec {
     pub(super) usage: &'static str,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Find {
     One,
     Two,
@@ -248,6 +248,19 @@ pub(super) enum Find {
     Counted {
         step: u8,
     },
+    /// The positions depend on the command's options.
+    Options(&'static KeyOptions),
+}
+
+/// Keys whose positions only the command's own parser can find.
+#[derive(Debug)]
+pub(super) struct KeyOptions {
+    /// The keyword that precedes the keys, as COMMAND INFO reports it. With `None`, the specification is reported as unknown.
+    pub(super) keyword: Option<&'static str>,
+    /// The first half of the words after the keyword are keys. Otherwise only one word is.
+    pub(super) is_half: bool,
+    /// Returns the indexes of the keys, or an empty range if the request has none or is invalid.
+    pub(super) positions: fn(&[&[u8]]) -> Range<usize>,
 }
 
 /// One key at an index.
@@ -265,6 +278,16 @@ pub(super) const fn counted(step: u8, usage: &'static str) -> KeySpec {
     KeySpec { begin: 1, find: Find::Counted { step }, usage }
 }
 
+/// As many keys as the word at `begin` says.
+pub(super) const fn counted_at(begin: u8, usage: &'static str) -> KeySpec {
+    KeySpec { begin, find: Find::Counted { step: 1 }, usage }
+}
+
+/// Keys among the options. COMMAND INFO reports that the search for their keyword starts at `begin`.
+pub(super) const fn in_options(begin: u8, options: &'static KeyOptions, usage: &'static str) -> KeySpec {
+    KeySpec { begin, find: Find::Options(options), usage }
+}
+
 // The specifications of commands whose only key is word 1.
 pub(super) const INSPECTS: &[KeySpec] = &[key(1, "RO")];
 pub(super) const READS: &[KeySpec] = &[key(1, "RO access")];
@@ -278,7 +301,12 @@ pub(super) const READS_AND_DELETES: &[KeySpec] = &[key(1, "RW access delete")];
 impl KeySpec {
     /// Whether word 1 is a key.
     pub(crate) fn begins_with_key(&self) -> bool {
-        self.begin == 1 && !matches!(self.find, Find::Counted { .. })
+        self.begin == 1 && !self.is_movable()
+    }
+
+    /// Whether the positions of the keys depend on other words of the request.
+    pub(super) fn is_movable(&self) -> bool {
+        matches!(self.find, Find::Counted { .. } | Find::Options(_))
     }
 
     /// Returns the indexes of the keys. An invalid count gives none, and the command's function reports it.
@@ -288,6 +316,7 @@ impl KeySpec {
             Find::One => (begin..begin + 1).step_by(1),
             Find::Two => (begin..begin + 2).step_by(1),
             Find::Rest { step } => (begin..words.len()).step_by(step.into()),
+            Find::Options(options) => (options.positions)(words).step_by(1),
             Find::Counted { step } => {
                 let count = wire::resp::integer(words[begin]).and_then(|count| usize::try_from(count).ok());
                 let end = count.and_then(|count| count.checked_mul(step.into())?.checked_add(begin + 1));

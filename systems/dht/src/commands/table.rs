@@ -2,20 +2,29 @@
 
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec};
 use crate::commands::{
-    cluster, connection, expiry, field_expiry, functions, hashes, keys, lcs, lists, scan, server, strings,
-    transactions,
+    bitmaps, cluster, connection, dump, expiry, field_expiry, functions, geo, hashes, hyperloglog, keys, lcs,
+    lists, restore, scan, server, sets, sort, sorted_sets, streams, strings, transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
 const FAMILIES: &[Family] = &[
     strings::FAMILY,
     lcs::FAMILY,
+    bitmaps::FAMILY,
+    hyperloglog::FAMILY,
     hashes::FAMILY,
     field_expiry::FAMILY,
     lists::FAMILY,
+    sets::FAMILY,
+    sorted_sets::FAMILY,
+    geo::FAMILY,
+    streams::FAMILY,
     keys::FAMILY,
     expiry::FAMILY,
     scan::FAMILY,
+    sort::FAMILY,
+    dump::FAMILY,
+    restore::FAMILY,
     transactions::FAMILY,
     connection::FAMILY,
     cluster::FAMILY,
@@ -38,6 +47,10 @@ pub(crate) static COMMANDS: [Command; COUNT] = {
     let (mut id, mut family, mut index, mut parent) = (0, 0, 0, 0);
     while id < COUNT {
         let Family { group, categories, commands } = FAMILIES[family];
+        if index == commands.len() {
+            (family, index) = (family + 1, 0);
+            continue;
+        }
         let mut row = commands[index];
         if is_subcommand(row.name) {
             rows[parent].subcommands += 1;
@@ -57,7 +70,7 @@ pub(crate) static COMMANDS: [Command; COUNT] = {
         }
         rows[id] = row;
         id += 1;
-        (family, index) = if index + 1 == commands.len() { (family + 1, 0) } else { (family, index + 1) };
+        index += 1;
     }
     rows
 };

@@ -63,6 +63,9 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::RemoveEqual(end, count, element) => {
             keyspace.edit_list(key, |list| list.remove_equal(end, count as usize, element)).ok()?;
         }
+        Effect::OnSet(effect) => keyspace.apply_to_set(key, effect)?,
+        Effect::OnSortedSet(effect) => keyspace.apply_to_sorted_set(key, effect)?,
+        Effect::OnStream(effect) => keyspace.apply_to_stream(key, effect)?,
         Effect::Patch { .. } | Effect::Key { .. } | Effect::Flush { .. } | Effect::Swap(..) => return None,
     }
     Some(())

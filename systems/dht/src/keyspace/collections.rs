@@ -4,8 +4,7 @@ use super::{Key, Keyspace};
 use crate::keyspace::effect::Effect;
 use crate::keyspace::journal::Journal;
 use crate::protocol::errors::{Error, Result};
-use crate::values::{Collection, Type};
-use core::any::Any;
+use crate::values::{Collection, Type, downcast_mut};
 use state::Value;
 use state::table::Content;
 
@@ -58,8 +57,7 @@ impl Keyspace<'_> {
                 let expiry = entry.expiry;
                 let mut packed = None;
                 let outcome = table.edit_object(place, |object| {
-                    let collection: &mut C =
-                        (object as &mut dyn Any).downcast_mut().expect("the tag names the type");
+                    let collection: &mut C = downcast_mut(object);
                     let outcome = edit(collection, &mut journal);
                     packed = collection
                         .packed()

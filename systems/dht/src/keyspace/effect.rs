@@ -1,14 +1,22 @@
 //! Effects: the changes of the data, as the log and snapshots of format 3 store them.
 //!
 //! An effect describes a result and not a command, so applying it does not depend on the time or on random numbers. Its encoding is
-//! one byte for its kind, followed by its fields. Numbers are varints, and byte strings have their length in front.
+//! one byte for its kind, followed by its fields.
 
-use crate::config::DATABASES;
+mod encoding;
+pub(crate) mod sets;
+pub(crate) mod sorted_sets;
+pub(crate) mod streams;
+
+use crate::values::ValueRef;
 use crate::values::hash::Field;
 use crate::values::list::End;
-use crate::values::{ValueRef, varint};
+use encoding::{Reader, write};
 use machine::WallTime;
+use sets::SetEffect;
+use sorted_sets::SortedSetEffect;
 use state::{Entry, Slot, SlotSet};
+use streams::StreamEffect;
 
 /// The length of a set of slots with one bit for each.
 const BITMAP_BYTES: usize = Slot::COUNT / 8;
@@ -46,6 +54,9 @@ pub(crate) enum Effect<'a> {
     InsertElement(u64, &'a [u8]),
     /// This number of equal elements is removed, as seen from one end.
     RemoveEqual(End, u64, &'a [u8]),
+    OnSet(SetEffect<'a>),
+    OnSortedSet(SortedSetEffect<'a>),
+    OnStream(StreamEffect<'a>),
     /// All keys of these slots are removed from a database.
     Flush {
         database: u8,
@@ -100,6 +111,9 @@ impl<'a> Effect<'a> {
             Self::RemoveEqual(end, count, element) => {
                 write(&[REMOVE_EQUAL, end as u8], &[count], &[element], into)
             }
+            Self::OnSet(effect) => effect.write(into),
+            Self::OnSortedSet(effect) => effect.write(into),
+            Self::OnStream(effect) => effect.write(into),
             Self::Flush { database, slots } => write(&[FLUSH, database], &[], &[slots], into),
             Self::Swap(one, other) => into.extend_from_slice(&[SWAP, one, other]),
         }
@@ -135,53 +149,13 @@ impl<'a> Effect<'a> {
             REMOVE_EQUAL => Self::RemoveEqual(reader.end()?, reader.number()?, reader.bytes()?),
             FLUSH => Self::Flush { database: reader.database()?, slots: reader.bytes()?.try_into().ok()? },
             SWAP => Self::Swap(reader.database()?, reader.database()?),
+            kind @ 16..=19 => Self::OnSet(SetEffect::read(kind, &mut reader)?),
+            kind @ 20..=31 => Self::OnSortedSet(SortedSetEffect::read(kind, &mut reader)?),
+            kind @ 32..=63 => Self::OnStream(StreamEffect::read(kind, &mut reader)?),
             _ => return None,
         };
         *bytes = reader.0;
         Some(effect)
-    }
-}
-
-#[inline(always)]
-fn write(head: &[u8], numbers: &[u64], strings: &[&[u8]], into: &mut Vec<u8>) {
-    into.extend_from_slice(head);
-    for number in numbers {
-        varint::write(*number, into);
-    }
-    for string in strings {
-        varint::write(string.len() as u64, into);
-        into.extend_from_slice(string);
-    }
-}
-
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn byte(&mut self) -> Option<u8> {
-        self.0.split_off_first().copied()
-    }
-
-    fn database(&mut self) -> Option<u8> {
-        self.byte().filter(|database| *database < DATABASES)
-    }
-
-    fn end(&mut self) -> Option<End> {
-        [End::Front, End::Back].get(usize::from(self.byte()?)).copied()
-    }
-
-    fn number(&mut self) -> Option<u64> {
-        let (number, length) = varint::read(self.0)?;
-        self.0 = &self.0[length..];
-        Some(number)
-    }
-
-    fn optional(&mut self) -> Option<Option<u64>> {
-        self.number().map(|number| (number != 0).then_some(number))
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = usize::try_from(self.number()?).ok()?;
-        self.0.split_off(..length)
     }
 }
 
@@ -193,6 +167,9 @@ pub(super) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
         }
         ValueRef::Hash(hash) => hash.iter().for_each(|field| Effect::SetField(field).write(into)),
         ValueRef::List(list) => list.iter().for_each(|element| Effect::Push(End::Back, element).write(into)),
+        ValueRef::Set(set) => sets::write_all(set, into),
+        ValueRef::SortedSet(sorted_set) => sorted_sets::write_all(sorted_set, into),
+        ValueRef::Stream(stream) => streams::write_all(stream, into),
     }
     if entry.expiry.is_some() {
         Effect::Expiry(entry.expiry).write(into);

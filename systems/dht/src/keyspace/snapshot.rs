@@ -7,9 +7,9 @@
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::effect::{self, Effect};
-use crate::values::ValueRef;
-use crate::values::list::{End, List};
-use core::any::Any;
+use crate::values::hash::Hash;
+use crate::values::list::{End, List, ListRef};
+use crate::values::{Type, downcast_mut};
 use machine::WallTime;
 use state::table::{EntryLocation, Object};
 use state::{Entry, Slot, Table};
@@ -49,9 +49,10 @@ pub(crate) struct Output {
 struct LargeValue {
     /// The encoded [`Effect::Key`].
     key: Vec<u8>,
+    kind: Type,
     object: Box<dyn Object>,
     expiry: Option<WallTime>,
-    /// The scan cursor of a hash.
+    /// The position of the next element. Its meaning depends on the type.
     cursor: u64,
 }
 
@@ -171,6 +172,7 @@ impl Output {
                 key_effect.write(&mut key);
                 self.large.push(LargeValue {
                     key,
+                    kind: Type::of(entry),
                     object: object.duplicate(),
                     expiry: entry.expiry,
                     cursor: 0,
@@ -188,34 +190,43 @@ impl LargeValue {
     /// Writes elements until `into` has about `length_max` bytes. Returns whether the value is complete.
     fn write_some(&mut self, length_max: usize, into: &mut Vec<u8>) -> bool {
         into.extend_from_slice(&self.key);
-        let is_complete = match ValueRef::of_object(&*self.object) {
-            ValueRef::Hash(hash) => loop {
-                self.cursor = hash.scan(self.cursor, 16, |field| Effect::SetField(field).write(into));
-                if self.cursor == 0 || into.len() >= length_max {
-                    break self.cursor == 0;
-                }
-            },
-            ValueRef::List(list) => {
-                let mut elements = list.iter();
-                let mut count = 0;
-                while let Some(element) = elements.next().filter(|_| count == 0 || into.len() < length_max) {
-                    Effect::Push(End::Back, element).write(into);
-                    count += 1;
-                }
-                drop(elements);
-                // Removing the written elements frees shared chunks early, and keeps the next step from searching.
-                let object: &mut dyn Any = &mut *self.object;
-                let list: &mut List = object.downcast_mut().expect("the object is a list");
-                list.trim(End::Front, count);
-                list.len() == 0
-            }
-            ValueRef::String(_) => unreachable!("a string is not an object"),
+        let (copy, cursor) = (&mut *self.object, &mut self.cursor);
+        let is_complete = match self.kind {
+            Type::Hash => write_fields(downcast_mut::<Hash>(copy), cursor, length_max, into),
+            Type::List => write_elements(downcast_mut(copy), length_max, into),
+            Type::Set => effect::sets::write_some(downcast_mut(copy), cursor, length_max, into),
+            Type::SortedSet => effect::sorted_sets::write_some(downcast_mut(copy), cursor, length_max, into),
+            Type::Stream => effect::streams::write_some(downcast_mut(copy), cursor, length_max, into),
+            Type::String => unreachable!("a string is not an object"),
         };
         if is_complete && self.expiry.is_some() {
             Effect::Expiry(self.expiry).write(into);
         }
         is_complete
     }
+}
+
+fn write_fields(hash: &Hash, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
+    loop {
+        *cursor = hash.as_ref().scan(*cursor, 16, |field| Effect::SetField(field).write(into));
+        if *cursor == 0 || into.len() >= length_max {
+            return *cursor == 0;
+        }
+    }
+}
+
+fn write_elements(list: &mut List, length_max: usize, into: &mut Vec<u8>) -> bool {
+    let mut count = 0;
+    for element in ListRef::Chunked(list).iter() {
+        Effect::Push(End::Back, element).write(into);
+        count += 1;
+        if into.len() >= length_max {
+            break;
+        }
+    }
+    // Removing the written elements frees shared chunks early, and keeps the next step from searching.
+    list.trim(End::Front, count);
+    list.len() == 0
 }
 
 const SLOT_AT: u32 = 32;

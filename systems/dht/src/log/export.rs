@@ -92,7 +92,7 @@ impl Restored {
     pub fn each(&self, mut visit: impl FnMut(u8, &[u8], &[u8], Option<WallTime>) -> bool) {
         self.each_entry(|database, entry| match ValueRef::of(entry) {
             ValueRef::String(value) => visit(database, entry.key, value.as_bytes(), entry.expiry),
-            ValueRef::Hash(_) | ValueRef::List(_) => true,
+            _ => true,
         });
     }
 
@@ -127,6 +127,7 @@ fn rebuild(entry: &Entry<'_>, visit: &mut Visit<'_>) -> bool {
         }
         _ if !visit(&[b"DEL", key]) => false,
         (ValueRef::List(list), _) => add_elements(b"RPUSH", key, list.iter().map(|element| [element]), visit),
+        (ValueRef::Set(_) | ValueRef::SortedSet(_) | ValueRef::Stream(_), _) => unimplemented!(),
         (ValueRef::Hash(hash), _) => {
             let mut expiring = hash.iter().filter_map(|field| Some((field.name, field.expiry?.to_string())));
             add_elements(b"HSET", key, hash.iter().map(|field| [field.name, field.value]), visit)

@@ -192,14 +192,6 @@ impl Hash {
             self.remove(field.name);
         }
     }
-
-    pub(super) fn free_some(&mut self) -> bool {
-        if let Self::Table(table) = self {
-            Arc::get_mut(table).is_some_and(FieldTable::free_some)
-        } else {
-            false
-        }
-    }
 }
 
 impl Collection for Hash {
@@ -218,6 +210,14 @@ impl Collection for Hash {
 
     fn is_empty(&self) -> bool {
         self.as_ref().len() == 0
+    }
+
+    fn free_some(&mut self) -> bool {
+        if let Self::Table(table) = self {
+            Arc::get_mut(table).is_some_and(FieldTable::free_some)
+        } else {
+            false
+        }
     }
 
     #[inline]

@@ -344,16 +344,16 @@ impl List {
         }
         (number, index - first)
     }
-
-    pub(super) fn free_some(&mut self) -> bool {
-        let Some(chunks) = Arc::get_mut(&mut self.chunks) else { return false };
-        chunks.truncate(chunks.len().saturating_sub(512));
-        !chunks.is_empty()
-    }
 }
 
 impl Collection for List {
     const TYPE: Type = Type::List;
+
+    fn free_some(&mut self) -> bool {
+        let Some(chunks) = Arc::get_mut(&mut self.chunks) else { return false };
+        chunks.truncate(chunks.len().saturating_sub(512));
+        !chunks.is_empty()
+    }
 
     fn unpack(bytes: &[u8]) -> Self {
         let chunk = Chunk { buffer: bytes.into(), start: 0, end: bytes.len(), len: Elements(bytes).count() };
