@@ -26,7 +26,8 @@ mod keyspace;
 mod log;
 mod message;
 mod protocol;
-mod rdb;
+#[doc(hidden)]
+pub mod rdb;
 mod service;
 mod stats;
 mod timer;

@@ -1,4 +1,6 @@
 //! The RDB format of Redis, which its snapshots and the payloads of DUMP use.
 
-pub(crate) mod read;
+(crate) mod read;
 pub(crate) mod write;
+
+pub use format::crc64;
