@@ -20,6 +20,7 @@ mod hyperloglog;
 mod keys;
 mod lcs;
 mod lists;
+mod random_elements;
 pub(crate) mod request;
 mod restore;
 pub(crate) mod row;

@@ -4,12 +4,15 @@
 //! A large collection is an object made of copy-on-write chunks, so a copy for a snapshot or for another core is cheap.
 
 mod block_size;
+pub(crate) mod element;
 mod field;
 mod field_table;
 pub(crate) mod hash;
 pub(crate) mod list;
 pub(crate) mod long_double;
 pub(crate) mod set;
+pub(crate) mod set_algebra;
+mod sorted_integers;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;
 pub(crate) mod varint;

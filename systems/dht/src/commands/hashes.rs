@@ -1,6 +1,7 @@
 //! The commands on hashes, except those about the expiry of fields.
 
 use crate::commands::args::Args;
+use crate::commands::random_elements::{Population, Selection};
 use crate::commands::row::*;
 use crate::commands::scan::{ScanOptions, parse_cursor};
 use crate::keyspace::Keyspace;
@@ -9,8 +10,6 @@ use crate::protocol::reply::Reply;
 use crate::values::hash::{Field, HashRef};
 use crate::values::long_double::LongDouble;
 use machine::Rng;
-use std::collections::BTreeSet;
-use wire::resp::Version;
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"], commands: &[
@@ -182,59 +181,32 @@ fn hrandfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_
         reply.optional(keyspace.hash(args.key(1, keyspace))?.random(&mut random).map(|field| field.name));
         return Ok(());
     }
-    let count = args.negatable_integer(2)?;
-    let with_values = args.len() > 3;
-    if with_values && (args.len() > 4 || !args.is(3, "WITHVALUES")) {
-        return Err(Error::SYNTAX);
-    }
-    if with_values && count.abs() > i64::MAX / 2 {
-        return Err("ERR value is out of range".into());
-    }
-    let hash = keyspace.hash(args.key(1, keyspace))?;
-    let is_nested = with_values && reply.version() == Version::Three;
-    let length = if count < 0 && hash.len() > 0 {
-        count.unsigned_abs() as usize
-    } else {
-        hash.len().min(count as usize)
-    };
-    if count < 0 && length > args.limits.reply_max / b"$0\r\n\r\n".len() {
-        return Err(Error::REPLY_TOO_LONG);
-    }
-    reply.array(if with_values && !is_nested { 2 * length } else { length });
-    let distinct = if count > 0 { distinct_fields(hash, length, &mut random) } else { Vec::new() };
-    // A draw from a packed hash decodes half of it, so repeated draws take their fields from a list.
-    let all: Vec<Field<'_>> = if length > hash.len() { hash.iter().collect() } else { Vec::new() };
-    let draw = || match all.len() {
-        0 => hash.random(&mut random),
-        count => Some(all[random.below(count as u64) as usize]),
-    };
-    for field in distinct.into_iter().chain(core::iter::from_fn(draw)).take(length) {
-        if is_nested {
-            reply.array(2);
-        }
-        reply.bulk(field.name);
-        if with_values {
-            reply.bulk(field.value);
-        }
-        if count < 0 {
-            reply.check_length(args.limits.reply_max)?;
-        }
-    }
-    Ok(())
+    Selection::parse(args, "WITHVALUES")?.write(keyspace.hash(args.key(1, keyspace))?, &mut random, reply)
 }
 
-/// Returns `count` different fields, chosen at random. The hash has at least that many.
-fn distinct_fields<'h>(hash: HashRef<'h>, count: usize, random: &mut Rng) -> Vec<Field<'h>> {
-    if count * 3 < hash.len() {
-        let mut seen = BTreeSet::new();
-        return core::iter::from_fn(|| hash.random(random))
-            .filter(|field| seen.insert(field.name))
-            .take(count)
-            .collect();
+impl<'a> Population for HashRef<'a> {
+    type Element = Field<'a>;
+
+    fn size(self) -> usize {
+        self.len()
     }
-    let mut fields: Vec<Field<'h>> = hash.iter().collect();
-    while fields.len() > count {
-        fields.swap_remove(random.below(fields.len() as u64) as usize);
+
+    fn elements(self) -> impl Iterator<Item = Field<'a>> {
+        self.iter()
     }
-    fields
+
+    fn draw(self, random: &mut Rng) -> Option<Field<'a>> {
+        self.random(random)
+    }
+
+    fn identity(field: Field<'a>) -> impl Ord {
+        field.name
+    }
+
+    fn write(field: Field<'a>, with_value: bool, reply: &mut Reply<'_>) {
+        reply.bulk(field.name);
+        if with_value {
+            reply.bulk(field.value);
+        }
+    }
 }

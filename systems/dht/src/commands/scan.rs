@@ -77,9 +77,14 @@ impl<'r> ScanOptions<'r> {
         self.pattern.is_none_or(|pattern| glob_pattern::matches(pattern, name))
     }
 
-    pub(super) fn write_page(cursor: u64, elements: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
+    /// Begins a page. An array of its elements must follow.
+    pub(super) fn write_cursor(cursor: u64, reply: &mut Reply<'_>) {
         reply.array(2);
         reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
+    }
+
+    pub(super) fn write_page(cursor: u64, elements: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
+        Self::write_cursor(cursor, reply);
         write_all(elements, reply);
     }
 }

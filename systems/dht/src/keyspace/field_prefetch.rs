@@ -1,10 +1,11 @@
-//! Prefetches the fields of large hashes for a batch of requests.
+//! Prefetches the fields of large hashes and the members of large sets for a batch of requests.
 //!
-//! A look-up in a large hash has three cache misses, like a look-up in the main table. The misses of a batch overlap if each step is done
+//! A look-up in a large collection has three cache misses, like a look-up in the main table. The misses of a batch overlap if each step is done
 //! for all requests before the next step begins.
 
 use crate::values::ValueRef;
 use crate::values::hash::{FieldSearch, HashRef};
+use crate::values::set::SetRef;
 use machine::WallTime;
 use smallvec::SmallVec;
 use state::Table;
@@ -26,10 +27,9 @@ pub(crate) fn prefetch_fields<'r>(
                 .map(|place| ValueRef::of(&table.entry_at(place, WallTime::default()))),
         };
         previous = Some((key, value));
-        if let Some(ValueRef::Hash(HashRef::Table(fields))) = value {
+        if let Some(ValueRef::Hash(HashRef::Table(fields)) | ValueRef::Set(SetRef::Table(fields))) = value {
             searches.push(fields.prefetch_segment(field));
         }
     }
-    searches.iter().for_each(FieldSearch::prefetch_index);
-    searches.iter().for_each(FieldSearch::prefetch_field);
+    FieldSearch::prefetch_all(&searches);
 }

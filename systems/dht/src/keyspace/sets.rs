@@ -1,11 +1,128 @@
 //! Reading and changing sets.
 
 use super::{Key, Keyspace};
-use crate::keyspace::effect::sets::SetEffect;
+use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::effect::Effect;
+use crate::keyspace::effect::sets::{SetEffect, recreate};
+use crate::protocol::errors::{Error, Result};
+use crate::values::element::Element;
+use crate::values::set::{Set, SetRef};
+use crate::values::{Collection, ValueRef};
+use smallvec::SmallVec;
+
+/// The sets of a command on several keys.
+pub(crate) type Sets<'a> = SmallVec<[SetRef<'a>; 4]>;
+
+/// A set whose changes are recorded.
+#[derive(Debug)]
+pub(crate) struct SetEditor<'a, 'j> {
+    set: &'a mut Set,
+    journal: &'a mut KeyJournal<'j>,
+    seed: u64,
+}
+
+impl SetEditor<'_, '_> {
+    #[inline]
+    pub(crate) fn set(&self) -> SetRef<'_> {
+        self.set.as_ref()
+    }
+
+    /// Adds a member, and returns whether it is new.
+    #[inline]
+    pub(crate) fn insert(&mut self, member: &[u8]) -> bool {
+        let is_new = self.set.insert(Element::Text(member), self.seed);
+        if is_new {
+            self.journal.record(&Effect::OnSet(SetEffect::Add(member)));
+        }
+        is_new
+    }
+
+    /// The same as [`insert`](Self::insert), but a set that this call creates keeps the insertion order even of integers.
+    pub(crate) fn append(&mut self, member: &[u8]) -> bool {
+        if !self.set.is_empty() {
+            return self.insert(member);
+        }
+        self.journal.record(&Effect::OnSet(SetEffect::BeginSequence(member)));
+        *self.set = Set::sequence();
+        self.set.insert(Element::Text(member), self.seed)
+    }
+
+    /// Returns whether the member existed.
+    pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        let existed = self.set.remove(Element::Text(member));
+        if existed {
+            self.journal.record(&Effect::OnSet(SetEffect::Remove(member)));
+        }
+        existed
+    }
+}
+
+#[inline]
+fn as_set(value: Option<ValueRef<'_>>) -> Result<SetRef<'_>> {
+    match value {
+        Some(ValueRef::Set(set)) => Ok(set),
+        Some(_) => Err(Error::WRONG_TYPE),
+        None => Ok(SetRef::EMPTY),
+    }
+}
 
 impl Keyspace<'_> {
+    /// Returns a set, which is empty if the key does not exist. It counts as a hit or a miss.
+    #[inline]
+    pub(crate) fn set(&mut self, key: Key<'_>) -> Result<SetRef<'_>> {
+        as_set(self.read(key))
+    }
+
+    /// The same as [`set`](Self::set), but not counted as a hit or a miss.
+    pub(crate) fn set_for_update(&mut self, key: Key<'_>) -> Result<SetRef<'_>> {
+        let place = self.find_and_touch(key);
+        as_set(place.map(|place| ValueRef::of(&self.entry(key, place))))
+    }
+
+    /// Returns the sets of several keys, as [`set`](Self::set) does for one.
+    pub(crate) fn sets(&mut self, keys: &[Key<'_>]) -> Result<Sets<'_>> {
+        // Removing an expired key can move other entries, so the sets are borrowed in a second pass.
+        keys.iter().try_for_each(|key| self.set(*key).map(drop))?;
+        let stored = |key: &Key<'_>| {
+            let table = self.stores[usize::from(key.store)].databases.table(key.database);
+            let place = table.place_of(key.location, key.name);
+            as_set(place.map(|place| ValueRef::of(&table.entry_at(place, self.now))))
+        };
+        keys.iter().map(stored).collect()
+    }
+
+    /// Lets `edit` change a set, which is empty if the key does not exist.
+    #[inline]
+    pub(crate) fn edit_set<R>(
+        &mut self,
+        key: Key<'_>,
+        edit: impl FnOnce(&mut SetEditor<'_, '_>) -> R,
+    ) -> Result<R> {
+        let seed = self.store(key).hash_seed;
+        self.edit(key, |set: &mut Set, journal| edit(&mut SetEditor { set, journal, seed }))
+    }
+
+    /// The hash seed for a set that a command builds outside the keyspace.
+    pub(crate) fn set_seed(&self) -> u64 {
+        self.stores[0].hash_seed
+    }
+
+    /// Replaces a key of any type, and its expiry, with a set. An empty set removes the key.
+    pub(crate) fn store_set(&mut self, key: Key<'_>, new: Set) -> Result {
+        self.remove(key);
+        self.edit(key, |set: &mut Set, journal| {
+            recreate(new.as_ref(), |effect| journal.record(&Effect::OnSet(effect)));
+            *set = new;
+        })
+    }
+
     /// Applies a logged effect. Returns `None` if the effect does not fit the key's value.
-    pub(super) fn apply_to_set(&mut self, _key: Key<'_>, _effect: SetEffect<'_>) -> Option<()> {
-        None
+    pub(super) fn apply_to_set(&mut self, key: Key<'_>, effect: SetEffect<'_>) -> Option<()> {
+        let apply = |set: &mut SetEditor<'_, '_>| match effect {
+            SetEffect::Add(member) => set.insert(member),
+            SetEffect::Remove(member) => set.remove(member),
+            SetEffect::BeginSequence(member) => set.append(member),
+        };
+        self.edit_set(key, apply).ok().map(drop)
     }
 }

@@ -66,6 +66,13 @@ pub(crate) struct FieldSearch<'a> {
 }
 
 impl FieldSearch<'_> {
+    /// Does the remaining steps, each for all searches before the next, so that their cache misses overlap.
+    #[inline]
+    pub(crate) fn prefetch_all(searches: &[Self]) {
+        searches.iter().for_each(Self::prefetch_index);
+        searches.iter().for_each(Self::prefetch_field);
+    }
+
     #[inline]
     pub(crate) fn prefetch_index(&self) {
         // The estimate is off by a few places, which may be in the next cache line.

@@ -1,59 +1,328 @@
-//! The representation of sets.
+//! Sets. The members of a small set have the same order as in Redis, on which applications come to rely.
+//!
+//! A small set of integers is packed as [`SortedIntegers`]. Any other small set is packed as a sequence in insertion order: a zero byte,
+//! one byte for the number of members, and then the members as [`Element`]s. A large set is a [`FieldTable`] with empty values.
 
+use crate::values::element::Element;
+use crate::values::field::Field;
+use crate::values::field_table::{FieldSearch, FieldTable};
+use crate::values::sorted_integers::{self, SortedIntegers};
 use crate::values::{Collection, Type};
-use state::table::Object;
+use core::ops::Range;
+use machine::Rng;
+use smallvec::SmallVec;
+use state::table::{Object, Relocator};
+use std::sync::Arc;
 
+/// The most members of a packed set of integers.
+const INTEGERS_MAX: usize = 512;
+/// The most members of a sequence. A look-up reads all of them, and a change copies them.
+const SEQUENCE_MAX: usize = 128;
+/// The longest member with which Redis keeps the insertion order.
+const LISTPACK_MEMBER_MAX: usize = 64;
+const SEQUENCE_BYTES_MAX: usize = EMPTY_SEQUENCE.len() + SEQUENCE_MAX * (1 + LISTPACK_MEMBER_MAX);
+
+const EMPTY_SEQUENCE: &[u8] = &[0, 0];
+
+/// Members whose look-ups are done together, so that their cache misses overlap.
+pub(crate) type Batch<'a> = SmallVec<[Element<'a>; BATCH_MAX]>;
+pub(crate) const BATCH_MAX: usize = 16;
+
+/// A set that is borrowed for reading.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SetRef<'a> {
     Packed(&'a [u8]),
+    Table(&'a FieldTable),
 }
 
-impl SetRef<'_> {
+/// The representations of a set, with the two packed forms distinguished.
+enum Form<'a> {
+    Integers(SortedIntegers<'a>),
+    /// The encoded members, without the header.
+    Sequence(&'a [u8]),
+    Table(&'a FieldTable),
+}
+
+impl<'a> SetRef<'a> {
+    /// The value of a key that does not exist.
+    pub(crate) const EMPTY: Self = Self::Packed(sorted_integers::EMPTY);
+
+    #[inline]
+    fn form(self) -> Form<'a> {
+        match self {
+            Self::Packed([0, _, members @ ..]) => Form::Sequence(members),
+            Self::Packed(bytes) => Form::Integers(SortedIntegers::new(bytes)),
+            Self::Table(table) => Form::Table(table),
+        }
+    }
+
     /// The name that OBJECT ENCODING returns.
     pub(crate) fn encoding(self) -> &'static str {
-        unimplemented!()
+        let is_short = |member: Element<'_>| member.with_bytes(<[u8]>::len) <= LISTPACK_MEMBER_MAX;
+        match self.form() {
+            Form::Integers(_) => "intset",
+            Form::Sequence(_) if self.iter().all(is_short) => "listpack",
+            _ => "hashtable",
+        }
     }
 
+    /// Whether the members are in insertion order.
+    pub(crate) fn is_sequence(self) -> bool {
+        matches!(self.form(), Form::Sequence(_))
+    }
+
+    #[inline]
     pub(crate) fn len(self) -> usize {
-        unimplemented!()
+        match self {
+            Self::Packed([0, len, ..]) => usize::from(*len),
+            Self::Packed(bytes) => SortedIntegers::new(bytes).len(),
+            Self::Table(table) => table.len(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn contains(self, member: &[u8]) -> bool {
+        self.contains_element(Element::Text(member))
+    }
+
+    #[inline]
+    pub(crate) fn contains_element(self, member: Element<'_>) -> bool {
+        match self.form() {
+            Form::Integers(integers) => {
+                matches!(member.canonical(), Element::Integer(number) if integers.search(number).is_ok())
+            }
+            Form::Sequence(members) => find(members, member.canonical()).is_some(),
+            Form::Table(table) => member.with_bytes(|name| table.get(name).is_some()),
+        }
+    }
+
+    /// Removes the candidates that are not members.
+    pub(crate) fn retain_members(self, candidates: &mut Batch<'_>) {
+        /// A smaller table is probably in the cache.
+        const PREFETCH_BYTES_MIN: usize = 1024 * 1024;
+        if let Self::Table(table) = self
+            && table.bytes() >= PREFETCH_BYTES_MIN
+        {
+            let searches: SmallVec<[FieldSearch<'_>; BATCH_MAX]> = candidates
+                .iter()
+                .map(|member| member.with_bytes(|name| table.prefetch_segment(name)))
+                .collect();
+            FieldSearch::prefetch_all(&searches);
+        }
+        candidates.retain(|member| self.contains_element(*member));
+    }
+
+    /// Iterates over the members. Those of a large set are always [`Element::Text`].
+    #[inline]
+    pub(crate) fn iter(self) -> impl Iterator<Item = Element<'a>> {
+        let mut form = self.form();
+        let mut fields = if let Form::Table(table) = form { Some(table.iter()) } else { None };
+        let mut index = 0;
+        core::iter::from_fn(move || match &mut form {
+            Form::Integers(integers) => (index < integers.len()).then(|| {
+                index += 1;
+                Element::Integer(integers.at(index - 1))
+            }),
+            Form::Sequence(members) => Element::decode::<false>(members).map(|(member, rest)| {
+                *members = rest;
+                member
+            }),
+            Form::Table(_) => fields.as_mut()?.next().map(|field| Element::Text(field.name)),
+        })
+    }
+
+    /// Calls `visit` with the bytes of each member.
+    #[inline]
+    pub(crate) fn for_each(self, mut visit: impl FnMut(&[u8])) {
+        self.iter().for_each(|member| member.with_bytes(&mut visit));
+    }
+
+    /// Visits about `count` members, or all members of a packed set. Returns the next cursor, or 0 at the end.
+    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
+        match self {
+            Self::Packed(_) => {
+                self.iter().for_each(visit);
+                0
+            }
+            Self::Table(table) => table.scan(cursor, count, |field| visit(Element::Text(field.name))),
+        }
+    }
+
+    /// Returns a uniformly random member, or `None` if the set is empty.
+    pub(crate) fn random(self, random: &mut Rng) -> Option<Element<'a>> {
+        let len = self.len() as u64;
+        match self.form() {
+            _ if len == 0 => None,
+            Form::Integers(integers) => Some(Element::Integer(integers.at(random.below(len) as usize))),
+            Form::Sequence(_) => self.iter().nth(random.below(len) as usize),
+            Form::Table(table) => Some(Element::Text(table.random(random).name)),
+        }
     }
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Set;
+/// Returns the range of a canonical element among the encoded members of a sequence.
+#[inline]
+fn find(members: &[u8], wanted: Element<'_>) -> Option<Range<usize>> {
+    let mut rest = members;
+    loop {
+        let (member, after) = Element::decode::<false>(rest)?;
+        let is_equal = match (member, wanted) {
+            // Members often share their length and a prefix, so the last byte saves most calls of `memcmp`.
+            (Element::Text(one), Element::Text(other)) => one.last() == other.last() && one == other,
+            _ => member == wanted,
+        };
+        if is_equal {
+            return Some(members.len() - rest.len()..members.len() - after.len());
+        }
+        rest = after;
+    }
+}
+
+/// Appends a canonical element to a sequence. Returns false, and changes nothing, if the sequence has no room.
+fn push(sequence: &mut Vec<u8>, member: Element<'_>) -> bool {
+    let (prefix, text) = member.encode();
+    let has_room = usize::from(sequence[1]) < SEQUENCE_MAX
+        && sequence.len() + prefix.as_bytes().len() + text.len() <= SEQUENCE_BYTES_MAX;
+    if has_room {
+        sequence[1] += 1;
+        sequence.extend_from_slice(prefix.as_bytes());
+        sequence.extend_from_slice(text);
+    }
+    has_room
+}
+
+#[inline]
+fn insert_in_table(table: &mut FieldTable, member: Element<'_>) -> bool {
+    member.with_bytes(|name| table.set(Field { name, value: b"", expiry: None }))
+}
+
+/// A set that can be changed.
+#[derive(Clone, Debug)]
+pub(crate) enum Set {
+    Packed(Vec<u8>),
+    /// The `Arc` makes a copy for another core O(1).
+    Table(Arc<FieldTable>),
+}
+
+impl Default for Set {
+    fn default() -> Self {
+        Self::unpack(sorted_integers::EMPTY)
+    }
+}
 
 impl Set {
+    /// Returns an empty set that keeps the insertion order even of integers.
+    pub(crate) fn sequence() -> Self {
+        Self::unpack(EMPTY_SEQUENCE)
+    }
+
+    #[inline]
     pub(crate) fn as_ref(&self) -> SetRef<'_> {
-        unimplemented!()
+        match self {
+            Self::Packed(bytes) => SetRef::Packed(bytes),
+            Self::Table(table) => SetRef::Table(table),
+        }
+    }
+
+    /// Adds a member and returns whether it is new. `seed` is the table's hash seed, used if the set outgrows the packed forms.
+    #[inline]
+    pub(crate) fn insert(&mut self, member: Element<'_>, seed: u64) -> bool {
+        let bytes = match self {
+            Self::Table(table) => return insert_in_table(Arc::make_mut(table), member),
+            Self::Packed(bytes) => bytes,
+        };
+        let member = member.canonical();
+        let is_stored = match (SetRef::Packed(bytes).form(), member) {
+            (Form::Integers(integers), Element::Integer(number)) => {
+                let Err(index) = integers.search(number) else { return false };
+                (integers.len() < INTEGERS_MAX)
+                    .then(|| sorted_integers::insert(bytes, index, number))
+                    .is_some()
+            }
+            (Form::Sequence(members), _) if find(members, member).is_some() => return false,
+            (Form::Sequence(_), _) => push(bytes, member),
+            _ => {
+                let mut sequence = Vec::with_capacity(bytes.capacity());
+                sequence.extend_from_slice(EMPTY_SEQUENCE);
+                let fits =
+                    SetRef::Packed(bytes).iter().chain([member]).all(|member| push(&mut sequence, member));
+                fits.then(|| *bytes = sequence).is_some()
+            }
+        };
+        if !is_stored {
+            let mut table = FieldTable::new(seed);
+            for member in SetRef::Packed(bytes).iter().chain([member]) {
+                insert_in_table(&mut table, member);
+            }
+            *self = Self::Table(Arc::new(table));
+        }
+        true
+    }
+
+    /// Returns whether the member existed.
+    pub(crate) fn remove(&mut self, member: Element<'_>) -> bool {
+        let bytes = match self {
+            Self::Table(table) => return member.with_bytes(|name| Arc::make_mut(table).remove(name)),
+            Self::Packed(bytes) => bytes,
+        };
+        match (SetRef::Packed(bytes).form(), member.canonical()) {
+            (Form::Integers(integers), Element::Integer(number)) => {
+                integers.search(number).map(|index| sorted_integers::remove(bytes, index)).is_ok()
+            }
+            (Form::Sequence(members), member) => {
+                let Some(range) = find(members, member) else { return false };
+                bytes.drain(EMPTY_SEQUENCE.len() + range.start..EMPTY_SEQUENCE.len() + range.end);
+                bytes[1] -= 1;
+                true
+            }
+            _ => false,
+        }
     }
 }
 
 impl Collection for Set {
     const TYPE: Type = Type::Set;
 
-    fn unpack(_: &[u8]) -> Self {
-        unimplemented!()
+    fn unpack(bytes: &[u8]) -> Self {
+        // There is room for one more short member.
+        let mut copy = Vec::with_capacity(bytes.len() + 128);
+        copy.extend_from_slice(bytes);
+        Self::Packed(copy)
     }
 
     fn packed(&self) -> Option<&[u8]> {
-        unimplemented!()
+        if let Self::Packed(bytes) = self { Some(bytes) } else { None }
     }
 
     fn is_empty(&self) -> bool {
-        unimplemented!()
+        self.as_ref().len() == 0
     }
 
     fn free_some(&mut self) -> bool {
-        unimplemented!()
+        let Self::Table(table) = self else { return false };
+        Arc::get_mut(table).is_some_and(FieldTable::free_some)
     }
 }
 
 impl Object for Set {
     fn bytes(&self) -> usize {
-        unimplemented!()
+        size_of::<Self>()
+            + match self {
+                Self::Packed(bytes) => bytes.len(),
+                Self::Table(table) => size_of::<FieldTable>() + table.bytes(),
+            }
     }
 
     fn duplicate(&self) -> Box<dyn Object> {
         Box::new(self.clone())
+    }
+
+    fn block_bytes(&self) -> usize {
+        if let Self::Table(table) = self { table.block_bytes() } else { 0 }
+    }
+
+    fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
+        let Self::Table(table) = self else { return None };
+        Arc::get_mut(table)?.relocate(from as usize, relocator).map(|next| next as u64)
     }
 }

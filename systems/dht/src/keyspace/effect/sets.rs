@@ -1,33 +1,67 @@
-//! The effects on sets. Their kinds are 16..=19.
+//! The effects on sets. Their kinds are 16..=19, and each has one member as its only field.
 
-use super::encoding::Reader;
+use super::encoding::{Reader, write};
 use crate::values::set::{Set, SetRef};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SetEffect<'a>(&'a [u8]);
+pub(crate) enum SetEffect<'a> {
+    Add(&'a [u8]),
+    Remove(&'a [u8]),
+    /// The first member of a new set that keeps the insertion order even of integers.
+    BeginSequence(&'a [u8]),
+}
+
+// These numbers are stored on disk, so they never change.
+const ADD: u8 = 16;
+const REMOVE: u8 = 17;
+const BEGIN_SEQUENCE: u8 = 18;
 
 impl<'a> SetEffect<'a> {
-    pub(super) fn write(&self, _into: &mut Vec<u8>) {
-        unimplemented!()
+    #[inline]
+    pub(super) fn write(&self, into: &mut Vec<u8>) {
+        let (kind, member) = match *self {
+            Self::Add(member) => (ADD, member),
+            Self::Remove(member) => (REMOVE, member),
+            Self::BeginSequence(member) => (BEGIN_SEQUENCE, member),
+        };
+        write(&[kind], &[], &[member], into);
     }
 
-    pub(super) fn read(_kind: u8, _reader: &mut Reader<'a>) -> Option<Self> {
-        None
+    pub(super) fn read(kind: u8, reader: &mut Reader<'a>) -> Option<Self> {
+        match kind {
+            ADD => reader.bytes().map(Self::Add),
+            REMOVE => reader.bytes().map(Self::Remove),
+            BEGIN_SEQUENCE => reader.bytes().map(Self::BeginSequence),
+            _ => None,
+        }
     }
+}
+
+/// Visits the effects that recreate a value.
+pub(crate) fn recreate(value: SetRef<'_>, mut visit: impl FnMut(SetEffect<'_>)) {
+    let mut begins_sequence = value.is_sequence();
+    value.for_each(|member| {
+        let is_first = core::mem::take(&mut begins_sequence);
+        visit(if is_first { SetEffect::BeginSequence(member) } else { SetEffect::Add(member) });
+    });
 }
 
 /// Writes the effects that recreate a value.
-pub(super) fn write_all(_value: SetRef<'_>, _into: &mut Vec<u8>) {
-    unimplemented!()
+pub(super) fn write_all(value: SetRef<'_>, into: &mut Vec<u8>) {
+    recreate(value, |effect| effect.write(into));
 }
 
-/// Writes the next effects of a snapshot's own copy of a value, until `into` has about `length_max` bytes. `cursor` is 0 in the first
+/// Writes the next effects of a snapshot's own copy of a large set, until `into` has about `length_max` bytes. `cursor` is 0 in the first
 /// call. Returns whether the value is complete.
-pub(crate) fn write_some(
-    _copy: &mut Set,
-    _cursor: &mut u64,
-    _length_max: usize,
-    _into: &mut Vec<u8>,
-) -> bool {
-    unimplemented!()
+pub(crate) fn write_some(copy: &mut Set, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
+    /// The number of members between two checks of the length.
+    const STEP: usize = 32;
+    loop {
+        *cursor = copy
+            .as_ref()
+            .scan(*cursor, STEP, |member| member.with_bytes(|member| SetEffect::Add(member).write(into)));
+        if *cursor == 0 || into.len() >= length_max {
+            return *cursor == 0;
+        }
+    }
 }
