@@ -17,11 +17,20 @@ pub(super) struct KeyJournal<'a> {
     journal: &'a mut Journal,
     key: Key<'a>,
     has_changed: bool,
+    /// Whether the change aborts the transactions that watch the key.
+    is_watched: bool,
 }
 
 impl KeyJournal<'_> {
     #[inline(always)]
     pub(super) fn record(&mut self, effect: &Effect<'_>) {
+        self.is_watched = true;
+        self.record_unwatched(effect);
+    }
+
+    /// Records an effect that WATCH ignores unless it creates the key.
+    #[inline(always)]
+    pub(super) fn record_unwatched(&mut self, effect: &Effect<'_>) {
         if !core::mem::replace(&mut self.has_changed, true) {
             self.journal.begin_key(self.key.database, self.key.location.slot(), self.key.name);
         }
@@ -48,7 +57,7 @@ impl Keyspace<'_> {
         if entry.is_some_and(|entry| Type::of(&entry) != C::TYPE) {
             return Err(Error::WRONG_TYPE);
         }
-        let mut journal = KeyJournal { journal: self.journal, key, has_changed: false };
+        let mut journal = KeyJournal { journal: self.journal, key, has_changed: false, is_watched: place.is_none() };
         let edit = |collection: &mut C, journal: &mut KeyJournal<'_>| {
             (edit(collection, journal), collection.is_empty(), collection.next_expiry())
         };
@@ -85,7 +94,7 @@ impl Keyspace<'_> {
                 outcome
             }
         };
-        if journal.has_changed {
+        if journal.has_changed && journal.is_watched {
             store.watches.touch(key.database, key.name);
         }
         match place {
