@@ -24,7 +24,7 @@ use set::{Set, SetRef};
 use sorted_set::{SortedSet, SortedSetRef};
 use state::table::Object;
 use state::{Entry, View};
-use stream::{Stream, StreamRef};
+use stream::Stream;
 
 /// The type of a value. Its number is the type tag in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub(crate) enum ValueRef<'a> {
     List(ListRef<'a>),
     Set(SetRef<'a>),
     SortedSet(SortedSetRef<'a>),
-    Stream(StreamRef<'a>),
+    Stream(&'a Stream),
 }
 
 impl<'a> ValueRef<'a> {
@@ -81,7 +81,7 @@ impl<'a> ValueRef<'a> {
             (Type::List, None) => Self::List(ListRef::Packed(entry.as_bytes())),
             (Type::Set, None) => Self::Set(SetRef::Packed(entry.as_bytes())),
             (Type::SortedSet, None) => Self::SortedSet(SortedSetRef::Packed(entry.as_bytes())),
-            (Type::Stream, None) => Self::Stream(StreamRef::Packed(entry.as_bytes())),
+            (Type::Stream, None) => unreachable!("a stream is never packed"),
         }
     }
 
@@ -93,7 +93,7 @@ impl<'a> ValueRef<'a> {
             Type::List => Self::List(ListRef::Chunked(downcast(object))),
             Type::Set => Self::Set(downcast::<Set>(object).as_ref()),
             Type::SortedSet => Self::SortedSet(downcast::<SortedSet>(object).as_ref()),
-            Type::Stream => Self::Stream(downcast::<Stream>(object).as_ref()),
+            Type::Stream => Self::Stream(downcast(object)),
         }
     }
 

@@ -57,7 +57,8 @@ impl Keyspace<'_> {
         if entry.is_some_and(|entry| Type::of(&entry) != C::TYPE) {
             return Err(Error::WRONG_TYPE);
         }
-        let mut journal = KeyJournal { journal: self.journal, key, has_changed: false, is_watched: place.is_none() };
+        let mut journal =
+            KeyJournal { journal: self.journal, key, has_changed: false, is_watched: place.is_none() };
         let edit = |collection: &mut C, journal: &mut KeyJournal<'_>| {
             (edit(collection, journal), collection.is_empty(), collection.next_expiry())
         };

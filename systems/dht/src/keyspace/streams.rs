@@ -1,11 +1,156 @@
 //! Reading and changing streams.
 
 use super::{Key, Keyspace};
-use crate::keyspace::effect::streams::StreamEffect;
+use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::effect::Effect;
+use crate::keyspace::effect::streams::{List, StreamEffect};
+use crate::protocol::errors::{Error, Result};
+use crate::values::ValueRef;
+use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Stream};
+
+/// A stream whose changes are recorded. A method that returns `None` has found that its arguments do not fit, and has changed nothing.
+#[derive(Debug)]
+pub(crate) struct StreamEditor<'a, 'j> {
+    stream: &'a mut Stream,
+    journal: &'a mut KeyJournal<'j>,
+    /// The removed groups, which may be too large to be freed at once.
+    garbage: &'a mut Vec<Stream>,
+}
+
+impl StreamEditor<'_, '_> {
+    #[inline]
+    pub(crate) fn stream(&self) -> &Stream {
+        self.stream
+    }
+
+    /// Appends an entry whose `words` are alternating field names and values. Its ID must be greater than the last ID.
+    #[inline]
+    pub(crate) fn add(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
+        self.stream.add(id, words)?;
+        self.record(StreamEffect::Add { id, words: List::Items(words) })
+    }
+
+    /// Removes the `count` oldest entries.
+    pub(crate) fn trim(&mut self, count: usize) -> Option<()> {
+        self.stream.trim(count)?;
+        if count > 0 { self.record(StreamEffect::Trim(count as u64)) } else { Some(()) }
+    }
+
+    pub(crate) fn delete(&mut self, id: Id) -> Option<()> {
+        self.stream.delete(id)?;
+        self.record(StreamEffect::Delete(id))
+    }
+
+    /// Replaces the counters. No entry may have an ID above the new last ID.
+    pub(crate) fn set_counters(&mut self, counters: Counters) -> Option<()> {
+        self.stream.set_counters(counters)?;
+        self.record(StreamEffect::Counters(counters))
+    }
+
+    /// Sets the position of a group, which is created if it does not exist.
+    pub(crate) fn set_group(&mut self, group: &[u8], position: Position) {
+        self.stream.set_group(group, position);
+        self.record(StreamEffect::Group { group, position });
+    }
+
+    pub(crate) fn remove_group(&mut self, group: &[u8]) -> Option<()> {
+        self.garbage.push(self.stream.remove_group(group)?);
+        self.record(StreamEffect::RemoveGroup(group))
+    }
+
+    /// Sets the times of a consumer, which is created if it does not exist.
+    pub(crate) fn set_consumer(&mut self, group: &[u8], consumer: &[u8], activity: Activity) -> Option<()> {
+        self.stream.edit_group(group, |group| group.set_consumer(consumer, activity))?;
+        self.record(StreamEffect::Consumer { group, consumer, activity })
+    }
+
+    /// Removes a consumer with its pending entries.
+    pub(crate) fn remove_consumer(&mut self, group: &[u8], consumer: &[u8]) -> Option<()> {
+        self.stream.edit_group(group, |group| group.remove_consumer(consumer))??;
+        self.record(StreamEffect::RemoveConsumer { group, consumer })
+    }
+
+    /// Makes entries pending for a consumer that exists, whichever consumer had them before.
+    pub(crate) fn assign(&mut self, group: &[u8], consumer: &[u8], deliveries: &[Delivery]) -> Option<()> {
+        if deliveries.is_empty() {
+            return Some(());
+        }
+        self.stream.edit_group(group, |group| group.assign(consumer, deliveries))??;
+        self.record(StreamEffect::Assign { group, consumer, deliveries: List::Items(deliveries) })
+    }
+
+    /// Removes pending entries. Returns how many of them existed.
+    pub(crate) fn acknowledge(&mut self, group: &[u8], ids: &[Id]) -> Option<usize> {
+        let count =
+            self.stream.edit_group(group, |group| ids.iter().filter(|id| group.acknowledge(**id)).count())?;
+        if count > 0 {
+            self.record(StreamEffect::Acknowledge { group, ids: List::Items(ids) });
+        }
+        Some(count)
+    }
+
+    /// Always succeeds. As in Redis, WATCH notices only changes of the entries.
+    #[inline]
+    fn record(&mut self, effect: StreamEffect<'_>) -> Option<()> {
+        match effect {
+            StreamEffect::Add { .. } | StreamEffect::Trim(_) | StreamEffect::Delete(_) => {
+                self.journal.record(&Effect::OnStream(effect))
+            }
+            _ => self.journal.record_unwatched(&Effect::OnStream(effect)),
+        }
+        Some(())
+    }
+
+    fn apply(&mut self, effect: StreamEffect<'_>) -> Option<()> {
+        match effect {
+            StreamEffect::Add { id, words } => self.add(id, &words.items()),
+            StreamEffect::Trim(count) => self.trim(count.try_into().ok()?),
+            StreamEffect::Delete(id) => self.delete(id),
+            StreamEffect::Counters(counters) => self.set_counters(counters),
+            StreamEffect::Group { group, position } => {
+                self.set_group(group, position);
+                Some(())
+            }
+            StreamEffect::RemoveGroup(group) => self.remove_group(group),
+            StreamEffect::Consumer { group, consumer, activity } => {
+                self.set_consumer(group, consumer, activity)
+            }
+            StreamEffect::RemoveConsumer { group, consumer } => self.remove_consumer(group, consumer),
+            StreamEffect::Assign { group, consumer, deliveries } => {
+                self.assign(group, consumer, &deliveries.items())
+            }
+            StreamEffect::Acknowledge { group, ids } => self.acknowledge(group, &ids.items()).map(drop),
+        }
+    }
+}
 
 impl Keyspace<'_> {
+    /// Returns a stream, if the key exists. It counts as a hit or a miss.
+    #[inline]
+    pub(crate) fn stream(&mut self, key: Key<'_>) -> Result<Option<&Stream>> {
+        match self.read(key) {
+            Some(ValueRef::Stream(stream)) => Ok(Some(stream)),
+            Some(_) => Err(Error::WRONG_TYPE),
+            None => Ok(None),
+        }
+    }
+
+    /// Lets `edit` change a stream. If the key does not exist, the stream is empty, and the first change creates the key.
+    #[inline]
+    pub(crate) fn edit_stream<R>(
+        &mut self,
+        key: Key<'_>,
+        edit: impl FnOnce(&mut StreamEditor<'_, '_>) -> R,
+    ) -> Result<R> {
+        let mut garbage = Vec::new();
+        let result = self
+            .edit(key, |stream, journal| edit(&mut StreamEditor { stream, journal, garbage: &mut garbage }));
+        garbage.into_iter().for_each(|removed| self.store(key).garbage.add(Some(Box::new(removed))));
+        result
+    }
+
     /// Applies a logged effect. Returns `None` if the effect does not fit the key's value.
-    pub(super) fn apply_to_stream(&mut self, _key: Key<'_>, _effect: StreamEffect<'_>) -> Option<()> {
-        None
+    pub(super) fn apply_to_stream(&mut self, key: Key<'_>, effect: StreamEffect<'_>) -> Option<()> {
+        self.edit_stream(key, |stream| stream.apply(effect)).ok()?
     }
 }

@@ -1,30 +1,118 @@
-//! The representation of streams.
+//! Streams: a log of entries with increasing IDs, and the consumer groups that read it.
+//!
+//! A stream is an object even when it is small, because a packed value would be copied by every XADD. Its entries are in
+//! [chunks](chunk). The directory of the chunks, the groups, their consumers and the pending entries are copy-on-write [trees](tree).
+
+mod chunk;
+mod entries;
+mod group;
+mod id;
+mod tree;
+mod word;
+
+pub(crate) use chunk::Entry;
+pub(crate) use entries::{Entries, Threshold};
+pub(crate) use group::{Activity, Delivery, Group, Position};
+pub(crate) use id::Id;
 
 use crate::values::{Collection, Type};
-use state::table::Object;
+use state::table::{Object, Relocator};
+use tree::Tree;
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum StreamRef<'a> {
-    Packed(&'a [u8]),
+/// The number of items that one step frees.
+const FREE_ITEMS: usize = 1024;
+
+/// What a stream remembers about entries that it may no longer have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counters {
+    /// New entries must have a greater ID. No entry has a greater one.
+    pub(crate) last_id: Id,
+    /// The greatest ID that XDEL has removed. Trimming does not change it.
+    pub(crate) max_deleted_id: Id,
+    pub(crate) entries_added: u64,
 }
 
-impl StreamRef<'_> {
-    /// The name that OBJECT ENCODING returns.
-    pub(crate) fn encoding(self) -> &'static str {
-        unimplemented!()
-    }
-
-    pub(crate) fn len(self) -> usize {
-        unimplemented!()
-    }
-}
-
+/// A method that returns `None` has found that its arguments do not fit the stream, and has changed nothing.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stream;
+pub(crate) struct Stream {
+    entries: Entries,
+    counters: Counters,
+    groups: Tree<Group>,
+}
 
 impl Stream {
-    pub(crate) fn as_ref(&self) -> StreamRef<'_> {
-        unimplemented!()
+    /// The name that OBJECT ENCODING returns.
+    pub(crate) fn encoding(&self) -> &'static str {
+        "stream"
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(crate) fn entries(&self) -> &Entries {
+        &self.entries
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    pub(crate) fn group_count(&self) -> usize {
+        self.groups.len()
+    }
+
+    /// Iterates over the groups in the order of their names.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter()
+    }
+
+    pub(crate) fn group(&self, name: &[u8]) -> Option<&Group> {
+        self.groups.get(name)
+    }
+
+    /// Appends an entry whose `words` are alternating field names and values. Its ID must be greater than the last ID.
+    #[inline]
+    pub(crate) fn add(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
+        (id > self.counters.last_id && !words.is_empty() && words.len().is_multiple_of(2)).then(|| {
+            self.entries.push(id, words);
+            self.counters.last_id = id;
+            self.counters.entries_added = self.counters.entries_added.wrapping_add(1);
+        })
+    }
+
+    /// Removes the `count` oldest entries.
+    pub(crate) fn trim(&mut self, count: usize) -> Option<()> {
+        (count <= self.len()).then(|| self.entries.trim(count))
+    }
+
+    pub(crate) fn delete(&mut self, id: Id) -> Option<()> {
+        self.entries.remove(id)?;
+        self.counters.max_deleted_id = self.counters.max_deleted_id.max(id);
+        Some(())
+    }
+
+    /// Replaces the counters. No entry may have an ID above the new last ID.
+    pub(crate) fn set_counters(&mut self, counters: Counters) -> Option<()> {
+        self.entries.last().is_none_or(|last| last.id <= counters.last_id).then(|| self.counters = counters)
+    }
+
+    /// Sets the position of a group, which is created if it does not exist.
+    pub(crate) fn set_group(&mut self, name: &[u8], position: Position) {
+        if self.groups.edit(name, |group| group.position = position).is_none() {
+            self.groups.insert(Group::new(name, position));
+        }
+    }
+
+    pub(crate) fn edit_group<R>(&mut self, name: &[u8], edit: impl FnOnce(&mut Group) -> R) -> Option<R> {
+        self.groups.edit(name, edit)
+    }
+
+    /// Moves a group to a stream of its own, which the caller can free in steps.
+    pub(crate) fn remove_group(&mut self, name: &[u8]) -> Option<Self> {
+        let mut removed = Self::default();
+        removed.groups.insert(self.groups.remove(name)?);
+        Some(removed)
     }
 }
 
@@ -32,28 +120,38 @@ impl Collection for Stream {
     const TYPE: Type = Type::Stream;
 
     fn unpack(_: &[u8]) -> Self {
-        unimplemented!()
+        unreachable!("a stream is never packed")
     }
 
     fn packed(&self) -> Option<&[u8]> {
-        unimplemented!()
+        None
     }
 
     fn is_empty(&self) -> bool {
-        unimplemented!()
+        false
     }
 
     fn free_some(&mut self) -> bool {
-        unimplemented!()
+        let mut budget = FREE_ITEMS;
+        !(self.entries.free(&mut budget) && self.groups.free(&mut budget))
     }
 }
 
 impl Object for Stream {
+    #[inline]
     fn bytes(&self) -> usize {
-        unimplemented!()
+        size_of::<Self>() + self.entries.bytes() + self.groups.bytes()
     }
 
     fn duplicate(&self) -> Box<dyn Object> {
         Box::new(self.clone())
+    }
+
+    fn block_bytes(&self) -> usize {
+        self.entries.block_bytes()
+    }
+
+    fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
+        self.entries.relocate(from, relocator)
     }
 }

@@ -1,0 +1,96 @@
+//! The encoding of a field name or value in a chunk.
+//!
+//! A word begins with a varint. If that is even, half of it is the length of the bytes that follow. If it is odd, half of it is a
+//! zigzag-encoded integer, and the word is that integer in decimal.
+
+use crate::values::varint;
+
+/// A field name or a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Word<'a> {
+    Bytes(&'a [u8]),
+    Integer(i64),
+}
+
+/// Reads a varint that this module or a chunk has written, and advances past it.
+#[inline(always)]
+pub(super) fn take_number(bytes: &mut &[u8]) -> u64 {
+    let (number, length) = match bytes[0] {
+        short @ ..0x80 => (short.into(), 1),
+        _ => varint::read(*bytes).expect("a stored number is valid"),
+    };
+    *bytes = &bytes[length..];
+    number
+}
+
+#[inline]
+pub(super) fn number_length(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}
+
+impl<'a> Word<'a> {
+    #[inline]
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        // The encoding has room for 63 bits.
+        let integer = wire::resp::integer(bytes).filter(|integer| integer.unsigned_abs() < 1 << 62);
+        integer.map_or(Self::Bytes(bytes), Self::Integer)
+    }
+
+    /// Returns the bytes of the word. An integer is formatted in `digits`.
+    #[inline]
+    pub(crate) fn as_bytes<'d>(self, digits: &'d mut itoa::Buffer) -> &'d [u8]
+    where
+        'a: 'd,
+    {
+        match self {
+            Self::Bytes(bytes) => bytes,
+            Self::Integer(integer) => digits.format(integer).as_bytes(),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn take(bytes: &mut &'a [u8]) -> Self {
+        let head = take_number(bytes);
+        if head & 1 == 1 {
+            return Self::Integer((head >> 2) as i64 ^ -((head >> 1 & 1) as i64));
+        }
+        Self::Bytes(bytes.split_off(..(head >> 1) as usize).expect("a stored word is valid"))
+    }
+
+    #[inline]
+    fn parts(self) -> (u64, &'a [u8]) {
+        match self {
+            Self::Bytes(bytes) => ((bytes.len() as u64) << 1, bytes),
+            Self::Integer(integer) => (((integer << 1 ^ integer >> 63) as u64) << 1 | 1, &[]),
+        }
+    }
+
+    #[inline]
+    pub(super) fn write(self, into: &mut Vec<u8>) {
+        let (head, bytes) = self.parts();
+        varint::write(head, into);
+        into.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    pub(super) fn encoded_length(self) -> usize {
+        let (head, bytes) = self.parts();
+        number_length(head) + bytes.len()
+    }
+
+    /// The bytes that the word takes in a listpack of Redis. The result is too low for a word that exceeds a whole node anyway.
+    #[inline]
+    pub(super) fn listpack_length(self) -> usize {
+        match self {
+            Self::Bytes(bytes) => {
+                bytes.len() + 2 + usize::from(bytes.len() >= 64) + usize::from(bytes.len() >= 126)
+            }
+            Self::Integer(0..128) => 2,
+            Self::Integer(-0x1000..0x1000) => 3,
+            Self::Integer(-0x8000..0x8000) => 4,
+            Self::Integer(-0x80_0000..0x80_0000) => 5,
+            Self::Integer(-0x8000_0000..0x8000_0000) => 6,
+            Self::Integer(_) => 10,
+        }
+    }
+}
