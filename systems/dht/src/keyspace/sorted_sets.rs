@@ -1,11 +1,124 @@
 //! Reading and changing sorted sets.
 
 use super::{Key, Keyspace};
+use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
+use crate::protocol::errors::{Error, Result};
+use crate::values::ValueRef;
+use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
+use core::ops::Range;
+
+/// A sorted set whose changes are recorded.
+#[derive(Debug)]
+pub(crate) struct SortedSetEditor<'a, 'j> {
+    set: &'a mut SortedSet,
+    journal: &'a mut KeyJournal<'j>,
+    seed: u64,
+}
+
+impl SortedSetEditor<'_, '_> {
+    #[inline]
+    pub(crate) fn as_ref(&self) -> SortedSetRef<'_> {
+        self.set.as_ref()
+    }
+
+    /// Sets the score of a member, and returns its previous score. Panics if the score is NaN.
+    #[inline]
+    pub(crate) fn insert(&mut self, element: Element<'_>) -> Option<f64> {
+        let previous = self.set.insert(element, self.seed);
+        if previous != Some(element.score) {
+            self.journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)));
+        }
+        previous
+    }
+
+    /// Returns whether the member existed.
+    pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        let existed = self.set.remove(member);
+        if existed {
+            self.journal.record(&Effect::OnSortedSet(SortedSetEffect::Remove(member)));
+        }
+        existed
+    }
+
+    /// Removes the elements with these ranks, which must exist.
+    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
+        if !ranks.is_empty() {
+            let effect =
+                SortedSetEffect::RemoveRange { first: ranks.start as u64, count: ranks.len() as u64 };
+            self.journal.record(&Effect::OnSortedSet(effect));
+            self.set.remove_range(ranks);
+        }
+    }
+}
+
+/// A new sorted set that has no key yet. It does not borrow the keyspace, so it can be filled from other values.
+#[derive(Debug)]
+pub(crate) struct SortedSetBuilder {
+    set: SortedSet,
+    seed: u64,
+}
+
+impl SortedSetBuilder {
+    /// Sets the score of a member, and returns its previous score. Panics if the score is NaN.
+    pub(crate) fn insert(&mut self, element: Element<'_>) -> Option<f64> {
+        self.set.insert(element, self.seed)
+    }
+}
 
 impl Keyspace<'_> {
+    /// Returns a sorted set, which is empty if the key does not exist. It counts as a hit or a miss.
+    #[inline]
+    pub(crate) fn sorted_set(&mut self, key: Key<'_>) -> Result<SortedSetRef<'_>> {
+        match self.read(key) {
+            Some(ValueRef::SortedSet(set)) => Ok(set),
+            Some(_) => Err(Error::WRONG_TYPE),
+            None => Ok(SortedSetRef::EMPTY),
+        }
+    }
+
+    /// Lets `edit` change a sorted set, which is empty if the key does not exist.
+    #[inline]
+    pub(crate) fn edit_sorted_set<R>(
+        &mut self,
+        key: Key<'_>,
+        edit: impl FnOnce(&mut SortedSetEditor<'_, '_>) -> R,
+    ) -> Result<R> {
+        let seed = self.store(key).hash_seed;
+        self.edit(key, |set: &mut SortedSet, journal| edit(&mut SortedSetEditor { set, journal, seed }))
+    }
+
+    pub(crate) fn sorted_set_builder(&self) -> SortedSetBuilder {
+        SortedSetBuilder { set: SortedSet::default(), seed: self.stores[0].hash_seed }
+    }
+
+    /// Replaces a value of any type, and its expiry. An empty set removes the key. Returns the number of elements.
+    pub(crate) fn store_sorted_set(&mut self, key: Key<'_>, new: SortedSetBuilder) -> usize {
+        self.remove(key);
+        self.edit(key, |set: &mut SortedSet, journal| {
+            *set = new.set;
+            for element in set.as_ref().iter() {
+                journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)));
+            }
+            set.as_ref().len()
+        })
+        .expect("a missing key has no wrong type")
+    }
+
     /// Applies a logged effect. Returns `None` if the effect does not fit the key's value.
-    pub(super) fn apply_to_sorted_set(&mut self, _key: Key<'_>, _effect: SortedSetEffect<'_>) -> Option<()> {
-        None
+    pub(super) fn apply_to_sorted_set(&mut self, key: Key<'_>, effect: SortedSetEffect<'_>) -> Option<()> {
+        let fits = self.edit_sorted_set(key, |set| match effect {
+            SortedSetEffect::Insert(element) => {
+                set.insert(element);
+                true
+            }
+            SortedSetEffect::Remove(member) => set.remove(member),
+            SortedSetEffect::RemoveRange { first, count } => {
+                let end = first.checked_add(count).filter(|end| *end <= set.as_ref().len() as u64);
+                end.map(|end| set.remove_range(first as usize..end as usize)).is_some()
+            }
+        });
+        fits.ok()?.then_some(())
     }
 }

@@ -1,33 +1,98 @@
 //! The effects on sorted sets. Their kinds are 20..=31.
+//!
+//! | kind | fields |
+//! |---|---|
+//! | 20, insert | an integer score as a zigzag varint, the member |
+//! | 21, insert | the score as a little-endian IEEE 754 double, the member |
+//! | 22, remove | the member |
+//! | 23, remove a range | the first rank in ascending order, the number of elements |
 
-use super::encoding::Reader;
-use crate::values::sorted_set::{SortedSet, SortedSetRef};
+use super::encoding::{Reader, write};
+use crate::values::Collection;
+use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SortedSetEffect<'a>(&'a [u8]);
+// These numbers are stored on disk, so they never change.
+const INSERT_INTEGER: u8 = 20;
+const INSERT_FLOAT: u8 = 21;
+const REMOVE: u8 = 22;
+const REMOVE_RANGE: u8 = 23;
+
+/// The cursor of a snapshot's copy whose elements have all been written.
+const WRITTEN: u64 = u64::MAX;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum SortedSetEffect<'a> {
+    /// The member now has this score, whether or not it existed.
+    Insert(Element<'a>),
+    Remove(&'a [u8]),
+    RemoveRange {
+        first: u64,
+        count: u64,
+    },
+}
+
+/// A score is never NaN.
+impl Eq for SortedSetEffect<'_> {}
 
 impl<'a> SortedSetEffect<'a> {
-    pub(super) fn write(&self, _into: &mut Vec<u8>) {
-        unimplemented!()
+    #[inline]
+    pub(super) fn write(&self, into: &mut Vec<u8>) {
+        match *self {
+            Self::Insert(Element { score, member }) => {
+                let integer = score as i64;
+                if integer as f64 == score {
+                    write(&[INSERT_INTEGER], &[((integer << 1) ^ (integer >> 63)) as u64], &[member], into);
+                } else {
+                    into.push(INSERT_FLOAT);
+                    write(&score.to_le_bytes(), &[], &[member], into);
+                }
+            }
+            Self::Remove(member) => write(&[REMOVE], &[], &[member], into),
+            Self::RemoveRange { first, count } => write(&[REMOVE_RANGE], &[first, count], &[], into),
+        }
     }
 
-    pub(super) fn read(_kind: u8, _reader: &mut Reader<'a>) -> Option<Self> {
-        None
+    pub(super) fn read(kind: u8, reader: &mut Reader<'a>) -> Option<Self> {
+        match kind {
+            INSERT_INTEGER => {
+                let zigzag = reader.number()?;
+                let score = ((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)) as f64;
+                Some(Self::Insert(Element { score, member: reader.bytes()? }))
+            }
+            INSERT_FLOAT => {
+                let score = f64::from_le_bytes(*reader.0.split_off(..size_of::<f64>())?.first_chunk()?);
+                (!score.is_nan()).then_some(Self::Insert(Element { score, member: reader.bytes()? }))
+            }
+            REMOVE => Some(Self::Remove(reader.bytes()?)),
+            REMOVE_RANGE => Some(Self::RemoveRange { first: reader.number()?, count: reader.number()? }),
+            _ => None,
+        }
     }
 }
 
 /// Writes the effects that recreate a value.
-pub(super) fn write_all(_value: SortedSetRef<'_>, _into: &mut Vec<u8>) {
-    unimplemented!()
+pub(super) fn write_all(set: SortedSetRef<'_>, into: &mut Vec<u8>) {
+    set.iter().for_each(|element| SortedSetEffect::Insert(element).write(into));
 }
 
 /// Writes the next effects of a snapshot's own copy of a value, until `into` has about `length_max` bytes. `cursor` is 0 in the first
 /// call. Returns whether the value is complete.
 pub(crate) fn write_some(
-    _copy: &mut SortedSet,
-    _cursor: &mut u64,
-    _length_max: usize,
-    _into: &mut Vec<u8>,
+    copy: &mut SortedSet,
+    cursor: &mut u64,
+    length_max: usize,
+    into: &mut Vec<u8>,
 ) -> bool {
-    unimplemented!()
+    if *cursor != WRITTEN {
+        for element in copy.as_ref().iter().skip(*cursor as usize) {
+            SortedSetEffect::Insert(element).write(into);
+            *cursor += 1;
+            if into.len() >= length_max {
+                return false;
+            }
+        }
+        *cursor = WRITTEN;
+    }
+    // The copy may have become the only owner of the elements, so it is freed in steps too.
+    !copy.free_some()
 }

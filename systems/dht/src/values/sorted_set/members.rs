@@ -1,0 +1,121 @@
+//! The map from member to score of a large sorted set.
+//!
+//! Each member has an *alias*, which is its name in the map and stands for it in the leaves of the tree. A short member is its own
+//! alias, so ranges read only the leaves. The alias of a long member is a *handle*: the byte `HANDLE_MARK` and a keyed hash. The map
+//! stores such a member after its score, and that is the only copy. A member that begins with `HANDLE_MARK` is treated as long.
+
+use super::run::Element;
+use super::score::{self, EncodedScore};
+use crate::values::field::Field;
+use crate::values::field_table::FieldTable;
+use ahash::RandomState;
+
+/// The longest member that is its own alias. It covers UUIDs and SHA-1 digests in hexadecimal.
+const SHORT_MAX: usize = 40;
+/// No UTF-8 text contains this byte.
+const HANDLE_MARK: u8 = 0xff;
+/// Unit tests use fewer bits, so that handles collide.
+const HASH_BITS: u32 = if cfg!(test) { 14 } else { 56 };
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Alias<'a> {
+    Member(&'a [u8]),
+    Handle([u8; 8]),
+}
+
+impl Alias<'_> {
+    #[inline]
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        match self {
+            Self::Member(member) => member,
+            Self::Handle(handle) => handle,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Members {
+    pub(super) table: FieldTable,
+    hasher: RandomState,
+    /// A member whose handle is taken gets the next free one. This is the greatest distance so far, which is almost always 0.
+    displacement_max: u64,
+}
+
+#[inline]
+fn is_handle(alias: &[u8]) -> bool {
+    alias.first() == Some(&HANDLE_MARK)
+}
+
+#[inline]
+fn is_short(member: &[u8]) -> bool {
+    member.len() <= SHORT_MAX && !is_handle(member)
+}
+
+fn handle(hash: u64) -> [u8; 8] {
+    (hash << 8 | u64::from(HANDLE_MARK)).to_le_bytes()
+}
+
+/// Returns the element that a field of the map stores.
+#[inline]
+pub(super) fn element_of(field: Field<'_>) -> Element<'_> {
+    let member =
+        if is_handle(field.name) { &field.value[score::length(field.value[0])..] } else { field.name };
+    Element { score: score::decode(field.value), member }
+}
+
+impl Members {
+    /// Clients choose the members, so `seed` must be unknown to them.
+    pub(super) fn new(seed: u64) -> Self {
+        let hasher = RandomState::with_seeds(!seed, seed.rotate_left(29), seed, seed.rotate_left(11));
+        Self { table: FieldTable::new(seed), hasher, displacement_max: 0 }
+    }
+
+    /// Returns the alias and the score of a member.
+    #[inline]
+    pub(super) fn get<'m>(&self, member: &'m [u8]) -> Option<(Alias<'m>, f64)> {
+        if is_short(member) {
+            return Some((Alias::Member(member), score::decode(self.table.get(member)?.value)));
+        }
+        let hash = self.hash(member);
+        (hash..=hash + self.displacement_max).map(handle).find_map(|handle| {
+            let element = element_of(self.table.get(&handle)?);
+            (element.member == member).then_some((Alias::Handle(handle), element.score))
+        })
+    }
+
+    /// Returns the member of an alias that is in use.
+    #[inline]
+    pub(super) fn resolve<'a>(&'a self, alias: &'a [u8]) -> &'a [u8] {
+        if is_handle(alias) { self.resolve_handle(alias) } else { alias }
+    }
+
+    #[inline(never)]
+    fn resolve_handle(&self, handle: &[u8]) -> &[u8] {
+        element_of(self.table.get(handle).expect("the map has every member of the tree")).member
+    }
+
+    /// Chooses the alias for a member that is not in the map.
+    #[inline]
+    pub(super) fn new_alias<'m>(&mut self, member: &'m [u8]) -> Alias<'m> {
+        if is_short(member) {
+            return Alias::Member(member);
+        }
+        let hash = self.hash(member);
+        let taken = (hash..).take_while(|hash| self.table.get(&handle(*hash)).is_some()).count() as u64;
+        self.displacement_max = self.displacement_max.max(taken);
+        Alias::Handle(handle(hash + taken))
+    }
+
+    #[inline]
+    pub(super) fn set(&mut self, alias: Alias<'_>, score: &EncodedScore, member: &[u8]) {
+        let value = match alias {
+            Alias::Member(_) => score.as_bytes(),
+            Alias::Handle(_) => &[score.as_bytes(), member].concat(),
+        };
+        self.table.set(Field { name: alias.as_bytes(), value, expiry: None });
+    }
+
+    fn hash(&self, member: &[u8]) -> u64 {
+        self.hasher.hash_one(member) >> (u64::BITS - HASH_BITS)
+    }
+}

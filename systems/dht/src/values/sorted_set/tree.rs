@@ -1,0 +1,426 @@
+//! The order of a large sorted set: a copy-on-write B+ tree with subtree counts.
+//!
+//! A leaf is a [run](super::run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the
+//! number of elements for each child, so one descent finds a rank. Leaves are not linked, because a copy could not share them then.
+
+use super::members::Members;
+use super::run::{self, Element, Run};
+use super::score::EncodedScore;
+use core::ops::Range;
+use prefetch_index::prefetch_index;
+use state::table::Relocator;
+use std::sync::Arc;
+
+/// The reference counts at the front of each allocation.
+const ARC_HEADER: usize = 2 * size_of::<usize>();
+/// A leaf with more bytes is split. An element takes at least four, so their number fits in a byte.
+const LEAF_BYTES_MAX: usize = 1024 - ARC_HEADER - 64;
+/// The allocation of a leaf is a multiple of this size, which matches the allocator's size classes.
+const LEAF_STEP: usize = 128;
+/// A branch with more children is split.
+const CHILDREN_MAX: usize = 32;
+/// A node that is less full than this is merged with a neighbour, unless the result would be fuller than `MERGED_PERCENT_MAX`.
+const SPARSE_PERCENT: usize = 35;
+const MERGED_PERCENT_MAX: usize = 90;
+/// The branches, each with its leaves, that one call of `free_some` frees.
+const FREE_BRANCHES: usize = 16;
+const CACHE_LINE: usize = 64;
+
+#[derive(Clone, Debug)]
+pub(super) struct Tree {
+    root: Subtree,
+    /// The sum of [`Subtree::own_bytes`] over all nodes.
+    bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Subtree {
+    bound: Bound,
+    len: usize,
+    node: Node,
+}
+
+/// Separates a subtree from the previous child of its parent. The bound of a first child is unused and has no prefix.
+#[derive(Clone, Debug, Default)]
+struct Bound {
+    score: f64,
+    /// The shortest prefix of a member that separates the subtrees, if their scores do not.
+    prefix: Option<Arc<[u8]>>,
+}
+
+#[derive(Clone, Debug)]
+enum Node {
+    Leaf(Arc<[u8]>),
+    /// The vector has no spare capacity, and none of the children is empty.
+    Branch(Arc<Vec<Subtree>>),
+}
+
+/// The element that a descent looks for.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    element: Element<'a>,
+    members: &'a Members,
+}
+
+impl Target<'_> {
+    /// Returns the index of the child that the element belongs to, and the number of elements in the children before it.
+    #[inline]
+    fn child_in(self, children: &[Subtree]) -> (usize, usize) {
+        let Element { score, member } = self.element;
+        let (mut index, mut before) = (0, 0);
+        while let Some(Subtree { bound, .. }) = children.get(index + 1)
+            && (bound.score < score
+                || (bound.score == score && bound.prefix.as_deref().is_none_or(|prefix| prefix <= member)))
+        {
+            before += children[index].len;
+            index += 1;
+        }
+        (index, before)
+    }
+
+    /// Returns the number of smaller elements in a leaf.
+    #[inline]
+    fn index_in(self, leaf: &[u8]) -> usize {
+        let Element { score, member } = self.element;
+        prefetched(leaf).partition_point(|other| {
+            other.score < score || (other.score == score && self.members.resolve(other.member) < member)
+        })
+    }
+}
+
+/// Requests all cache lines of a leaf at once, so that a binary search waits for memory only once.
+#[inline]
+fn prefetched(leaf: &[u8]) -> Run<'_> {
+    (0..leaf.len()).step_by(CACHE_LINE).for_each(|index| prefetch_index(leaf, index));
+    Run::new(leaf)
+}
+
+/// Copies a run into a new leaf of at least `size` bytes.
+fn new_leaf(run: &[u8], size: usize) -> Arc<[u8]> {
+    let mut buffer = [0; LEAF_BYTES_MAX + LEAF_STEP];
+    let used = Run::new(run).size();
+    buffer[..used].copy_from_slice(&run[..used]);
+    Arc::from(&buffer[..(ARC_HEADER + size).next_multiple_of(LEAF_STEP) - ARC_HEADER])
+}
+
+/// Moves a leaf to an allocation of at least `size` bytes, and updates the total in `bytes`.
+fn resize_leaf(leaf: &mut Arc<[u8]>, size: usize, bytes: &mut usize) {
+    *bytes -= leaf.len();
+    *leaf = new_leaf(leaf, size);
+    *bytes += leaf.len();
+}
+
+/// Removes elements from a leaf, and shrinks it if much of it is then unused.
+fn remove_from_leaf(leaf: &mut Arc<[u8]>, indexes: Range<usize>, bytes: &mut usize) {
+    let size = run::remove(Arc::make_mut(leaf), indexes);
+    if leaf.len() - size >= LEAF_STEP + LEAF_STEP / 2 {
+        resize_leaf(leaf, size, bytes);
+    }
+}
+
+impl Bound {
+    fn between(lower: Element<'_>, upper: Element<'_>, members: &Members) -> Self {
+        let prefix = (lower.score == upper.score).then(|| {
+            let [lower, upper] = [lower, upper].map(|element| members.resolve(element.member));
+            let common = lower.iter().zip(upper).take_while(|(one, other)| one == other).count();
+            Arc::from(&upper[..=common])
+        });
+        Self { score: upper.score, prefix }
+    }
+
+    fn bytes(&self) -> usize {
+        self.prefix.as_ref().map_or(0, |prefix| ARC_HEADER + prefix.len())
+    }
+}
+
+impl Node {
+    fn branch(children: Vec<Subtree>) -> Self {
+        Self::Branch(Arc::new(children))
+    }
+
+    /// The memory of this node and of its place in the parent, without its children.
+    fn bytes(&self) -> usize {
+        let content = match self {
+            Self::Leaf(leaf) => leaf.len(),
+            Self::Branch(_) => size_of::<Vec<Subtree>>(),
+        };
+        size_of::<Subtree>() + ARC_HEADER + content
+    }
+
+    /// How full the node is, rounded up. Above 100 it must be split.
+    #[inline]
+    fn percent_full(&self) -> usize {
+        match self {
+            Self::Leaf(leaf) => (100 * Run::new(leaf).size()).div_ceil(LEAF_BYTES_MAX),
+            Self::Branch(children) => (100 * children.len()).div_ceil(CHILDREN_MAX),
+        }
+    }
+}
+
+impl Subtree {
+    fn own_bytes(&self) -> usize {
+        self.bound.bytes() + self.node.bytes()
+    }
+
+    fn total_bytes(&self) -> usize {
+        match &self.node {
+            Node::Leaf(_) => self.own_bytes(),
+            Node::Branch(children) => {
+                self.own_bytes() + children.iter().map(Self::total_bytes).sum::<usize>()
+            }
+        }
+    }
+
+    /// Returns the upper half of this node if it had to be split.
+    fn insert(
+        &mut self,
+        target: Target<'_>,
+        score: &EncodedScore,
+        alias: &[u8],
+        bytes: &mut usize,
+    ) -> Option<Self> {
+        self.len += 1;
+        match &mut self.node {
+            Node::Leaf(leaf) => {
+                let index = target.index_in(leaf);
+                let size = Run::new(leaf).size_with(score, alias);
+                if size > leaf.len() {
+                    resize_leaf(leaf, size, bytes);
+                }
+                run::insert(Arc::make_mut(leaf), index, score, alias);
+            }
+            Node::Branch(children) => {
+                let children = Arc::make_mut(children);
+                let (index, _) = target.child_in(children);
+                let upper = children[index].insert(target, score, alias, bytes)?;
+                children.reserve_exact(1);
+                children.insert(index + 1, upper);
+            }
+        }
+        (self.node.percent_full() > 100).then(|| self.split(target.members, bytes))
+    }
+
+    fn split(&mut self, members: &Members, bytes: &mut usize) -> Self {
+        let upper = match &mut self.node {
+            Node::Leaf(leaf) => {
+                let (run, middle) = (Run::new(leaf), self.len / 2);
+                let bound = Bound::between(run.get(middle - 1), run.get(middle), members);
+                let mut upper = Arc::clone(leaf);
+                *bytes += bound.bytes() + Node::Leaf(Arc::clone(leaf)).bytes();
+                remove_from_leaf(&mut upper, 0..middle, bytes);
+                remove_from_leaf(leaf, middle..self.len, bytes);
+                Self { bound, len: self.len - middle, node: Node::Leaf(upper) }
+            }
+            Node::Branch(children) => {
+                let children = Arc::make_mut(children);
+                let mut upper = children.split_off(children.len() / 2);
+                children.shrink_to_fit();
+                *bytes += self.node.bytes();
+                let bound = core::mem::take(&mut upper[0].bound);
+                Self { bound, len: upper.iter().map(|child| child.len).sum(), node: Node::branch(upper) }
+            }
+        };
+        self.len -= upper.len;
+        upper
+    }
+
+    /// Removes some, but not all, of the elements.
+    fn remove(&mut self, ranks: Range<usize>, bytes: &mut usize) {
+        self.len -= ranks.len();
+        let children = match &mut self.node {
+            Node::Leaf(leaf) => return remove_from_leaf(leaf, ranks, bytes),
+            Node::Branch(children) => Arc::make_mut(children),
+        };
+        let (first, mut start) = child_at(children, ranks.start);
+        let (mut index, mut left) = (first, ranks.len());
+        while left > 0 {
+            let count = left.min(children[index].len - start);
+            if count == children[index].len {
+                *bytes -= children.remove(index).total_bytes();
+            } else {
+                children[index].remove(start..start + count, bytes);
+                index += 1;
+            }
+            (start, left) = (0, left - count);
+        }
+        if children[0].bound.prefix.is_some() {
+            *bytes -= core::mem::take(&mut children[0].bound).bytes();
+        }
+        (first..index).rev().for_each(|shrunk| merge_if_sparse(children, shrunk, bytes));
+        children.shrink_to_fit();
+    }
+
+    /// Takes over the elements of the next sibling.
+    fn absorb(&mut self, next: Self, bytes: &mut usize) {
+        self.len += next.len;
+        *bytes -= next.node.bytes();
+        match (&mut self.node, next.node) {
+            (Node::Leaf(leaf), Node::Leaf(other)) => {
+                *bytes -= next.bound.bytes();
+                let size = Run::new(leaf).size() + Run::new(&other).size();
+                resize_leaf(leaf, size, bytes);
+                run::append(Arc::make_mut(leaf), Run::new(&other));
+            }
+            (Node::Branch(children), Node::Branch(others)) => {
+                let mut others = Arc::unwrap_or_clone(others);
+                others[0].bound = next.bound;
+                let children = Arc::make_mut(children);
+                children.reserve_exact(others.len());
+                children.append(&mut others);
+            }
+            _ => unreachable!("all leaves have the same depth"),
+        }
+    }
+
+    /// Frees the last branch above the leaves, unless that is this node. Returns false if only dropping this node is left to do.
+    fn free_last(&mut self) -> bool {
+        let Node::Branch(children) = &mut self.node else { return false };
+        let Some(children) = Arc::get_mut(children) else { return false };
+        let Some(last @ Self { node: Node::Branch(_), .. }) = children.last_mut() else { return false };
+        if !last.free_last() {
+            children.pop();
+        }
+        true
+    }
+
+    /// Relocates the nodes from the rank `from` on, except those that a copy shares. Returns the rank at which to continue.
+    fn relocate(&mut self, from: usize, relocator: &mut Relocator) -> Option<usize> {
+        match &mut self.node {
+            Node::Leaf(leaf) => relocator.counted(leaf),
+            Node::Branch(children) => {
+                let children = Arc::get_mut(children)?;
+                relocator.vec(children);
+                let mut start = 0;
+                for child in children {
+                    if start + child.len > from
+                        && let Some(next) = child.relocate(from.saturating_sub(start), relocator)
+                    {
+                        return Some(start + next);
+                    }
+                    start += child.len;
+                }
+            }
+        }
+        relocator.is_exhausted().then_some(self.len)
+    }
+}
+
+/// Returns the index of the child that has a rank, and the rank within that child.
+#[inline]
+fn child_at(children: &[Subtree], mut rank: usize) -> (usize, usize) {
+    let mut index = 0;
+    while rank >= children[index].len {
+        rank -= children[index].len;
+        index += 1;
+    }
+    (index, rank)
+}
+
+fn merge_if_sparse(children: &mut Vec<Subtree>, index: usize, bytes: &mut usize) {
+    if children[index].node.percent_full() >= SPARSE_PERCENT {
+        return;
+    }
+    let fits = |pair: &[Subtree]| {
+        pair.iter().map(|child| child.node.percent_full()).sum::<usize>() <= MERGED_PERCENT_MAX
+    };
+    let mut pairs = index.saturating_sub(1)..=index;
+    if let Some(first) = pairs.find(|first| children.get(*first..first + 2).is_some_and(fits)) {
+        let next = children.remove(first + 1);
+        children[first].absorb(next, bytes);
+    }
+}
+
+impl Default for Tree {
+    fn default() -> Self {
+        let root = Subtree { bound: Bound::default(), len: 0, node: Node::Leaf(new_leaf(run::EMPTY, 1)) };
+        Self { bytes: root.own_bytes(), root }
+    }
+}
+
+impl Tree {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.root.len
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the number of elements that are less than `element`.
+    #[inline]
+    pub(super) fn count_below(&self, element: Element<'_>, members: &Members) -> usize {
+        let target = Target { element, members };
+        let (mut node, mut count) = (&self.root.node, 0);
+        loop {
+            match node {
+                Node::Leaf(leaf) => return count + target.index_in(leaf),
+                Node::Branch(children) => {
+                    let (index, before) = target.child_in(children);
+                    (node, count) = (&children[index].node, count + before);
+                }
+            }
+        }
+    }
+
+    /// Returns the leaf that has a rank, and the rank of the leaf's first element.
+    pub(super) fn leaf_at(&self, rank: usize) -> (Run<'_>, usize) {
+        let (mut node, mut within) = (&self.root.node, rank);
+        loop {
+            match node {
+                Node::Leaf(leaf) => return (prefetched(leaf), rank - within),
+                Node::Branch(children) => {
+                    let (index, rest) = child_at(children, within);
+                    (node, within) = (&children[index].node, rest);
+                }
+            }
+        }
+    }
+
+    /// Inserts an element that is not in the tree. `members` must already resolve its alias.
+    #[inline]
+    pub(super) fn insert(
+        &mut self,
+        element: Element<'_>,
+        score: &EncodedScore,
+        alias: &[u8],
+        members: &Members,
+    ) {
+        if let Some(upper) = self.root.insert(Target { element, members }, score, alias, &mut self.bytes) {
+            let len = self.root.len + upper.len;
+            self.root =
+                Subtree { bound: Bound::default(), len, node: Node::branch(vec![self.root.clone(), upper]) };
+            self.bytes += self.root.own_bytes();
+        }
+    }
+
+    /// Removes the elements with these ranks, which must exist.
+    pub(super) fn remove(&mut self, ranks: Range<usize>) {
+        if ranks.len() == self.len() {
+            *self = Self::default();
+            return;
+        }
+        self.root.remove(ranks, &mut self.bytes);
+        while let Node::Branch(children) = &self.root.node
+            && let [only] = &children[..]
+        {
+            self.bytes -= self.root.own_bytes();
+            self.root = only.clone();
+        }
+    }
+
+    /// Frees some nodes of a tree that is no longer used. Returns whether more are left.
+    pub(super) fn free_some(&mut self) -> bool {
+        (0..FREE_BRANCHES).all(|_| self.root.free_last())
+    }
+
+    pub(super) fn relocate(&mut self, from: usize, relocator: &mut Relocator) -> Option<usize> {
+        self.root.relocate(from, relocator).filter(|next| *next < self.len())
+    }
+
+    /// Counts the memory again, for comparison with [`bytes`](Self::bytes).
+    #[cfg(test)]
+    pub(super) fn counted_bytes(&self) -> usize {
+        self.root.total_bytes()
+    }
+}
