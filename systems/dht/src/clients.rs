@@ -27,6 +27,7 @@ use machine::{Address, ConnId, Context, Input, Instant, Piece, ShardInfo};
 use reply_order::ReplyWriter;
 use session::Session;
 use sessions::Sessions;
+use state::table::Object;
 use std::net::SocketAddr;
 
 /// The port that a client has connected to.
@@ -216,6 +217,13 @@ impl Clients {
         self.writer.keep_order(session, start);
     }
 
+    /// Like [`reply_raw`](Self::reply_raw), for everything between two marks of `source`.
+    pub(crate) fn reply_from(&mut self, session: &mut Session, source: &Buffer, from: Mark, to: Mark) {
+        let start = self.writer.buffer.end();
+        source.copy(from, to, &mut self.writer.buffer);
+        self.writer.keep_order(session, start);
+    }
+
     /// Completes a reply that was reserved earlier, unless the client has disconnected.
     pub(crate) fn reply_late(
         &mut self,
@@ -240,6 +248,12 @@ impl Clients {
     #[inline]
     pub(crate) fn take_abandoned_watches(&mut self) -> Option<(ConnId, WatchedKeys)> {
         self.sessions.abandoned_watches.pop()
+    }
+
+    /// Returns a copy of a collection that no reply needs any more.
+    #[inline]
+    pub(crate) fn take_unused_copy(&mut self) -> Option<Box<dyn Object>> {
+        self.sessions.unused_copies.pop()
     }
 
     /// Stops or resumes reading. No request is read while the log has too much unwritten data.

@@ -21,6 +21,7 @@ mod keys;
 mod lcs;
 mod lists;
 mod random_elements;
+mod long_replies;
 pub(crate) mod request;
 mod restore;
 pub(crate) mod row;

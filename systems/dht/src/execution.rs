@@ -142,6 +142,11 @@ impl Engine {
         self.store.as_deref()
     }
 
+    #[inline]
+    pub(crate) fn store_mut(&mut self) -> Option<&mut Store> {
+        self.store.as_deref_mut()
+    }
+
     /// Returns the sequencer. Panics if it runs on another core.
     pub(crate) fn sequencer(&mut self) -> &mut Sequencer {
         self.sequencer.as_mut().expect("only core 0 gets the work of the sequencer")

@@ -2,6 +2,7 @@
 //! The crate `wire` parses RESP requests.
 
 pub(crate) mod buffer;
+pub(crate) mod continuation;
 pub(crate) mod errors;
 pub mod framed_text;
 pub(crate) mod glob_pattern;

@@ -224,6 +224,11 @@ impl Service for Dht {
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
         self.deliver_own_shipments(cx);
         self.end_abandoned_watches(cx);
+        while let Some(store) = self.engine.store_mut()
+            && let Some(copy) = self.clients.take_unused_copy()
+        {
+            store.discard(copy);
+        }
         self.engine.end_turn(cx);
         self.clients.publish_count(cx);
         self.continue_shutdown(cx);

@@ -110,12 +110,13 @@ impl<'a> ValueRef<'a> {
     }
 }
 
+/// Returns the collection of an object whose tag is that of `C`.
 #[inline]
-fn downcast<C: Collection>(object: &dyn Object) -> &C {
+pub(crate) fn downcast<C: Collection>(object: &dyn Object) -> &C {
     (object as &dyn Any).downcast_ref().expect("the tag names the type")
 }
 
-/// Returns the collection of an object whose tag is that of `C`.
+/// Like [`downcast`], for a change.
 #[inline]
 pub(crate) fn downcast_mut<C: Collection>(object: &mut dyn Object) -> &mut C {
     (object as &mut dyn Any).downcast_mut().expect("the tag names the type")

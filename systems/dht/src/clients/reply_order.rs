@@ -38,6 +38,7 @@ impl ReplyWriter {
     pub(crate) fn keep_order(&mut self, session: &mut Session, start: Mark) {
         if !session.replies.is_idle() {
             let mut unreachable = |_: Piece<'_>| unreachable!("an earlier reply is missing");
+            session.waiting.expect(self.buffer.continuations(start, self.buffer.end()));
             self.buffer
                 .pieces(start, self.buffer.end(), |piece| session.replies.reply_now(piece, &mut unreachable));
             self.buffer.truncate(start);
@@ -54,6 +55,7 @@ impl ReplyWriter {
         start: Mark,
         end: Mark,
     ) {
+        session.waiting.expect(source.continuations(start, end));
         let mut release = |piece: Piece<'_>| self.buffer.push(piece);
         source.pieces(start, end, |piece| session.replies.part(ticket, piece, &mut release));
         session.replies.complete(ticket, &mut release);
@@ -73,6 +75,7 @@ impl ReplyWriter {
             withheld.shrink_to(512);
         }
         if !self.buffer.is_empty() {
+            waiting.expect(self.buffer.continuations(Mark::default(), self.buffer.end()));
             self.buffer.pieces(Mark::default(), self.buffer.end(), |piece| waiting.send(*conn, piece, cx));
             self.buffer.truncate(Mark::default());
             self.buffer.bytes.shrink_to(CAPACITY_MAX);

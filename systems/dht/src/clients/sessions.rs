@@ -3,6 +3,7 @@
 use crate::clients::session::Session;
 use crate::execution::transaction::WatchedKeys;
 use machine::ConnId;
+use state::table::Object;
 
 /// The sessions of a core, indexed by [`ConnId::index`].
 #[derive(Debug, Default)]
@@ -12,6 +13,8 @@ pub(super) struct Sessions {
     waiting_bytes: usize,
     /// The watches of removed sessions, which have yet to be ended.
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
+    /// The copies of collections from which long replies were written, which have yet to be freed.
+    pub(super) unused_copies: Vec<Box<dyn Object>>,
 }
 
 impl Sessions {
@@ -51,7 +54,8 @@ impl Sessions {
     }
 
     #[inline]
-    pub(super) fn put_back(&mut self, session: Box<Session>) {
+    pub(super) fn put_back(&mut self, mut session: Box<Session>) {
+        session.waiting.take_unused_copies(&mut self.unused_copies);
         let index = session.conn.index();
         self.waiting_bytes += session.waiting.bytes();
         self.entries[index] = Some(session);
@@ -59,6 +63,7 @@ impl Sessions {
 
     /// Discards a session that was taken out.
     pub(super) fn remove(&mut self, session: Box<Session>) {
+        self.unused_copies.extend(session.waiting.into_copies());
         if !session.watched.is_empty() {
             self.abandoned_watches.push((session.conn, session.watched));
         }

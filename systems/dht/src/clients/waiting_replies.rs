@@ -2,8 +2,11 @@
 //! the rest waits here.
 //!
 //! Small replies are packed into large pieces, so that a million five-byte replies do not need a million entries. Each
-//! piece is moved to the runtime without a copy, and freed once it is sent.
+//! piece is moved to the runtime without a copy, and freed once it is sent. The rest of a
+//! [long reply](crate::protocol::continuation) is written only when its turn has come and the connection has room.
 
+use crate::protocol::buffer::Marked;
+use state::table::Object;
 use machine::reply_queue::Piece;
 use machine::{Blob, ConnId, Context};
 use std::collections::VecDeque;
@@ -12,9 +15,12 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The most bytes that are copied to the runtime in one piece.
 const WRITE_MAX: usize = 1024 * 1024;
 
-/// The waiting replies of one connection. It holds `None` in the common case that nothing is waiting.
+/// The waiting replies of one connection. Both fields are `None` in the common case that nothing is waiting.
 #[derive(Debug, Default)]
-pub(super) struct WaitingReplies(Option<Box<Pieces>>);
+pub(super) struct WaitingReplies {
+    pieces: Option<Box<Pieces>>,
+    long_replies: Option<Box<LongReplies>>,
+}
 
 #[derive(Debug, Default)]
 struct Pieces {
@@ -24,46 +30,102 @@ struct Pieces {
     bytes: usize,
 }
 
+#[derive(Debug, Default)]
+struct LongReplies {
+    /// The continuations whose markers are among the pieces, or still wait for earlier replies.
+    unfinished: VecDeque<Marked>,
+    /// The sum of their charges.
+    bytes: usize,
+    unused_copies: Vec<Box<dyn Object>>,
+}
+
 impl WaitingReplies {
+    /// Whether nothing waits for room in the connection.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.pieces.is_none()
     }
 
+    #[inline]
     pub(super) fn bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, |pieces| pieces.bytes)
+        self.pieces.as_ref().map_or(0, |pieces| pieces.bytes) + self.long_replies.as_ref().map_or(0, |long| long.bytes)
     }
 
     /// Returns the number of buffered pieces.
     pub(super) fn pieces(&self) -> usize {
-        self.0.as_ref().map_or(0, |pieces| pieces.whole.len() + usize::from(!pieces.last.is_empty()))
+        self.pieces.as_ref().map_or(0, |pieces| pieces.whole.len() + usize::from(!pieces.last.is_empty()))
+    }
+
+    /// Stores continuations whose markers will be passed to [`send`](Self::send).
+    #[inline]
+    pub(super) fn expect(&mut self, continuations: impl Iterator<Item = Marked>) {
+        for marked in continuations {
+            let long = self.long_replies.get_or_insert_default();
+            long.bytes += marked.continuation.charge();
+            long.unfinished.push_back(marked);
+        }
     }
 
     /// Sends part of a reply, or queues it if there is no room or earlier replies are waiting.
     #[inline]
     pub(super) fn send(&mut self, conn: ConnId, piece: Piece<'_>, cx: &mut impl Context) {
-        match piece {
-            Piece::Bytes([]) => {}
+        let needs_steps = match piece {
+            Piece::Bytes([]) => return,
             // The runtime would disconnect a client for which too much is written at once.
-            Piece::Bytes(bytes) if bytes.len() > WRITE_MAX => {
-                self.0.get_or_insert_default().push(piece);
-                self.flush(conn, cx);
-            }
-            _ if self.is_empty() && cx.writable_bytes(conn) > 0 => cx.write_piece(conn, piece),
-            _ => self.0.get_or_insert_default().push(piece),
+            Piece::Bytes(bytes) => bytes.len() > WRITE_MAX,
+            Piece::Blob(_) => self.long_replies.is_some(),
+        };
+        if !needs_steps && self.is_empty() && cx.writable_bytes(conn) > 0 {
+            return cx.write_piece(conn, piece);
+        }
+        self.pieces.get_or_insert_default().push(piece);
+        if needs_steps {
+            self.flush(conn, cx);
         }
     }
 
     /// Sends waiting replies for as long as the connection has room.
     pub(super) fn flush(&mut self, conn: ConnId, cx: &mut impl Context) {
         while cx.writable_bytes(conn) > 0
-            && let Some(pieces) = &mut self.0
+            && let Some(pieces) = &mut self.pieces
         {
-            cx.write_blob(conn, pieces.pop());
+            let piece = self.long_replies.as_mut().and_then(|long| long.write_some(pieces));
+            cx.write_blob(conn, piece.unwrap_or_else(|| pieces.pop()));
             if pieces.bytes == 0 {
-                self.0 = None;
+                self.pieces = None;
             }
         }
+    }
+
+    /// Moves the copies of finished replies to `into`.
+    #[inline]
+    pub(super) fn take_unused_copies(&mut self, into: &mut Vec<Box<dyn Object>>) {
+        if let Some(long) = &mut self.long_replies {
+            into.append(&mut long.unused_copies);
+            self.long_replies.take_if(|long| long.unfinished.is_empty());
+        }
+    }
+
+    /// Returns the copies of all long replies, for a connection that has closed.
+    pub(super) fn into_copies(self) -> impl Iterator<Item = Box<dyn Object>> {
+        let LongReplies { unfinished, unused_copies, .. } = self.long_replies.map(|long| *long).unwrap_or_default();
+        unfinished.into_iter().map(|marked| marked.continuation.into_value()).chain(unused_copies)
+    }
+}
+
+impl LongReplies {
+    /// If the first piece is a marker, returns the next bytes of its continuation. The last of them remove the marker.
+    fn write_some(&mut self, pieces: &mut Pieces) -> Option<Blob> {
+        let first = pieces.whole.front()?;
+        let index = self.unfinished.iter().position(|marked| marked.is_marked_by(first))?;
+        let (bytes, is_complete) = self.unfinished[index].continuation.write_some();
+        if is_complete {
+            pieces.pop();
+            let continuation = self.unfinished.remove(index)?.continuation;
+            self.bytes -= continuation.charge();
+            self.unused_copies.push(continuation.into_value());
+        }
+        Some(bytes.into())
     }
 }
 

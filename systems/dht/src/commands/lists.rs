@@ -1,6 +1,8 @@
 //! The commands on lists that do not block.
 
 use crate::commands::args::Args;
+use crate::commands::long_replies::continue_later;
+use crate::protocol::continuation::Output;
 use crate::commands::row::*;
 use crate::keyspace::Keyspace;
 use crate::keyspace::lists::ListEditor;
@@ -143,10 +145,17 @@ fn lindex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
 
 fn lrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let (first, last) = (args.integer(2)?, args.integer(3)?);
-    let list = keyspace.list(args.key(1, keyspace))?;
-    let range = range(first, last, list.len());
-    reply.array(range.len());
-    list.iter_from(range.start).take(range.len()).for_each(|element| reply.bulk(element));
+    let key = args.key(1, keyspace);
+    let list = keyspace.list(key)?;
+    let mut left = range(first, last, list.len());
+    reply.array(left.len());
+    let mut step = move |list: ListRef<'_>, output: &mut Output<'_>| {
+        left.start += output.fill(list.iter_from(left.start).take(left.len()), |element, into| into.bulk(element));
+        left.is_empty()
+    };
+    if !step(list, &mut reply.first_step()) {
+        continue_later(key, keyspace, reply, move |list, output| step(ListRef::Chunked(list), output));
+    }
     Ok(())
 }
 

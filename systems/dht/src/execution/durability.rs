@@ -116,7 +116,7 @@ fn fail_writes(held: &Buffer, error: StorageError) -> Buffer {
         match (header.kind, header.is_write) {
             (Kind::Unblock, _) | (_, false) => {
                 replies::write(header, &mut failed, |into| {
-                    held.pieces(entry.start, entry.end, |piece| into.push(piece))
+                    held.copy(entry.start, entry.end, into)
                 });
             }
             (Kind::Reply | Kind::BeginExec, true) => {

@@ -109,6 +109,11 @@ impl Store {
         self.garbage.add(self.databases.table_mut(database).remove_at(place));
     }
 
+    /// Frees a collection that is not in a table, in steps if it is large.
+    pub(crate) fn discard(&mut self, object: Box<dyn Object>) {
+        self.garbage.add(Some(object));
+    }
+
     pub(super) fn detach(&mut self, database: u8, key: &[u8], place: Place) -> Detached {
         self.field_expiries[usize::from(database)].set(key, None);
         self.databases.table_mut(database).detach(place)

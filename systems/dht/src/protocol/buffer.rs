@@ -1,5 +1,6 @@
 //! A byte buffer that refers to large values instead of copying them.
 
+use crate::protocol::continuation::Continuation;
 use machine::{Blob, Piece};
 
 /// Bytes with blobs between them.
@@ -9,6 +10,21 @@ pub(crate) struct Buffer {
     /// Each blob with the number of bytes that precede it.
     blobs: Vec<(usize, Blob)>,
     blob_bytes: usize,
+    /// The unwritten parts of replies, each with the index of the blob that marks its place. They are ordered by that index.
+    continuations: Vec<(usize, Continuation)>,
+}
+
+/// A continuation that has left its buffer. The marker is a blob that takes its place in the queues of replies, which know only bytes.
+#[derive(Debug)]
+pub(crate) struct Marked {
+    marker: Blob,
+    pub(crate) continuation: Continuation,
+}
+
+impl Marked {
+    pub(crate) fn is_marked_by(&self, blob: &Blob) -> bool {
+        self.marker.as_ptr() == blob.as_ptr()
+    }
 }
 
 /// A position in a [`Buffer`]: the number of bytes and of blobs before it.
@@ -46,6 +62,29 @@ impl Buffer {
         }
     }
 
+    pub(super) fn push_continuation(&mut self, continuation: Continuation) {
+        self.continuations.push((self.blobs.len(), continuation));
+        // The marker is recognized by its address, so it needs an allocation of its own.
+        self.push(Piece::Blob(vec![0].into()));
+    }
+
+    /// Returns copies of the continuations between two marks. Whoever passes the [`pieces`](Self::pieces) to a client needs them.
+    #[inline]
+    pub(crate) fn continuations(&self, from: Mark, to: Mark) -> impl Iterator<Item = Marked> {
+        self.continuations_between(from, to)
+            .iter()
+            .map(|(index, continuation)| Marked { marker: self.blob(*index).clone(), continuation: continuation.duplicate() })
+    }
+
+    #[inline]
+    fn continuations_between(&self, from: Mark, to: Mark) -> &[(usize, Continuation)] {
+        if self.continuations.is_empty() {
+            return &[];
+        }
+        let [start, end] = [from, to].map(|mark| self.continuations.partition_point(|(index, _)| *index < mark.blobs));
+        &self.continuations[start..end]
+    }
+
     pub(crate) fn blob(&self, index: usize) -> &Blob {
         &self.blobs[index].1
     }
@@ -55,13 +94,22 @@ impl Buffer {
         self.bytes.truncate(mark.bytes);
         if mark.blobs < self.blobs.len() {
             self.blob_bytes -= self.blobs.drain(mark.blobs..).map(|(_, blob)| blob.len()).sum::<usize>();
+            self.continuations.truncate(self.continuations.partition_point(|(index, _)| *index < mark.blobs));
         }
     }
 
     /// Moves everything from `start` on to the end of another buffer.
     pub(crate) fn move_tail(&mut self, start: Mark, into: &mut Self) {
-        self.pieces(start, self.end(), |piece| into.push(piece));
+        self.copy(start, self.end(), into);
         self.truncate(start);
+    }
+
+    /// Appends everything between two marks to another buffer.
+    pub(crate) fn copy(&self, from: Mark, to: Mark, into: &mut Self) {
+        for (index, continuation) in self.continuations_between(from, to) {
+            into.continuations.push((into.blobs.len() + index - from.blobs, continuation.duplicate()));
+        }
+        self.pieces(from, to, |piece| into.push(piece));
     }
 
     /// Passes everything between two marks to `out`, in order.

@@ -4,9 +4,11 @@
 //! even if the connection has changed its protocol version in the meantime.
 
 use crate::protocol::buffer::{Buffer, Mark};
+use crate::protocol::continuation::{Continuation, Output, Step};
 use crate::protocol::errors::{Error, Result};
 use machine::{Blob, ConnId, Piece, Ticket};
 use state::View;
+use state::table::Object;
 use wire::frame;
 use wire::resp::{Version, Writer};
 
@@ -168,6 +170,17 @@ impl<'a> Reply<'a> {
         self.resp().bulk_header(blob.len());
         self.raw(Piece::Blob(blob));
         self.resp().bulk_end();
+    }
+
+    /// Returns the output for the first step of a reply that may be long.
+    #[inline]
+    pub(crate) fn first_step(&mut self) -> Output<'_> {
+        Output::new(&mut self.buffer.bytes, self.format.version())
+    }
+
+    /// Lets `step` write the elements that the first step has left, when the client is ready for them.
+    pub(crate) fn continue_with(&mut self, value: Box<dyn Object>, step: Box<dyn Step>) {
+        self.buffer.push_continuation(Continuation::new(value, step, self.version()));
     }
 
     /// Appends bytes that are already encoded.

@@ -56,7 +56,7 @@ impl Dht {
                 if header.kind == Kind::ContinueExec {
                     self.execute_next_deferred(session, cx);
                 }
-                replies.pieces(start, end, |piece| self.clients.reply_raw(session, piece));
+                self.clients.reply_from(session, replies, start, end);
             }
             Kind::Unblock => {
                 session.is_in_transaction = false;

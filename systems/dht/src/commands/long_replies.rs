@@ -1,0 +1,25 @@
+//! Replies that list the elements of one stored collection, and so can have any length.
+//!
+//! Such a command has a *step*: a closure that writes the next elements and remembers its position. The command calls it once, which is
+//! enough for all but very long replies, and otherwise passes it to [`continue_later`].
+
+use crate::keyspace::{Key, Keyspace};
+use crate::protocol::continuation::{Output, Portable};
+use crate::protocol::reply::Reply;
+use crate::values::{Collection, downcast};
+use state::table::Object;
+
+/// Lets `step` finish a reply later, from a copy of the key's current value. `step` returns whether the reply is complete.
+///
+/// The value must be an object. A packed value always fits into the first step.
+#[cold]
+pub(super) fn continue_later<C: Collection>(
+    key: Key<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    mut step: impl FnMut(&C, &mut Output<'_>) -> bool + Clone + Portable,
+) {
+    let value = keyspace.peek(key).and_then(|entry| entry.object()).expect("a long reply comes from an object");
+    let step = move |value: &dyn Object, output: &mut Output<'_>| step(downcast(value), output);
+    reply.continue_with(value.duplicate(), Box::new(step));
+}

@@ -1,0 +1,110 @@
+//! The unwritten rest of a long reply.
+//!
+//! Writing millions of elements at once would stop the core, and the reply would need as much memory as the collection. So a command
+//! writes only the start of such a reply, and adds a continuation that owns a copy-on-write copy of the collection. The client's core
+//! writes the rest in steps, whenever the connection has room.
+
+use core::fmt;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+use state::table::Object;
+use wire::resp::{Version, Writer};
+
+/// One step writes about this many bytes.
+const STEP_BYTES: usize = 64 * 1024;
+/// The most bytes that a continuation counts towards the limits on unread replies. Its copy shares the memory of the stored collection
+/// until that changes, so the full size would be far too much.
+const CHARGE_MAX: usize = 16 * 1024 * 1024;
+
+/// The output of one step.
+pub(crate) struct Output<'a> {
+    bytes: &'a mut Vec<u8>,
+    version: Version,
+    length_max: usize,
+}
+
+impl<'a> Output<'a> {
+    #[inline]
+    pub(super) fn new(bytes: &'a mut Vec<u8>, version: Version) -> Self {
+        Self { length_max: bytes.len() + STEP_BYTES, bytes, version }
+    }
+
+    #[inline]
+    pub(crate) fn resp(&mut self) -> Writer<'_> {
+        Writer::new(self.bytes, self.version)
+    }
+
+    /// Whether the step should end.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes.len() >= self.length_max
+    }
+
+    /// Writes elements until they end or the step is full. Returns how many it has written.
+    #[inline]
+    pub(crate) fn fill<T>(&mut self, elements: impl Iterator<Item = T>, mut write: impl FnMut(T, &mut Writer<'_>)) -> usize {
+        let mut count = 0;
+        for element in elements {
+            write(element, &mut self.resp());
+            count += 1;
+            if self.is_full() {
+                break;
+            }
+        }
+        count
+    }
+}
+
+/// The bounds that the service needs of the data that it keeps.
+pub(crate) trait Portable: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
+
+impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Portable for T {}
+
+/// A closure that writes the next elements of a value, and returns whether the reply is complete.
+pub(crate) trait Step: FnMut(&dyn Object, &mut Output<'_>) -> bool + Portable {
+    fn duplicate(&self) -> Box<dyn Step>;
+}
+
+impl<F: FnMut(&dyn Object, &mut Output<'_>) -> bool + Clone + Portable> Step for F {
+    fn duplicate(&self) -> Box<dyn Step> {
+        Box::new(self.clone())
+    }
+}
+
+pub(crate) struct Continuation {
+    value: Box<dyn Object>,
+    step: Box<dyn Step>,
+    version: Version,
+}
+
+impl Continuation {
+    pub(super) fn new(value: Box<dyn Object>, step: Box<dyn Step>, version: Version) -> Self {
+        Self { value, step, version }
+    }
+
+    pub(super) fn duplicate(&self) -> Self {
+        Self::new(self.value.duplicate(), Step::duplicate(&*self.step), self.version)
+    }
+
+    /// The bytes that count towards the limits on unread replies.
+    pub(crate) fn charge(&self) -> usize {
+        self.value.bytes().min(CHARGE_MAX)
+    }
+
+    /// Returns the next bytes of the reply, and whether they are the last.
+    pub(crate) fn write_some(&mut self) -> (Vec<u8>, bool) {
+        let mut bytes = Vec::with_capacity(STEP_BYTES + STEP_BYTES / 8);
+        let is_complete = (self.step)(&*self.value, &mut Output::new(&mut bytes, self.version));
+        (bytes, is_complete)
+    }
+
+    /// Returns the copy. The key may have been deleted meanwhile, so the caller must free it in steps.
+    pub(crate) fn into_value(self) -> Box<dyn Object> {
+        self.value
+    }
+}
+
+impl fmt::Debug for Continuation {
+    fn fmt(&self, into: &mut fmt::Formatter<'_>) -> fmt::Result {
+        into.debug_struct("Continuation").finish_non_exhaustive()
+    }
+}
