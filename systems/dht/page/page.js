@@ -87,4 +87,10 @@ function tell(told) {
   );
 }
 
-kit.live("/live", tell);
+import("/keys.js").then(({ keyTables }) => {
+  const refreshKeys = keyTables(kit);
+  kit.live("/live", (told) => {
+    tell(told);
+    refreshKeys();
+  });
+});

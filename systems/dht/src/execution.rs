@@ -15,6 +15,7 @@ mod pipelined_writes;
 pub(crate) mod replies;
 mod snapshot;
 mod stops;
+mod survey;
 pub(crate) mod transaction;
 
 use crate::cluster::Cluster;
@@ -43,6 +44,7 @@ use pipelined_writes::PipelinedWrites;
 use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
+use survey::Surveys;
 use transaction::Transaction;
 
 /// One core's data, and everything that executes commands on it.
@@ -65,6 +67,7 @@ pub(crate) struct Engine {
     pub(crate) outbox: Outbox,
     memory: MemoryLimit,
     maintenance: Maintenance,
+    surveys: Surveys,
     held: HeldReplies,
     log_state: LogState,
     /// The value of the journal's change counter at the last batch.
@@ -94,6 +97,7 @@ impl Engine {
             outbox: Outbox::new(shard),
             memory: MemoryLimit::new(shard),
             maintenance: Maintenance::default(),
+            surveys: Surveys::default(),
             held: HeldReplies::default(),
             log_state: LogState::Open,
             changes_sent: 0,
@@ -185,6 +189,7 @@ impl Engine {
         into: &mut Buffer,
     ) -> bool {
         let command = request.command;
+        self.surveys.record(request);
         let result = Reply::write(into, request.reply_to.format, |reply| {
             if command.has(WRITE) {
                 if request.is_pipelined {

@@ -4,6 +4,7 @@
 use crate::commands::server_command::Query;
 use crate::protocol::errors::StorageError;
 use crate::stats::core_stats::CoreStats;
+use crate::stats::key_survey::KeyReport;
 use crate::stats::latency::LatencySeries;
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::stats::slowlog::SlowEvent;
@@ -39,6 +40,8 @@ pub enum QueryResult {
     Stats(Box<CoreStats>),
     Slowlog(Vec<SlowEvent>),
     Latency(Vec<LatencySeries>),
+    /// `None` if the core has not finished a survey yet.
+    KeySurvey(Option<KeyReport>),
     /// The runtime's counters, which the asking core collects itself.
     Runtime(Box<RuntimeStats>),
 }

@@ -18,7 +18,7 @@ use crate::execution::Engine;
 use crate::execution::outbox::Shipments;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
 use crate::stats::metrics;
-use crate::stats::metrics_server::{self, MetricsServer};
+use crate::stats::metrics_server::{self, MetricsServer, PageRoute};
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
 use machine::{
@@ -27,6 +27,7 @@ use machine::{
     TimerId,
 };
 use queries::PendingQuery;
+use web::HttpEvent;
 use shutdown::Shutdown;
 use snapshots::SnapshotRequests;
 
@@ -250,6 +251,7 @@ impl Service for Dht {
         self.engine.advance_time(cx.wall_time());
         match Timer::of(timer) {
             Some(Timer::Maintenance) => self.engine.on_maintenance_timer(),
+            Some(Timer::Survey) => self.engine.on_survey_timer(cx),
             Some(Timer::Nodes) => {
                 self.nodes.on_timer(cx).into_iter().for_each(|lost| self.on_node_lost(lost, cx))
             }
@@ -319,8 +321,11 @@ impl Dht {
 
     /// Handles the bytes of a connection that is not a client's.
     fn on_other_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
-        if self.metrics_server.owns(conn) && self.metrics_server.on_bytes(conn, input, cx).is_some() {
-            unreachable!("the server has no routes of its own");
+        while let Some(HttpEvent::Request(request)) = self.metrics_server.on_bytes(conn, input, cx) {
+            self.engine.advance_time(cx.wall_time());
+            match request.to {
+                PageRoute::Keys => self.query_keys(request.id, cx),
+            }
         }
         self.read_node_replies(conn, input, cx);
     }

@@ -3,6 +3,7 @@
 mod command_times;
 pub(crate) mod core_stats;
 pub(crate) mod info;
+pub(crate) mod key_survey;
 pub(crate) mod latency;
 pub(crate) mod metrics;
 pub(crate) mod metrics_server;

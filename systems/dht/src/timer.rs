@@ -22,10 +22,12 @@ pub(crate) enum Timer {
     SnapshotCredit,
     /// Fires when the time for a shutdown is nearly over.
     LastSnapshot,
+    /// Continues the survey of the keys.
+    Survey,
 }
 
 impl Timer {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -35,6 +37,7 @@ impl Timer {
         Self::SnapshotStep,
         Self::SnapshotCredit,
         Self::LastSnapshot,
+        Self::Survey,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

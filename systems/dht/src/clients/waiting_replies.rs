@@ -90,7 +90,10 @@ impl WaitingReplies {
             && let Some(pieces) = &mut self.pieces
         {
             let piece = self.long_replies.as_mut().and_then(|long| long.write_some(pieces));
-            cx.write_blob(conn, piece.unwrap_or_else(|| pieces.pop()));
+            let piece = piece.unwrap_or_else(|| pieces.pop());
+            if !piece.is_empty() {
+                cx.write_blob(conn, piece);
+            }
             if pieces.bytes == 0 {
                 self.pieces = None;
             }

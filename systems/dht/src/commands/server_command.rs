@@ -147,6 +147,8 @@ pub enum Query {
     SlowlogLen,
     ResetSlowlog,
     Latency(LatencyQuery),
+    /// The last survey of the keys, for the status page.
+    KeySurvey,
 }
 
 /// The sections of INFO that a client asks for.

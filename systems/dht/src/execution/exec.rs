@@ -39,6 +39,7 @@ impl Engine {
         }
         let length_max = into.len() + EXEC_REPLY_MAX;
         request::for_each(&queued.requests, |request| {
+            self.surveys.record(request);
             if is_pipelined && request.command.has(WRITE) {
                 self.pipelined_writes.record_keys(request);
             }

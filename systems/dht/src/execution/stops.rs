@@ -250,6 +250,7 @@ impl Engine {
             }
             Handler::Keys(_) | Handler::Stores(..) => {
                 self.stats.work_for_core(request, home);
+                self.surveys.record(request);
                 let result = exec::execute_one(
                     request,
                     &self.limits,

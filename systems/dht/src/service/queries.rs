@@ -8,6 +8,9 @@ use crate::protocol::errors::Result;
 use crate::protocol::reply::{Reply, ReplyTo};
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::{self, ServerInfo, SnapshotInfo};
+use crate::stats::key_survey::KeyReport;
+use crate::stats::metrics_server;
+use web::RequestId;
 use crate::stats::latency::{self, LatencySeries};
 use crate::stats::slowlog::{self, SlowEvent};
 use machine::id::Key;
@@ -16,9 +19,15 @@ use machine::{CoreId, Instant, Ticket};
 /// A query that waits for results.
 #[derive(Debug)]
 pub(super) struct PendingQuery {
-    reply_to: ReplyTo,
+    asker: Asker,
     missing: usize,
     results: Results,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Asker {
+    Client(ReplyTo),
+    StatusPage(RequestId),
 }
 
 /// A query with the results that have arrived, in any order.
@@ -31,6 +40,8 @@ struct Results {
     cores: Vec<CoreStats>,
     slowlog: Vec<SlowEvent>,
     latency: Vec<LatencySeries>,
+    /// `None` if a core has no report.
+    keys: Option<KeyReport>,
 }
 
 impl Results {
@@ -43,6 +54,7 @@ impl Results {
             cores: Vec::new(),
             slowlog: Vec::new(),
             latency: Vec::new(),
+            keys: Some(KeyReport::default()),
         }
     }
 
@@ -53,6 +65,8 @@ impl Results {
             QueryResult::Stats(stats) => self.cores.push(*stats),
             QueryResult::Slowlog(events) => self.slowlog.extend(events),
             QueryResult::Latency(series) => latency::merge(&mut self.latency, series),
+            QueryResult::KeySurvey(Some(report)) => self.keys.iter_mut().for_each(|keys| keys.merge(report.clone())),
+            QueryResult::KeySurvey(None) => self.keys = None,
             QueryResult::Runtime(runtime) => self.server.runtime = Some(*runtime),
         }
     }
@@ -72,6 +86,7 @@ impl Results {
             Query::Slowlog(count) => slowlog::write(self.slowlog, *count as usize, &mut reply.resp()),
             Query::SlowlogLen => reply.count(self.count.min(self.server.limits.slow_max.into()) as usize),
             Query::Latency(query) => latency::write(query, &self.latency, &mut reply.resp()),
+            Query::KeySurvey => unreachable!("only the status page asks for a survey"),
         }
         Ok(())
     }
@@ -111,7 +126,7 @@ impl Dht {
         }
         let id = self
             .queries
-            .insert(PendingQuery { reply_to: session.reserve_reply(), missing, results })
+            .insert(PendingQuery { asker: Asker::Client(session.reserve_reply()), missing, results })
             .to_bits();
         session.is_at_barrier |= matches!(query, Query::Configure(_));
         let message = Message::Query { id, query };
@@ -123,6 +138,17 @@ impl Dht {
             cx.collect_metrics(Ticket(id));
         }
         Ok(())
+    }
+
+    /// Responds to the status page's request for the keys. The other cores send their reports first.
+    pub(super) fn query_keys(&mut self, request: RequestId, cx: &mut impl DhtContext) {
+        let query = Query::KeySurvey;
+        let results = Results::new(query.clone(), self.server_info(false, cx.now()));
+        let missing = usize::from(self.shard.cores);
+        let id = self.queries.insert(PendingQuery { asker: Asker::StatusPage(request), missing, results }).to_bits();
+        self.shard.other_cores().for_each(|core| cx.send_to_core(core, Message::Query { id, query: query.clone() }));
+        let own = self.answer(&query, cx);
+        self.on_query_result(id, own, cx);
     }
 
     pub(super) fn answer_core(&mut self, from: CoreId, id: u64, query: &Query, cx: &mut impl DhtContext) {
@@ -138,10 +164,18 @@ impl Dht {
         let Some(query) = self.queries.get_mut(key) else { return };
         query.results.add(result);
         query.missing -= 1;
-        if query.missing == 0
-            && let Some(PendingQuery { reply_to, results, .. }) = self.queries.remove(key)
-        {
-            self.clients.reply_late(reply_to, |reply| results.write(reply), cx);
+        if query.missing > 0 {
+            return;
+        }
+        let Some(PendingQuery { asker, results, .. }) = self.queries.remove(key) else { return };
+        match asker {
+            Asker::Client(to) => self.clients.reply_late(to, |reply| results.write(reply), cx),
+            Asker::StatusPage(request) => {
+                // The page needs no password. Names can be secrets, so it shows them only if anyone could also ask by RESP.
+                let shows_names = self.config.users.is_open() && self.config.resp.is_some();
+                let json = metrics_server::keys_as_json(results.keys, shows_names);
+                self.metrics_server.respond_json(request, 200, &json, cx);
+            }
         }
     }
 
@@ -159,6 +193,7 @@ impl Dht {
                 return QueryResult::Latency(stats.latency.reset(events));
             }
             Query::Latency(_) => return QueryResult::Latency(stats.latency.series.clone()),
+            Query::KeySurvey => return QueryResult::KeySurvey(self.engine.survey_keys(cx)),
             Query::ResetSlowlog => stats.slowlog.events.clear(),
             Query::ResetStats => {
                 let current = self.core_stats();

@@ -2,15 +2,18 @@
 //! can respond, and it collects the metrics of all cores on demand.
 
 use crate::stats::runtime_stats::RuntimeStats;
-use core::convert::Infallible;
+use crate::stats::key_survey::KeyReport;
+use crate::values::Type;
+use serde_json::json;
 use core::fmt::Write as _;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
-use web::{Asset, HttpConfig, HttpServer};
+use web::{Asset, HttpConfig, HttpServer, Route};
 
 const ASSETS: &[Asset] = &[
     Asset::html("/", include_str!("../../page/index.html")),
     Asset::js("/page.js", include_str!("../../page/page.js")),
+    Asset::js("/keys.js", include_str!("../../page/keys.js")),
 ];
 
 /// The per-core values on the status page: each JSON field and the metric that it comes from.
@@ -29,13 +32,36 @@ const SHOWN: &[(&str, &str)] = &[
     ("stalls", "reactor_stalls_total"),
 ];
 
-/// This core's share of the server. It has no routes of its own, so it answers every request itself.
-pub(crate) type MetricsServer = HttpServer<Infallible>;
+/// The requests that the HTTP server cannot answer by itself.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PageRoute {
+    Keys,
+}
+
+/// This core's share of the server.
+pub(crate) type MetricsServer = HttpServer<PageRoute>;
 
 pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
     let host_names = host_names.to_vec();
     let config = HttpConfig { assets: ASSETS, view: write_live, host_names, ..HttpConfig::default() };
-    HttpServer::new(config, [])
+    HttpServer::new(config, [Route::get("/keys", PageRoute::Keys)])
+}
+
+/// Returns the body of `/keys`, which is `null` until every core has finished a survey. A name that is not UTF-8 is escaped.
+pub(crate) fn keys_as_json(report: Option<KeyReport>, shows_names: bool) -> serde_json::Value {
+    let Some(KeyReport { by_type, largest, hottest }) = report else { return json!(null) };
+    let name = |name: &[u8]| {
+        shows_names.then(|| str::from_utf8(name).map_or_else(|_| name.escape_ascii().to_string(), str::to_owned))
+    };
+    let types = Type::ALL.iter().zip(by_type).map(|(kind, (keys, bytes))| json!({ "type": kind.name(), "keys": keys, "bytes": bytes }));
+    let largest = largest.iter().map(|key| {
+        let kind = Type::ALL[usize::from(key.tag)].name();
+        json!({ "name": name(&key.name), "database": key.database, "type": kind, "length": key.length, "bytes": key.bytes })
+    });
+    let hottest = hottest.iter().map(|key| {
+        json!({ "name": name(&key.name), "database": key.database, "uses_per_second": key.uses_per_second })
+    });
+    json!({ "types": Vec::from_iter(types), "largest": Vec::from_iter(largest), "hottest": Vec::from_iter(hottest) })
 }
 
 /// Writes the values that the page shows.

@@ -1,0 +1,51 @@
+//! Runs [surveys of the keys](crate::stats::key_survey) for the status page.
+
+use super::Engine;
+use crate::commands::request::Request;
+use crate::keyspace::Keyspace;
+use crate::message::DhtContext;
+use crate::stats::key_survey::{DURATION_MIN_MS, KeyReport, KeySurvey};
+use crate::timer::Timer;
+use core::time::Duration;
+
+/// The pause between the steps of a scan, which keeps its share of the core at a few per cent.
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Surveys {
+    running: Option<Box<KeySurvey>>,
+    last: Option<KeyReport>,
+}
+
+impl Surveys {
+    #[inline]
+    pub(super) fn record(&mut self, request: &Request<'_>) {
+        if let Some(survey) = &mut self.running {
+            request.command.keys_of(request.words).for_each(|key| survey.record_use(request.database, key));
+        }
+    }
+}
+
+impl Engine {
+    /// Returns the result of the last survey, if there was one, and begins another unless one is running.
+    pub(crate) fn survey_keys(&mut self, cx: &mut impl DhtContext) -> Option<KeyReport> {
+        if self.surveys.running.is_none()
+            && let Some(store) = &mut self.store
+        {
+            let random = Keyspace::new(core::slice::from_mut(store), &mut self.journal, self.now).random();
+            self.surveys.running = Some(Box::new(KeySurvey::new(self.now, random)));
+            cx.set_timer(Timer::Survey.id(), STEP_INTERVAL);
+        }
+        self.surveys.last.clone()
+    }
+
+    pub(crate) fn on_survey_timer(&mut self, cx: &mut impl DhtContext) {
+        let Some(survey) = &mut self.surveys.running else { return };
+        let is_scanned = self.store.as_ref().is_some_and(|store| survey.scan_some(&store.databases, self.now));
+        match DURATION_MIN_MS.saturating_sub(survey.duration_ms(self.now)) {
+            _ if !is_scanned => cx.set_timer(Timer::Survey.id(), STEP_INTERVAL),
+            0 => self.surveys.last = self.surveys.running.take().map(|survey| survey.finish(self.now)),
+            left_ms => cx.set_timer(Timer::Survey.id(), Duration::from_millis(left_ms)),
+        }
+    }
+}
