@@ -27,9 +27,9 @@ use machine::{
     TimerId,
 };
 use queries::PendingQuery;
-use web::HttpEvent;
 use shutdown::Shutdown;
 use snapshots::SnapshotRequests;
+use web::HttpEvent;
 
 /// One core's share of the hash table and of its clients.
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 //! [long reply](crate::protocol::continuation) is written only when its turn has come and the connection has room.
 
 use crate::protocol::buffer::Marked;
-use state::table::Object;
 use machine::reply_queue::Piece;
 use machine::{Blob, ConnId, Context};
+use state::table::Object;
 use std::collections::VecDeque;
 
 const PIECE_BYTES: usize = 64 * 1024;
@@ -48,7 +48,8 @@ impl WaitingReplies {
 
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        self.pieces.as_ref().map_or(0, |pieces| pieces.bytes) + self.long_replies.as_ref().map_or(0, |long| long.bytes)
+        self.pieces.as_ref().map_or(0, |pieces| pieces.bytes)
+            + self.long_replies.as_ref().map_or(0, |long| long.bytes)
     }
 
     /// Returns the number of buffered pieces.
@@ -111,7 +112,8 @@ impl WaitingReplies {
 
     /// Returns the copies of all long replies, for a connection that has closed.
     pub(super) fn into_copies(self) -> impl Iterator<Item = Box<dyn Object>> {
-        let LongReplies { unfinished, unused_copies, .. } = self.long_replies.map(|long| *long).unwrap_or_default();
+        let LongReplies { unfinished, unused_copies, .. } =
+            self.long_replies.map(|long| *long).unwrap_or_default();
         unfinished.into_iter().map(|marked| marked.continuation.into_value()).chain(unused_copies)
     }
 }

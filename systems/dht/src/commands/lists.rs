@@ -2,10 +2,10 @@
 
 use crate::commands::args::Args;
 use crate::commands::long_replies::continue_later;
-use crate::protocol::continuation::Output;
 use crate::commands::row::*;
 use crate::keyspace::Keyspace;
 use crate::keyspace::lists::ListEditor;
+use crate::protocol::continuation::Output;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::list::End::{self, Back, Front};
@@ -150,7 +150,8 @@ fn lrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     let mut left = range(first, last, list.len());
     reply.array(left.len());
     let mut step = move |list: ListRef<'_>, output: &mut Output<'_>| {
-        left.start += output.fill(list.iter_from(left.start).take(left.len()), |element, into| into.bulk(element));
+        left.start +=
+            output.fill(list.iter_from(left.start).take(left.len()), |element, into| into.bulk(element));
         left.is_empty()
     };
     if !step(list, &mut reply.first_step()) {

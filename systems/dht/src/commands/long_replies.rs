@@ -19,7 +19,8 @@ pub(super) fn continue_later<C: Collection>(
     reply: &mut Reply<'_>,
     mut step: impl FnMut(&C, &mut Output<'_>) -> bool + Clone + Portable,
 ) {
-    let value = keyspace.peek(key).and_then(|entry| entry.object()).expect("a long reply comes from an object");
+    let value =
+        keyspace.peek(key).and_then(|entry| entry.object()).expect("a long reply comes from an object");
     let step = move |value: &dyn Object, output: &mut Output<'_>| step(downcast(value), output);
     reply.continue_with(value.duplicate(), Box::new(step));
 }

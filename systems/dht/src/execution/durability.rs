@@ -115,9 +115,7 @@ fn fail_writes(held: &Buffer, error: StorageError) -> Buffer {
         let header = entry.header;
         match (header.kind, header.is_write) {
             (Kind::Unblock, _) | (_, false) => {
-                replies::write(header, &mut failed, |into| {
-                    held.copy(entry.start, entry.end, into)
-                });
+                replies::write(header, &mut failed, |into| held.copy(entry.start, entry.end, into));
             }
             (Kind::Reply | Kind::BeginExec, true) => {
                 let _ = replies::write(header, &mut failed, |into| {

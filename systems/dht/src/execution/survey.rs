@@ -41,7 +41,8 @@ impl Engine {
 
     pub(crate) fn on_survey_timer(&mut self, cx: &mut impl DhtContext) {
         let Some(survey) = &mut self.surveys.running else { return };
-        let is_scanned = self.store.as_ref().is_some_and(|store| survey.scan_some(&store.databases, self.now));
+        let is_scanned =
+            self.store.as_ref().is_some_and(|store| survey.scan_some(&store.databases, self.now));
         match DURATION_MIN_MS.saturating_sub(survey.duration_ms(self.now)) {
             _ if !is_scanned => cx.set_timer(Timer::Survey.id(), STEP_INTERVAL),
             0 => self.surveys.last = self.surveys.running.take().map(|survey| survey.finish(self.now)),

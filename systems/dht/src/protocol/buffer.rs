@@ -71,9 +71,10 @@ impl Buffer {
     /// Returns copies of the continuations between two marks. Whoever passes the [`pieces`](Self::pieces) to a client needs them.
     #[inline]
     pub(crate) fn continuations(&self, from: Mark, to: Mark) -> impl Iterator<Item = Marked> {
-        self.continuations_between(from, to)
-            .iter()
-            .map(|(index, continuation)| Marked { marker: self.blob(*index).clone(), continuation: continuation.duplicate() })
+        self.continuations_between(from, to).iter().map(|(index, continuation)| Marked {
+            marker: self.blob(*index).clone(),
+            continuation: continuation.duplicate(),
+        })
     }
 
     #[inline]
@@ -81,7 +82,8 @@ impl Buffer {
         if self.continuations.is_empty() {
             return &[];
         }
-        let [start, end] = [from, to].map(|mark| self.continuations.partition_point(|(index, _)| *index < mark.blobs));
+        let [start, end] =
+            [from, to].map(|mark| self.continuations.partition_point(|(index, _)| *index < mark.blobs));
         &self.continuations[start..end]
     }
 

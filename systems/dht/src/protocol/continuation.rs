@@ -41,7 +41,11 @@ impl<'a> Output<'a> {
 
     /// Writes elements until they end or the step is full. Returns how many it has written.
     #[inline]
-    pub(crate) fn fill<T>(&mut self, elements: impl Iterator<Item = T>, mut write: impl FnMut(T, &mut Writer<'_>)) -> usize {
+    pub(crate) fn fill<T>(
+        &mut self,
+        elements: impl Iterator<Item = T>,
+        mut write: impl FnMut(T, &mut Writer<'_>),
+    ) -> usize {
         let mut count = 0;
         for element in elements {
             write(element, &mut self.resp());

@@ -9,12 +9,12 @@ use crate::protocol::reply::{Reply, ReplyTo};
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::{self, ServerInfo, SnapshotInfo};
 use crate::stats::key_survey::KeyReport;
-use crate::stats::metrics_server;
-use web::RequestId;
 use crate::stats::latency::{self, LatencySeries};
+use crate::stats::metrics_server;
 use crate::stats::slowlog::{self, SlowEvent};
 use machine::id::Key;
 use machine::{CoreId, Instant, Ticket};
+use web::RequestId;
 
 /// A query that waits for results.
 #[derive(Debug)]
@@ -65,7 +65,9 @@ impl Results {
             QueryResult::Stats(stats) => self.cores.push(*stats),
             QueryResult::Slowlog(events) => self.slowlog.extend(events),
             QueryResult::Latency(series) => latency::merge(&mut self.latency, series),
-            QueryResult::KeySurvey(Some(report)) => self.keys.iter_mut().for_each(|keys| keys.merge(report.clone())),
+            QueryResult::KeySurvey(Some(report)) => {
+                self.keys.iter_mut().for_each(|keys| keys.merge(report.clone()))
+            }
             QueryResult::KeySurvey(None) => self.keys = None,
             QueryResult::Runtime(runtime) => self.server.runtime = Some(*runtime),
         }
@@ -145,8 +147,13 @@ impl Dht {
         let query = Query::KeySurvey;
         let results = Results::new(query.clone(), self.server_info(false, cx.now()));
         let missing = usize::from(self.shard.cores);
-        let id = self.queries.insert(PendingQuery { asker: Asker::StatusPage(request), missing, results }).to_bits();
-        self.shard.other_cores().for_each(|core| cx.send_to_core(core, Message::Query { id, query: query.clone() }));
+        let id = self
+            .queries
+            .insert(PendingQuery { asker: Asker::StatusPage(request), missing, results })
+            .to_bits();
+        self.shard
+            .other_cores()
+            .for_each(|core| cx.send_to_core(core, Message::Query { id, query: query.clone() }));
         let own = self.answer(&query, cx);
         self.on_query_result(id, own, cx);
     }

@@ -73,7 +73,13 @@ impl KeyReport {
         *sum = (sum.0 + 1, sum.1 + bytes);
         if self.largest.get(LISTED_MAX - 1).is_none_or(|last| last.bytes < bytes) {
             let length = ValueRef::of(entry).len() as u64;
-            self.largest.push(LargeKey { database, name: shortened(entry.key), tag: entry.tag(), length, bytes });
+            self.largest.push(LargeKey {
+                database,
+                name: shortened(entry.key),
+                tag: entry.tag(),
+                length,
+                bytes,
+            });
             self.keep_top();
         }
     }
@@ -100,7 +106,16 @@ pub(crate) struct KeySurvey {
 impl KeySurvey {
     pub(crate) fn new(now: WallTime, random: Rng) -> Self {
         let slot = Some(Slot::default());
-        Self { report: KeyReport::default(), began_at: now, database: 0, slot, within_slot: 0, sample: Vec::new(), uses: 0, random }
+        Self {
+            report: KeyReport::default(),
+            began_at: now,
+            database: 0,
+            slot,
+            within_slot: 0,
+            sample: Vec::new(),
+            uses: 0,
+            random,
+        }
     }
 
     /// Offers the use of a key to the sample.
@@ -145,7 +160,9 @@ impl KeySurvey {
         let occurrences_min = if self.uses > SAMPLE_MAX as u64 { OCCURRENCES_MIN } else { 1 };
         let divisor = self.sample.len() as u64 * self.duration_ms(now).max(1);
         self.sample.sort_unstable();
-        for equal in self.sample.chunk_by(|one, other| one == other).filter(|equal| equal.len() >= occurrences_min) {
+        for equal in
+            self.sample.chunk_by(|one, other| one == other).filter(|equal| equal.len() >= occurrences_min)
+        {
             let (database, name) = equal[0].clone();
             let uses_per_second = (equal.len() as u64 * self.uses * 1000).div_ceil(divisor);
             self.report.hottest.push(HotKey { database, name, uses_per_second });

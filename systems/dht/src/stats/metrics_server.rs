@@ -1,13 +1,13 @@
 //! The HTTP server for operators, which serves the status page, `/metrics` and `/healthz` on a separate port. Any core
 //! can respond, and it collects the metrics of all cores on demand.
 
-use crate::stats::runtime_stats::RuntimeStats;
 use crate::stats::key_survey::KeyReport;
+use crate::stats::runtime_stats::RuntimeStats;
 use crate::values::Type;
-use serde_json::json;
 use core::fmt::Write as _;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
+use serde_json::json;
 use web::{Asset, HttpConfig, HttpServer, Route};
 
 const ASSETS: &[Asset] = &[
@@ -51,9 +51,13 @@ pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
 pub(crate) fn keys_as_json(report: Option<KeyReport>, shows_names: bool) -> serde_json::Value {
     let Some(KeyReport { by_type, largest, hottest }) = report else { return json!(null) };
     let name = |name: &[u8]| {
-        shows_names.then(|| str::from_utf8(name).map_or_else(|_| name.escape_ascii().to_string(), str::to_owned))
+        shows_names
+            .then(|| str::from_utf8(name).map_or_else(|_| name.escape_ascii().to_string(), str::to_owned))
     };
-    let types = Type::ALL.iter().zip(by_type).map(|(kind, (keys, bytes))| json!({ "type": kind.name(), "keys": keys, "bytes": bytes }));
+    let types = Type::ALL
+        .iter()
+        .zip(by_type)
+        .map(|(kind, (keys, bytes))| json!({ "type": kind.name(), "keys": keys, "bytes": bytes }));
     let largest = largest.iter().map(|key| {
         let kind = Type::ALL[usize::from(key.tag)].name();
         json!({ "name": name(&key.name), "database": key.database, "type": kind, "length": key.length, "bytes": key.bytes })
