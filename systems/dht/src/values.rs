@@ -6,8 +6,10 @@
 mod block_size;
 pub(crate) mod element;
 mod field;
+mod field_segment;
 mod field_table;
 pub(crate) mod hash;
+mod hash_ranges;
 pub(crate) mod list;
 pub(crate) mod long_double;
 pub(crate) mod set;

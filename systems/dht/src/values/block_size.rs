@@ -18,3 +18,8 @@ impl BlockSize {
         }
     }
 }
+
+/// Rounds a number of bytes up to the size of the block that the allocator would use. There are four sizes per power of two.
+pub(super) fn size_class(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
+}

@@ -1,4 +1,4 @@
-//! The encoding of one field of a hash, which packed and large hashes share.
+//! The encoding of one field of a hash.
 //!
 //! ```text
 //! varint    twice the length of the name, plus 1 if the field has an expiry
@@ -6,8 +6,12 @@
 //! 8 bytes   the expiry, if there is one
 //! name, value
 //! ```
+//!
+//! A large hash knows the length of each field, so it stores a *record*, which omits the length of the value.
 
 use crate::values::varint;
+
+const VALID: &str = "a stored field is valid";
 
 /// A field of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +25,7 @@ pub(crate) struct Field<'a> {
 impl<'a> Field<'a> {
     pub(super) fn encode(&self, into: &mut Vec<u8>) {
         into.reserve(self.name.len() + self.value.len() + 16);
-        varint::write((self.name.len() as u64) << 1 | u64::from(self.expiry.is_some()), into);
+        varint::write(self.head(), into);
         varint::write(self.value.len() as u64, into);
         if let Some(expiry) = self.expiry {
             into.extend_from_slice(&expiry.to_le_bytes());
@@ -33,26 +37,61 @@ impl<'a> Field<'a> {
     /// Returns the field at the front of `bytes`, and the rest.
     #[inline]
     pub(super) fn decode(bytes: &'a [u8]) -> (Self, &'a [u8]) {
-        const VALID: &str = "a stored field is valid";
         let (head, first) = varint::read(bytes).expect(VALID);
         let (value_length, second) = varint::read(&bytes[first..]).expect(VALID);
-        let mut rest = &bytes[first + second..];
+        let Self { name, value: rest, expiry } = Self::after_lengths(head, &bytes[first + second..]);
+        let (value, rest) = rest.split_at(value_length as usize);
+        (Self { name, value, expiry }, rest)
+    }
+
+    #[inline]
+    pub(super) fn from_record(record: &'a [u8]) -> Self {
+        let (head, length) = varint::read(record).expect(VALID);
+        Self::after_lengths(head, &record[length..])
+    }
+
+    /// Decodes the expiry and the name. The value is everything after them.
+    #[inline]
+    fn after_lengths(head: u64, mut rest: &'a [u8]) -> Self {
         let expiry = (head & 1 == 1).then(|| {
             let (expiry, after) = rest.split_first_chunk().expect(VALID);
             rest = after;
             u64::from_le_bytes(*expiry)
         });
-        let (name, rest) = rest.split_at((head >> 1) as usize);
-        let (value, rest) = rest.split_at(value_length as usize);
-        (Self { name, value, expiry }, rest)
+        let (name, value) = rest.split_at((head >> 1) as usize);
+        Self { name, value, expiry }
     }
 
-    /// Replaces the expiry in the encoding of one field. Returns false if the field has none.
-    pub(super) fn overwrite_expiry(bytes: &mut [u8], expiry: u64) -> bool {
-        let (Field { name, value, expiry: Some(_) }, _) = Field::decode(bytes) else { return false };
-        let end = bytes.len() - name.len() - value.len();
-        bytes[end - 8..end].copy_from_slice(&expiry.to_le_bytes());
-        true
+    #[inline]
+    fn head(&self) -> u64 {
+        (self.name.len() as u64) << 1 | u64::from(self.expiry.is_some())
+    }
+
+    #[inline]
+    pub(super) fn record_length(&self) -> usize {
+        varint::encode(self.head()).1 + self.expiry.map_or(0, |_| 8) + self.name.len() + self.value.len()
+    }
+
+    /// Fills `record`, which has [`record_length`](Self::record_length) bytes.
+    #[inline]
+    pub(super) fn write_record(&self, record: &mut [u8]) {
+        let (rest, value) = record.split_at_mut(record.len() - self.value.len());
+        let (rest, name) = rest.split_at_mut(rest.len() - self.name.len());
+        value.copy_from_slice(self.value);
+        name.copy_from_slice(self.name);
+        match (varint::encode(self.head()), self.expiry) {
+            ((head, 1), None) => rest[0] = head[0],
+            ((head, length), expiry) => {
+                rest[..length].copy_from_slice(&head[..length]);
+                expiry.inspect(|expiry| rest[length..].copy_from_slice(&expiry.to_le_bytes()));
+            }
+        }
+    }
+
+    /// Replaces the expiry in a record that has one.
+    pub(super) fn overwrite_expiry(record: &mut [u8], expiry: u64) {
+        let (_, start) = varint::read(&*record).expect(VALID);
+        record[start..start + 8].copy_from_slice(&expiry.to_le_bytes());
     }
 
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {

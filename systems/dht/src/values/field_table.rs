@@ -1,391 +1,432 @@
-//! The fields of a large hash, sorted by a keyed hash of their names and divided into copy-on-write segments.
+//! The fields of a large hash, or the members of a large set, divided by a keyed hash of their names into copy-on-write [`Segment`]s.
 //!
-//! The table grows by splitting one segment, so it never rehashes. A field never changes its position in the order, so a hash value is a
-//! valid HSCAN cursor whatever happens between calls. The cursor also contains a fingerprint of the hash seed. If RENAME or a restart has
-//! replaced the table with one in another order, the fingerprint differs and the scan starts again.
+//! Each segment covers a range of hashes. The table grows by splitting one segment at its median, so it never rehashes as a whole, and
+//! it stays balanced even if fields are added or removed in the order of a scan. The directory has two levels, a root and copy-on-write
+//! pages. With 10 million short fields, the first write after a copy duplicates about 1,300 entries of the root, one page and one segment.
+//!
+//! A scan proceeds in the order of hashes, so a hash is a valid cursor whatever happens between calls. The cursor also contains a
+//! fingerprint of the hash seed. If RENAME or a restart has replaced the table with one in another order, the fingerprint differs and
+//! the scan starts again.
 
 use crate::values::block_size::BlockSize;
 use crate::values::field::Field;
+use crate::values::field_segment::{ARC_HEADER, FIELDS_MAX, Record, Segment};
+use crate::values::hash_ranges::{HashRanges, NEVER};
 use ahash::RandomState;
 use machine::Rng;
 use prefetch_index::prefetch_index;
+use smallvec::SmallVec;
 use state::table::Relocator;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A segment with more fields is split.
-const SEGMENT_MAX: usize = 128;
-/// Two neighbouring segments are merged if together they have at most this many fields, which keeps random draws fast.
-const MERGE_MAX: usize = SEGMENT_MAX / 2;
-/// The bytes that a field costs besides its encoding: reference counts, allocator rounding, and its share of a segment.
-const FIELD_OVERHEAD: usize = 16 + 8 + 32;
-const NEVER: u64 = u64::MAX;
+/// A page with this many segments is split. Neighbouring pages are merged if together they have at most half as many.
+const PAGE_MAX: usize = 256;
 /// With this many bits of fingerprint, a JavaScript number can still represent a cursor exactly.
 const FINGERPRINT_BITS: u32 = 20;
+/// The allocations that one call of [`FieldTable::free_some`] frees.
+const FREE_BLOCKS: usize = 1024;
+
+type Page = HashRanges<Segment>;
+type Root = HashRanges<Arc<Page>>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct FieldTable {
     hasher: RandomState,
-    /// The least hash that belongs to each segment. The first is 0.
-    starts: Vec<u32>,
-    segments: Vec<Arc<Segment>>,
-    /// For each segment, a time before which none of its fields expires.
-    expiries: Vec<u64>,
-    /// The same times, except `NEVER`, each with the start of its segment.
-    due: BTreeSet<(u64, u32)>,
-    len: usize,
-    bytes: usize,
+    root: Root,
+    /// The earliest due time in the root.
+    due: u64,
+    totals: Totals,
     block: BlockSize,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Segment {
-    hashes: Vec<u32>,
-    fields: Vec<Arc<[u8]>>,
+/// Sums over all segments.
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    len: usize,
+    bytes: usize,
+    blocks: usize,
 }
 
-/// The place of a name in the order of hashes.
+impl Totals {
+    #[inline]
+    fn add(&mut self, segment: &Segment) {
+        self.len += segment.len();
+        self.bytes += Page::ENTRY_BYTES + segment.bytes();
+        self.blocks += segment.blocks();
+    }
+
+    #[inline]
+    fn subtract(&mut self, segment: &Segment) {
+        self.len -= segment.len();
+        self.bytes -= Page::ENTRY_BYTES + segment.bytes();
+        self.blocks -= segment.blocks();
+    }
+}
+
+/// The index of a page in the root, and of a segment in that page.
 #[derive(Clone, Copy, Debug)]
 struct Position {
-    hash: u32,
+    page: usize,
     segment: usize,
-    /// How far into the segment's range the hash lies, from 0 to 1.
-    fraction: f32,
-}
-
-#[inline]
-fn decode(bytes: &Arc<[u8]>) -> Field<'_> {
-    Field::decode(bytes).0
 }
 
 /// A look-up whose memory is being prefetched. Each step reads only what the one before has fetched.
 #[derive(Debug)]
 pub(crate) struct FieldSearch<'a> {
     segment: &'a Segment,
-    position: Position,
+    tag: u8,
 }
 
 impl FieldSearch<'_> {
     /// Does the remaining steps, each for all searches before the next, so that their cache misses overlap.
     #[inline]
     pub(crate) fn prefetch_all(searches: &[Self]) {
-        searches.iter().for_each(Self::prefetch_index);
-        searches.iter().for_each(Self::prefetch_field);
-    }
-
-    #[inline]
-    pub(crate) fn prefetch_index(&self) {
-        // The estimate is off by a few places, which may be in the next cache line.
-        let estimate = self.segment.estimate(self.position);
-        for index in [estimate.saturating_sub(4), estimate + 4] {
-            prefetch_index(&self.segment.hashes, index);
-        }
-        for index in [estimate.saturating_sub(4), estimate, estimate + 4] {
-            prefetch_index(&self.segment.fields, index);
-        }
-    }
-
-    #[inline]
-    pub(crate) fn prefetch_field(&self) {
-        if let Some(field) = self.segment.fields.get(self.segment.lower_bound(self.position)) {
-            prefetch_index(field, 0);
-            prefetch_index(field, field.len().min(64) - 1);
-        }
-    }
-}
-
-impl Segment {
-    /// Hashes are uniform, so an estimate is usually in the right cache line. A binary search would wait for several.
-    #[inline]
-    fn estimate(&self, position: Position) -> usize {
-        (position.fraction * self.hashes.len() as f32) as usize
-    }
-
-    /// Returns the index of the first hash that is not less than `position.hash`.
-    #[inline]
-    fn lower_bound(&self, position: Position) -> usize {
-        let mut index = self.estimate(position);
-        while index > 0 && self.hashes[index - 1] >= position.hash {
-            index -= 1;
-        }
-        while self.hashes.get(index).is_some_and(|other| *other < position.hash) {
-            index += 1;
-        }
-        index
-    }
-
-    /// Returns the index of a field, or else the index at which it would be inserted.
-    #[inline]
-    fn find(&self, position: Position, name: &[u8]) -> Result<usize, usize> {
-        let mut index = self.lower_bound(position);
-        while self.hashes.get(index) == Some(&position.hash) {
-            if decode(&self.fields[index]).name == name {
-                return Ok(index);
-            }
-            index += 1;
-        }
-        Err(index)
+        searches.iter().for_each(|search| search.segment.prefetch_index());
+        searches.iter().for_each(|search| search.segment.prefetch_record(search.tag));
     }
 }
 
 impl FieldTable {
     /// Clients choose the names, so `seed` must be unknown to them.
     pub(super) fn new(seed: u64) -> Self {
+        let segment = Segment::default();
+        let mut totals = Totals::default();
+        totals.add(&segment);
         Self {
             hasher: RandomState::with_seeds(seed, seed.rotate_left(17), !seed, seed.rotate_left(43)),
-            starts: vec![0],
-            segments: vec![Arc::default()],
-            expiries: vec![NEVER],
-            due: BTreeSet::new(),
-            len: 0,
-            bytes: 0,
+            root: Root::new(Arc::new(Page::new(segment))),
+            due: NEVER,
+            totals,
             block: BlockSize::default(),
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.totals.len
     }
 
+    /// The heap memory of the table, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.totals.bytes + self.root.len() * (Root::ENTRY_BYTES + ARC_HEADER + size_of::<Page>())
     }
 
     #[inline]
     pub(super) fn next_expiry(&self) -> Option<u64> {
-        self.due.first().map(|(expiry, _)| *expiry)
-    }
-
-    fn set_due(&mut self, number: usize, expiry: u64) {
-        let start = self.starts[number];
-        self.due.remove(&(core::mem::replace(&mut self.expiries[number], expiry), start));
-        if expiry != NEVER {
-            self.due.insert((expiry, start));
-        }
-    }
-
-    #[inline]
-    fn note_expiry(&mut self, number: usize, expiry: Option<u64>) {
-        if let Some(expiry) = expiry.filter(|expiry| *expiry < self.expiries[number]) {
-            self.set_due(number, expiry);
-        }
-    }
-
-    #[inline]
-    fn locate(&self, name: &[u8]) -> Position {
-        let hash = (self.hasher.hash_one(name) >> 32) as u32;
-        let segment = self.segment_of(hash);
-        let start = self.starts[segment];
-        let last = self.starts.get(segment + 1).map_or(u32::MAX, |next| next - 1);
-        Position { hash, segment, fraction: (hash - start) as f32 / (last - start).max(1) as f32 }
-    }
-
-    #[inline]
-    fn segment_of(&self, hash: u32) -> usize {
-        self.starts.partition_point(|start| *start <= hash) - 1
+        (self.due != NEVER).then_some(self.due)
     }
 
     #[inline]
     pub(super) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
-        let position @ Position { segment: number, .. } = self.locate(name);
-        let segment = &self.segments[number];
-        segment.find(position, name).ok().map(|index| decode(&segment.fields[index]))
+        let (position, tag) = self.locate(name);
+        self.segment(position).find(tag, name).map(|(_, field)| field)
     }
 
     /// Begins to prefetch the memory that a look-up of this name will read.
     #[inline]
     pub(crate) fn prefetch_segment(&self, name: &[u8]) -> FieldSearch<'_> {
-        let position = self.locate(name);
-        let segment = &*self.segments[position.segment];
-        prefetch_index(core::slice::from_ref(&segment.hashes), 0);
-        prefetch_index(core::slice::from_ref(&segment.fields), 0);
-        FieldSearch { segment, position }
+        let (position, tag) = self.locate(name);
+        let segment = self.segment(position);
+        prefetch_index(core::slice::from_ref(segment), 0);
+        FieldSearch { segment, tag }
     }
 
     /// Returns whether the field is new.
     pub(super) fn set(&mut self, field: Field<'_>) -> bool {
-        let position @ Position { segment: number, .. } = self.locate(field.name);
-        self.note_expiry(number, field.expiry);
-        let segment = Arc::make_mut(&mut self.segments[number]);
-        let found = segment.find(position, field.name);
-        if let Ok(index) = found
-            && overwrite(&mut segment.fields[index], field)
-        {
-            return false;
-        }
-        let mut encoded = Vec::new();
-        field.encode(&mut encoded);
-        self.bytes += encoded.len();
-        match found {
-            Ok(index) => self.bytes -= core::mem::replace(&mut segment.fields[index], encoded.into()).len(),
-            Err(index) => {
-                segment.hashes.insert(index, position.hash);
-                segment.fields.insert(index, encoded.into());
-                self.len += 1;
-                self.bytes += FIELD_OVERHEAD;
-                if segment.hashes.len() >= SEGMENT_MAX {
-                    self.split(number);
+        let (position, tag) = self.locate(field.name);
+        let old = match self.segment(position).find(tag, field.name) {
+            Some((_, old)) if old.expiry == field.expiry && old.value == field.value => return false,
+            old => old.map(|(slot, old)| (slot, old.record_length())),
+        };
+        self.note_expiry(position, field.expiry);
+        let is_full = self.edit(position, |segment| {
+            if let Some((slot, length)) = old {
+                if length == field.record_length()
+                    && let Some(record) = segment.record_mut(slot)
+                {
+                    field.write_record(record);
+                    return false;
                 }
+                segment.remove(slot);
             }
+            segment.push(tag, field);
+            if old.is_some() {
+                segment.shrink();
+            }
+            segment.is_full()
+        });
+        if is_full {
+            self.split(position);
         }
-        self.block.update(self.bytes, self.len);
-        found.is_err()
+        old.is_none()
     }
 
     /// Changes the expiry of a field without copying its value. Returns false, and changes nothing, if that is not possible.
     pub(super) fn overwrite_expiry(&mut self, name: &[u8], expiry: Option<u64>) -> bool {
-        let position @ Position { segment: number, .. } = self.locate(name);
-        let segment = Arc::make_mut(&mut self.segments[number]);
-        let Ok(index) = segment.find(position, name) else { return false };
-        let stored = &mut segment.fields[index];
-        let is_done = decode(stored).expiry == expiry
-            || expiry
-                .zip(Arc::get_mut(stored))
-                .is_some_and(|(expiry, bytes)| Field::overwrite_expiry(bytes, expiry));
+        let (position, tag) = self.locate(name);
+        let Some((slot, old)) = self.segment(position).find(tag, name) else { return false };
+        let (Some(_), Some(new)) = (old.expiry, expiry) else { return old.expiry == expiry };
+        let overwrite = |record| Field::overwrite_expiry(record, new);
+        let is_done = Arc::make_mut(&mut self.root.items[position.page]).items[position.segment]
+            .record_mut(slot)
+            .map(overwrite)
+            .is_some();
         if is_done {
-            self.note_expiry(number, expiry);
+            self.note_expiry(position, expiry);
         }
         is_done
     }
 
     /// Returns whether the field existed.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
-        let position @ Position { segment: number, .. } = self.locate(name);
-        let Ok(index) = self.segments[number].find(position, name) else { return false };
-        self.remove_at(number, index);
-        self.merge_with_neighbours(number);
+        let (position, tag) = self.locate(name);
+        let Some((slot, _)) = self.segment(position).find(tag, name) else { return false };
+        self.edit(position, |segment| {
+            segment.remove(slot);
+            segment.shrink();
+        });
+        self.merge_around(position);
         true
     }
 
     /// Removes the expired fields of at most `segments_max` segments, and passes their names to `gone`.
     pub(super) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
         for _ in 0..segments_max {
-            let Some(&(_, start)) = self.due.first().filter(|(due, _)| *due <= now_ms) else { return };
-            let number = self.segment_of(start);
-            let mut next_expiry = NEVER;
-            for index in (0..self.segments[number].fields.len()).rev() {
-                let field = decode(&self.segments[number].fields[index]);
-                if field.is_expired(now_ms) {
-                    gone(field.name);
-                    self.remove_at(number, index);
-                } else {
-                    next_expiry = next_expiry.min(field.expiry.unwrap_or(NEVER));
-                }
-            }
-            self.set_due(number, next_expiry);
-            self.merge_with_neighbours(number);
+            let Some(page) = self.root.first_due(now_ms) else { return };
+            let segment = self.root.items[page].first_due(now_ms).expect("a page is due when a segment is");
+            let position = Position { page, segment };
+            let due = self.edit(position, |segment| {
+                let fields = segment.records().map(Record::field);
+                fields.filter(|field| field.is_expired(now_ms)).for_each(|field| gone(field.name));
+                *segment =
+                    Segment::gather(segment.records().filter(|record| !record.field().is_expired(now_ms)));
+                segment.records().filter_map(|record| record.field().expiry).min()
+            });
+            self.page_mut(page).dues[segment] = due.unwrap_or(NEVER);
+            self.root.dues[page] = self.root.items[page].due();
+            self.due = self.root.due();
+            self.merge_around(position);
         }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
-        self.segments.iter().flat_map(|segment| &segment.fields).map(decode)
+        self.root.items.iter().flat_map(|page| &page.items).flat_map(Segment::records).map(Record::field)
     }
 
     /// Visits about `count` fields from `cursor` on. Returns the next cursor, or 0 at the end.
     pub(super) fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(Field<'a>)) -> u64 {
         let fingerprint = self.hasher.hash_one(0_u8) >> (u64::BITS - FINGERPRINT_BITS);
-        let cursor = if cursor >> u32::BITS == fingerprint { cursor as u32 } else { 0 };
-        let fields = self.segments[self.segment_of(cursor)..].iter();
-        let fields = fields.flat_map(|segment| segment.hashes.iter().zip(&segment.fields));
-        let mut previous = 0;
-        for (visited, (hash, field)) in fields.skip_while(|(hash, _)| **hash < cursor).enumerate() {
-            if visited >= count.max(1) && *hash != previous {
-                return fingerprint << u32::BITS | u64::from(*hash);
+        let cursor_at = |hash: u32| fingerprint << u32::BITS | u64::from(hash);
+        let from = if cursor >> u32::BITS == fingerprint { cursor as u32 } else { 0 };
+        let segments = self.root.items[self.root.index_of(from)..].iter().flat_map(|page| {
+            let first = page.index_of(from);
+            page.starts[first..].iter().zip(&page.items[first..])
+        });
+        let mut left = count.max(1);
+        for (start, segment) in segments {
+            if left == 0 {
+                return cursor_at(*start);
             }
-            visit(decode(field));
-            previous = *hash;
+            if *start >= from && segment.len() <= left {
+                segment.records().map(Record::field).for_each(&mut visit);
+                left -= segment.len();
+                continue;
+            }
+            let mut previous = None;
+            for (hash, record) in self.sorted(segment, from) {
+                if left == 0 && previous != Some(hash) {
+                    return cursor_at(hash);
+                }
+                visit(record.field());
+                left = left.saturating_sub(1);
+                previous = Some(hash);
+            }
         }
         0
     }
 
+    /// Visits the next fields of a copy that has no other use, until `visit` returns false, and frees the pages that are done.
+    /// `cursor` is 0 in the first call. Returns whether all fields have been visited.
+    pub(super) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(Field<'_>) -> bool) -> bool {
+        while let Some(page) = self.root.items.last() {
+            while let Some(segment) = page.items.get((*cursor >> u32::BITS) as usize) {
+                for record in segment.records().skip(*cursor as u32 as usize) {
+                    *cursor += 1;
+                    if !visit(record.field()) {
+                        return false;
+                    }
+                }
+                *cursor = (*cursor | u64::from(u32::MAX)) + 1;
+            }
+            self.root.items.pop();
+            *cursor = 0;
+        }
+        true
+    }
+
     /// Returns a uniformly random field. The table must not be empty.
     pub(super) fn random(&self, random: &mut Rng) -> Field<'_> {
-        assert!(self.len > 0, "an empty hash is not stored");
+        assert!(self.len() > 0, "an empty collection is not stored");
+        // Every place that a field could have is equally likely, and a draw that finds its place empty is repeated.
+        let pages = &self.root.items;
+        let segments_max = if let [only] = &pages[..] { only.len() } else { PAGE_MAX };
+        let mut below = |bound: usize| random.below(bound as u64) as usize;
         loop {
-            let segment = &self.segments[random.below(self.segments.len() as u64) as usize];
-            let places = if self.segments.len() == 1 { self.len } else { SEGMENT_MAX };
-            if let Some(field) = segment.fields.get(random.below(places as u64) as usize) {
-                return decode(field);
+            let segment = pages[below(pages.len())].items.get(below(segments_max));
+            let index = below(FIELDS_MAX.min(self.len()));
+            if let Some(segment) = segment.filter(|segment| index < segment.len()) {
+                return segment.records().nth(index).expect("the index is in range").field();
             }
         }
     }
 
     /// Frees some segments of a table that is no longer used. Returns whether more are left.
     pub(super) fn free_some(&mut self) -> bool {
-        self.segments.truncate(self.segments.len().saturating_sub(8));
-        !self.segments.is_empty()
+        let mut freed = 0;
+        while freed < FREE_BLOCKS {
+            let Some(page) = self.root.items.last_mut() else { return false };
+            match Arc::get_mut(page).and_then(|page| page.items.pop()) {
+                Some(segment) => freed += segment.blocks(),
+                None => {
+                    self.root.items.pop();
+                    freed += 1;
+                }
+            }
+        }
+        true
     }
 
     pub(super) fn block_bytes(&self) -> usize {
         self.block.get()
     }
 
-    /// Relocates the segments from the number `from` on, except those that a copy shares.
+    /// Relocates the segments from the hash `from` on, except those that a copy shares. Returns the hash at which to continue.
     pub(super) fn relocate(&mut self, from: usize, relocator: &mut Relocator) -> Option<usize> {
-        for (number, segment) in self.segments.iter_mut().enumerate().skip(from) {
-            if let Some(segment) = Arc::get_mut(segment) {
-                relocator.vec(&mut segment.hashes);
-                relocator.vec(&mut segment.fields);
-                segment.fields.iter_mut().for_each(|field| relocator.counted(field));
+        let from = u32::try_from(from).ok()?;
+        let first_page = self.root.index_of(from);
+        for page in self.root.items[first_page..].iter_mut().filter_map(Arc::get_mut) {
+            let first = page.index_of(from);
+            if first == 0 {
+                page.relocate(relocator);
             }
-            if relocator.is_exhausted() {
-                return Some(number + 1);
+            for (start, segment) in page.starts.iter().zip(&mut page.items).skip(first) {
+                if *start > from && relocator.is_exhausted() {
+                    return Some(*start as usize);
+                }
+                segment.relocate(relocator);
             }
         }
         None
     }
 
-    fn remove_at(&mut self, number: usize, index: usize) {
-        let segment = Arc::make_mut(&mut self.segments[number]);
-        segment.hashes.remove(index);
-        self.bytes -= segment.fields.remove(index).len() + FIELD_OVERHEAD;
-        self.len -= 1;
+    /// Returns the hash of a name and its tag, which is not 0.
+    #[inline]
+    fn hash(&self, name: &[u8]) -> (u32, u8) {
+        let hash = self.hasher.hash_one(name);
+        ((hash >> u32::BITS) as u32, (hash as u8).max(1))
     }
 
-    fn split(&mut self, number: usize) {
-        let lower = Arc::make_mut(&mut self.segments[number]);
-        let start = lower.hashes[lower.hashes.len() / 2];
+    #[inline]
+    fn locate(&self, name: &[u8]) -> (Position, u8) {
+        let (hash, tag) = self.hash(name);
+        let page = self.root.index_of(hash);
+        (Position { page, segment: self.root.items[page].index_of(hash) }, tag)
+    }
+
+    #[inline]
+    fn segment(&self, position: Position) -> &Segment {
+        &self.root.items[position.page].items[position.segment]
+    }
+
+    #[inline]
+    fn page_mut(&mut self, page: usize) -> &mut Page {
+        Arc::make_mut(&mut self.root.items[page])
+    }
+
+    /// Changes a segment and keeps the totals up to date.
+    #[inline]
+    fn edit<R>(&mut self, position: Position, edit: impl FnOnce(&mut Segment) -> R) -> R {
+        let segment = &mut Arc::make_mut(&mut self.root.items[position.page]).items[position.segment];
+        self.totals.subtract(segment);
+        let result = edit(segment);
+        self.totals.add(segment);
+        self.block.update(self.totals.bytes, self.totals.blocks);
+        result
+    }
+
+    #[inline]
+    fn note_expiry(&mut self, Position { page, segment }: Position, expiry: Option<u64>) {
+        if let Some(expiry) = expiry.filter(|expiry| *expiry < self.root.items[page].dues[segment]) {
+            self.page_mut(page).dues[segment] = expiry;
+            self.root.dues[page] = self.root.dues[page].min(expiry);
+            self.due = self.due.min(expiry);
+        }
+    }
+
+    /// Returns the records of a segment whose hashes are at least `from`, in the order of their hashes.
+    fn sorted<'a>(&self, segment: &'a Segment, from: u32) -> SmallVec<[(u32, Record<'a>); FIELDS_MAX]> {
+        let hashed = segment.records().map(|record| (self.hash(record.field().name).0, record));
+        let mut records: SmallVec<_> = hashed.filter(|(hash, _)| *hash >= from).collect();
+        records.sort_unstable_by_key(|(hash, _): &(u32, Record<'_>)| *hash);
+        records
+    }
+
+    fn split(&mut self, position: Position) {
+        let records = self.sorted(self.segment(position), 0);
+        let start = records[records.len() / 2].0;
         // Equal hashes stay together.
-        let middle = lower.hashes.partition_point(|hash| *hash < start);
-        if middle == 0 {
+        let (lower, upper) = records.split_at(records.partition_point(|(hash, _)| *hash < start));
+        if lower.is_empty() {
             return;
         }
-        let upper =
-            Segment { hashes: lower.hashes.split_off(middle), fields: lower.fields.split_off(middle) };
-        self.starts.insert(number + 1, start);
-        self.segments.insert(number + 1, Arc::new(upper));
-        self.expiries.insert(number + 1, NEVER);
-        self.set_due(number + 1, self.expiries[number]);
-    }
-
-    fn merge_with_neighbours(&mut self, number: usize) {
-        self.merge_with_next(number);
-        self.merge_with_next(number.saturating_sub(1));
-    }
-
-    fn merge_with_next(&mut self, number: usize) {
-        let Some([first, second]) = self.segments.get(number..number + 2) else { return };
-        if first.hashes.len() + second.hashes.len() > MERGE_MAX {
-            return;
+        let [lower, upper] =
+            [lower, upper].map(|half| Segment::gather(half.iter().map(|(_, record)| *record)));
+        drop(records);
+        self.edit(position, |segment| *segment = lower);
+        self.totals.add(&upper);
+        let page = self.page_mut(position.page);
+        page.insert_after(position.segment, start, upper);
+        if page.len() >= PAGE_MAX {
+            let upper = page.split_off(PAGE_MAX / 2);
+            let dues = [page.due(), upper.due()];
+            self.root.insert_after(position.page, upper.starts[0], Arc::new(upper));
+            self.root.dues[position.page..][..2].copy_from_slice(&dues);
         }
-        let second = Arc::unwrap_or_clone(self.segments.remove(number + 1));
-        let first = Arc::make_mut(&mut self.segments[number]);
-        first.hashes.extend(second.hashes);
-        first.fields.extend(second.fields);
-        let start = self.starts.remove(number + 1);
-        let expiry = self.expiries.remove(number + 1);
-        self.due.remove(&(expiry, start));
-        self.note_expiry(number, Some(expiry));
+    }
+
+    /// Merges a segment that has shrunk, and then its page, with their neighbours. That keeps scans and random draws fast.
+    fn merge_around(&mut self, position: Position) {
+        let with_next = self.merge_segments(position);
+        let with_previous =
+            self.merge_segments(Position { segment: position.segment.saturating_sub(1), ..position });
+        if with_next || with_previous {
+            self.merge_pages(position.page);
+            self.merge_pages(position.page.saturating_sub(1));
+        }
+    }
+
+    /// Merges a segment with the next one of its page if both are small. Returns whether it did.
+    fn merge_segments(&mut self, position: Position) -> bool {
+        let pair = self.root.items[position.page].items[position.segment..].first_chunk();
+        if !pair.is_some_and(|[first, second]| first.can_merge(second)) {
+            return false;
+        }
+        let second = self.page_mut(position.page).remove_after(position.segment);
+        self.totals.subtract(&second);
+        self.edit(position, |first| *first = Segment::gather(first.records().chain(second.records())));
+        true
+    }
+
+    /// Merges a page with the next one if both are small.
+    fn merge_pages(&mut self, page: usize) {
+        let Some([first, second]) = self.root.items[page..].first_chunk() else { return };
+        if first.len() + second.len() <= PAGE_MAX / 2 {
+            let seam = Position { page, segment: first.len() - 1 };
+            let second = Arc::unwrap_or_clone(self.root.remove_after(page));
+            self.page_mut(page).append(second);
+            self.merge_segments(seam);
+        }
     }
 }
 
-/// Overwrites the value of a stored field in place if nothing else differs and no copy shares it. Returns whether it did.
-#[inline]
-fn overwrite(stored: &mut Arc<[u8]>, field: Field<'_>) -> bool {
-    let old = decode(stored);
-    if old.value.len() != field.value.len() || old.expiry != field.expiry {
-        return false;
-    }
-    let start = stored.len() - field.value.len();
-    Arc::get_mut(stored).map(|bytes| bytes[start..].copy_from_slice(field.value)).is_some()
-}
+#[cfg(test)]
+mod tests;

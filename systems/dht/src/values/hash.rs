@@ -182,6 +182,16 @@ impl Hash {
         true
     }
 
+    /// Visits the next fields of a snapshot's own copy, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
+    /// the first call. Returns whether all fields have been visited. A packed hash is visited in one call.
+    pub(crate) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(Field<'_>) -> bool) -> bool {
+        if let Self::Table(table) = self {
+            return Arc::make_mut(table).drain_some(cursor, visit);
+        }
+        self.as_ref().iter().for_each(|field| _ = visit(field));
+        true
+    }
+
     /// Removes expired fields, at most those of `segments_max` segments, and passes their names to `gone`.
     pub(crate) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
         if let Self::Table(table) = self {
@@ -311,7 +321,8 @@ mod tests {
                         assert_eq!(hash.remove(&name), model.remove(&name).is_some());
                         continue;
                     }
-                    let value = vec![random.below(256) as u8; [0, 3, 3, 130][random.below(4) as usize]];
+                    let value =
+                        vec![random.below(256) as u8; [0, 3, 3, 130, 245, 300][random.below(6) as usize]];
                     let expiry = (random.below(3) == 0).then(|| round + random.below(5));
                     if random.below(4) == 0 {
                         let stored = model.get_mut(&name).map(|(_, stored)| *stored = expiry);
@@ -331,7 +342,7 @@ mod tests {
                 assert_eq!(hash.as_ref().random(&mut random).is_some(), !model.is_empty());
             }
             model.keys().for_each(|name| assert!(hash.remove(name)));
-            assert!(hash.bytes() <= size_of::<Hash>() + size_of::<FieldTable>(), "seed {seed}");
+            assert!(hash.bytes() <= Hash::Table(Arc::new(FieldTable::new(0))).bytes(), "seed {seed}");
         }
     }
 }

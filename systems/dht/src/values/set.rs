@@ -259,6 +259,16 @@ impl Set {
         true
     }
 
+    /// Visits the next members of a snapshot's own copy, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
+    /// the first call. Returns whether all members have been visited. A packed set is visited in one call.
+    pub(crate) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(&[u8]) -> bool) -> bool {
+        if let Self::Table(table) = self {
+            return Arc::make_mut(table).drain_some(cursor, |field| visit(field.name));
+        }
+        self.as_ref().for_each(|member| _ = visit(member));
+        true
+    }
+
     /// Returns whether the member existed.
     pub(crate) fn remove(&mut self, member: Element<'_>) -> bool {
         let bytes = match self {
@@ -326,3 +336,6 @@ impl Object for Set {
         Arc::get_mut(table)?.relocate(from as usize, relocator).map(|next| next as u64)
     }
 }
+
+#[cfg(test)]
+mod tests;

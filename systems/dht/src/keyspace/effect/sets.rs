@@ -54,14 +54,8 @@ pub(super) fn write_all(value: SetRef<'_>, into: &mut Vec<u8>) {
 /// Writes the next effects of a snapshot's own copy of a large set, until `into` has about `length_max` bytes. `cursor` is 0 in the first
 /// call. Returns whether the value is complete.
 pub(crate) fn write_some(copy: &mut Set, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
-    /// The number of members between two checks of the length.
-    const STEP: usize = 32;
-    loop {
-        *cursor = copy
-            .as_ref()
-            .scan(*cursor, STEP, |member| member.with_bytes(|member| SetEffect::Add(member).write(into)));
-        if *cursor == 0 || into.len() >= length_max {
-            return *cursor == 0;
-        }
-    }
+    copy.drain_some(cursor, |member| {
+        SetEffect::Add(member).write(into);
+        into.len() < length_max
+    })
 }

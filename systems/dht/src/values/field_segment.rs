@@ -1,0 +1,342 @@
+//! A few dozen fields of a large collection, packed into one copy-on-write block.
+//!
+//! ```text
+//! a tag for each slot      eight bits of the name's hash, or 0 if the slot is free
+//! a length for each slot   the length of its record, or 0 if the record is too long for the block
+//! the records              in the order of their slots, which is the order of insertion
+//! ```
+//!
+//! A look-up compares eight tags at a time and adds up eight lengths at a time. It reads about two cache lines and then the record.
+
+use crate::values::block_size::size_class;
+use crate::values::field::Field;
+use core::ops::Range;
+use prefetch_index::prefetch_index;
+use state::table::Relocator;
+use std::sync::Arc;
+
+/// A segment with this many fields, or with this many bytes of records in its block, must be split.
+pub(super) const FIELDS_MAX: usize = 64;
+const RECORD_BYTES_MAX: usize = 3 * 1024;
+/// A longer record has an allocation of its own, which copies of the segment share.
+const INLINE_MAX: usize = u8::MAX as usize;
+/// The number of slots is a multiple of this.
+const GROUP: usize = 8;
+/// The reference counts in front of the contents of an `Arc`.
+pub(super) const ARC_HEADER: usize = 2 * size_of::<usize>();
+const CACHE_LINE: usize = 64;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Segment {
+    block: Arc<[u8]>,
+    long: Option<Arc<LongRecords>>,
+    len: u16,
+    slots: u16,
+    /// The bytes of all records in the block.
+    record_bytes: u32,
+}
+
+/// The records that are not in the block, in the order of their slots. The vector has no spare capacity.
+#[derive(Clone, Debug, Default)]
+struct LongRecords {
+    records: Vec<Arc<[u8]>>,
+    bytes: usize,
+}
+
+fn long_cost(record: &[u8]) -> usize {
+    size_of::<Arc<[u8]>>() + ARC_HEADER + record.len()
+}
+
+/// The place of a field. It is valid until a field is added or removed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    index: usize,
+    /// The offset of the record in the block.
+    start: usize,
+    /// The length of the record, or 0 if it is long.
+    length: usize,
+}
+
+impl Slot {
+    #[inline]
+    fn range(self) -> Range<usize> {
+        self.start..self.start + self.length
+    }
+}
+
+/// A stored field with its tag, in the form in which it moves to another segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Record<'a> {
+    Inline(u8, &'a [u8]),
+    Long(u8, &'a Arc<[u8]>),
+}
+
+impl<'a> Record<'a> {
+    #[inline]
+    pub(super) fn field(self) -> Field<'a> {
+        Field::from_record(match self {
+            Self::Inline(_, bytes) => bytes,
+            Self::Long(_, bytes) => bytes,
+        })
+    }
+}
+
+/// Adds the eight bytes of a word.
+#[inline]
+fn byte_sum(word: u64) -> usize {
+    const EVEN: u64 = 0x00ff_00ff_00ff_00ff;
+    (((word & EVEN) + (word >> 8 & EVEN)).wrapping_mul(0x0001_0001_0001_0001) >> 48) as usize
+}
+
+/// Returns a word with the top bit set in each byte that equals `byte`.
+#[inline]
+fn equal_bytes(word: u64, byte: u8) -> u64 {
+    const LOW_BITS: u64 = u64::from_le_bytes([0x7f; 8]);
+    let difference = word ^ u64::from_le_bytes([byte; 8]);
+    !(((difference & LOW_BITS) + LOW_BITS) | difference | LOW_BITS)
+}
+
+fn zeroed(length: usize) -> Arc<[u8]> {
+    core::iter::repeat_n(0, length).collect()
+}
+
+impl Segment {
+    /// Returns a segment with copies of these records.
+    pub(super) fn gather<'a>(records: impl Iterator<Item = Record<'a>> + Clone) -> Self {
+        let (len, record_bytes) = records.clone().fold((0, 0), |(len, bytes), record| match record {
+            Record::Inline(_, record) => (len + 1, bytes + record.len()),
+            Record::Long(..) => (len + 1, bytes),
+        });
+        let mut segment = Self::default();
+        segment.reallocate(len, record_bytes);
+        for record in records {
+            match record {
+                Record::Inline(tag, bytes) => segment.push_slot(tag, bytes.len()).copy_from_slice(bytes),
+                Record::Long(tag, bytes) => segment.push_long(tag, Arc::clone(bytes)),
+            }
+        }
+        segment
+    }
+
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.len.into()
+    }
+
+    /// The heap memory of the segment, in bytes.
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        let long = self.long.as_ref().map_or(0, |long| ARC_HEADER + size_of::<LongRecords>() + long.bytes);
+        ARC_HEADER + self.block.len() + long
+    }
+
+    /// The number of allocations that contain records.
+    #[inline]
+    pub(super) fn blocks(&self) -> usize {
+        1 + self.long_records().len()
+    }
+
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.len() >= FIELDS_MAX || self.record_bytes as usize >= RECORD_BYTES_MAX
+    }
+
+    /// Whether the two segments together are at most half full.
+    #[inline]
+    pub(super) fn can_merge(&self, other: &Self) -> bool {
+        self.len() + other.len() <= FIELDS_MAX / 2
+            && (self.record_bytes + other.record_bytes) as usize <= RECORD_BYTES_MAX / 2
+    }
+
+    #[inline]
+    pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> + Clone {
+        let mut inline = &self.block[self.index_bytes()..];
+        let mut long = self.long_records().iter();
+        self.block.iter().zip(self.lengths()).map(move |(tag, length)| match usize::from(*length) {
+            0 => Record::Long(*tag, long.next().expect("a slot without a length has a long record")),
+            length => Record::Inline(*tag, inline.split_off(..length).expect("the records are in the block")),
+        })
+    }
+
+    /// `tag` must not be 0.
+    #[inline]
+    pub(super) fn find(&self, tag: u8, name: &[u8]) -> Option<(Slot, Field<'_>)> {
+        self.search(tag, |slot| {
+            let field = Field::from_record(self.record(slot));
+            (field.name == name).then_some((slot, field))
+        })
+    }
+
+    #[inline]
+    pub(super) fn prefetch_index(&self) {
+        for offset in [0, CACHE_LINE.min(self.index_bytes()), self.index_bytes()] {
+            prefetch_index(&self.block, offset);
+        }
+        if let Some(long) = &self.long {
+            prefetch_index(core::slice::from_ref(&**long), 0);
+        }
+    }
+
+    /// Prefetches the first record with this tag, or else the place at which a record would be added.
+    #[inline]
+    pub(super) fn prefetch_record(&self, tag: u8) {
+        let Some(record) = self.search(tag, |slot| Some(self.record(slot))) else {
+            return prefetch_index(&self.block, self.end());
+        };
+        prefetch_index(record, 0);
+        prefetch_index(record, record.len().min(CACHE_LINE) - 1);
+    }
+
+    /// Adds a field whose name is not in the segment.
+    #[inline]
+    pub(super) fn push(&mut self, tag: u8, field: Field<'_>) {
+        let length = field.record_length();
+        if length <= INLINE_MAX {
+            return field.write_record(self.push_slot(tag, length));
+        }
+        let mut record = zeroed(length);
+        field.write_record(Arc::make_mut(&mut record));
+        self.push_long(tag, record);
+    }
+
+    /// Returns a record for a change that keeps its length, unless it is long and shared.
+    #[inline]
+    pub(super) fn record_mut(&mut self, slot: Slot) -> Option<&mut [u8]> {
+        if slot.length > 0 {
+            return Some(&mut Arc::make_mut(&mut self.block)[slot.range()]);
+        }
+        let index = self.long_index(slot);
+        Arc::get_mut(&mut Arc::make_mut(self.long.as_mut()?).records[index])
+    }
+
+    pub(super) fn remove(&mut self, slot: Slot) {
+        if slot.length == 0 {
+            let index = self.long_index(slot);
+            let long = Arc::make_mut(self.long.get_or_insert_default());
+            long.bytes -= long_cost(&long.records.remove(index));
+            long.records.shrink_to_fit();
+            self.long.take_if(|long| long.records.is_empty());
+        }
+        let (len, slots, end) = (self.len(), usize::from(self.slots), self.end());
+        let block = Arc::make_mut(&mut self.block);
+        for column in [0, slots] {
+            block.copy_within(column + slot.index + 1..column + len, column + slot.index);
+            block[column + len - 1] = 0;
+        }
+        block.copy_within(slot.start + slot.length..end, slot.start);
+        self.len -= 1;
+        self.record_bytes -= slot.length as u32;
+    }
+
+    /// Moves to a smaller block if more than a third of the current one is unused.
+    pub(super) fn shrink(&mut self) {
+        if block_length(self.len(), self.record_bytes as usize) * 3 < self.block.len() * 2 {
+            self.reallocate(self.len(), self.record_bytes as usize);
+        }
+    }
+
+    /// Relocates the blocks that no copy shares.
+    pub(super) fn relocate(&mut self, relocator: &mut Relocator) {
+        relocator.counted(&mut self.block);
+        if let Some(long) = self.long.as_mut().and_then(Arc::get_mut) {
+            relocator.vec(&mut long.records);
+            long.records.iter_mut().for_each(|record| relocator.counted(record));
+        }
+    }
+
+    /// Calls `accept` for the slots with this tag until it returns a result.
+    #[inline(always)]
+    fn search<R>(&self, tag: u8, mut accept: impl FnMut(Slot) -> Option<R>) -> Option<R> {
+        let (tags, lengths) = self.block.split_at(self.slots.into());
+        let groups = tags.as_chunks::<GROUP>().0.iter().zip(lengths.as_chunks::<GROUP>().0);
+        let mut start = self.index_bytes();
+        for (group, (tags, lengths)) in groups.enumerate() {
+            let lengths = u64::from_le_bytes(*lengths);
+            let mut matches = equal_bytes(u64::from_le_bytes(*tags), tag);
+            while matches != 0 {
+                let lane = matches.trailing_zeros() as usize / 8;
+                let slot = Slot {
+                    index: group * GROUP + lane,
+                    start: start + byte_sum(lengths & !(u64::MAX << (8 * lane))),
+                    length: usize::from((lengths >> (8 * lane)) as u8),
+                };
+                if let Some(result) = accept(slot) {
+                    return Some(result);
+                }
+                matches &= matches - 1;
+            }
+            start += byte_sum(lengths);
+        }
+        None
+    }
+
+    #[inline]
+    fn record(&self, slot: Slot) -> &[u8] {
+        if slot.length > 0 { &self.block[slot.range()] } else { &self.long_records()[self.long_index(slot)] }
+    }
+
+    #[inline]
+    fn long_records(&self) -> &[Arc<[u8]>] {
+        self.long.as_ref().map_or(&[], |long| &long.records)
+    }
+
+    fn long_index(&self, slot: Slot) -> usize {
+        self.lengths()[..slot.index].iter().map(|length| usize::from(*length == 0)).sum()
+    }
+
+    #[inline]
+    fn lengths(&self) -> &[u8] {
+        &self.block[self.slots.into()..][..self.len()]
+    }
+
+    #[inline]
+    fn index_bytes(&self) -> usize {
+        2 * usize::from(self.slots)
+    }
+
+    #[inline]
+    fn end(&self) -> usize {
+        self.index_bytes() + self.record_bytes as usize
+    }
+
+    /// Fills the next slot, and returns the place of its record.
+    #[inline]
+    fn push_slot(&mut self, tag: u8, length: usize) -> &mut [u8] {
+        if self.len == self.slots || self.end() + length > self.block.len() {
+            self.reallocate(self.len() + 1, self.record_bytes as usize + length);
+        }
+        let (index, start) = (self.len(), self.end());
+        self.len += 1;
+        self.record_bytes += length as u32;
+        let block = Arc::make_mut(&mut self.block);
+        block[index] = tag;
+        block[usize::from(self.slots) + index] = length as u8;
+        &mut block[start..start + length]
+    }
+
+    fn push_long(&mut self, tag: u8, record: Arc<[u8]>) {
+        self.push_slot(tag, 0);
+        let long = Arc::make_mut(self.long.get_or_insert_default());
+        long.bytes += long_cost(&record);
+        long.records.reserve_exact(1);
+        long.records.push(record);
+    }
+
+    /// Moves the contents to the smallest block that has room for this many fields and bytes of records.
+    fn reallocate(&mut self, len: usize, record_bytes: usize) {
+        let slots = len.next_multiple_of(GROUP);
+        let mut block = zeroed(block_length(len, record_bytes));
+        let new = Arc::make_mut(&mut block);
+        let records = &self.block[self.index_bytes()..self.end()];
+        for (start, part) in [(0, &self.block[..self.len()]), (slots, self.lengths()), (2 * slots, records)] {
+            new[start..start + part.len()].copy_from_slice(part);
+        }
+        self.block = block;
+        self.slots = u16::try_from(slots).expect("a full segment is split");
+    }
+}
+
+/// The length of a block for this many fields and bytes of records. It includes the bytes that the allocator would waste anyway.
+fn block_length(len: usize, record_bytes: usize) -> usize {
+    size_class(ARC_HEADER + 2 * len.next_multiple_of(GROUP) + record_bytes) - ARC_HEADER
+}
