@@ -206,13 +206,11 @@ impl LargeValue {
     }
 }
 
-fn write_fields(hash: &Hash, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
-    loop {
-        *cursor = hash.as_ref().scan(*cursor, 16, |field| Effect::SetField(field).write(into));
-        if *cursor == 0 || into.len() >= length_max {
-            return *cursor == 0;
-        }
-    }
+fn write_fields(hash: &mut Hash, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
+    hash.drain_some(cursor, |field| {
+        Effect::SetField(field).write(into);
+        into.len() < length_max
+    })
 }
 
 fn write_elements(list: &mut List, length_max: usize, into: &mut Vec<u8>) -> bool {
