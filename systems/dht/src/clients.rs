@@ -8,6 +8,7 @@ mod reply_order;
 pub(crate) mod session;
 mod sessions;
 mod slow_readers;
+mod streamed_reply;
 mod waiting_replies;
 
 use crate::commands::server_command::ClientFilter;

@@ -28,6 +28,7 @@ pub(crate) mod row;
 mod scan;
 mod server;
 pub(crate) mod server_command;
+pub(crate) mod server_replication;
 mod set_options;
 mod sets;
 mod sort;

@@ -6,6 +6,7 @@
 
 mod durability;
 mod exec;
+mod exports;
 mod forwarded;
 mod locks;
 mod maintenance;
@@ -35,6 +36,7 @@ use crate::protocol::reply::Reply;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
 use durability::HeldReplies;
+use exports::Exports;
 use locks::Locks;
 use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
 use maintenance::Maintenance;
@@ -75,6 +77,7 @@ pub(crate) struct Engine {
     /// Present on core 0 after the recovery.
     sequencer: Option<Sequencer>,
     snapshot: SnapshotCopy,
+    exports: Exports,
     recovery: Recovery,
     recovered: Summary,
     pub(crate) stats: Stats,
@@ -103,6 +106,7 @@ impl Engine {
             changes_sent: 0,
             sequencer: None,
             snapshot: SnapshotCopy::default(),
+            exports: Exports::default(),
             recovery: Recovery::default(),
             recovered: Summary::default(),
             stats: Stats::new(shard),
@@ -231,6 +235,7 @@ impl Engine {
             Shipment::BeginStrictOrder(transaction) => self.begin_strict_order(transaction),
             Shipment::EndStrictOrder => self.strict_transactions -= 1,
             Shipment::Log(input) => self.sequencer().on_input(from, input, cx),
+            Shipment::Export(..) => unreachable!("the service receives the parts of an export"),
         }
         None
     }

@@ -8,6 +8,7 @@ pub(crate) mod apply;
 mod collections;
 pub(crate) mod databases;
 pub(crate) mod effect;
+pub(crate) mod export;
 mod field_expiries;
 pub(crate) mod field_prefetch;
 pub(crate) mod hashes;

@@ -30,6 +30,19 @@ pub enum Message {
     MemoryUse(MemoryUse),
     ToSequencer(ToSequencer),
     FromSequencer(FromSequencer),
+    /// A request about the sender's export with this number.
+    Export {
+        number: u64,
+        request: ExportRequest,
+    },
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExportRequest {
+    /// The receiver is to send its next part.
+    Pull,
+    /// The receiver is to free its copy.
+    End,
 }
 
 /// One core's answer to a [`Query`].

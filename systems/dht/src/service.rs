@@ -2,6 +2,7 @@
 
 mod deliveries;
 mod dispatch;
+mod exports;
 mod framed;
 mod queries;
 mod reading;
@@ -16,11 +17,13 @@ use crate::config::Config;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::execution::Engine;
 use crate::execution::outbox::Shipments;
+use crate::keyspace::export::ExportId;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
 use crate::stats::metrics;
 use crate::stats::metrics_server::{self, MetricsServer, PageRoute};
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
+use exports::Exports;
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId,
     Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, ShardInfo, Slab, StorageEvent, Ticket,
@@ -46,6 +49,7 @@ pub struct Dht {
     nodes: NodeConnections,
     queries: Slab<PendingQuery>,
     snapshots: SnapshotRequests,
+    exports: Exports,
     metrics_server: MetricsServer,
     shutdown: Shutdown,
 }
@@ -83,6 +87,7 @@ impl Service for Dht {
             nodes: NodeConnections::new(&config),
             queries: Slab::new(),
             snapshots: SnapshotRequests::default(),
+            exports: Exports::default(),
             metrics_server: metrics_server::new(&config.host_names),
             shutdown: Shutdown::Running { saves: true },
             config,
@@ -174,6 +179,7 @@ impl Service for Dht {
             self.clients.is_forwarding_blocked = self.nodes.is_full();
             self.clients.resume_all(cx);
         }
+        self.resume_export(conn, cx);
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
@@ -210,6 +216,9 @@ impl Service for Dht {
             Message::MemoryUse(memory) => self.engine.on_memory_use(from, memory),
             Message::ToSequencer(message) => self.engine.sequencer().on_message(from, message, cx),
             Message::FromSequencer(message) => self.on_sequencer_message(message, cx),
+            Message::Export { number, request } => {
+                self.engine.on_export_request(ExportId { home: from, number }, request, cx)
+            }
         }
         self.deliver_own_shipments(cx);
     }
@@ -265,6 +274,8 @@ impl Service for Dht {
             Some(Timer::SnapshotStep) => self.engine.on_snapshot_timer(),
             Some(Timer::SnapshotCredit) => self.engine.sequencer().on_credit_timer(cx),
             Some(Timer::LastSnapshot) => self.on_shutdown_deadline(cx),
+            Some(Timer::ExportStep) => self.engine.on_export_timer(cx),
+            Some(Timer::ExportCheck) => self.check_exports(cx),
             None => assert!(self.metrics_server.on_timer(timer, cx), "no other timer is set"),
         }
     }

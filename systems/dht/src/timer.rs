@@ -24,10 +24,14 @@ pub(crate) enum Timer {
     LastSnapshot,
     /// Continues the survey of the keys.
     Survey,
+    /// Produces the parts of exports that were requested.
+    ExportStep,
+    /// Ends the exports of clients that have left or do not read.
+    ExportCheck,
 }
 
 impl Timer {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -38,6 +42,8 @@ impl Timer {
         Self::SnapshotCredit,
         Self::LastSnapshot,
         Self::Survey,
+        Self::ExportStep,
+        Self::ExportCheck,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

@@ -88,7 +88,7 @@ impl<'a> ValueRef<'a> {
     }
 
     #[inline]
-    fn of_object(kind: Type, object: &'a dyn Object) -> Self {
+    pub(crate) fn of_object(kind: Type, object: &'a dyn Object) -> Self {
         match kind {
             Type::String => unreachable!("a string is not an object"),
             Type::Hash => Self::Hash(downcast::<Hash>(object).as_ref()),

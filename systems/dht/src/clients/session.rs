@@ -10,7 +10,7 @@ use crate::clients::forwarding::Forwarding;
 use crate::clients::pace::Pace;
 use crate::clients::waiting_replies::WaitingReplies;
 use crate::commands::row::Command;
-use crate::commands::server_command::ReplyMode;
+use crate::commands::server_command::{ReplyMode, SyncOptions};
 use crate::config::Limits;
 use crate::config::auth::DEFAULT;
 use crate::execution::transaction::{Queued, WatchedKeys};
@@ -61,6 +61,7 @@ pub(crate) struct Session {
     pub(crate) deferred: Option<Box<Deferred>>,
     pub(crate) watched: WatchedKeys,
     pub(crate) reply_mode: ReplyMode,
+    pub(crate) sync_options: SyncOptions,
     pub(crate) last_request_at: Instant,
     pub(crate) last_command: Option<&'static Command>,
     /// Boxed, because ordinary requests do not access it.
@@ -127,6 +128,7 @@ impl Session {
             deferred: None,
             watched: WatchedKeys::new(),
             reply_mode: ReplyMode::On,
+            sync_options: SyncOptions::default(),
             last_request_at: info.connected_at,
             last_command: None,
             info: Box::new(info),

@@ -8,6 +8,7 @@ use crate::commands::row::*;
 use crate::commands::server_command::{
     FixedReply, InfoSections, LatencyQuery, Query, ServerCommand, SnapshotRequest,
 };
+use crate::commands::server_replication::{NO_REPLICAS, replconf};
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result, shown};
 use crate::protocol::reply::Reply;
@@ -61,6 +62,8 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_keys("memory|usage", -3, READONLY, INSPECTS_SECOND, memory_usage, "Returns the bytes that a key and its value use."),
     container("module", "Inspects modules."),
     on_server("module|list", 2, ADMIN | NOSCRIPT, |_| fixed(FixedReply::EmptyArray), "Returns an empty list."),
+    on_server("psync", -3, SNAPSHOT | NO_MULTI, |_| Err(NO_REPLICAS), "Is refused."),
+    on_server("replconf", -1, OPERATOR | ALLOW_BUSY, replconf, "Sets the options of SYNC."),
     on_server("replicaof", 3, SNAPSHOT | STALE, replicaof, "Accepts only NO ONE."),
     on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| Ok(ServerCommand::Role), "Reports a master without replicas.").in_categories(DANGEROUS),
     on_server("save", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::Save)), "Writes a snapshot and waits for it, while other clients are served."),
@@ -71,6 +74,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("slowlog|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::SLOWLOG)), HELP),
     on_server("slowlog|len", 2, ADMIN | ANY_STATE, |_| query(Query::SlowlogLen), "Returns the number of entries."),
     on_server("slowlog|reset", 2, ADMIN | ANY_STATE, |_| query(Query::ResetSlowlog), "Removes all entries."),
+    on_server("sync", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Sync), "Sends an RDB file of all keys, as for redis-cli --rdb."),
     on_server("time", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::Time), "Returns the time of the server."),
     on_server("wait", 3, BLOCKING, wait, "Returns 0, because there are no replicas.").in_categories(CONNECTION).in_group("generic"),
 ]};

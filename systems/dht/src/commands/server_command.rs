@@ -10,6 +10,7 @@ use wire::resp::Version;
 pub(crate) enum ServerCommand<'r> {
     /// A command that replies OK and changes nothing.
     Ok,
+    NoReply,
     Fixed(FixedReply),
     /// The lines of a HELP subcommand.
     Help(&'static [&'static str]),
@@ -38,6 +39,9 @@ pub(crate) enum ServerCommand<'r> {
     Time,
     LastSave,
     Snapshot(SnapshotRequest),
+    /// REPLCONF.
+    ConfigureSync(SyncOptions),
+    Sync,
     Shutdown {
         /// SAVE or NOSAVE. Without either, the durability decides.
         saves: Option<bool>,
@@ -127,6 +131,26 @@ pub(crate) enum SnapshotRequest {
     BgRewriteAof,
     /// SHUTDOWN SAVE ends the process when the snapshot is complete.
     Shutdown,
+}
+
+/// The options of REPLCONF that affect SYNC.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SyncOptions {
+    /// `capa eof`: the client can read a file whose length is not announced.
+    pub(crate) accepts_end_mark: bool,
+    /// `rdb-only`: the client does not expect the writes that follow the file.
+    pub(crate) is_file_only: Option<bool>,
+    /// `rdb-filter-only`: the client wants only functions, of which there are none.
+    pub(crate) omits_keys: bool,
+}
+
+impl SyncOptions {
+    /// Applies the options of a later REPLCONF.
+    pub(crate) fn update(&mut self, later: Self) {
+        self.accepts_end_mark |= later.accepts_end_mark;
+        self.is_file_only = later.is_file_only.or(self.is_file_only);
+        self.omits_keys |= later.omits_keys;
+    }
 }
 
 /// A command that every core answers about itself.

@@ -1,6 +1,7 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
 use crate::execution::transaction::{Release, Transaction};
+use crate::keyspace::export::{Chunk, ExportId};
 use crate::log::sequencer::LogInput;
 use crate::message::{DhtContext, Message};
 use crate::protocol::buffer::Buffer;
@@ -22,6 +23,34 @@ pub(crate) enum Shipment {
     /// A transaction that needed strict order has been executed.
     EndStrictOrder,
     Log(LogInput),
+    /// The receiver has the client of this export.
+    Export(ExportId, ExportPart),
+}
+
+/// A core's answer about an [export](super::exports).
+#[derive(Debug)]
+pub(crate) enum ExportPart {
+    /// All cores have begun their copies.
+    Began {
+        has_field_expiries: bool,
+    },
+    /// Too many exports are running.
+    Refused,
+    Keys {
+        chunks: Vec<Chunk>,
+        remaining: Remaining,
+    },
+    /// The sender's backlog has exceeded its limit.
+    Overflowed,
+}
+
+/// The data that the sender of an [`ExportPart`] still has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Remaining {
+    /// The next part must come from the same core.
+    RestOfKey,
+    Keys,
+    Nothing,
 }
 
 /// The contents of a parcel.
@@ -39,7 +68,13 @@ impl Shipment {
                 Self::Log(LogInput::Batch { effects, .. } | LogInput::SnapshotChunk { effects, .. }) => {
                     effects.len()
                 }
-                Self::Release(_) | Self::EndStrictOrder | Self::Log(LogInput::SnapshotPoint(_)) => 0,
+                Self::Export(_, ExportPart::Keys { chunks, .. }) => {
+                    chunks.iter().map(|chunk| chunk.bytes.len()).sum()
+                }
+                Self::Release(_)
+                | Self::EndStrictOrder
+                | Self::Export(..)
+                | Self::Log(LogInput::SnapshotPoint(_)) => 0,
             }
     }
 }

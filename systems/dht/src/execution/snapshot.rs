@@ -3,6 +3,7 @@
 use super::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
+use crate::keyspace::snapshot::{Effects, Snapshot};
 use crate::keyspace::store::Store;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
@@ -65,7 +66,7 @@ impl Engine {
     pub(super) fn begin_snapshot_on(&mut self, stores: &mut [Box<Store>], start: SnapshotStart) {
         for store in stores {
             store.end_snapshot();
-            store.snapshot = Some(Box::default());
+            store.snapshot = Some(Box::new(Snapshot::new(Effects::default())));
         }
         self.send_effects();
         self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::SnapshotPoint(start.number)));
@@ -105,8 +106,11 @@ impl Engine {
 
     pub(crate) fn on_snapshot_timer(&mut self) {
         self.snapshot.has_timer = false;
-        if let Some(Store { snapshot: Some(snapshot), databases, .. }) = self.store.as_deref_mut() {
-            snapshot.copy_some(databases, STEP_ENTRIES, STEP_BYTES);
+        if let Some(store) = self.store.as_deref_mut()
+            && let Some(snapshot) = &mut store.snapshot
+            && let Some(written) = snapshot.copy_some(&store.databases, STEP_ENTRIES, STEP_BYTES)
+        {
+            store.discard(written);
         }
     }
 

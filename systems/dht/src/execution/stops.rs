@@ -185,6 +185,7 @@ impl Engine {
                 self.begin_snapshot_on(&mut stores, *start);
                 snapshot = Some(*start);
             }
+            Purpose::BeginExport(id) => self.begin_export_on(&mut stores, *id),
             Purpose::Command(reply_to) | Purpose::Exec { reply_to, .. } => {
                 self.execute_and_reply(transaction, *reply_to, admission, &mut stores);
             }

@@ -9,6 +9,7 @@ use crate::commands::request::{self, Request};
 use crate::commands::row::{DENYOOM, Flags, Handler, Reach, StoreOf, WRITE};
 use crate::config::Limits;
 use crate::execution::locks::Access;
+use crate::keyspace::export::ExportId;
 use crate::keyspace::loan::Loan;
 use crate::keyspace::store::Store;
 use crate::protocol::buffer::Buffer;
@@ -61,6 +62,7 @@ pub(super) enum Purpose {
     Command(ReplyTo),
     Exec { reply_to: ReplyTo, count: usize, watched: WatchedKeys },
     BeginSnapshot(SnapshotStart),
+    BeginExport(ExportId),
 }
 
 /// How a transaction avoids seeing a later write of a pipeline without an earlier one.
@@ -186,6 +188,12 @@ impl Transaction {
     pub(super) fn for_snapshot(start: SnapshotStart, shard: ShardInfo) -> Box<Self> {
         let mut transaction = Self::new(Purpose::BeginSnapshot(start), shard.core, Access::Store);
         transaction.stops = shard.all_cores().map(Stop::new).collect();
+        transaction
+    }
+
+    pub(super) fn for_export(id: ExportId, cores: impl Iterator<Item = CoreId>) -> Box<Self> {
+        let mut transaction = Self::new(Purpose::BeginExport(id), id.home, Access::Store);
+        transaction.stops = cores.map(Stop::new).collect();
         transaction
     }
 

@@ -3,6 +3,8 @@
 //! The copy proceeds by database, slot and hash. A key that is about to change before its turn is copied first. Such keys are
 //! remembered only by database, slot and hash, so all keys with that hash are copied together and skipped later. A large
 //! collection is duplicated, which shares its chunks, and is then written in steps too. A flushed table is handed over as a whole.
+//!
+//! The [`Output`] decides the format: [`Effects`] for the server's own snapshots, or an [export](super::export).
 
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
@@ -14,19 +16,32 @@ use machine::WallTime;
 use state::table::{EntryLocation, Object};
 use state::{Entry, Slot, Table};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A collection of this many bytes is written in steps.
-const LARGE_MIN: usize = 64 * 1024;
+pub(super) const LARGE_MIN: usize = 64 * 1024;
+
+/// Receives the keys of a snapshot.
+pub(crate) trait Output {
+    /// Copies a key. A large value must be shared and not encoded, so that this takes little time.
+    fn add(&mut self, database: u8, slot: Slot, entry: &Entry<'_>);
+
+    /// The encoded bytes that were not yet taken.
+    fn bytes(&self) -> usize;
+
+    /// Returns the collections that were not yet written.
+    fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>>;
+}
 
 #[derive(Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct Snapshot<O> {
     /// For each database, where to find the table that it had when the snapshot began.
     sources: [Source; DATABASES as usize],
     /// The [position](position_of) from which nothing has been copied yet.
     next: u64,
     /// The positions that were copied ahead of their turn.
     ahead: BTreeSet<u64>,
-    pub(crate) output: Output,
+    pub(crate) output: O,
     pub(crate) keys_ahead: u64,
 }
 
@@ -34,12 +49,13 @@ pub(crate) struct Snapshot {
 enum Source {
     /// The table is in use, under this number.
     Live(u8),
-    Flushed(Box<Table>),
+    /// All snapshots that need the table share it.
+    Flushed(Arc<Table>),
 }
 
-/// The part of a snapshot that was copied and not yet taken.
+/// The part of a snapshot that was copied and not yet taken, as effects.
 #[derive(Debug, Default)]
-pub(crate) struct Output {
+pub(crate) struct Effects {
     pub(crate) effects: Vec<u8>,
     large: Vec<LargeValue>,
     pub(crate) keys: u64,
@@ -56,26 +72,20 @@ struct LargeValue {
     cursor: u64,
 }
 
-impl Default for Snapshot {
+impl<O: Output> Snapshot<O> {
     /// Begins a snapshot of the tables as they are now.
-    fn default() -> Self {
+    pub(crate) fn new(output: O) -> Self {
         let sources = core::array::from_fn(|database| Source::Live(database as u8));
-        Self { sources, next: 0, ahead: BTreeSet::new(), output: Output::default(), keys_ahead: 0 }
-    }
-}
-
-impl Snapshot {
-    pub(crate) fn is_complete(&self) -> bool {
-        self.has_walked_all() && self.output.large.is_empty()
+        Self { sources, next: 0, ahead: BTreeSet::new(), output, keys_ahead: 0 }
     }
 
-    fn has_walked_all(&self) -> bool {
+    pub(crate) fn has_scanned_all(&self) -> bool {
         self.next >= position_of(DATABASES, Slot::default(), 0)
     }
 
     /// The memory that the snapshot uses, in bytes, not counting chunks that it shares or once shared.
     pub(crate) fn memory(&self) -> usize {
-        self.output.effects.len() + self.ahead.len() * size_of::<u64>() * 3 / 2
+        self.output.bytes() + self.ahead.len() * size_of::<u64>() * 3 / 2
     }
 
     /// Returns the database number that this table had when the snapshot began. `database` is its current number.
@@ -96,17 +106,19 @@ impl Snapshot {
         }
     }
 
-    /// Takes over a table that was flushed. Returns it if the snapshot does not need it.
-    pub(super) fn adopt(&mut self, database: u8, table: Table) -> Option<Table> {
-        let Some(origin) = self.origin_of(database) else { return Some(table) };
-        self.sources[usize::from(origin)] = Source::Flushed(Box::new(table));
-        None
+    /// Keeps a table that was flushed, if the snapshot needs it.
+    pub(super) fn adopt(&mut self, database: u8, table: &Arc<Table>) {
+        if let Some(origin) = self.origin_of(database) {
+            self.sources[usize::from(origin)] = Source::Flushed(Arc::clone(table));
+        }
     }
 
-    pub(super) fn into_adopted(self) -> impl Iterator<Item = Table> {
-        self.sources
-            .into_iter()
-            .filter_map(|source| if let Source::Flushed(table) = source { Some(*table) } else { None })
+    /// Returns the flushed tables and the collections that the snapshot still holds.
+    pub(super) fn into_remains(
+        self,
+    ) -> (impl Iterator<Item = Arc<Table>>, impl Iterator<Item = Box<dyn Object>>) {
+        let flushed = |source| if let Source::Flushed(table) = source { Some(table) } else { None };
+        (self.sources.into_iter().filter_map(flushed), self.output.into_objects())
     }
 
     pub(super) fn swap(&mut self, one: u8, other: u8) {
@@ -118,16 +130,10 @@ impl Snapshot {
     }
 
     /// Continues the copy until it has looked at about `entries_max` entries or has added about `bytes_max` bytes.
-    pub(crate) fn copy_some(&mut self, databases: &Databases, entries_max: usize, bytes_max: usize) {
-        let length_max = self.output.effects.len() + bytes_max;
-        if let Some(large) = self.output.large.last_mut() {
-            if large.write_some(length_max, &mut self.output.effects) {
-                self.output.large.pop();
-            }
-            return;
-        }
+    pub(crate) fn scan_some(&mut self, databases: &Databases, entries_max: usize, bytes_max: usize) {
+        let length_max = self.output.bytes() + bytes_max;
         let mut seen = 0;
-        while seen < entries_max && self.output.effects.len() < length_max && !self.has_walked_all() {
+        while seen < entries_max && self.output.bytes() < length_max && !self.has_scanned_all() {
             // Each segment costs a cache miss, even one with few entries.
             seen += 1 + self.copy_segment(databases);
         }
@@ -162,7 +168,37 @@ impl Snapshot {
     }
 }
 
-impl Output {
+impl Snapshot<Effects> {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.has_scanned_all() && self.output.large.is_empty()
+    }
+
+    /// Writes a part of a large collection, or else [scans](Self::scan_some). Returns the copy of a collection that is now complete. Its
+    /// key may have been deleted meanwhile, so the caller must free it in steps.
+    pub(crate) fn copy_some(
+        &mut self,
+        databases: &Databases,
+        entries_max: usize,
+        bytes_max: usize,
+    ) -> Option<Box<dyn Object>> {
+        if self.output.large.is_empty() {
+            self.scan_some(databases, entries_max, bytes_max);
+            return None;
+        }
+        let Effects { effects, large, .. } = &mut self.output;
+        large.pop_if(|value| value.write_some(effects.len() + bytes_max, effects)).map(|value| value.object)
+    }
+}
+
+impl Output for Effects {
+    fn bytes(&self) -> usize {
+        self.effects.len()
+    }
+
+    fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>> {
+        self.large.into_iter().map(|value| value.object)
+    }
+
     fn add(&mut self, database: u8, slot: Slot, entry: &Entry<'_>) {
         self.keys += 1;
         let key_effect = Effect::Key { database, slot, name: entry.key };

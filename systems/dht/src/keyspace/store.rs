@@ -2,13 +2,15 @@
 
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
+use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
-use crate::keyspace::snapshot::Snapshot;
+use crate::keyspace::snapshot::{Effects, Output, Snapshot};
 use crate::keyspace::watches::Watches;
 use crate::values::{self, ValueRef};
 use machine::{CoreId, Rng, Seed};
 use state::table::{Detached, EntryLocation, Object, Place};
 use state::{Slot, SlotSet, Table};
+use std::sync::Arc;
 
 /// A removed object of this many bytes is freed in steps.
 const FREE_LATER_MIN: usize = 256 * 1024;
@@ -34,7 +36,9 @@ pub(crate) struct Store {
     pub(super) field_expiries: [FieldExpiries; DATABASES as usize],
     pub(super) watches: Watches,
     /// The snapshot that is being copied, if there is one.
-    pub(crate) snapshot: Option<Box<Snapshot>>,
+    pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
+    /// The snapshots that clients are reading.
+    pub(crate) exports: Vec<Snapshot<Backlog>>,
     pub(crate) counters: Counters,
     pub(super) random: Rng,
     /// The hash seed for the tables of large hashes.
@@ -54,9 +58,18 @@ impl Garbage {
         self.objects.extend(object.filter(|object| object.bytes() >= FREE_LATER_MIN));
     }
 
-    fn add_table(&mut self, mut table: Table) {
-        table.clear();
-        self.tables.push(table);
+    /// Adds a table, unless a snapshot still shares it.
+    fn add_table(&mut self, table: Arc<Table>) {
+        if let Some(mut table) = Arc::into_inner(table) {
+            table.clear();
+            self.tables.push(table);
+        }
+    }
+
+    fn add_snapshot(&mut self, snapshot: Snapshot<impl Output>) {
+        let (tables, objects) = snapshot.into_remains();
+        tables.for_each(|table| self.add_table(table));
+        objects.for_each(|object| self.add(Some(object)));
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -73,6 +86,7 @@ impl Store {
             field_expiries: Default::default(),
             watches: Watches::default(),
             snapshot: None,
+            exports: Vec::new(),
             counters: Counters::default(),
             random: seed.stream("samples"),
             hash_seed: seed.stream("fields").next_u64(),
@@ -94,14 +108,24 @@ impl Store {
         self.databases.table(0).aim(slot, key)
     }
 
-    /// Lets the snapshot in progress copy a key before it changes.
+    /// Lets the snapshots in progress copy a key before it changes.
     #[inline]
     pub(super) fn preserve(&mut self, database: u8, location: EntryLocation) {
-        if let Some(snapshot) = &mut self.snapshot
-            && self.slots.contains(location.slot())
-        {
-            snapshot.preserve(database, self.databases.table(database), location);
+        if (self.snapshot.is_some() || !self.exports.is_empty()) && self.slots.contains(location.slot()) {
+            self.preserve_in_snapshots(database, location);
         }
+    }
+
+    #[inline(never)]
+    fn preserve_in_snapshots(&mut self, database: u8, location: EntryLocation) {
+        let table = self.databases.table(database);
+        self.snapshot.iter_mut().for_each(|snapshot| snapshot.preserve(database, table, location));
+        self.exports.iter_mut().for_each(|export| export.preserve(database, table, location));
+    }
+
+    /// Whether a hash may have fields that expire.
+    pub(crate) fn has_field_expiries(&self) -> bool {
+        self.field_expiries.iter().any(|expiries| expiries.first().is_some())
     }
 
     pub(super) fn remove(&mut self, database: u8, key: &[u8], place: Place) {
@@ -137,14 +161,12 @@ impl Store {
     }
 
     pub(crate) fn flush(&mut self, database: u8) {
-        let table = self.databases.take(database);
+        let table = Arc::new(self.databases.take(database));
         self.watches.touch_all(database, |key| contains(&table, key));
         self.field_expiries[usize::from(database)] = FieldExpiries::default();
-        let unused = match &mut self.snapshot {
-            Some(snapshot) => snapshot.adopt(database, table),
-            None => Some(table),
-        };
-        unused.into_iter().for_each(|table| self.garbage.add_table(table));
+        self.snapshot.iter_mut().for_each(|snapshot| snapshot.adopt(database, &table));
+        self.exports.iter_mut().for_each(|export| export.adopt(database, &table));
+        self.garbage.add_table(table);
     }
 
     pub(super) fn swap(&mut self, one: u8, other: u8) {
@@ -154,15 +176,21 @@ impl Store {
         self.watches.touch_all(other, exists);
         self.databases.swap(one, other);
         self.field_expiries.swap(usize::from(one), usize::from(other));
-        if let Some(snapshot) = &mut self.snapshot {
-            snapshot.swap(one, other);
-        }
+        self.snapshot.iter_mut().for_each(|snapshot| snapshot.swap(one, other));
+        self.exports.iter_mut().for_each(|export| export.swap(one, other));
     }
 
     /// Ends the snapshot in progress, whether or not it is complete.
     pub(crate) fn end_snapshot(&mut self) {
-        let tables = self.snapshot.take().into_iter().flat_map(|snapshot| snapshot.into_adopted());
-        tables.for_each(|table| self.garbage.add_table(table));
+        if let Some(snapshot) = self.snapshot.take() {
+            self.garbage.add_snapshot(*snapshot);
+        }
+    }
+
+    /// Ends an export, whether or not it is complete.
+    pub(crate) fn end_export(&mut self, id: ExportId) {
+        let ended = self.exports.extract_if(.., |export| export.output.id == id);
+        ended.for_each(|export| self.garbage.add_snapshot(export));
     }
 
     /// Frees a bounded amount of removed data. Returns whether more is left.

@@ -1,12 +1,20 @@
 //! Export and import: every key as the RESP requests that rebuild it, which `dht import` and `redis-cli --pipe` both read. An expiry is
-//! exported as an absolute time, so a key expires at the same time wherever it is imported.
+//! exported as an absolute time, so a key expires at the same time wherever it is imported. The keys of a data directory can
+//! also be written as an RDB file.
+
+pub(crate) mod rebuild;
+mod stream_requests;
 
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::store::Store;
 use crate::log::recovery::Recovery;
+use crate::rdb::write::file::FileWriter;
+use crate::rdb::write::write_entry;
 use crate::values::ValueRef;
 use machine::{CoreId, Recovered, Seed, WallTime};
+use rebuild::rebuild;
 use state::{Entry, Slot};
+pub use stream_requests::StreamRequests;
 pub use wire::Outcome;
 use wire::resp::Limits;
 pub use wire::resp::{Reader, Replies, Reply, ReplyLimits, write_request};
@@ -37,10 +45,6 @@ pub fn replies() -> Replies {
 
 /// The maximum length of a value in Redis, in bytes.
 const VALUE_MAX: usize = 512 * 1024 * 1024;
-
-/// A request for a collection is ended once it has this many words or bytes.
-const REQUEST_WORDS: usize = 1024;
-const REQUEST_BYTES: usize = 1024 * 1024;
 
 /// All keys of a node, recovered from its snapshots and logs.
 #[derive(Debug)]
@@ -99,7 +103,35 @@ impl Restored {
     /// Calls `visit` with the database and the words of each request that rebuilds a key of any type, in the order of databases,
     /// until it returns false. The requests of a key begin with exactly one SET or DEL.
     pub fn each_request(&self, mut visit: impl FnMut(u8, &[&[u8]]) -> bool) {
-        self.each_entry(|database, entry| rebuild(entry, &mut |words| visit(database, words)));
+        self.each_entry(|database, entry| {
+            rebuild(entry.key, ValueRef::of(entry), entry.expiry, &mut |words| visit(database, words))
+        });
+    }
+
+    /// Passes the bytes of an RDB file to `write`, with the keys that have not expired at `now`. Returns the number of keys.
+    ///
+    /// # Errors
+    /// The first error of `write`.
+    pub fn write_rdb<E>(
+        &self,
+        now: WallTime,
+        mut write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        let mut file = FileWriter::default();
+        write(&file.begin(self.store.has_field_expiries(), now))?;
+        let mut keys = Ok(0);
+        let mut bytes = Vec::new();
+        self.each_entry(|database, entry| {
+            if let Ok(count) = keys
+                && entry.expiry.is_none_or(|expiry| expiry > now)
+            {
+                bytes.clear();
+                write_entry(entry, &mut bytes);
+                keys = write(&file.add(database, &bytes)).and_then(|()| write(&bytes)).map(|()| count + 1);
+            }
+            keys.is_ok()
+        });
+        keys.and_then(|count| write(&file.end()).map(|()| count))
     }
 
     fn each_entry(&self, mut visit: impl FnMut(u8, &Entry<'_>) -> bool) {
@@ -113,49 +145,4 @@ impl Restored {
             }
         }
     }
-}
-
-type Visit<'a> = dyn FnMut(&[&[u8]]) -> bool + 'a;
-
-fn rebuild(entry: &Entry<'_>, visit: &mut Visit<'_>) -> bool {
-    let key = entry.key;
-    let expiry = entry.expiry.map(|expiry| expiry.millis().to_string());
-    let is_written = match (ValueRef::of(entry), &expiry) {
-        (ValueRef::String(value), None) => return visit(&[b"SET", key, value.as_bytes()]),
-        (ValueRef::String(value), Some(at)) => {
-            return visit(&[b"SET", key, value.as_bytes(), b"PXAT", at.as_bytes()]);
-        }
-        _ if !visit(&[b"DEL", key]) => false,
-        (ValueRef::List(list), _) => add_elements(b"RPUSH", key, list.iter().map(|element| [element]), visit),
-        (ValueRef::Set(_) | ValueRef::SortedSet(_) | ValueRef::Stream(_), _) => unimplemented!(),
-        (ValueRef::Hash(hash), _) => {
-            let mut expiring = hash.iter().filter_map(|field| Some((field.name, field.expiry?.to_string())));
-            add_elements(b"HSET", key, hash.iter().map(|field| [field.name, field.value]), visit)
-                && expiring
-                    .all(|(name, at)| visit(&[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", name]))
-        }
-    };
-    is_written && expiry.is_none_or(|at| visit(&[b"PEXPIREAT", key, at.as_bytes()]))
-}
-
-fn add_elements<'a, const N: usize>(
-    command: &'a [u8],
-    key: &'a [u8],
-    elements: impl Iterator<Item = [&'a [u8]; N]>,
-    visit: &mut Visit<'_>,
-) -> bool {
-    let mut words = vec![command, key];
-    let mut bytes = 0;
-    for element in elements {
-        words.extend(element);
-        bytes += element.iter().map(|word| word.len()).sum::<usize>();
-        if words.len() >= REQUEST_WORDS || bytes >= REQUEST_BYTES {
-            if !visit(&words) {
-                return false;
-            }
-            words.truncate(2);
-            bytes = 0;
-        }
-    }
-    words.len() == 2 || visit(&words)
 }

@@ -10,6 +10,9 @@ use machine::CoreId;
 
 impl Dht {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
+        if let Shipment::Export(id, part) = shipment {
+            return self.on_export_part(id, part, cx);
+        }
         if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
             self.deliver(&replies, cx);
         }

@@ -46,6 +46,8 @@ impl Dht {
     ) -> Result {
         match command {
             ServerCommand::Ok => {}
+            ServerCommand::NoReply => return Ok(()),
+            ServerCommand::ConfigureSync(options) => session.sync_options.update(options),
             ServerCommand::Select(database) => session.database = database,
             ServerCommand::Auth(credentials) => self.authenticate(session, credentials)?,
             ServerCommand::Quit => session.is_closing = true,
@@ -69,6 +71,7 @@ impl Dht {
             ServerCommand::Hello(hello) => return self.hello(session, hello),
             ServerCommand::Query(query) => return self.query_every_core(session, query, cx),
             ServerCommand::Snapshot(request) => return self.request_snapshot(session, request, cx),
+            ServerCommand::Sync => return self.sync(session, cx),
             ServerCommand::Shutdown { saves } => return self.request_shutdown(session, saves, cx),
             ServerCommand::ConfigGet(args) => return self.config_get(session, args),
             ServerCommand::ConfigSet(args) => {

@@ -25,6 +25,12 @@ pub(super) enum Shutdown {
     Complete,
 }
 
+impl Shutdown {
+    pub(super) fn is_running(self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
+}
+
 impl Dht {
     pub(super) fn begin_shutdown(&mut self, by: Instant, cx: &mut impl DhtContext) {
         let Shutdown::Running { saves } = self.shutdown else { return };
@@ -36,6 +42,7 @@ impl Dht {
             cx.set_timer(Timer::LastSnapshot.id(), by.since(cx.now()) * 9 / 10);
         }
         self.metrics_server.drain(cx);
+        self.abort_exports(cx);
         self.clients.shut_down(cx);
     }
 

@@ -14,6 +14,7 @@ pub(crate) use chunk::Entry;
 pub(crate) use entries::{Entries, Threshold};
 pub(crate) use group::{Activity, Delivery, Group, Position};
 pub(crate) use id::Id;
+pub(crate) use word::Word;
 
 use crate::values::{Collection, Type};
 use state::table::{Object, Relocator};

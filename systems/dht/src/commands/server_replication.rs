@@ -1,0 +1,42 @@
+//! Parses the replication commands. They serve only clients that want an RDB file, such as `redis-cli --rdb`.
+
+use crate::commands::args::Args;
+use crate::commands::server_command::{ServerCommand, SyncOptions};
+use crate::protocol::errors::{Error, Result, shown};
+
+/// The reply to a client that expects the later writes too.
+pub(crate) const NO_REPLICAS: Error = Error::new(
+    "ERR a Redis replica cannot follow this server: SYNC only sends a file, after REPLCONF capa eof rdb-only 1, as in redis-cli --rdb",
+);
+
+/// `REPLCONF [option value …]`.
+pub(super) fn replconf(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    if args.len().is_multiple_of(2) {
+        return Err(Error::SYNTAX);
+    }
+    let mut options = SyncOptions::default();
+    for name in (1..args.len()).step_by(2) {
+        let value = name + 1;
+        match args.at(name).to_ascii_lowercase().as_slice() {
+            b"capa" => options.accepts_end_mark |= args.is(value, "EOF"),
+            b"rdb-only" => match args.integer(value)? {
+                flag @ (0 | 1) => options.is_file_only = Some(flag == 1),
+                _ => return Err("ERR value is out of range, value must between 0 and 1".into()),
+            },
+            b"rdb-filter-only" => {
+                let mut filters =
+                    args.at(value).split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+                if let Some(filter) = filters.find(|filter| !filter.eq_ignore_ascii_case(b"functions")) {
+                    return Err(format!("ERR Unsupported rdb-filter-only option: {}", shown(filter)).into());
+                }
+                options.omits_keys = true;
+            }
+            b"listening-port" => _ = args.integer(value)?,
+            b"ip-address" => {}
+            // A replica sends these only during replication, and expects no reply.
+            b"ack" | b"getack" => return Ok(ServerCommand::NoReply),
+            _ => return Err(format!("ERR Unrecognized REPLCONF option: {}", shown(args.at(name))).into()),
+        }
+    }
+    Ok(ServerCommand::ConfigureSync(options))
+}

@@ -1,0 +1,132 @@
+//! This core's part in exports: point-in-time copies of all keys, which clients read as RDB files.
+//!
+//! A transaction on all stores begins the copy, as for a snapshot. After that, the client's core pulls one part at a time from the cores,
+//! whenever the connection has room. An export shares nothing with the server's own snapshots, so neither waits for the other.
+
+use super::Engine;
+use crate::execution::outbox::{ExportPart, Remaining, Shipment};
+use crate::execution::transaction::{Order, Transaction};
+use crate::keyspace::export::{Backlog, Chunk, ExportId};
+use crate::keyspace::snapshot::{Output as _, Snapshot};
+use crate::keyspace::store::Store;
+use crate::message::{DhtContext, ExportRequest};
+use crate::rdb::write::{LargeKeyWriter, write_entry};
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{CoreId, Instant};
+
+/// The maximum number of exports that run at once. Each one adds a copy to the first write of every key.
+const EXPORTS_MAX: usize = 4;
+/// The maximum entries and bytes that one step scans.
+const STEP_ENTRIES: usize = 512;
+const STEP_BYTES: usize = 64 * 1024;
+/// The maximum bytes of the backlog in one part. Taking them costs nothing here, but the client's core computes their checksum.
+const PART_BYTES: usize = 512 * 1024;
+/// The smallest limit on a core's backlog. The scan itself must not reach it.
+const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
+/// The interval at which requests are retried while the store is lent.
+const RETRY_INTERVAL: Duration = Duration::from_micros(250);
+
+#[derive(Debug, Default)]
+pub(super) struct Exports {
+    /// The requests for the next step. An export has at most one of each kind.
+    requests: Vec<(ExportId, ExportRequest)>,
+    /// The large keys of which only the beginning has been sent.
+    writers: Vec<(ExportId, LargeKeyWriter)>,
+}
+
+impl Engine {
+    /// Begins an export of the keys of `cores`. The first [`ExportPart`] reports the outcome.
+    pub(crate) fn begin_export(&mut self, id: ExportId, cores: impl Iterator<Item = CoreId>, now: Instant) {
+        let mut transaction = Transaction::for_export(id, cores);
+        transaction.order = Order::Optimistic { began_at: now };
+        self.submit(transaction);
+    }
+
+    pub(super) fn begin_export_on(&mut self, stores: &mut [Box<Store>], id: ExportId) {
+        if stores.iter().any(|store| store.exports.len() >= EXPORTS_MAX) {
+            return self.outbox.ship(id.home, Shipment::Export(id, ExportPart::Refused));
+        }
+        let backlog_max = match self.limits.output.replica.hard {
+            0 => usize::MAX,
+            limit => (limit as usize / stores.len()).max(BACKLOG_LIMIT_MIN),
+        };
+        for store in stores.iter_mut() {
+            store.exports.push(Snapshot::new(Backlog::new(id, write_entry, backlog_max)));
+        }
+        let has_field_expiries = stores.iter().any(|store| store.has_field_expiries());
+        self.outbox.ship(id.home, Shipment::Export(id, ExportPart::Began { has_field_expiries }));
+    }
+
+    /// Queues a request for the next turn, so that clients are served between two steps.
+    pub(crate) fn on_export_request(
+        &mut self,
+        id: ExportId,
+        request: ExportRequest,
+        cx: &mut impl DhtContext,
+    ) {
+        self.exports.requests.push((id, request));
+        cx.set_timer(Timer::ExportStep.id(), Duration::ZERO);
+    }
+
+    pub(crate) fn on_export_timer(&mut self, cx: &mut impl DhtContext) {
+        let Some(store) = &mut self.store else {
+            return cx.set_timer(Timer::ExportStep.id(), RETRY_INTERVAL);
+        };
+        for (id, request) in core::mem::take(&mut self.exports.requests) {
+            match request {
+                ExportRequest::Pull => {
+                    if let Some(part) = self.exports.next_part(id, store) {
+                        self.outbox.ship(id.home, Shipment::Export(id, part));
+                    }
+                }
+                ExportRequest::End => {
+                    self.exports.end_large_key(id, store);
+                    store.end_export(id);
+                }
+            }
+        }
+    }
+}
+
+impl Exports {
+    /// Runs one step. Returns `None` if the export has ended.
+    fn next_part(&mut self, id: ExportId, store: &mut Store) -> Option<ExportPart> {
+        let export = store.exports.iter_mut().find(|export| export.output.id == id)?;
+        if export.output.has_overflowed {
+            return Some(ExportPart::Overflowed);
+        }
+        if let Some((_, writer)) = self.writers.iter_mut().find(|(owner, _)| *owner == id) {
+            let (bytes, is_complete) = writer.step();
+            let chunks = vec![Chunk { database: writer.database(), bytes }];
+            if is_complete {
+                self.end_large_key(id, store);
+            }
+            let remaining = if is_complete { Remaining::Keys } else { Remaining::RestOfKey };
+            return Some(ExportPart::Keys { chunks, remaining });
+        }
+        if export.output.bytes() < PART_BYTES && export.output.large.is_empty() {
+            export.scan_some(&store.databases, STEP_ENTRIES, STEP_BYTES);
+        }
+        let chunks = export.output.take(PART_BYTES);
+        // Nothing else can be sent during a large key, so the backlog is emptied first.
+        let remaining = if export.output.bytes() > 0 || export.output.has_overflowed {
+            Remaining::Keys
+        } else if let Some(key) = export.output.large.pop() {
+            self.writers.push((id, LargeKeyWriter::new(key)));
+            Remaining::RestOfKey
+        } else if export.has_scanned_all() {
+            Remaining::Nothing
+        } else {
+            Remaining::Keys
+        };
+        Some(ExportPart::Keys { chunks, remaining })
+    }
+
+    fn end_large_key(&mut self, id: ExportId, store: &mut Store) {
+        let ended = self.writers.extract_if(.., |(owner, _)| *owner == id);
+        ended
+            .filter_map(|(_, writer)| writer.into_key().into_object())
+            .for_each(|object| store.discard(object));
+    }
+}

@@ -1,0 +1,144 @@
+//! The output of a [snapshot](super::snapshot) that a client reads as an RDB file.
+//!
+//! Small keys are encoded when they are copied, and wait here until the client has room. The scan itself runs only when the client has
+//! room, so the backlog consists of keys that were changed before their turn.
+
+use crate::config::DATABASES;
+use crate::keyspace::snapshot::{LARGE_MIN, Output};
+use crate::values::{Type, ValueRef};
+use machine::{Blob, CoreId, WallTime};
+use state::table::Object;
+use state::{Entry, Slot, View};
+use std::collections::VecDeque;
+
+/// A chunk is closed once it has this many bytes.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// Identifies an export on all cores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ExportId {
+    /// The core that has the client.
+    pub(crate) home: CoreId,
+    pub(crate) number: u64,
+}
+
+/// Encoded keys of one database.
+#[derive(Debug)]
+pub(crate) struct Chunk {
+    pub(crate) database: u8,
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// A key that is encoded in steps. It shares the memory of the stored value.
+#[derive(Debug)]
+pub(crate) struct LargeKey {
+    pub(crate) database: u8,
+    pub(crate) name: Box<[u8]>,
+    pub(crate) expiry: Option<WallTime>,
+    value: LargeValue,
+}
+
+#[derive(Debug)]
+enum LargeValue {
+    String(Blob),
+    Collection(Type, Box<dyn Object>),
+}
+
+impl LargeKey {
+    pub(crate) fn value(&self) -> ValueRef<'_> {
+        match &self.value {
+            LargeValue::String(blob) => ValueRef::String(View::Blob(blob)),
+            LargeValue::Collection(kind, object) => ValueRef::of_object(*kind, &**object),
+        }
+    }
+
+    pub(crate) fn into_object(self) -> Option<Box<dyn Object>> {
+        if let LargeValue::Collection(_, object) = self.value { Some(object) } else { None }
+    }
+}
+
+/// The keys that were copied and not yet taken.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    pub(crate) id: ExportId,
+    encode: fn(&Entry<'_>, &mut Vec<u8>),
+    closed: VecDeque<Chunk>,
+    open: [Vec<u8>; DATABASES as usize],
+    /// The bytes in `closed` and `open`.
+    bytes: usize,
+    bytes_max: usize,
+    /// The backlog has exceeded `bytes_max` and was discarded, so the export cannot be completed.
+    pub(crate) has_overflowed: bool,
+    pub(crate) large: Vec<LargeKey>,
+}
+
+impl Backlog {
+    pub(crate) fn new(id: ExportId, encode: fn(&Entry<'_>, &mut Vec<u8>), bytes_max: usize) -> Self {
+        let (closed, open, large) = Default::default();
+        Self { id, encode, closed, open, bytes: 0, bytes_max, has_overflowed: false, large }
+    }
+
+    /// Removes and returns chunks of about `bytes_max` bytes in all, or all chunks if there are fewer.
+    pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<Chunk> {
+        (0..DATABASES).for_each(|database| self.close(database));
+        let rest = self.bytes.saturating_sub(bytes_max);
+        let mut chunks = Vec::new();
+        while self.bytes > rest
+            && let Some(chunk) = self.closed.pop_front()
+        {
+            self.bytes -= chunk.bytes.len();
+            chunks.push(chunk);
+        }
+        chunks
+    }
+
+    fn close(&mut self, database: u8) {
+        let mut bytes = core::mem::take(&mut self.open[usize::from(database)]);
+        if !bytes.is_empty() {
+            bytes.shrink_to_fit();
+            self.closed.push_back(Chunk { database, bytes });
+        }
+    }
+}
+
+impl Output for Backlog {
+    fn add(&mut self, database: u8, _: Slot, entry: &Entry<'_>) {
+        let value = match (entry.object(), entry.value) {
+            _ if self.has_overflowed => return,
+            (Some(object), _) if object.bytes() >= LARGE_MIN => {
+                Some(LargeValue::Collection(Type::of(entry), object.duplicate()))
+            }
+            (None, View::Blob(blob)) if blob.len() >= LARGE_MIN && Type::of(entry) == Type::String => {
+                Some(LargeValue::String(blob.clone()))
+            }
+            _ => None,
+        };
+        if let Some(value) = value {
+            return self.large.push(LargeKey {
+                database,
+                name: entry.key.into(),
+                expiry: entry.expiry,
+                value,
+            });
+        }
+        let open = &mut self.open[usize::from(database)];
+        let before = open.len();
+        (self.encode)(entry, open);
+        self.bytes += open.len() - before;
+        if open.len() >= CHUNK_BYTES {
+            self.close(database);
+        }
+        if self.bytes > self.bytes_max {
+            self.has_overflowed = true;
+            self.take(usize::MAX);
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>> {
+        self.large.into_iter().filter_map(LargeKey::into_object)
+    }
+}

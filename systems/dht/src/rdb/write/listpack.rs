@@ -1,0 +1,62 @@
+//! Builds a listpack, in which Redis stores the entries of a stream.
+
+/// The total length in 4 bytes, and the number of elements in 2.
+const HEADER: usize = 6;
+const END: u8 = 0xff;
+
+#[derive(Debug)]
+pub(super) struct Listpack {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl Listpack {
+    pub(super) fn new() -> Self {
+        Self { bytes: vec![0; HEADER], count: 0 }
+    }
+
+    /// The number of elements.
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn integer(&mut self, number: i64) {
+        let bytes = number.to_le_bytes();
+        match number {
+            0..128 => self.element(&[], &bytes[..1]),
+            -4096..4096 => self.element(&[0xc0 | bytes[1] & 0x1f], &bytes[..1]),
+            _ if i32::try_from(number).is_ok() => self.element(&[0xf3], &bytes[..4]),
+            _ => self.element(&[0xf4], &bytes),
+        }
+    }
+
+    pub(super) fn string(&mut self, string: &[u8]) {
+        let [low, second, third, high] = (string.len() as u32).to_le_bytes();
+        match string.len() {
+            0..64 => self.element(&[0x80 | low], string),
+            64..4096 => self.element(&[0xe0 | second, low], string),
+            _ => self.element(&[0xf0, low, second, third, high], string),
+        }
+    }
+
+    /// Appends an element, followed by its length in a form that is read backwards, with 7 bits in each byte.
+    fn element(&mut self, head: &[u8], content: &[u8]) {
+        self.count += 1;
+        self.bytes.extend_from_slice(head);
+        self.bytes.extend_from_slice(content);
+        let length = head.len() + content.len();
+        // Redis derives the number of these bytes from the length, and its upper bounds are one less than would fit.
+        let more = [128, 16_383, 2_097_151, 268_435_455].iter().filter(|bound| length >= **bound).count();
+        self.bytes.push((length >> (7 * more)) as u8);
+        self.bytes.extend((0..more).rev().map(|index| (length >> (7 * index)) as u8 | 0x80));
+    }
+
+    pub(super) fn finish(mut self) -> Vec<u8> {
+        self.bytes.push(END);
+        let length = self.bytes.len() as u32;
+        self.bytes[..4].copy_from_slice(&length.to_le_bytes());
+        // The greatest count means that the elements must be counted.
+        self.bytes[4..HEADER].copy_from_slice(&u16::try_from(self.count).unwrap_or(u16::MAX).to_le_bytes());
+        self.bytes
+    }
+}

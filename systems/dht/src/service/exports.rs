@@ -1,0 +1,189 @@
+//! SYNC on the client's core: it joins the parts of an [export](crate::execution::exports) into an RDB file.
+//!
+//! The length of the file is not known in advance, so the reply has the form of Redis's diskless replication: `$EOF:`, a random mark and
+//! CRLF, then the file, and then the mark again. The cores are asked for parts in turn, and only while the connection has room.
+
+use super::Dht;
+use crate::clients::session::Session;
+use crate::commands::server_replication::NO_REPLICAS;
+use crate::execution::outbox::{ExportPart, Remaining};
+use crate::keyspace::export::{Chunk, ExportId};
+use crate::message::{DhtContext, ExportRequest, Message};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::ReplyTo;
+use crate::rdb::write::file::FileWriter;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{ConnId, CoreId, Instant};
+use std::collections::VecDeque;
+
+/// The interval between checks for clients that have left or do not read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client may accept no bytes. It equals the default of `repl-timeout` in Redis.
+const STALL_MAX: Duration = Duration::from_secs(60);
+
+const TOO_MANY: Error = Error::new("ERR too many clients are reading an RDB file, try again later");
+const STALLED: &str = "it has stopped reading";
+const OVERFLOWED: &str = "keys changed faster than it read them, beyond the hard limit of the class replica in client-output-buffer-limit";
+
+/// The exports that clients of this core are reading.
+#[derive(Debug, Default)]
+pub(super) struct Exports {
+    running: Vec<Export>,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Export {
+    number: u64,
+    reply_to: ReplyTo,
+    end_mark: String,
+    file: FileWriter,
+    /// The cores that have more keys. The first is asked next.
+    cores: VecDeque<CoreId>,
+    /// While the connection has no room: the total bytes that the client has accepted, and when that total last changed.
+    blocked: Option<(u64, Instant)>,
+}
+
+impl Dht {
+    pub(super) fn sync(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> Result {
+        let options = session.sync_options;
+        if !options.accepts_end_mark || options.is_file_only != Some(true) {
+            return Err(NO_REPLICAS);
+        }
+        if session.is_pipelining() {
+            return Err("ERR SYNC and PSYNC are invalid with pending output".into());
+        }
+        if !self.shutdown.is_running() {
+            return Err("ERR the server is shutting down".into());
+        }
+        self.exports.last_number += 1;
+        let id = ExportId { home: self.shard.core, number: self.exports.last_number };
+        let mut random = cx.seed().stream(&format!("export {}", id.number));
+        let end_mark = (0..40).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
+        // A cluster client reads the port of every core, so each port has only its own keys.
+        let is_included = |core: &CoreId| !session.is_at_core_port || *core == id.home;
+        let mut cores: VecDeque<CoreId> = self.shard.all_cores().filter(is_included).collect();
+        self.engine.begin_export(id, cores.iter().copied(), session.last_request_at);
+        if options.omits_keys {
+            cores.clear();
+        }
+        session.is_at_barrier = true;
+        let reply_to = session.reserve_reply();
+        let file = FileWriter::default();
+        self.exports.running.push(Export {
+            number: id.number,
+            reply_to,
+            end_mark,
+            file,
+            cores,
+            blocked: None,
+        });
+        if self.exports.running.len() == 1 {
+            cx.set_timer(Timer::ExportCheck.id(), CHECK_INTERVAL);
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_export_part(&mut self, id: ExportId, part: ExportPart, cx: &mut impl DhtContext) {
+        let Some(index) = self.exports.running.iter().position(|export| export.number == id.number) else {
+            // The client has left, and the earlier request to end the export may have overtaken its beginning.
+            return self.end_export_on_cores(id.number, cx);
+        };
+        let export = &mut self.exports.running[index];
+        let reply_to = export.reply_to;
+        let mut parts = Vec::new();
+        match part {
+            ExportPart::Refused => {
+                self.exports.running.swap_remove(index);
+                return self.clients.reply_late(reply_to, |_| Err(TOO_MANY), cx);
+            }
+            ExportPart::Overflowed => return self.abort_export(index, Some(OVERFLOWED), cx),
+            ExportPart::Began { has_field_expiries } => {
+                parts.push(format!("$EOF:{}\r\n", export.end_mark).into_bytes());
+                parts.push(export.file.begin(has_field_expiries && !export.cores.is_empty(), cx.wall_time()));
+            }
+            ExportPart::Keys { chunks, remaining } => {
+                for Chunk { database, bytes } in chunks {
+                    parts.extend([export.file.add(database, &bytes), bytes]);
+                }
+                match remaining {
+                    Remaining::RestOfKey => {}
+                    Remaining::Keys => export.cores.rotate_left(1),
+                    Remaining::Nothing => _ = export.cores.pop_front(),
+                }
+            }
+        }
+        if export.cores.is_empty() {
+            parts.extend([export.file.end(), export.end_mark.clone().into_bytes()]);
+            self.clients.send_parts(reply_to, parts, cx);
+            self.clients.end_parts(reply_to, cx);
+            self.exports.running.swap_remove(index);
+            self.end_export_on_cores(id.number, cx);
+        } else {
+            self.clients.send_parts(reply_to, parts, cx);
+            self.pull_if_room(index, cx);
+        }
+    }
+
+    /// Continues the export of a client that has become writable, if it has one.
+    pub(super) fn resume_export(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        let is_waiting = |export: &Export| export.reply_to.conn == conn && export.blocked.is_some();
+        if let Some(index) = self.exports.running.iter().position(is_waiting) {
+            self.pull_if_room(index, cx);
+        }
+    }
+
+    fn pull_if_room(&mut self, index: usize, cx: &mut impl DhtContext) {
+        let export = &mut self.exports.running[index];
+        if self.clients.has_room(export.reply_to.conn, cx) {
+            export.blocked = None;
+            cx.send_to_core(
+                export.cores[0],
+                Message::Export { number: export.number, request: ExportRequest::Pull },
+            );
+        } else {
+            export.blocked = Some((0, cx.now()));
+        }
+    }
+
+    /// Ends the exports of clients that have left or do not read.
+    pub(super) fn check_exports(&mut self, cx: &mut impl DhtContext) {
+        for index in (0..self.exports.running.len()).rev() {
+            let export = &mut self.exports.running[index];
+            if !self.clients.is_connected(export.reply_to.conn) {
+                self.abort_export(index, None, cx);
+            } else if let Some((taken_before, since)) = export.blocked {
+                let taken = cx.progress(export.reply_to.conn).taken;
+                if taken != taken_before {
+                    export.blocked = Some((taken, cx.now()));
+                } else if cx.now().since(since) >= STALL_MAX {
+                    self.abort_export(index, Some(STALLED), cx);
+                }
+            }
+        }
+        if !self.exports.running.is_empty() {
+            cx.set_timer(Timer::ExportCheck.id(), CHECK_INTERVAL);
+        }
+    }
+
+    /// Aborts all exports, so that a slow reader does not delay the shutdown.
+    pub(super) fn abort_exports(&mut self, cx: &mut impl DhtContext) {
+        (0..self.exports.running.len()).rev().for_each(|index| self.abort_export(index, None, cx));
+    }
+
+    /// Closes the client's connection, and logs a warning if there is a `reason`.
+    fn abort_export(&mut self, index: usize, reason: Option<&str>, cx: &mut impl DhtContext) {
+        let Export { number, reply_to, .. } = self.exports.running.swap_remove(index);
+        if let Some((warn, reason)) = self.config.warn.zip(reason) {
+            let (address, _) = self.clients.address_and_name(reply_to.conn);
+            warn(&format!("closed the client {address}, which was reading an RDB file: {reason}"));
+        }
+        self.clients.abort(reply_to.conn, cx);
+        self.end_export_on_cores(number, cx);
+    }
+
+    fn end_export_on_cores(&self, number: u64, cx: &mut impl DhtContext) {
+        cx.send_to_all_cores(Message::Export { number, request: ExportRequest::End });
+    }
+}
