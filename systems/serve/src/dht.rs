@@ -44,7 +44,7 @@ enum Action {
     Doctor,
     /// Check that a data directory is readable, and summarize its contents
     Check(check::Options),
-    /// Write all keys to standard output, as commands that recreate them
+    /// Write all keys to standard output, as commands that recreate them or as an RDB file
     Export(exchange::export::Options),
     /// Load a file, such as the output of export, into a server
     Import(exchange::import::Options),

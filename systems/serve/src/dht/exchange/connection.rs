@@ -104,6 +104,16 @@ impl Connection {
         }
     }
 
+    /// Sends the queued requests, and appends at least one received byte to `into`, without parsing it.
+    pub(super) fn receive_bytes(&mut self, into: &mut Vec<u8>) -> Result<(), ExitError> {
+        if self.used == self.received.len() {
+            self.read(0).map_err(|error| self.lost(&error))?;
+        }
+        into.extend_from_slice(&self.received[self.used..]);
+        self.used = self.received.len();
+        Ok(())
+    }
+
     fn read(&mut self, need: usize) -> io::Result<()> {
         self.socket.flush()?;
         self.received.drain(..self.used);

@@ -1,16 +1,18 @@
-//! `dht export` writes all keys as the commands that set them. An export of a data directory has the keys that the server
-//! would recover at start-up. An export of a running server is not a point-in-time snapshot.
+//! `dht export` writes all keys as the commands that set them, or as an RDB file. An export of a data directory has the keys
+//! that the server would recover at start-up. An export of a running server is a point-in-time snapshot only as an RDB file.
 
 mod key_reader;
 mod output;
+mod rdb;
 mod server;
 mod source;
+mod stream_reader;
 
-use super::connection::now;
+use super::connection::{Connection, now};
 use clap::Args;
 use dht::export::{Restored, write_request};
 use machine::NodeId;
-use output::Output;
+use output::{Output, unwritable};
 use reactor::ExitError;
 use server::LeftOut;
 use std::io::{self, BufWriter, Write};
@@ -20,10 +22,13 @@ use std::path::{Path, PathBuf};
 /// The options of `dht export`.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// The data directory of a stopped server, or the address of a running server (HOST, HOST:PORT or a socket path). From a
-    /// Redis server, strings, hashes and lists are exported
+    /// The data directory of a stopped server, or the address of a running server (HOST, HOST:PORT or a socket path). The
+    /// server may also be Redis or Valkey
     #[arg(value_name = "DIR|HOST")]
     from: String,
+    /// Write an RDB file, which Redis loads at start-up. From a running server it is a point-in-time snapshot
+    #[arg(long)]
+    rdb: bool,
     /// ID of the node that wrote the data directory
     #[arg(long, default_value_t = 0)]
     id: u16,
@@ -37,17 +42,46 @@ pub struct Options {
 /// # Errors
 /// Status 5 if the source cannot be read, the output cannot be written, or keys were left out.
 pub fn run(options: &Options) -> Result<(), ExitError> {
-    let mut output = Output::new(BufWriter::with_capacity(1 << 20, io::stdout().lock()));
     let path = Path::new(&options.from);
     let is_socket = path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
-    let mut left_out = LeftOut::default();
-    if path.is_dir() {
-        from_directory(path, options.id, &mut output)?;
+    let origin = if path.is_dir() {
+        Origin::Directory(recover(path, options.id)?)
     } else if options.from.contains('/') && !is_socket {
         return Err(ExitError::unreadable(format!("there is no directory {}", options.from)));
     } else {
-        left_out = server::export(&options.from, options.auth_file.as_deref(), &mut output)?;
-    }
+        Origin::Server(server::connect(&options.from, options.auth_file.as_deref())?)
+    };
+    let writer = BufWriter::with_capacity(1 << 20, io::stdout().lock());
+    if options.rdb { write_rdb(origin, writer) } else { write_commands(origin, Output::new(writer)) }
+}
+
+enum Origin {
+    Directory(Restored),
+    Server(Connection),
+}
+
+fn write_rdb(origin: Origin, mut writer: impl Write) -> Result<(), ExitError> {
+    let summary = match origin {
+        Origin::Directory(restored) => {
+            format!(
+                "{} keys",
+                restored.write_rdb(now(), |bytes| writer.write_all(bytes)).map_err(unwritable)?
+            )
+        }
+        Origin::Server(mut server) => {
+            format!("an RDB file of {} bytes", rdb::copy(&mut server, &mut writer)?)
+        }
+    };
+    writer.flush().map_err(unwritable)?;
+    eprintln!("exported {summary}");
+    Ok(())
+}
+
+fn write_commands(origin: Origin, mut output: Output<impl Write>) -> Result<(), ExitError> {
+    let left_out = match origin {
+        Origin::Directory(restored) => write_restored(&restored, &mut output).map(|()| LeftOut::default())?,
+        Origin::Server(server) => server::export(server, &mut output)?,
+    };
     let keys = output.finish(left_out.other_types + left_out.unreadable)?;
     let counts = [(left_out.other_types, "have another type"), (left_out.unreadable, "could not be read")];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
@@ -62,7 +96,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     Ok(())
 }
 
-fn from_directory(path: &Path, id: u16, output: &mut Output<impl Write>) -> Result<(), ExitError> {
+fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
     let mut restored = Restored::default();
     let mut take = |_, kept: machine::Recovered<'_>| restored.take(kept);
     let looked = reactor::inspect_logs(path, NodeId(id), "dht", dht::LOG_VERSION, &mut take)?;
@@ -77,7 +111,7 @@ fn from_directory(path: &Path, id: u16, output: &mut Output<impl Write>) -> Resu
             "{unread} records have a format that this version does not recognize"
         )));
     }
-    write_restored(&restored, output)
+    Ok(restored)
 }
 
 /// Writes the keys that have not expired. A collection's expiry comes in its last request, so all requests for a key are

@@ -2,9 +2,11 @@
 //!
 //! The key can change between any two commands. So an expiry is read before and after the values that it belongs to, and
 //! the step is repeated if the two differ. The pages of a list shift when an element is pushed or popped, so a list of
-//! several pages is read under `WATCH`. HSCAN returns every field that exists throughout, and needs no such protection.
+//! several pages is read under `WATCH`. A scan of a hash, a set or a sorted set returns every element that exists throughout,
+//! and the entries of a stream never move, so they need no such protection.
 
 use super::source::{GONE, Replied, Source, array, integer, scan_page, string, strings};
+use super::stream_reader::{StreamPage, StreamReader};
 use dht::export::{Reply, write_request, write_set};
 use machine::WallTime;
 use reactor::ExitError;
@@ -24,6 +26,8 @@ const WHOLE_LIST_MAX: usize = 32 * 1024 * 1024;
 const TRIES_MAX: usize = 100;
 const LARGE_LIST_TRIES_MAX: usize = 3;
 
+const HAS_OUTLINE: &str = "the pages of a stream follow its outline";
+
 pub(super) enum Progress {
     Unfinished,
     /// The key is unfinished and has more than one page. Its remaining steps must not be mixed with the steps for other keys.
@@ -41,6 +45,8 @@ enum Step {
     Type,
     String,
     ScanHash,
+    ScanSet,
+    ScanSortedSet,
     /// Reads the values and expiries of the fields that HSCAN named.
     Fields,
     ListStart,
@@ -50,6 +56,8 @@ enum Step {
     /// Finds out whether the watched list has changed.
     Exec,
     WholeList,
+    StreamOutline,
+    StreamPage,
 }
 
 /// The result of a step that reads values.
@@ -59,6 +67,8 @@ enum Page {
     /// The value and the expiry of each field.
     Fields(Vec<Option<Vec<u8>>>, Vec<i64>),
     Elements(Vec<Vec<u8>>),
+    StreamOutline(Box<StreamReader>),
+    Stream(StreamPage),
     /// The expiry of a field changed while its value was read.
     Inconsistent,
 }
@@ -71,9 +81,10 @@ pub(super) struct KeyReader {
     commands: Vec<u8>,
     count: usize,
     expiry: Option<i64>,
-    /// The HSCAN cursor, and the field names that HSCAN returned and whose values have not been read yet.
+    /// The cursor of a scan, and the field names that HSCAN returned and whose values have not been read yet.
     cursor: Vec<u8>,
     names: Vec<Vec<u8>>,
+    stream: Option<Box<StreamReader>>,
     repeats: usize,
     restarts: usize,
 }
@@ -107,12 +118,12 @@ impl KeyReader {
         let key = &*self.key;
         match self.step {
             Step::String => write_request(requests, &[b"GET", key]),
-            Step::ScanHash => {
-                let count = self.page_size().to_string();
-                let words: [&[u8]; 6] =
-                    [b"HSCAN", key, &self.cursor, b"COUNT", count.as_bytes(), b"NOVALUES"];
-                write_request(requests, if source.has_field_expiry { &words } else { &words[..5] });
-            }
+            Step::ScanHash if source.has_field_expiry => self.ask_scan(b"HSCAN", &[b"NOVALUES"], requests),
+            Step::ScanHash => self.ask_scan(b"HSCAN", &[], requests),
+            Step::ScanSet => self.ask_scan(b"SSCAN", &[], requests),
+            Step::ScanSortedSet => self.ask_scan(b"ZSCAN", &[], requests),
+            Step::StreamOutline => StreamReader::ask_outline(key, self.page_size(), requests),
+            Step::StreamPage => self.stream.as_ref().expect(HAS_OUTLINE).ask(key, self.page_size(), requests),
             Step::Fields => {
                 let names = &self.names[..self.next_fields()];
                 let count = names.len().to_string();
@@ -128,6 +139,14 @@ impl KeyReader {
                 write_request(requests, &[b"LRANGE", key, first.as_bytes(), last.as_bytes()]);
             }
         }
+    }
+
+    fn ask_scan(&self, command: &[u8], options: &[&[u8]], requests: &mut Vec<u8>) {
+        let count = self.page_size().to_string();
+        write_request(
+            requests,
+            &[&[command, &self.key, &self.cursor, b"COUNT", count.as_bytes()], options].concat(),
+        );
     }
 
     /// Each repetition of a step halves its page.
@@ -183,8 +202,12 @@ impl KeyReader {
     }
 
     fn on_error(&mut self, error: String) -> Progress {
-        let is_paged = matches!(self.step, Step::Fields | Step::ListStart | Step::ListPage(_));
-        if error.starts_with("WRONGTYPE") {
+        let is_paged = matches!(
+            self.step,
+            Step::Fields | Step::ListStart | Step::ListPage(_) | Step::StreamOutline | Step::StreamPage
+        );
+        // After these errors, the key is no longer the one that was being read.
+        if ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|start| error.starts_with(start)) {
             self.restart(TRIES_MAX)
         } else if error.starts_with("ERR") && is_paged && self.page_size() > 1 {
             // dht refuses a request whose reply would be too long.
@@ -198,7 +221,14 @@ impl KeyReader {
         let server = &mut source.server;
         Ok(match self.step {
             Step::String => server.receive(string)?.map(Page::String),
-            Step::ScanHash => server.receive(scan_page)?.map(|(cursor, words)| Page::Scan(cursor, words)),
+            Step::StreamOutline => server
+                .receive(|reply| StreamReader::begin(&self.key, reply))?
+                .map(Box::new)
+                .map(Page::StreamOutline),
+            Step::StreamPage => self.stream.as_ref().expect(HAS_OUTLINE).receive(server)?.map(Page::Stream),
+            Step::ScanHash | Step::ScanSet | Step::ScanSortedSet => {
+                server.receive(scan_page)?.map(|(cursor, words)| Page::Scan(cursor, words))
+            }
             Step::Fields => {
                 let before = server.receive(|reply| array(reply, integer))?;
                 let values = server.receive(|reply| array(reply, string))?;
@@ -218,6 +248,9 @@ impl KeyReader {
             b"string" => self.go_to(Step::String),
             b"hash" => self.go_to(Step::ScanHash),
             b"list" => self.go_to(Step::ListStart),
+            b"set" => self.go_to(Step::ScanSet),
+            b"zset" => self.go_to(Step::ScanSortedSet),
+            b"stream" => self.go_to(Step::StreamOutline),
             b"none" => Progress::Gone,
             _ => Progress::OtherType(format!("its type is {}", name.escape_ascii())),
         }
@@ -237,20 +270,44 @@ impl KeyReader {
                 write_set(&mut commands, &self.key, &value, expiry);
                 Progress::Done(commands)
             }
-            Page::Scan(cursor, words) => {
-                let is_first_of_several = self.cursor == b"0" && cursor != b"0";
-                self.cursor = cursor;
-                if source.has_field_expiry {
-                    self.names = words;
-                } else {
-                    self.add(b"HSET", &words, 2);
-                }
-                let progress = self.continue_hash();
-                if is_first_of_several { Progress::Large } else { progress }
-            }
+            Page::Scan(cursor, words) => self.on_scan(cursor, words, source),
             Page::Fields(values, expiries) => self.on_fields(values, &expiries),
             Page::Elements(elements) => self.on_elements(&elements),
+            Page::StreamOutline(stream) => {
+                self.stream = Some(stream);
+                self.go_to(Step::StreamPage)
+            }
+            Page::Stream(page) => self.on_stream_page(page),
         }
+    }
+
+    fn on_scan(&mut self, cursor: Vec<u8>, mut words: Vec<Vec<u8>>, source: &Source) -> Progress {
+        let is_first_of_several = self.cursor == b"0" && cursor != b"0";
+        self.cursor = cursor;
+        match self.step {
+            Step::ScanSet => self.add(b"SADD", &words, 1),
+            Step::ScanSortedSet => {
+                words.chunks_mut(2).for_each(<[_]>::reverse);
+                self.add(b"ZADD", &words, 2);
+            }
+            _ if source.has_field_expiry => self.names = words,
+            _ => self.add(b"HSET", &words, 2),
+        }
+        let progress = self.continue_scan(self.step);
+        if is_first_of_several { Progress::Large } else { progress }
+    }
+
+    fn on_stream_page(&mut self, page: StreamPage) -> Progress {
+        let mut stream = self.stream.take().expect(HAS_OUTLINE);
+        let (entries, has_more) = stream.on_page(page, self.page_size(), &mut self.commands);
+        self.count += entries;
+        if !has_more {
+            stream.finish(&mut self.commands);
+            return self.finish();
+        }
+        self.stream = Some(stream);
+        self.go_to(Step::StreamPage);
+        Progress::Large
     }
 
     fn on_fields(&mut self, values: Vec<Option<Vec<u8>>>, expiries: &[i64]) -> Progress {
@@ -268,16 +325,16 @@ impl KeyReader {
         }
         self.add(b"HSET", &pairs, 2);
         self.commands.extend(commands);
-        self.continue_hash()
+        self.continue_scan(Step::ScanHash)
     }
 
-    fn continue_hash(&mut self) -> Progress {
+    fn continue_scan(&mut self, scan: Step) -> Progress {
         if !self.names.is_empty() {
             self.go_to(Step::Fields)
         } else if self.cursor == b"0" {
             self.finish()
         } else {
-            self.go_to(Step::ScanHash)
+            self.go_to(scan)
         }
     }
 
@@ -332,8 +389,9 @@ impl KeyReader {
     }
 
     fn finish(&mut self) -> Progress {
-        // The key exists but no element was read, so all its elements must have been replaced during the read.
-        if self.count == 0 {
+        // The key exists but no element was read, so all its elements must have been replaced during the read. Only a stream
+        // can be empty.
+        if self.count == 0 && self.step != Step::StreamPage {
             return self.restart(TRIES_MAX);
         }
         if let Some(at) = self.expiry {

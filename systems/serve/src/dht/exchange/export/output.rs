@@ -47,6 +47,6 @@ impl<W: Write> Output<W> {
     }
 }
 
-fn unwritable(error: io::Error) -> ExitError {
+pub(super) fn unwritable(error: io::Error) -> ExitError {
     ExitError::unreadable(format!("cannot write the keys, so the export is incomplete: {error}"))
 }

@@ -22,11 +22,8 @@ pub(super) struct LeftOut {
     pub(super) unreadable: u64,
 }
 
-pub(super) fn export(
-    address: &str,
-    auth_file: Option<&Path>,
-    output: &mut Output<impl Write>,
-) -> Result<LeftOut, ExitError> {
+/// Connects to a server, and warns if it has only a share of the keys.
+pub(super) fn connect(address: &str, auth_file: Option<&Path>) -> Result<Connection, ExitError> {
     let mut server = Connection::open(address, auth_file)?;
     if server.call(&[b"INFO", b"server"], is_cluster_node)? {
         eprintln!(
@@ -34,6 +31,10 @@ pub(super) fn export(
              export every node, at its main port"
         );
     }
+    Ok(server)
+}
+
+pub(super) fn export(mut server: Connection, output: &mut Output<impl Write>) -> Result<LeftOut, ExitError> {
     let databases = server.call(&[b"INFO", b"keyspace"], databases)??;
     let mut export =
         Export { source: Source::new(server)?, output, database: 0, left_out: LeftOut::default() };

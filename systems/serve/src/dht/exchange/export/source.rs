@@ -66,7 +66,7 @@ fn is_same_expiry(before: i64, after: i64, apart_max: u64) -> bool {
 }
 
 /// Converts the reply of TIME into milliseconds. Returns 0 for an unexpected reply.
-fn time(reply: Reply<'_>) -> i64 {
+pub(super) fn time(reply: Reply<'_>) -> i64 {
     let Reply::Array(parts) = reply else { return 0 };
     let mut parts = parts.iter().map(|part| match part {
         Reply::Bulk(digits) => str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()),
@@ -98,7 +98,7 @@ pub(super) fn strings(reply: Reply<'_>) -> Replied<Vec<Vec<u8>>> {
     array(reply, |element| string(element)?.ok_or_else(|| describe(element)))
 }
 
-/// Returns the next cursor and the elements of a reply to SCAN or HSCAN.
+/// Returns the next cursor and the elements of a reply to SCAN, HSCAN, SSCAN or ZSCAN.
 pub(super) fn scan_page(reply: Reply<'_>) -> Replied<(Vec<u8>, Vec<Vec<u8>>)> {
     let Reply::Array(both) = reply else { return Err(describe(reply)) };
     let mut both = both.iter();

@@ -1,0 +1,88 @@
+//! Copies the RDB file of a running server, which it requests with SYNC as `redis-cli --rdb` does.
+
+use super::output::unwritable;
+use crate::dht::exchange::connection::Connection;
+use dht::export::write_request;
+use dht::rdb::crc64;
+use reactor::ExitError;
+use std::io::Write;
+
+/// The longest line that may precede the file, in bytes.
+const LINE_MAX: usize = 4096;
+const CHECKSUM_BYTES: usize = 8;
+
+/// How a server indicates the end of the file.
+enum Framing {
+    Length(u64),
+    /// These bytes follow the file.
+    EndMark(Vec<u8>),
+}
+
+/// Writes the server's file to `output`, and returns its length. The final checksum is written only if it is correct.
+pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u64, ExitError> {
+    // An older server rejects these options, and sends the file all the same.
+    server.call(&[b"REPLCONF", b"capa", b"eof"], |_| ())?;
+    server.call(&[b"REPLCONF", b"rdb-only", b"1"], |_| ())?;
+    let mut request = Vec::new();
+    write_request(&mut request, &[b"SYNC"]);
+    server.send(|socket| socket.write_all(&request))?;
+    let mut received = Vec::new();
+    let framing = read_framing(server, &mut received)?;
+    let held_back = CHECKSUM_BYTES + if let Framing::EndMark(mark) = &framing { mark.len() } else { 0 };
+    let (mut written, mut checksum) = (0, 0);
+    loop {
+        let is_complete = match &framing {
+            Framing::Length(length) => {
+                // The commands that an older server sends after the file are dropped.
+                received.truncate(usize::try_from(length - written).unwrap_or(usize::MAX));
+                written + received.len() as u64 == *length
+            }
+            Framing::EndMark(mark) => received.ends_with(mark),
+        };
+        let part = &received[..received.len().saturating_sub(held_back)];
+        output.write_all(part).map_err(unwritable)?;
+        checksum = crc64(checksum, part);
+        written += part.len() as u64;
+        received.drain(..part.len());
+        if is_complete {
+            break;
+        }
+        server.receive_bytes(&mut received)?;
+    }
+    // A server with `rdbchecksum no` sends zero.
+    let is_correct = |sent: &&[u8; CHECKSUM_BYTES]| [0, checksum].contains(&u64::from_le_bytes(**sent));
+    let Some(sent) = received.first_chunk().filter(is_correct) else {
+        return Err(ExitError::unreadable(
+            "the server's file has a wrong checksum, so the export is incomplete".to_owned(),
+        ));
+    };
+    output.write_all(sent).map_err(unwritable)?;
+    Ok(written + CHECKSUM_BYTES as u64)
+}
+
+/// Reads the line that precedes the file, and leaves the later bytes in `received`.
+fn read_framing(server: &mut Connection, received: &mut Vec<u8>) -> Result<Framing, ExitError> {
+    let line: Vec<u8> = loop {
+        // Redis sends line feeds while it prepares the file.
+        received.drain(..received.iter().take_while(|byte| **byte == b'\n').count());
+        match received.iter().position(|byte| *byte == b'\n') {
+            Some(end) => break received.drain(..=end).collect(),
+            None if received.len() > LINE_MAX => break received[..LINE_MAX].to_vec(),
+            None => server.receive_bytes(received)?,
+        }
+    };
+    let line = line.trim_ascii_end();
+    let framing = match line.strip_prefix(b"$EOF:") {
+        Some(mark) => (!mark.is_empty()).then(|| Framing::EndMark(mark.to_vec())),
+        None => line
+            .strip_prefix(b"$")
+            .and_then(|digits| str::from_utf8(digits).ok()?.parse().ok())
+            .map(Framing::Length),
+    };
+    framing.ok_or_else(|| {
+        let reply = line.strip_prefix(b"-").unwrap_or(line).escape_ascii();
+        ExitError::unreadable(format!(
+            "the server does not send an RDB file; export it without --rdb. Its reply to SYNC: {reply}"
+        ))
+    })
+}
