@@ -213,6 +213,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.wal_options =
         Keeping { segment_bytes: args.limits.log_segment, calls: args.limits.log_calls.clone() };
     plan.stall_threshold = args.limits.stall_threshold;
+    args.limits.enlarge_buffers(&mut plan.limits);
     let prompt_at = listeners.frame.filter(|_| args.cluster.prompt);
     let credentials = args.limits.auth_file.as_deref().map(auth::first_credentials).transpose()?;
     plan.on_ready = Box::new(move || {

@@ -9,9 +9,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The largest values of `--max-key` and `--max-value`. A request with both must still fit the request size limit.
+/// The largest values of `--max-key` and `--max-value`.
 const KEY_MAX: u64 = 1 << 20;
-const VALUE_MAX: u64 = 32 << 20;
+const VALUE_MAX: u64 = 512 << 20;
+/// The limits on a request and on a reply grow with `--max-value` up to this many bytes, which is Redis's limit on a request.
+const MESSAGE_MAX: usize = 1 << 30;
 
 /// Options for limits, durability and authentication.
 #[derive(Args, Clone, Debug)]
@@ -43,7 +45,8 @@ pub struct LimitOptions {
     /// Maximum key size. A longer key gets an error
     #[arg(long, env = "RINGWISE_MAX_KEY", default_value = "64kb", value_name = "BYTES", value_parser = |text: &str| between(text, KEY_MAX))]
     pub max_key: usize,
-    /// Maximum value size. A longer value gets an error, and a RESP connection is also closed
+    /// Maximum value size, up to 512mb. A longer value gets an error, and a RESP connection is also closed. It also limits
+    /// the offsets in a bitmap
     #[arg(long, env = "RINGWISE_MAX_VALUE", default_value = "16mb", value_name = "BYTES", value_parser = |text: &str| between(text, VALUE_MAX))]
     pub max_value: usize,
     /// Disconnect clients that are idle for this long; 0 for never
@@ -103,10 +106,14 @@ impl LimitOptions {
     /// Converts the options into the server's [`Limits`].
     #[must_use]
     pub fn limits(&self) -> Limits {
+        let default = Limits::default();
+        let scaled = |bytes: usize| (bytes * self.max_value / default.value_max).clamp(bytes, MESSAGE_MAX);
         Limits {
             clients_max: self.max_clients,
             key_max: self.max_key,
             value_max: self.max_value,
+            request_max: scaled(default.request_max),
+            reply_max: scaled(default.reply_max),
             memory_max: self.max_memory,
             output: self.client_output_buffer_limit,
             clients_memory: self.max_memory_clients,
@@ -114,8 +121,15 @@ impl LimitOptions {
             snapshot_after: self.snapshot_after,
             // Round up, because 0 would turn the timeout off.
             idle_max_s: u32::try_from(self.timeout.as_millis().div_ceil(1000)).unwrap_or(u32::MAX),
-            ..Limits::default()
+            ..default
         }
+    }
+
+    /// Enlarges the runtime's buffers by as much as `--max-value` has raised the limits on a request and on a reply.
+    pub(super) fn enlarge_buffers(&self, runtime: &mut reactor::Limits) {
+        let (limits, default) = (self.limits(), Limits::default());
+        runtime.input_max += limits.request_max - default.request_max;
+        runtime.output_max += limits.reply_max - default.reply_max;
     }
 
     /// Returns the users that may connect. The list is empty if no authentication is required.
@@ -211,6 +225,18 @@ mod tests {
     }
 
     #[test]
+    fn requests_replies_and_buffers_grow_with_the_largest_value() {
+        for (value, request_mib, reply_mib) in [("1kb", 48, 40), ("32mb", 96, 80), ("512mb", 1024, 1024)] {
+            let options = parse_limits(&format!("--max-value {value}")).expect("the options are valid");
+            let limits = options.limits();
+            assert_eq!((limits.request_max >> 20, limits.reply_max >> 20), (request_mib, reply_mib));
+            let mut runtime = reactor::Limits::default();
+            options.enlarge_buffers(&mut runtime);
+            assert!(runtime.input_max > limits.request_max && runtime.output_max > limits.reply_max);
+        }
+    }
+
+    #[test]
     fn invalid_values_are_refused() {
         #[track_caller]
         fn check(args: &str, words: &str) {
@@ -221,7 +247,7 @@ mod tests {
         check("--max-memory-policy lru", "allkeys-lru");
         check("--max-memory-clients much", "5%");
         check("--client-output-buffer-limit 256mb", "Wrong number of arguments");
-        check("--max-value 33mb", "between 1 and");
+        check("--max-value 513mb", "between 1 and");
         check("--max-key 0", "between 1 and");
         check("--max-clients 0", "0");
         check("--cluster-announce all", "core");

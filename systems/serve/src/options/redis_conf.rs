@@ -72,7 +72,7 @@ const CRITICAL: &[&str] =
 const REDIS_FILES: &str = "redis-files";
 
 /// Limits for which Redis allows more than the option does, with the option's maximum. Larger values are reduced to it.
-const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 32 << 20), ("slowlog-max-len", 65_536)];
+const MAXIMA: &[(&str, u64)] = &[("proto-max-bulk-len", 512 << 20), ("slowlog-max-len", 65_536)];
 
 /// A setting's [plain name](plain_name) and its value.
 pub(super) type Setting = (String, String);

@@ -289,7 +289,7 @@ fn patch(table: &mut Table, slot: Slot, key: &[u8], offset: u64, bytes: &[u8]) {
     table.set(slot, key, value[..].into(), Expiry::Keep, BEFORE_ANY_EXPIRY);
 }
 
-/// An upper bound on the length of a value, in bytes. It exceeds the largest allowed `--max-value`.
+/// An upper bound on the length of a value, in bytes. It exceeds the largest `--max-value` of the versions that wrote these formats.
 const PATCH_MAX: usize = 64 << 20;
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ fn settings_become_options() {
     check("requirepass \"a:b \"", "requirepass=a:b  | ");
     check("loglevel NOTICE\ntls-port 0\nrequirepass \"\"", "log-level=notice | tls-port");
     check("port 0\nunixsocket a.sock\ndir /d", "port=none unixsocket=/d/a.sock dir=/d | ");
-    check("proto-max-bulk-len 512mb", "proto-max-bulk-len=33554432 | proto-max-bulk-len above 33554432");
+    check("proto-max-bulk-len 1gb", "proto-max-bulk-len=536870912 | proto-max-bulk-len above 536870912");
 }
 
 #[test]
