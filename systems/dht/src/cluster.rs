@@ -75,6 +75,10 @@ impl Cluster {
         self.nodes.is_empty() || self.owner(slot).0 == self.shard.node
     }
 
+    pub(crate) fn has_other_nodes(&self) -> bool {
+        self.nodes.len() > 1
+    }
+
     pub(crate) fn own_slot_count(&self) -> usize {
         self.placement.slots_of((self.shard.node, self.shard.core)).count()
     }

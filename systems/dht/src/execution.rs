@@ -22,6 +22,7 @@ pub(crate) mod transaction;
 use crate::cluster::Cluster;
 use crate::commands::request::Request;
 use crate::commands::row::{DENYOOM, Handler, WRITE};
+use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::{Config, Limits};
 use crate::keyspace::Keyspace;
 use crate::keyspace::journal::Journal;
@@ -54,6 +55,7 @@ use transaction::Transaction;
 pub(crate) struct Engine {
     shard: ShardInfo,
     limits: Limits,
+    encoding: EncodingParameters,
     pub(crate) cluster: Cluster,
     /// `None` while a transaction has borrowed it. The whole core is locked then.
     store: Option<Box<Store>>,
@@ -89,6 +91,7 @@ impl Engine {
         Self {
             shard,
             limits: config.limits,
+            encoding: EncodingParameters::default(),
             store: Some(Box::new(Store::new(shard.core, cluster.own_slots.clone(), seed))),
             lent_stats: StoreStats::default(),
             cluster,
@@ -126,8 +129,9 @@ impl Engine {
         self.sequencer = (self.shard.core == SEQUENCER).then(|| Sequencer::new(config, &self.recovered));
     }
 
-    pub(crate) fn configure(&mut self, limits: &Limits) {
+    pub(crate) fn configure(&mut self, limits: &Limits, encoding: EncodingParameters) {
         self.limits = *limits;
+        self.encoding = encoding;
         self.stats.configure(limits);
         self.configure_store();
     }
@@ -135,6 +139,7 @@ impl Engine {
     fn configure_store(&mut self) {
         if let Some(store) = &mut self.store {
             store.databases.track(self.limits.policy.track());
+            store.hll_sparse_max = self.encoding.hll_sparse_max();
         }
     }
 
@@ -169,7 +174,8 @@ impl Engine {
     /// Whether this core can execute a request on one key now.
     #[inline]
     pub(crate) fn can_execute(&self, request: &Request<'_>) -> bool {
-        self.cluster.is_own(request.slot) && self.locks.allows(request.slot, request.command.has(WRITE))
+        self.cluster.is_own(request.slot)
+            && self.locks.allows(request.slot, request.command.may_change_keys())
     }
 
     /// Whether no transaction holds or awaits a lock on this core.

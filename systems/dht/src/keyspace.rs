@@ -54,6 +54,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) client: u64,
     /// A scan continues on later cores up to this number, exclusive.
     pub(crate) scan_end: u16,
+    /// Some slots belong to other nodes. It is set only for commands on whole stores.
+    pub(crate) has_other_nodes: bool,
 }
 
 /// A key with the position of its entry, whether or not that exists.
@@ -79,7 +81,7 @@ impl Key<'_> {
 impl<'a> Keyspace<'a> {
     #[inline]
     pub(crate) fn new(stores: &'a mut [Box<Store>], journal: &'a mut Journal, now: WallTime) -> Self {
-        Self { stores, journal, now, database: 0, client: 0, scan_end: 0 }
+        Self { stores, journal, now, database: 0, client: 0, scan_end: 0, has_other_nodes: false }
     }
 
     /// Locates a key in the selected database.

@@ -325,7 +325,7 @@ impl Dht {
 
     /// Gives the limits, which may have changed, to the parts that enforce them.
     fn apply_limits(&mut self, cx: &mut impl DhtContext) {
-        self.engine.configure(&self.config.limits);
+        self.engine.configure(&self.config.limits, self.encoding);
         self.clients.limits = self.config.limits;
         self.clients.arm_idle_timer(cx);
     }

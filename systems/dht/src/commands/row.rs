@@ -54,6 +54,8 @@ pub(crate) enum Reach {
     /// The stores of all cores, except at a core's own port. There only that core's store is used, because a cluster client adds up the
     /// replies of all ports.
     Port,
+    /// The stores of all cores if the function accepts the request's words, and otherwise only the keys that the row declares.
+    NodeIf(fn(&[&[u8]]) -> bool),
     /// The store that the arguments select.
     One(fn(&Args<'_>) -> Option<StoreOf>),
 }
@@ -156,6 +158,12 @@ impl Command {
         self.flags & flags != 0
     }
 
+    /// Whether the command needs exclusive access to its keys.
+    #[inline]
+    pub(crate) const fn may_change_keys(&self) -> bool {
+        self.has(WRITE | UPDATES_CACHE)
+    }
+
     /// Whether a request may have this many words.
     #[inline]
     pub(crate) fn takes(&self, count: usize) -> bool {
@@ -207,6 +215,8 @@ pub(crate) const INTERNAL: Flags = 1 << 14;
 pub(crate) const ON_FIELD: Flags = 1 << 15;
 /// The command's reply is a copy of elements that stay stored, so a short pipeline can have very long replies.
 pub(crate) const COPIES: Flags = 1 << 16;
+/// The command may update a cache inside a value. It needs the locks of a write and its change is logged, but it is never refused.
+pub(crate) const UPDATES_CACHE: Flags = 1 << 17;
 
 /// The names of the flags in COMMAND, in the order of their bits.
 pub(super) const FLAG_NAMES: [&str; 14] = [

@@ -1,11 +1,12 @@
 //! The parameters with which Redis chooses the encodings of collections.
 //!
 //! Applications and test suites set them, read them back and restore them, so they are validated and stored as in Redis.
-//! They do not affect how values are stored, because the limits of this server's encodings are fixed.
+//! Only `hll-sparse-max-bytes` affects how values are stored, because the limits of this server's own encodings are fixed.
 
 use core::ops::RangeInclusive;
 
 const COUNT: Syntax = Syntax::Integer(0..=i64::MAX);
+const HLL_SPARSE_MAX: &str = "hll-sparse-max-bytes";
 
 #[derive(Debug)]
 pub(super) enum Syntax {
@@ -16,9 +17,10 @@ pub(super) enum Syntax {
 
 /// The names of each parameter, its default and its syntax. A second name is the alias that was used before Redis 7.
 #[rustfmt::skip]
-static PARAMETERS: [(&[&str], i64, Syntax); 9] = [
+static PARAMETERS: [(&[&str], i64, Syntax); 10] = [
     (&["hash-max-listpack-entries", "hash-max-ziplist-entries"], 128, COUNT),
     (&["hash-max-listpack-value", "hash-max-ziplist-value"], 64, Syntax::Memory),
+    (&[HLL_SPARSE_MAX], 3000, Syntax::Memory),
     (&["list-compress-depth"], 0, Syntax::Integer(0..=i32::MAX as i64)),
     (&["list-max-listpack-size", "list-max-ziplist-size"], -2, Syntax::Integer(i32::MIN as i64..=i32::MAX as i64)),
     (&["set-max-intset-entries"], 512, COUNT),
@@ -30,7 +32,7 @@ static PARAMETERS: [(&[&str], i64, Syntax); 9] = [
 
 /// The current values, in the order of [`PARAMETERS`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct EncodingParameters([i64; 9]);
+pub(crate) struct EncodingParameters([i64; PARAMETERS.len()]);
 
 impl Default for EncodingParameters {
     fn default() -> Self {
@@ -43,6 +45,12 @@ impl EncodingParameters {
     pub(super) fn all(self) -> impl Iterator<Item = (&'static str, String)> {
         let rows = PARAMETERS.iter().zip(self.0);
         rows.flat_map(|((names, ..), value)| names.iter().map(move |name| (*name, value.to_string())))
+    }
+
+    /// The length in bytes beyond which a sparse HyperLogLog becomes dense.
+    pub(crate) fn hll_sparse_max(self) -> usize {
+        let (index, _) = find(HLL_SPARSE_MAX).expect("the parameter is in the table");
+        self.0[usize::from(index)] as usize
     }
 
     /// Sets the parameter with an index that [`find`] has returned.

@@ -77,7 +77,7 @@ impl Engine {
         into: &mut Buffer,
     ) {
         let is_write = request.command.has(WRITE);
-        if !self.locks.allows(request.slot, is_write) {
+        if !self.locks.allows(request.slot, request.command.may_change_keys()) {
             return self.wait_for_lock(home, request);
         }
         self.stats.work_for_core(request, home);

@@ -231,6 +231,7 @@ impl Engine {
         let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
         keyspace.client = to.conn.to_bits();
         keyspace.scan_end = transaction.scan_end;
+        keyspace.has_other_nodes = self.cluster.has_other_nodes();
         let mut is_allowed = false;
         let opening = Reply::write(&mut buffer, to.format, |reply| {
             is_allowed = match &transaction.purpose {

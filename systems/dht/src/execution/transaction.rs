@@ -156,7 +156,9 @@ impl Transaction {
         let mut loans = Vec::new();
         transaction.add(request, &mut loans);
         match request.command.handler {
-            Handler::Stores(_, reach) => transaction.route_to_stores(request, reach, router),
+            Handler::Stores(_, reach) if transaction.access == Access::Store => {
+                transaction.route_to_stores(request, reach, router)
+            }
             _ => transaction.route_to_keys(loans, router),
         }
         transaction
@@ -207,13 +209,21 @@ impl Transaction {
         let command = request.command;
         self.writes |= command.has(WRITE);
         self.needs_memory |= command.has(DENYOOM);
-        match command.handler {
-            Handler::Keys(_) => {
-                self.access = self.access.max(if self.writes { Access::Exclusive } else { Access::Shared });
-                loans.extend(command.keys_of(request.words).map(|key| Loan::new(Slot::of(key), key)));
+        let needs_stores = match command.handler {
+            Handler::Keys(_) => false,
+            Handler::Stores(_, Reach::NodeIf(needs_stores)) => needs_stores(request.words),
+            Handler::Stores(..) => true,
+            Handler::Server(_) | Handler::Container => {
+                self.has_server_commands = true;
+                return;
             }
-            Handler::Stores(..) => self.access = Access::Store,
-            Handler::Server(_) | Handler::Container => self.has_server_commands = true,
+        };
+        if needs_stores {
+            self.access = Access::Store;
+        } else {
+            self.access =
+                self.access.max(if command.may_change_keys() { Access::Exclusive } else { Access::Shared });
+            loans.extend(command.keys_of(request.words).map(|key| Loan::new(Slot::of(key), key)));
         }
     }
 
@@ -238,7 +248,7 @@ impl Transaction {
     fn route_to_stores(&mut self, request: &Request<'_>, reach: Reach, router: Router<'_>) {
         let own = router.shard.core;
         let only = match reach {
-            Reach::Node => None,
+            Reach::Node | Reach::NodeIf(_) => None,
             _ if router.is_at_core_port => Some(own),
             Reach::Port => None,
             Reach::One(select) => Some(match select(&request.args(router.limits, None)) {

@@ -1,6 +1,7 @@
 //! Everything that one core keeps about its keys. A command on all keys borrows the whole store from each core.
 
 use crate::config::DATABASES;
+use crate::config::encoding_parameters::EncodingParameters;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
 use crate::keyspace::field_expiries::FieldExpiries;
@@ -43,6 +44,8 @@ pub(crate) struct Store {
     pub(super) random: Rng,
     /// The hash seed for the tables of large hashes.
     pub(super) hash_seed: u64,
+    /// The value of `hll-sparse-max-bytes`.
+    pub(crate) hll_sparse_max: usize,
     pub(super) garbage: Garbage,
 }
 
@@ -90,6 +93,7 @@ impl Store {
             counters: Counters::default(),
             random: seed.stream("samples"),
             hash_seed: seed.stream("fields").next_u64(),
+            hll_sparse_max: EncodingParameters::default().hll_sparse_max(),
             garbage: Garbage::default(),
         }
     }
