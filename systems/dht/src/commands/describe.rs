@@ -1,6 +1,7 @@
 //! COMMAND: the command table, as clients read it.
 
 use crate::commands::args::Args;
+use crate::commands::bitmaps;
 use crate::commands::row::{
     ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, READONLY, WRITE,
 };
@@ -201,7 +202,7 @@ fn get_keys(words: &[&[u8]], with_flags: bool, into: &mut Writer<'_>) -> Result 
     Ok(())
 }
 
-/// Returns how a request uses a key. For SET and DELEX, this depends on the options.
+/// Returns how a request uses a key. For SET, BITFIELD and DELEX, this depends on the options.
 fn usage(command: &Command, spec: &KeySpec, words: &[&[u8]]) -> &'static str {
     let has = |option: &str| {
         let options = &words[command.arity.unsigned_abs().into()..];
@@ -212,6 +213,8 @@ fn usage(command: &Command, spec: &KeySpec, words: &[&[u8]]) -> &'static str {
         "set" if has("GET") => "RW access update",
         "set" if compares() => "RW update",
         "set" => "OW update",
+        "bitfield" if bitmaps::only_reads(&words[2..]) => "RO access",
+        "bitfield" => "RW access update",
         "delex" if compares() => "RW delete",
         "delex" => "RM delete",
         _ => spec.usage,

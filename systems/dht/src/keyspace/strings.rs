@@ -29,6 +29,41 @@ impl Keyspace<'_> {
         }
     }
 
+    /// The same as [`string_for_update`](Self::string_for_update), but the key is marked as used even if no change follows.
+    #[inline]
+    pub(crate) fn touch_string(&mut self, key: Key<'_>) -> Result<Option<&[u8]>> {
+        match self.find_and_touch(key).map(|place| self.entry(key, place)) {
+            Some(entry) if Type::of(&entry) != Type::String => Err(Error::WRONG_TYPE),
+            entry => Ok(entry.map(|entry| entry.as_bytes())),
+        }
+    }
+
+    /// The length in bytes beyond which a sparse HyperLogLog becomes dense.
+    pub(crate) fn sparse_max(&self) -> usize {
+        self.stores[0].hll_sparse_max
+    }
+
+    /// Stores a string without an expiry in place of any value. A long string is not copied.
+    pub(crate) fn set_owned_string(&mut self, key: Key<'_>, bytes: Vec<u8>) {
+        let value =
+            if bytes.len() < BLOB_MIN { Value::Bytes(&bytes) } else { Value::Blob(Blob::from(bytes)) };
+        self.set_string(key, value, Expiry::Never);
+    }
+
+    /// Replaces a string by a changed copy, and keeps its expiry. Unless the string shrinks, only the part from the first to the last
+    /// difference is logged.
+    pub(crate) fn rewrite_string(&mut self, key: Key<'_>, new: &[u8]) {
+        match self.string_for_update(key) {
+            Ok(Some(old)) if old.len() <= new.len() => {
+                let differs = |index: &usize| old.get(*index) != Some(&new[*index]);
+                let end = (0..new.len()).rfind(differs).map_or(0, |last| last + 1);
+                let start = (0..end).find(differs).unwrap_or(0);
+                self.patch_string(key, start, &new[start..end]);
+            }
+            _ => self.set_string(key, Value::Bytes(new), Expiry::Keep),
+        }
+    }
+
     /// Stores a string in place of any value. An expiry in the past removes the key instead.
     #[inline]
     pub(crate) fn set_string(&mut self, key: Key<'_>, value: Value<'_>, expiry: Expiry) {

@@ -27,4 +27,5 @@ macro_rules! transcripts {
         }
     )*};
 }
+transcripts!(bitmaps hyperloglog geo sort);
 transcripts!(strings hashes field_expiry lists keys parts expiry connection cluster server databases transactions frames watch);
