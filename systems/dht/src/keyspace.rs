@@ -56,6 +56,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) scan_end: u16,
     /// Some slots belong to other nodes. It is set only for commands on whole stores.
     pub(crate) has_other_nodes: bool,
+    /// The command is part of an EXEC, where a blocking command returns at once.
+    pub(crate) is_in_exec: bool,
 }
 
 /// A key with the position of its entry, whether or not that exists.
@@ -81,7 +83,16 @@ impl Key<'_> {
 impl<'a> Keyspace<'a> {
     #[inline]
     pub(crate) fn new(stores: &'a mut [Box<Store>], journal: &'a mut Journal, now: WallTime) -> Self {
-        Self { stores, journal, now, database: 0, client: 0, scan_end: 0, has_other_nodes: false }
+        Self {
+            stores,
+            journal,
+            now,
+            database: 0,
+            client: 0,
+            scan_end: 0,
+            is_in_exec: false,
+            has_other_nodes: false,
+        }
     }
 
     /// Locates a key in the selected database.

@@ -58,6 +58,7 @@ pub(super) fn open(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<bool> {
+    keyspace.is_in_exec = true;
     let mut is_unchanged = true;
     for (database, name) in watched {
         is_unchanged &= !keyspace.unwatch(keyspace.key(name).in_database(*database));
