@@ -12,7 +12,7 @@ mod word;
 
 pub(crate) use chunk::Entry;
 pub(crate) use entries::{Entries, Threshold};
-pub(crate) use group::{Activity, Delivery, Group, Position};
+pub(crate) use group::{Activity, Delivery, Group, Pending, Position};
 pub(crate) use id::Id;
 pub(crate) use word::Word;
 
@@ -64,7 +64,7 @@ impl Stream {
     }
 
     /// Iterates over the groups in the order of their names.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &Group> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &Group> + Clone {
         self.groups.iter()
     }
 

@@ -1,0 +1,249 @@
+//! The commands on the entries of one stream: XADD, XTRIM, XDEL, XSETID, XLEN and the ranges.
+
+use super::parse::{self, NewId, is_option};
+use super::replies::{write_array, write_entry, write_id};
+use crate::commands::args::Args;
+use crate::keyspace::Keyspace;
+use crate::keyspace::streams::StreamEditor;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::stream::{Counters, Id, Stream, Threshold};
+
+/// The most entries that approximate trimming removes if the request has no LIMIT.
+const DEFAULT_TRIM_LIMIT: usize = 10_000;
+/// The most bytes that the words of an entry may have. Redis cannot load a longer entry.
+const ENTRY_BYTES_MAX: usize = 1 << 30;
+
+const ID_TOO_SMALL: Error =
+    Error::new("ERR The ID specified in XADD is equal or smaller than the target stream top item");
+
+/// The options of XADD and XTRIM that select entries to remove.
+#[derive(Debug, Default)]
+struct Trimming {
+    threshold: Option<Threshold>,
+    is_approximate: bool,
+    limit: Option<usize>,
+}
+
+impl Trimming {
+    /// Parses the option at `index` and advances past it. Returns false if that word is not a trimming option.
+    fn parse_option(&mut self, args: &Args<'_>, index: &mut usize) -> Result<bool> {
+        let is_max_len = is_option(args, *index, "MAXLEN");
+        if is_max_len || is_option(args, *index, "MINID") {
+            if self.threshold.is_some() {
+                return Err(
+                    "ERR syntax error, MAXLEN and MINID options at the same time are not compatible".into()
+                );
+            }
+            self.is_approximate = is_option(args, *index + 1, "~");
+            *index += usize::from(self.is_approximate || is_option(args, *index + 1, "="));
+            self.threshold = Some(match is_max_len {
+                true => Threshold::MaxLen(parse::natural(
+                    args,
+                    *index + 1,
+                    "ERR The MAXLEN argument must be >= 0.",
+                )?),
+                false => Threshold::MinId(parse::id(args.at(*index + 1))?),
+            });
+        } else if is_option(args, *index, "LIMIT") {
+            self.limit = Some(parse::natural(args, *index + 1, "ERR The LIMIT argument must be >= 0.")?);
+        } else {
+            return Ok(false);
+        }
+        *index += 2;
+        Ok(true)
+    }
+
+    fn validate(&self, needs_threshold: bool) -> Result {
+        let reason = match (self.threshold, self.limit) {
+            (None, Some(1..)) => {
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
+            }
+            (None, _) if needs_threshold => "ERR syntax error, XTRIM must be called with a trimming strategy",
+            (_, Some(_)) if !self.is_approximate => {
+                "ERR syntax error, LIMIT cannot be used without the special ~ option"
+            }
+            _ => return Ok(()),
+        };
+        Err(reason.into())
+    }
+
+    /// Returns the number of entries that were removed.
+    #[inline]
+    fn apply(&self, editor: &mut StreamEditor<'_, '_>) -> usize {
+        let Some(threshold) = self.threshold else { return 0 };
+        let entries = editor.stream().entries();
+        let count = match self.is_approximate {
+            true => entries
+                .excess_in_chunks(threshold, self.limit.map_or(DEFAULT_TRIM_LIMIT, parse::unlimited_if_zero)),
+            false => entries.excess(threshold),
+        };
+        editor.trim(count);
+        count
+    }
+}
+
+pub(super) fn xadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let mut trimming = Trimming::default();
+    let mut must_exist = false;
+    let mut index = 2;
+    loop {
+        if args.is(index, "NOMKSTREAM") {
+            must_exist = true;
+            index += 1;
+        } else if !trimming.parse_option(args, &mut index)? {
+            break;
+        }
+    }
+    let wanted = args.get(index).map_or(Ok(NewId::Automatic), parse::new_id)?;
+    trimming.validate(false)?;
+    let words = args.words.get(index + 1..).unwrap_or_default();
+    if words.is_empty() || !words.len().is_multiple_of(2) {
+        return Err(args.wrong_arity());
+    }
+    if let NewId::Exact(Id::MIN) = wanted {
+        return Err("ERR The ID specified in XADD must be greater than 0-0".into());
+    }
+    let key = args.key(1, keyspace);
+    if must_exist && !keyspace.exists(key) {
+        reply.null();
+        return Ok(());
+    }
+    let now_ms = keyspace.now.millis();
+    keyspace.edit_stream(key, |editor| {
+        let id = choose_id(wanted, editor.stream().counters().last_id, now_ms)?;
+        if words.iter().map(|word| word.len()).sum::<usize>() > ENTRY_BYTES_MAX {
+            return Err("ERR Elements are too large to be stored".into());
+        }
+        editor.add(id, words).ok_or(ID_TOO_SMALL)?;
+        trimming.apply(editor);
+        write_id(id, &mut reply.resp());
+        Ok(())
+    })?
+}
+
+#[inline]
+fn choose_id(wanted: NewId, last_id: Id, now_ms: u64) -> Result<Id> {
+    let next = last_id
+        .next()
+        .ok_or(Error::new("ERR The stream has exhausted the last possible ID, unable to add more items"))?;
+    Ok(match wanted {
+        NewId::Automatic => next.max(Id { ms: now_ms, seq: 0 }),
+        NewId::InMillisecond(ms) if ms == next.ms => next,
+        NewId::InMillisecond(ms) => Id { ms, seq: 0 },
+        NewId::Exact(id) => id,
+    })
+}
+
+pub(super) fn xtrim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let mut trimming = Trimming::default();
+    let mut index = 2;
+    while trimming.parse_option(args, &mut index)? {}
+    if index < args.len() {
+        return Err(Error::SYNTAX);
+    }
+    trimming.validate(true)?;
+    reply.count(keyspace.edit_stream(args.key(1, keyspace), |editor| trimming.apply(editor))?);
+    Ok(())
+}
+
+pub(super) fn xdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let key = args.key(1, keyspace);
+    if !keyspace.exists(key) {
+        reply.count(0);
+        return Ok(());
+    }
+    keyspace.edit_stream(key, |editor| {
+        let ids: Vec<Id> = args.from(2).map(parse::id).collect::<Result<_>>()?;
+        reply.count(ids.into_iter().filter_map(|id| editor.delete(id)).count());
+        Ok(())
+    })?
+}
+
+pub(super) fn xsetid(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let last_id = parse::id(args.at(2))?;
+    let mut entries_added = None;
+    let mut max_deleted_id = Id::MIN;
+    for index in (3..args.len()).step_by(2) {
+        if is_option(args, index, "ENTRIESADDED") {
+            entries_added = Some(parse::natural(args, index + 1, "ERR entries_added must be positive")?);
+        } else if is_option(args, index, "MAXDELETEDID") {
+            max_deleted_id = parse::id(args.at(index + 1))?;
+            if last_id < max_deleted_id {
+                return Err(
+                    "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id".into(),
+                );
+            }
+        } else {
+            return Err(Error::SYNTAX);
+        }
+    }
+    let key = args.key(1, keyspace);
+    if !keyspace.exists(key) {
+        return Err(Error::NO_SUCH_KEY);
+    }
+    keyspace.edit_stream(key, |editor| {
+        let stream = editor.stream();
+        let old = stream.counters();
+        if last_id < old.max_deleted_id {
+            return Err("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id".into());
+        }
+        if stream.entries().last().is_some_and(|last| last_id < last.id) {
+            return Err("ERR The ID specified in XSETID is smaller than the target stream top item".into());
+        }
+        if entries_added.is_some_and(|added| added < stream.len()) {
+            return Err(
+                "ERR The entries_added specified in XSETID is smaller than the target stream length".into()
+            );
+        }
+        editor.set_counters(Counters {
+            last_id,
+            max_deleted_id: if max_deleted_id == Id::MIN { old.max_deleted_id } else { max_deleted_id },
+            entries_added: entries_added.map_or(old.entries_added, |added| added as u64),
+        });
+        reply.ok();
+        Ok(())
+    })?
+}
+
+pub(super) fn xlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    reply.count(keyspace.stream(args.key(1, keyspace))?.map_or(0, Stream::len));
+    Ok(())
+}
+
+pub(super) fn xrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (start, end) = (parse::start(args.at(2))?, parse::end(args.at(3))?);
+    if let Some((stream, count)) = begin_range(args, keyspace, reply)? {
+        write_array(stream.entries().range(start, end).take(count), &mut reply.resp(), write_entry);
+    }
+    Ok(())
+}
+
+pub(super) fn xrevrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let (start, end) = (parse::start(args.at(3))?, parse::end(args.at(2))?);
+    if let Some((stream, count)) = begin_range(args, keyspace, reply)? {
+        write_array(stream.entries().range_back(start, end).take(count), &mut reply.resp(), write_entry);
+    }
+    Ok(())
+}
+
+/// Returns the stream and the COUNT of a range. If the key does not exist or the count is 0, it writes the reply and returns `None`.
+fn begin_range<'k>(
+    args: &Args<'_>,
+    keyspace: &'k mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Option<(&'k Stream, usize)>> {
+    let mut count = usize::MAX;
+    for index in (4..args.len()).step_by(2) {
+        if !is_option(args, index, "COUNT") {
+            return Err(Error::SYNTAX);
+        }
+        count = parse::clamped_count(args, index + 1)?;
+    }
+    match keyspace.stream(args.key(1, keyspace))? {
+        None => reply.array(0),
+        Some(_) if count == 0 => reply.resp().null_array(),
+        Some(stream) => return Ok(Some((stream, count))),
+    }
+    Ok(None)
+}

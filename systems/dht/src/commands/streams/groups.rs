@@ -1,0 +1,168 @@
+//! XGROUP and XACK.
+
+use super::parse::{self, is_option};
+use super::replies::{no_group, subcommand_syntax};
+use crate::commands::args::Args;
+use crate::keyspace::Keyspace;
+use crate::keyspace::streams::StreamEditor;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::stream::{Activity, Group, Id, Position};
+use smallvec::SmallVec;
+
+pub(super) const HELP: &[&str] = &[
+    "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "CREATE <key> <groupname> <id|$> [option]",
+    "    Create a new consumer group. Options are:",
+    "    * MKSTREAM",
+    "      Create the empty stream if it does not exist.",
+    "    * ENTRIESREAD entries_read",
+    "      Set the group's entries_read counter (internal use).",
+    "CREATECONSUMER <key> <groupname> <consumer>",
+    "    Create a new consumer in the specified group.",
+    "DELCONSUMER <key> <groupname> <consumer>",
+    "    Remove the specified consumer.",
+    "DESTROY <key> <groupname>",
+    "    Remove the specified group.",
+    "SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
+    "    Set the current group ID and entries_read counter.",
+    "HELP",
+    "    Print this help.",
+];
+
+const KEY_REQUIRED: Error = Error::new(
+    "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an \
+     empty stream automatically.",
+);
+
+/// The options of XGROUP CREATE and XGROUP SETID.
+#[derive(Debug, Default)]
+struct Options {
+    makes_stream: bool,
+    entries_read: Option<u64>,
+}
+
+impl Options {
+    fn parse(args: &Args<'_>) -> Result<Self> {
+        let mut options = Self::default();
+        let mut index = 4;
+        while index < args.len() {
+            if args.is(index, "MKSTREAM") && args.is(0, "CREATE") {
+                options.makes_stream = true;
+            } else if is_option(args, index, "ENTRIESREAD") {
+                index += 1;
+                options.entries_read = match args.integer(index)? {
+                    ..-1 => return Err("ERR value for ENTRIESREAD must be positive or -1".into()),
+                    count => count.try_into().ok(),
+                };
+            } else {
+                return Err(subcommand_syntax(args, "XGROUP"));
+            }
+            index += 1;
+        }
+        Ok(options)
+    }
+}
+
+/// Changes the stream of a subcommand, which must exist unless `makes_stream` is true.
+fn edit(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    makes_stream: bool,
+    edit: impl FnOnce(&mut StreamEditor<'_, '_>) -> Result,
+) -> Result {
+    let key = args.key(1, keyspace);
+    if makes_stream || keyspace.exists(key) { keyspace.edit_stream(key, edit)? } else { Err(KEY_REQUIRED) }
+}
+
+fn existing_group<'e>(args: &Args<'_>, editor: &'e StreamEditor<'_, '_>) -> Result<&'e Group> {
+    editor.stream().group(args.at(2)).ok_or_else(|| no_group(args))
+}
+
+pub(super) fn create(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let Options { makes_stream, entries_read } = Options::parse(args)?;
+    edit(args, keyspace, makes_stream, |editor| {
+        args.check_subcommand_length(7, "XGROUP")?;
+        let last_id =
+            if args.is(3, "$") { editor.stream().counters().last_id } else { parse::id(args.at(3))? };
+        if editor.stream().group(args.at(2)).is_some() {
+            return Err("BUSYGROUP Consumer Group name already exists".into());
+        }
+        editor.set_group(args.at(2), Position { last_id, entries_read });
+        reply.ok();
+        Ok(())
+    })
+}
+
+pub(super) fn set_id(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let entries_read = Options::parse(args)?.entries_read;
+    edit(args, keyspace, false, |editor| {
+        existing_group(args, editor)?;
+        args.check_subcommand_length(6, "XGROUP")?;
+        let last_id =
+            if args.is(3, "$") { editor.stream().counters().last_id } else { parse::bound(args.at(3), 0)? };
+        editor.set_group(args.at(2), Position { last_id, entries_read });
+        reply.ok();
+        Ok(())
+    })
+}
+
+pub(super) fn destroy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    edit(args, keyspace, false, |editor| {
+        reply.integer(editor.remove_group(args.at(2)).is_some());
+        Ok(())
+    })
+}
+
+pub(super) fn create_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let activity = Activity { seen_ms: keyspace.now.millis(), active_ms: None };
+    edit(args, keyspace, false, |editor| {
+        let is_new = existing_group(args, editor)?.consumer(args.at(3)).is_none();
+        if is_new {
+            editor.set_consumer(args.at(2), args.at(3), activity);
+        }
+        reply.integer(is_new);
+        Ok(())
+    })
+}
+
+pub(super) fn delete_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    edit(args, keyspace, false, |editor| {
+        reply.count(
+            existing_group(args, editor)?.consumer(args.at(3)).map_or(0, |consumer| consumer.pending_count()),
+        );
+        editor.remove_consumer(args.at(2), args.at(3));
+        Ok(())
+    })
+}
+
+pub(super) fn xack(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    keyspace.edit_stream(args.key(1, keyspace), |editor| {
+        let ids: SmallVec<[Id; 8]> = match editor.stream().group(args.at(2)) {
+            Some(_) => args.from(3).map(parse::id).collect::<Result<_>>()?,
+            None => SmallVec::new(),
+        };
+        reply.count(editor.acknowledge(args.at(2), &ids).unwrap_or(0));
+        Ok(())
+    })?
+}
+
+/// Notes that a consumer has tried to read or claim entries, and whether it got any. The consumer is created if it does not exist.
+pub(super) fn note_attempt(
+    editor: &mut StreamEditor<'_, '_>,
+    group: &[u8],
+    consumer: &[u8],
+    now_ms: u64,
+    is_success: bool,
+) {
+    let old = editor
+        .stream()
+        .group(group)
+        .and_then(|group| group.consumer(consumer))
+        .map(|consumer| consumer.activity);
+    let active_ms = if is_success { Some(now_ms) } else { old.and_then(|old| old.active_ms) };
+    let new = Activity { seen_ms: now_ms, active_ms };
+    if old != Some(new) {
+        editor.set_consumer(group, consumer, new);
+    }
+}

@@ -1,0 +1,289 @@
+//! XREAD and XREADGROUP.
+//!
+//! A request is parsed, its IDs are resolved against the streams, and then it is served. Only serving changes anything, so a request that
+//! finds no entries could wait with its resolved [`Source`]s.
+
+use super::groups::note_attempt;
+use super::lag::Extent;
+use super::parse::{self, is_option};
+use super::replies::{no_key_or_group, write_array, write_entry, write_id};
+use crate::commands::args::Args;
+use crate::keyspace::streams::StreamEditor;
+use crate::keyspace::{Key, Keyspace};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::stream::{Delivery, Entry, Id, Stream};
+use core::ops::Range;
+use machine::Piece;
+use smallvec::SmallVec;
+use wire::resp::{Version, Writer};
+
+const CANNOT_WAIT: Error =
+    Error::new("ERR blocking is not supported yet: there are no entries to read, so try again without BLOCK");
+
+/// Returns the indexes of the keys, or an empty range if the request is invalid.
+pub(super) fn key_positions(words: &[&[u8]]) -> Range<usize> {
+    const OPTION_LENGTHS: [(&[u8], usize); 4] = [(b"BLOCK", 2), (b"COUNT", 2), (b"GROUP", 3), (b"NOACK", 1)];
+    let mut index = 1;
+    while let Some(word) = words.get(index) {
+        let rest = words.len() - index - 1;
+        match OPTION_LENGTHS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name)) {
+            Some((_, length)) => index += length,
+            None if word.eq_ignore_ascii_case(b"STREAMS") && rest.is_multiple_of(2) => {
+                return index + 1..index + 1 + rest / 2;
+            }
+            None => break,
+        }
+    }
+    0..0
+}
+
+/// The options of a request.
+#[derive(Debug)]
+struct Read<'r> {
+    /// The most entries to return for each stream.
+    count: usize,
+    may_block: bool,
+    /// The names of the group and the consumer.
+    member: Option<[&'r [u8]; 2]>,
+    is_no_ack: bool,
+}
+
+/// A stream, and where to read it.
+#[derive(Clone, Copy, Debug)]
+struct Source<'r> {
+    key: Key<'r>,
+    /// The entries after this ID are read. For a consumer, those are its pending entries, and [`NEW`] selects undelivered entries.
+    after: Id,
+}
+
+/// The ID that `>` stands for.
+const NEW: Id = Id::MAX;
+
+impl<'r> Read<'r> {
+    fn parse(args: &Args<'r>, is_for_group: bool, now_ms: i64) -> Result<Self> {
+        let only_for_group = |option| match is_for_group {
+            true => Ok(()),
+            false => Err(format!(
+                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+            )),
+        };
+        let mut read = Self { count: usize::MAX, may_block: false, member: None, is_no_ack: false };
+        let mut index = 1;
+        while !is_option(args, index, "STREAMS") {
+            if is_option(args, index, "BLOCK") {
+                check_timeout(args, index + 1, now_ms)?;
+                read.may_block = true;
+                index += 2;
+            } else if is_option(args, index, "COUNT") {
+                read.count = parse::unlimited_if_zero(parse::clamped_count(args, index + 1)?);
+                index += 2;
+            } else if args.is(index, "GROUP") && index + 2 < args.len() {
+                only_for_group("GROUP")?;
+                read.member = Some([args.at(index + 1), args.at(index + 2)]);
+                index += 3;
+            } else if args.is(index, "NOACK") {
+                only_for_group("NOACK")?;
+                read.is_no_ack = true;
+                index += 1;
+            } else {
+                return Err(Error::SYNTAX);
+            }
+        }
+        if (args.len() - index).is_multiple_of(2) {
+            let (name, symbol) = if is_for_group { ("xreadgroup", '>') } else { ("xread", '$') };
+            return Err(format!("ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{symbol}' must be specified.").into());
+        }
+        if is_for_group && read.member.is_none() {
+            return Err("ERR Missing GROUP option for XREADGROUP".into());
+        }
+        Ok(read)
+    }
+
+    /// Returns the ID that a word stands for, and whether the stream has a reply.
+    fn resolve(&self, key: &[u8], stream: Option<&Stream>, word: &[u8]) -> Result<(Id, bool)> {
+        let has_entries_after = |id| stream.is_some_and(|stream| entries_after(stream, id).next().is_some());
+        let Some([group, _]) = self.member else {
+            let last_id = stream.map(|stream| stream.counters().last_id);
+            let after = match (word, last_id) {
+                (b"$" | b"+", None) => Id::MIN,
+                (b"$", Some(last_id)) => last_id,
+                (b"+", Some(last_id)) => last_id.previous().ok_or("ERR the stream last element ID is 0-0")?,
+                (b">", _) => {
+                    return Err("ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.".into());
+                }
+                _ => parse::id(word)?,
+            };
+            return Ok((after, has_entries_after(after)));
+        };
+        let missing = || no_key_or_group(key, group, " in XREADGROUP with GROUP option");
+        let group = stream.and_then(|stream| stream.group(group)).ok_or_else(missing)?;
+        let after = match word {
+            [symbol @ (b'$' | b'+')] => return Err(meaningless(char::from(*symbol))),
+            b">" => NEW,
+            _ => parse::id(word)?,
+        };
+        Ok((after, after != NEW || has_entries_after(group.position.last_id)))
+    }
+
+    /// Writes the key and the entries of one stream. Returns false, having written nothing, if the stream has no reply.
+    fn serve(&self, source: Source<'_>, keyspace: &mut Keyspace<'_>, into: &mut Writer<'_>) -> Result<bool> {
+        let Some(member) = self.member else {
+            let Some(stream) = keyspace.stream(source.key)? else { return Ok(false) };
+            return Ok(write_entries(source.key, entries_after(stream, source.after).take(self.count), into));
+        };
+        let now_ms = keyspace.now.millis();
+        keyspace.edit_stream(source.key, |editor| match source.after {
+            NEW => self.deliver_new(source.key, member, editor, now_ms, into),
+            _ => {
+                self.deliver_again(source, member, editor, now_ms, into);
+                true
+            }
+        })
+    }
+
+    fn deliver_new(
+        &self,
+        key: Key<'_>,
+        [group, consumer]: [&[u8]; 2],
+        editor: &mut StreamEditor<'_, '_>,
+        now_ms: u64,
+        into: &mut Writer<'_>,
+    ) -> bool {
+        let stream = editor.stream();
+        let mut position = stream.group(group).expect("the group was resolved").position;
+        let entries = entries_after(stream, position.last_id).take(self.count);
+        let has_entries = write_entries(key, entries.clone(), into);
+        let extent = Extent::of(stream);
+        let mut deliveries = SmallVec::<[Delivery; 16]>::new();
+        for Entry { id, .. } in entries {
+            position = extent.advance(position, id);
+            deliveries.extend((!self.is_no_ack).then_some(Delivery { id, time_ms: now_ms, count: 1 }));
+        }
+        if has_entries {
+            editor.set_group(group, position);
+        }
+        note_attempt(editor, group, consumer, now_ms, !deliveries.is_empty());
+        editor.assign(group, consumer, &deliveries);
+        has_entries
+    }
+
+    fn deliver_again(
+        &self,
+        source: Source<'_>,
+        [group, consumer]: [&[u8]; 2],
+        editor: &mut StreamEditor<'_, '_>,
+        now_ms: u64,
+        into: &mut Writer<'_>,
+    ) {
+        note_attempt(editor, group, consumer, now_ms, false);
+        let stream = editor.stream();
+        let members = stream.group(group).expect("the group was resolved");
+        let owner = members.consumer(consumer).expect("the consumer was just seen");
+        let start = source.after.next().expect("only new entries have the greatest ID");
+        let pending = members.pending_of(owner, start).take(self.count).map(|pending| pending.delivery);
+        write_key(source.key, into);
+        into.array(pending.clone().count());
+        let mut deliveries = Vec::new();
+        for Delivery { id, count, .. } in pending {
+            if let Some(entry) = stream.entries().get(id) {
+                write_entry(entry, into);
+                deliveries.push(Delivery { id, time_ms: now_ms, count: count.wrapping_add(1) });
+            } else {
+                into.array(2);
+                write_id(id, into);
+                into.null_array();
+            }
+        }
+        editor.assign(group, consumer, &deliveries);
+    }
+}
+
+fn check_timeout(args: &Args<'_>, index: usize, now_ms: i64) -> Result {
+    match args.integer(index) {
+        Err(_) => Err("ERR timeout is not an integer or out of range".into()),
+        Ok(..0) => Err("ERR timeout is negative".into()),
+        Ok(timeout_ms) => {
+            now_ms.checked_add(timeout_ms).map(drop).ok_or("ERR timeout is out of range".into())
+        }
+    }
+}
+
+fn meaningless(symbol: char) -> Error {
+    format!(
+        "ERR The {symbol} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a \
+         proper ID, or use the > ID to get new messages. The {symbol} ID would just return an empty result set."
+    )
+    .into()
+}
+
+fn entries_after(stream: &Stream, id: Id) -> impl Iterator<Item = Entry<'_>> + Clone {
+    // A reader that is up to date needs no search.
+    let start = id.next().filter(|_| id < stream.counters().last_id);
+    start.map(|start| stream.entries().range(start, Id::MAX)).into_iter().flatten()
+}
+
+fn write_key(key: Key<'_>, into: &mut Writer<'_>) {
+    if into.version() == Version::Two {
+        into.array(2);
+    }
+    into.bulk(key.name);
+}
+
+/// Writes a key with its entries, if there are any. Returns whether there are.
+fn write_entries<'a>(
+    key: Key<'_>,
+    entries: impl Iterator<Item = Entry<'a>> + Clone,
+    into: &mut Writer<'_>,
+) -> bool {
+    let has_entries = entries.clone().next().is_some();
+    if has_entries {
+        write_key(key, into);
+        write_array(entries, into, write_entry);
+    }
+    has_entries
+}
+
+pub(super) fn xread(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    execute(&Read::parse(args, false, keyspace.now_ms())?, args, keyspace, reply)
+}
+
+pub(super) fn xreadgroup(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    execute(&Read::parse(args, true, keyspace.now_ms())?, args, keyspace, reply)
+}
+
+fn execute(read: &Read<'_>, args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let positions = key_positions(args.words);
+    let mut sources = SmallVec::<[Source<'_>; 4]>::new();
+    let mut is_ready = false;
+    for index in positions.clone() {
+        let key = args.key(index, keyspace);
+        let (after, has_reply) =
+            read.resolve(key.name, keyspace.stream(key)?, args.at(index + positions.len()))?;
+        sources.push(Source { key, after });
+        is_ready |= has_reply;
+    }
+    if !is_ready && read.may_block && !keyspace.is_in_exec {
+        return Err(CANNOT_WAIT);
+    }
+
+    // The number of streams comes first in the reply, and is known only at the end.
+    let mut body = Vec::with_capacity(if is_ready { 1024 } else { 0 });
+    let mut count = 0;
+    for source in sources {
+        match read.member {
+            _ if body.len() <= args.limits.reply_max => {}
+            // The entries so far have been delivered, so the request must not fail. The other streams are left unread.
+            Some(_) => break,
+            None => return Err(Error::REPLY_TOO_LONG),
+        }
+        count += usize::from(read.serve(source, keyspace, &mut Writer::new(&mut body, reply.version()))?);
+    }
+    match reply.version() {
+        _ if count == 0 => reply.resp().null_array(),
+        Version::Two => reply.array(count),
+        Version::Three => reply.resp().map(count),
+    }
+    reply.raw(Piece::Bytes(&body));
+    Ok(())
+}
