@@ -5,6 +5,7 @@
 //! redis-server 7 where the specification is silent. Clients match the exact text of errors and rely on input that
 //! Redis happens to accept, so the parser is exactly as strict as Redis.
 
+mod double;
 mod error;
 mod fast_path;
 mod number;

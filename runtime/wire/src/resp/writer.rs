@@ -3,7 +3,7 @@
 //! For RESP2 clients, the types that exist only in RESP3 (such as maps, doubles and null) are converted as Redis
 //! converts them, so callers do not need to check the version.
 
-use super::Version;
+use super::{Version, double};
 
 /// The length of the longest header: a type byte, 20 digits and a line ending.
 const HEADER_MAX: usize = 23;
@@ -116,13 +116,17 @@ impl<'o> Writer<'o> {
         self.count(self.either(b"*", b">")[0], count);
     }
 
-    /// Writes a double in the shortest form that parses back to the same value. RESP2 gets a bulk string.
+    /// Writes a double with the text that Redis 7.4 gives it, which parses back to the same value. RESP2 gets a bulk string.
+    #[inline]
     pub fn double(&mut self, value: f64) {
-        let text = double_text(value);
-        match self.version {
-            Version::Two => self.bulk(text.as_bytes()),
-            Version::Three => self.line(b',', text.as_bytes()),
-        }
+        double::with_text(value, |text| match self.version {
+            Version::Two => self.bulk(text),
+            Version::Three => {
+                self.raw(b",");
+                self.raw(text);
+                self.raw(b"\r\n");
+            }
+        });
     }
 
     /// Writes a boolean. RESP2 gets the integer 1 or 0.
@@ -219,17 +223,4 @@ fn write_header(out: &mut Vec<u8>, kind: u8, digits: &str) {
     header[1..end].copy_from_slice(digits.as_bytes());
     header[end..end + 2].copy_from_slice(b"\r\n");
     out.extend_from_slice(&header[..end + 2]);
-}
-
-/// Formats a double as Redis does: `inf`, `-inf` and `nan` for special values, and an exponent only for very large or
-/// very small numbers.
-fn double_text(value: f64) -> String {
-    let size = value.abs();
-    if value.is_nan() {
-        "nan".to_owned()
-    } else if size == 0.0 || size.is_infinite() || (1e-5..1e17).contains(&size) {
-        value.to_string()
-    } else {
-        format!("{value:e}")
-    }
 }

@@ -40,7 +40,7 @@ fn integers_of_every_length_are_written() {
 }
 
 #[test]
-fn doubles_use_the_shortest_exact_form() {
+fn doubles_have_the_same_text_as_in_redis() {
     let check = |value: f64, text: &str| {
         check(
             |writer| writer.double(value),
@@ -51,7 +51,17 @@ fn doubles_use_the_shortest_exact_form() {
     check(0.0, "0");
     check(3.0, "3");
     check(-0.1, "-0.1");
-    check(1e300, "1e300");
+    check(-0.0, "-0");
+    check(1e18, "1000000000000000000");
+    check(2_f64.powi(63), "9223372036854776000");
+    check(1e19, "1e+19");
+    check(1e23, "99999999999999990000000");
+    check(1e300, "1e+300");
+    check(f64::MAX, "1.7976931348623157e+308");
+    check(5e-324, "5e-324");
+    check(0.000001, "0.000001");
+    check(1234.5678901, "1234.5678901");
+    check(12345.6789012, "1.23456789012e+4");
     check(1.5e-7, "1.5e-7");
     check(f64::INFINITY, "inf");
     check(f64::NEG_INFINITY, "-inf");
