@@ -181,6 +181,7 @@ impl Command {
     #[inline]
     pub(crate) fn key_and_field<'r>(&self, words: &[&'r [u8]]) -> Option<[&'r [u8]; 2]> {
         let [_, key, field, ..] = words else { return None };
+        let field = if self.has(FIELD_IS_LAST) { words.last()? } else { field };
         self.has(ON_FIELD).then_some([key, field])
     }
 
@@ -217,6 +218,8 @@ pub(crate) const ON_FIELD: Flags = 1 << 15;
 pub(crate) const COPIES: Flags = 1 << 16;
 /// The command may update a cache inside a value. It needs the locks of a write and its change is logged, but it is never refused.
 pub(crate) const UPDATES_CACHE: Flags = 1 << 17;
+/// With `ON_FIELD`, the last word is prefetched instead of word 2.
+pub(crate) const FIELD_IS_LAST: Flags = 1 << 18;
 
 /// The names of the flags in COMMAND, in the order of their bits.
 pub(super) const FLAG_NAMES: [&str; 14] = [
