@@ -564,9 +564,9 @@ def with_context(each):
     """Returns the request, preceded by those whose replies are needed to judge it."""
     if each.name not in PRECEDED_BY:
         return [each]
-    name, argument = PRECEDED_BY[each.name]
+    name, *arguments = PRECEDED_BY[each.name]
     key = each.words[1] if len(each.words) > 1 else b""
-    return [*with_context(exactly(name, argument or key)), each]
+    return [*with_context(exactly(name, *(argument or key for argument in arguments))), each]
 
 
 def initial_keys(random, names, main_kind=None):

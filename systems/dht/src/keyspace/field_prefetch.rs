@@ -6,6 +6,7 @@
 use crate::values::ValueRef;
 use crate::values::hash::{FieldSearch, HashRef};
 use crate::values::set::SetRef;
+use crate::values::sorted_set::SortedSetRef;
 use machine::WallTime;
 use smallvec::SmallVec;
 use state::Table;
@@ -27,8 +28,12 @@ pub(crate) fn prefetch_fields<'r>(
                 .map(|place| ValueRef::of(&table.entry_at(place, WallTime::default()))),
         };
         previous = Some((key, value));
-        if let Some(ValueRef::Hash(HashRef::Table(fields)) | ValueRef::Set(SetRef::Table(fields))) = value {
-            searches.push(fields.prefetch_segment(field));
+        match value {
+            Some(ValueRef::Hash(HashRef::Table(fields)) | ValueRef::Set(SetRef::Table(fields))) => {
+                searches.push(fields.prefetch_segment(field));
+            }
+            Some(ValueRef::SortedSet(SortedSetRef::Large(set))) => searches.push(set.prefetch(field)),
+            _ => {}
         }
     }
     FieldSearch::prefetch_all(&searches);

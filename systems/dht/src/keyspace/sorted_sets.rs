@@ -6,6 +6,7 @@ use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
+use crate::values::set::SetRef;
 use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
 use core::ops::Range;
 
@@ -67,6 +68,24 @@ impl SortedSetBuilder {
     }
 }
 
+/// An input of a union, an intersection or a difference.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Operand<'a> {
+    Plain(SetRef<'a>),
+    Sorted(SortedSetRef<'a>),
+}
+
+impl<'a> Operand<'a> {
+    fn of(value: Option<ValueRef<'a>>) -> Result<Self> {
+        match value {
+            Some(ValueRef::Set(set)) => Ok(Self::Plain(set)),
+            Some(ValueRef::SortedSet(set)) => Ok(Self::Sorted(set)),
+            Some(_) => Err(Error::WRONG_TYPE),
+            None => Ok(Self::Sorted(SortedSetRef::EMPTY)),
+        }
+    }
+}
+
 impl Keyspace<'_> {
     /// Returns a sorted set, which is empty if the key does not exist. It counts as a hit or a miss.
     #[inline]
@@ -76,6 +95,18 @@ impl Keyspace<'_> {
             Some(_) => Err(Error::WRONG_TYPE),
             None => Ok(SortedSetRef::EMPTY),
         }
+    }
+
+    /// Returns the sets or sorted sets of several keys. Each counts as a hit or a miss.
+    pub(crate) fn operands(&mut self, keys: &[Key<'_>]) -> Result<Vec<Operand<'_>>> {
+        // Removing an expired key can move other entries, so the values are borrowed in a second pass.
+        keys.iter().try_for_each(|key| Operand::of(self.read(*key)).map(drop))?;
+        let stored = |key: &Key<'_>| {
+            let table = self.stores[usize::from(key.store)].databases.table(key.database);
+            let place = table.place_of(key.location, key.name);
+            Operand::of(place.map(|place| ValueRef::of(&table.entry_at(place, self.now))))
+        };
+        keys.iter().map(stored).collect()
     }
 
     /// Lets `edit` change a sorted set, which is empty if the key does not exist.

@@ -4,6 +4,7 @@
 //! stored as zero.
 
 mod large;
+mod leaf;
 mod members;
 mod run;
 mod score;
@@ -319,3 +320,6 @@ impl Object for SortedSet {
         None
     }
 }
+
+#[cfg(test)]
+mod tests;

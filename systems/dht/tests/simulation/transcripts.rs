@@ -27,5 +27,5 @@ macro_rules! transcripts {
         }
     )*};
 }
-transcripts!(bitmaps hyperloglog geo sort);
+transcripts!(sorted_sets bitmaps hyperloglog geo sort);
 transcripts!(strings hashes field_expiry lists keys parts expiry connection cluster server databases transactions frames watch);

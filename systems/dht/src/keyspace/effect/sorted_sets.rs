@@ -96,3 +96,45 @@ pub(crate) fn write_some(
     // The copy may have become the only owner of the elements, so it is freed in steps too.
     !copy.free_some()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read<'a>(bytes: &mut &'a [u8]) -> Option<SortedSetEffect<'a>> {
+        let mut reader = Reader(bytes);
+        let effect = SortedSetEffect::read(reader.byte()?, &mut reader)?;
+        *bytes = reader.0;
+        Some(effect)
+    }
+
+    #[test]
+    fn an_effect_is_read_as_written_and_a_truncated_one_is_invalid() {
+        let scores = [0.0, -1.0, 0.1, 2_f64.powi(63), -(2_f64.powi(63)), 1e300, f64::NEG_INFINITY];
+        let inserts = scores.map(|score| SortedSetEffect::Insert(Element { score, member: b"member" }));
+        let removals =
+            [SortedSetEffect::Remove(b"member"), SortedSetEffect::RemoveRange { first: 1, count: 200 }];
+        for effect in inserts.into_iter().chain(removals) {
+            let mut bytes = Vec::new();
+            effect.write(&mut bytes);
+            assert_eq!(read(&mut &bytes[..]), Some(effect));
+            assert!((0..bytes.len()).all(|length| read(&mut &bytes[..length]).is_none()), "{effect:?}");
+        }
+        assert_eq!(read(&mut &[&[INSERT_FLOAT], &f64::NAN.to_le_bytes()[..], &[0]].concat()[..]), None);
+    }
+
+    #[test]
+    fn a_snapshot_in_steps_has_the_same_effects_as_a_whole_one() {
+        let mut set = SortedSet::default();
+        for number in 0..3000_u32 {
+            set.insert(Element { score: f64::from(number % 70) / 4.0, member: &number.to_le_bytes() }, 1);
+        }
+        let (mut whole, mut in_steps) = (Vec::new(), Vec::new());
+        write_all(set.as_ref(), &mut whole);
+        let mut cursor = 0;
+        let steps = (0..)
+            .take_while(|_| !write_some(&mut set, &mut cursor, in_steps.len() + 1000, &mut in_steps))
+            .count();
+        assert!(steps >= whole.len() / 1020 && in_steps == whole);
+    }
+}

@@ -4,6 +4,7 @@ use super::members::Members;
 use super::run::Element;
 use super::score::EncodedScore;
 use super::tree::Tree;
+use crate::values::field_table::FieldSearch;
 use core::ops::Range;
 use state::table::Relocator;
 
@@ -19,6 +20,12 @@ pub(crate) struct Large {
 impl Large {
     pub(super) fn new(seed: u64) -> Self {
         Self { members: Members::new(seed), tree: Tree::default() }
+    }
+
+    /// Begins to prefetch the memory that a look-up of this member will read in the map.
+    #[inline]
+    pub(crate) fn prefetch(&self, member: &[u8]) -> FieldSearch<'_> {
+        self.members.prefetch(member)
     }
 
     #[inline]

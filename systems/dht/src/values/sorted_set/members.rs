@@ -7,7 +7,7 @@
 use super::run::Element;
 use super::score::{self, EncodedScore};
 use crate::values::field::Field;
-use crate::values::field_table::FieldTable;
+use crate::values::field_table::{FieldSearch, FieldTable};
 use ahash::RandomState;
 
 /// The longest member that is its own alias. It covers UUIDs and SHA-1 digests in hexadecimal.
@@ -81,6 +81,13 @@ impl Members {
             let element = element_of(self.table.get(&handle)?);
             (element.member == member).then_some((Alias::Handle(handle), element.score))
         })
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self, member: &[u8]) -> FieldSearch<'_> {
+        let alias =
+            if is_short(member) { Alias::Member(member) } else { Alias::Handle(handle(self.hash(member))) };
+        self.table.prefetch_segment(alias.as_bytes())
     }
 
     /// Returns the member of an alias that is in use.

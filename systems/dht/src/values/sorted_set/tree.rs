@@ -3,20 +3,14 @@
 //! A leaf is a [run](super::run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the
 //! number of elements for each child, so one descent finds a rank. Leaves are not linked, because a copy could not share them then.
 
+use super::leaf::{ARC_HEADER, LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;
 use super::run::{self, Element, Run};
 use super::score::EncodedScore;
 use core::ops::Range;
-use prefetch_index::prefetch_index;
 use state::table::Relocator;
 use std::sync::Arc;
 
-/// The reference counts at the front of each allocation.
-const ARC_HEADER: usize = 2 * size_of::<usize>();
-/// A leaf with more bytes is split. An element takes at least four, so their number fits in a byte.
-const LEAF_BYTES_MAX: usize = 1024 - ARC_HEADER - 64;
-/// The allocation of a leaf is a multiple of this size, which matches the allocator's size classes.
-const LEAF_STEP: usize = 128;
 /// A branch with more children is split.
 const CHILDREN_MAX: usize = 32;
 /// A node that is less full than this is merged with a neighbour, unless the result would be fuller than `MERGED_PERCENT_MAX`.
@@ -24,7 +18,6 @@ const SPARSE_PERCENT: usize = 35;
 const MERGED_PERCENT_MAX: usize = 90;
 /// The branches, each with its leaves, that one call of `free_some` frees.
 const FREE_BRANCHES: usize = 16;
-const CACHE_LINE: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
@@ -85,36 +78,6 @@ impl Target<'_> {
         prefetched(leaf).partition_point(|other| {
             other.score < score || (other.score == score && self.members.resolve(other.member) < member)
         })
-    }
-}
-
-/// Requests all cache lines of a leaf at once, so that a binary search waits for memory only once.
-#[inline]
-fn prefetched(leaf: &[u8]) -> Run<'_> {
-    (0..leaf.len()).step_by(CACHE_LINE).for_each(|index| prefetch_index(leaf, index));
-    Run::new(leaf)
-}
-
-/// Copies a run into a new leaf of at least `size` bytes.
-fn new_leaf(run: &[u8], size: usize) -> Arc<[u8]> {
-    let mut buffer = [0; LEAF_BYTES_MAX + LEAF_STEP];
-    let used = Run::new(run).size();
-    buffer[..used].copy_from_slice(&run[..used]);
-    Arc::from(&buffer[..(ARC_HEADER + size).next_multiple_of(LEAF_STEP) - ARC_HEADER])
-}
-
-/// Moves a leaf to an allocation of at least `size` bytes, and updates the total in `bytes`.
-fn resize_leaf(leaf: &mut Arc<[u8]>, size: usize, bytes: &mut usize) {
-    *bytes -= leaf.len();
-    *leaf = new_leaf(leaf, size);
-    *bytes += leaf.len();
-}
-
-/// Removes elements from a leaf, and shrinks it if much of it is then unused.
-fn remove_from_leaf(leaf: &mut Arc<[u8]>, indexes: Range<usize>, bytes: &mut usize) {
-    let size = run::remove(Arc::make_mut(leaf), indexes);
-    if leaf.len() - size >= LEAF_STEP + LEAF_STEP / 2 {
-        resize_leaf(leaf, size, bytes);
     }
 }
 

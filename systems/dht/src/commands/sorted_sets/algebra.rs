@@ -1,0 +1,259 @@
+//! Unions, intersections and differences. A plain set is an operand too, in which every member has the score 1.
+
+use super::elements::Layout;
+use super::score::parse_score;
+use crate::commands::args::Args;
+use crate::keyspace::sorted_sets::Operand;
+use crate::keyspace::{Key, Keyspace};
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::element;
+use crate::values::sorted_set::Element;
+use ahash::RandomState;
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// What a command does with its result, which determines its options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Output {
+    Reply,
+    Store,
+    Count,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+/// A score and a member. The member is owned only if a small set stores it as an integer.
+type Scored<'a> = (f64, Cow<'a, [u8]>);
+
+#[derive(Clone, Copy, Debug)]
+struct Input<'a> {
+    operand: Operand<'a>,
+    weight: f64,
+}
+
+/// A parsed request with the values of its keys.
+#[derive(Debug)]
+struct Job<'a> {
+    inputs: Vec<Input<'a>>,
+    aggregate: Aggregate,
+    with_scores: bool,
+    count_max: usize,
+    hasher: RandomState,
+}
+
+/// Redis defines ∞ × 0 and ∞ − ∞ as 0.
+fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+impl Aggregate {
+    fn combine(self, total: f64, score: f64) -> f64 {
+        match self {
+            Self::Sum => zero_if_nan(total + score),
+            Self::Min if score < total => score,
+            Self::Max if score > total => score,
+            Self::Min | Self::Max => total,
+        }
+    }
+}
+
+impl<'a> Input<'a> {
+    fn len(self) -> usize {
+        match self.operand {
+            Operand::Plain(set) => set.len(),
+            Operand::Sorted(set) => set.len(),
+        }
+    }
+
+    /// Returns the weighted score of a member, which may be NaN.
+    fn score(self, member: &[u8]) -> Option<f64> {
+        match self.operand {
+            Operand::Plain(set) => set.contains(member).then_some(self.weight),
+            Operand::Sorted(set) => set.score(member).map(|score| score * self.weight),
+        }
+    }
+
+    /// Iterates over the members with their weighted scores.
+    fn iter(self) -> Box<dyn Iterator<Item = Scored<'a>> + 'a> {
+        match self.operand {
+            Operand::Plain(set) => Box::new(set.iter().map(move |member| match member {
+                element::Element::Text(text) => (self.weight, Cow::Borrowed(text)),
+                element::Element::Integer(_) => (self.weight, Cow::Owned(member.to_vec())),
+            })),
+            Operand::Sorted(set) => Box::new(set.iter().map(move |Element { score, member }| {
+                (zero_if_nan(score * self.weight), Cow::Borrowed(member))
+            })),
+        }
+    }
+}
+
+impl<'a> Job<'a> {
+    /// As in Redis, the types of the keys are checked before the options.
+    fn parse(
+        args: &Args<'_>,
+        keyspace: &'a mut Keyspace<'_>,
+        operation: Operation,
+        output: Output,
+    ) -> Result<Self> {
+        let first = if output == Output::Store { 3 } else { 2 };
+        let count = args.integer(first - 1)?;
+        if count < 1 {
+            let name = String::from_utf8_lossy(args.at(0)).to_ascii_lowercase();
+            return Err(format!("ERR at least 1 input key is needed for '{name}' command").into());
+        }
+        if count as usize > args.len() - first {
+            return Err(Error::SYNTAX);
+        }
+        let end = first + count as usize;
+        let keys: Vec<Key<'_>> = (first..end).map(|index| args.key(index, keyspace)).collect();
+        let seed = keyspace.random().next_u64();
+        let mut job = Self {
+            inputs: keyspace
+                .operands(&keys)?
+                .into_iter()
+                .map(|operand| Input { operand, weight: 1.0 })
+                .collect(),
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+            count_max: usize::MAX,
+            hasher: RandomState::with_seeds(seed, !seed, seed.rotate_left(21), seed.rotate_left(42)),
+        };
+        job.parse_options(args, end, operation, output)?;
+        if operation != Operation::Difference {
+            // An intersection iterates over the smallest input. Redis adds the scores of a union in this order too, which affects rounding.
+            job.inputs.sort_by_key(|input| input.len());
+        }
+        Ok(job)
+    }
+
+    fn parse_options(
+        &mut self,
+        args: &Args<'_>,
+        mut index: usize,
+        operation: Operation,
+        output: Output,
+    ) -> Result {
+        let combines_scores = operation != Operation::Difference && output != Output::Count;
+        while index < args.len() {
+            let following = args.len() - index - 1;
+            if combines_scores && following >= self.inputs.len() && args.is(index, "WEIGHTS") {
+                for input in &mut self.inputs {
+                    index += 1;
+                    input.weight = parse_score(args.at(index)).ok_or("ERR weight value is not a float")?;
+                }
+            } else if combines_scores && args.is(index, "AGGREGATE") {
+                index += 1;
+                let choices = [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
+                self.aggregate = args.choice(index, &choices).ok_or(Error::SYNTAX)?;
+            } else if output == Output::Reply && args.is(index, "WITHSCORES") {
+                self.with_scores = true;
+            } else if output == Output::Count && following >= 1 && args.is(index, "LIMIT") {
+                index += 1;
+                let limit = args.count(index, 0, "ERR LIMIT can't be negative")?;
+                self.count_max = if limit == 0 { usize::MAX } else { limit };
+            } else {
+                return Err(Error::SYNTAX);
+            }
+            index += 1;
+        }
+        Ok(())
+    }
+
+    /// Returns the result in ascending order.
+    fn run(&self, operation: Operation) -> Vec<Scored<'a>> {
+        let mut result = match operation {
+            Operation::Union => self.union(),
+            Operation::Intersection => self.intersection().collect(),
+            Operation::Difference => self.difference(),
+        };
+        result.sort_unstable_by(|one, other| one.partial_cmp(other).expect("a score is a number"));
+        result
+    }
+
+    fn union(&self) -> Vec<Scored<'a>> {
+        let largest = self.inputs.last().map_or(0, |input| input.len());
+        let mut indexes = HashMap::with_capacity_and_hasher(largest, self.hasher.clone());
+        let mut result: Vec<Scored<'a>> = Vec::with_capacity(largest);
+        for (score, member) in self.inputs.iter().flat_map(|input| input.iter()) {
+            let index = *indexes.entry(member.clone()).or_insert(result.len());
+            match result.get_mut(index) {
+                Some((total, _)) => *total = self.aggregate.combine(*total, score),
+                None => result.push((score, member)),
+            }
+        }
+        result
+    }
+
+    fn intersection(&self) -> impl Iterator<Item = Scored<'a>> {
+        self.inputs[0].iter().filter_map(|(score, member)| {
+            let combine =
+                |total, input: &Input<'_>| Some(self.aggregate.combine(total, input.score(&member)?));
+            Some((self.inputs[1..].iter().try_fold(score, combine)?, member))
+        })
+    }
+
+    /// Inputs that are much smaller than the first are merged into one table, so the work is linear however many there are.
+    fn difference(&self) -> Vec<Scored<'a>> {
+        let first = self.inputs[0];
+        let (small, large): (Vec<Input<'a>>, _) =
+            self.inputs[1..].iter().partition(|input| input.len() < first.len() / 2);
+        let mut excluded = HashSet::with_hasher(self.hasher.clone());
+        excluded.extend(small.into_iter().flat_map(Input::iter).map(|(_, member)| member));
+        first
+            .iter()
+            .filter(|(_, member)| {
+                !excluded.contains(member) && large.iter().all(|input| input.score(member).is_none())
+            })
+            .collect()
+    }
+}
+
+fn as_element<'a>((score, member): &'a Scored<'_>) -> Element<'a> {
+    Element { score: *score, member }
+}
+
+/// ZUNION, ZINTER and ZDIFF.
+pub(super) fn combine(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    operation: Operation,
+) -> Result {
+    let job = Job::parse(args, keyspace, operation, Output::Reply)?;
+    Layout::new(job.with_scores, reply).write_all(job.run(operation).iter().map(as_element), reply);
+    Ok(())
+}
+
+/// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
+pub(super) fn store(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    operation: Operation,
+) -> Result {
+    let mut result = keyspace.sorted_set_builder();
+    for scored in Job::parse(args, keyspace, operation, Output::Store)?.run(operation) {
+        result.insert(as_element(&scored));
+    }
+    reply.count(keyspace.store_sorted_set(args.key(1, keyspace), result));
+    Ok(())
+}
+
+pub(super) fn zintercard(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    let job = Job::parse(args, keyspace, Operation::Intersection, Output::Count)?;
+    reply.count(job.intersection().take(job.count_max).count());
+    Ok(())
+}

@@ -1,0 +1,45 @@
+//! The allocations of the tree's leaves. A leaf is a [run] with a little spare capacity, directly after its reference counts.
+
+use super::run::{self, Run};
+use core::ops::Range;
+use prefetch_index::prefetch_index;
+use std::sync::Arc;
+
+/// The reference counts at the front of each allocation.
+pub(super) const ARC_HEADER: usize = 2 * size_of::<usize>();
+/// A leaf with more bytes is split. It fits in 1 KiB even with the element that causes the split. An element takes
+/// at least four bytes, so their number fits in a byte.
+pub(super) const LEAF_BYTES_MAX: usize = 1024 - ARC_HEADER - 64;
+/// The allocation of a leaf is a multiple of this size, which matches the allocator's size classes.
+const LEAF_STEP: usize = 128;
+const CACHE_LINE: usize = 64;
+
+/// Requests all cache lines of a leaf at once, so that a binary search waits for memory only once.
+#[inline]
+pub(super) fn prefetched(leaf: &[u8]) -> Run<'_> {
+    (0..leaf.len()).step_by(CACHE_LINE).for_each(|index| prefetch_index(leaf, index));
+    Run::new(leaf)
+}
+
+/// Copies a run into a new leaf of at least `size` bytes.
+pub(super) fn new_leaf(run: &[u8], size: usize) -> Arc<[u8]> {
+    let mut buffer = [0; LEAF_BYTES_MAX + LEAF_STEP];
+    let used = Run::new(run).size();
+    buffer[..used].copy_from_slice(&run[..used]);
+    Arc::from(&buffer[..(ARC_HEADER + size).next_multiple_of(LEAF_STEP) - ARC_HEADER])
+}
+
+/// Moves a leaf to an allocation of at least `size` bytes, and updates the total in `bytes`.
+pub(super) fn resize_leaf(leaf: &mut Arc<[u8]>, size: usize, bytes: &mut usize) {
+    *bytes -= leaf.len();
+    *leaf = new_leaf(leaf, size);
+    *bytes += leaf.len();
+}
+
+/// Removes elements from a leaf, and shrinks it if much of it is then unused.
+pub(super) fn remove_from_leaf(leaf: &mut Arc<[u8]>, indexes: Range<usize>, bytes: &mut usize) {
+    let size = run::remove(Arc::make_mut(leaf), indexes);
+    if leaf.len() - size >= LEAF_STEP + LEAF_STEP / 2 {
+        resize_leaf(leaf, size, bytes);
+    }
+}
