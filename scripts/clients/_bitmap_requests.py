@@ -59,8 +59,9 @@ def is_comparable(request, version):
         # With SAT, Redis turns values near the smallest 64-bit integer into the field's maximum.
         is_near_smallest = any(word.startswith(SMALLEST[:-2]) for word in words)
         return b"SAT" not in words or not is_near_smallest
-    # Before 7.4, Redis looked up the key before it checked the arguments.
-    return version >= (7, 4) or request.name not in ("bitcount", "bitpos")
+    # Before 7.4, Redis looked up the key before it checked the range.
+    has_range = len(words) > {"bitcount": 2, "bitpos": 3}.get(request.name, len(words))
+    return version >= (7, 4) or not has_range
 
 
 FAMILY = Family(

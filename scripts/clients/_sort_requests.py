@@ -1,5 +1,7 @@
 """Requests of SORT and SORT_RO for compare_redis.py."""
 
+import itertools
+
 from _request_family import Family
 
 # Only this family writes these keys, so their types are known.
@@ -51,7 +53,7 @@ def is_comparable(request, version):
     if request.name not in ("sort", "sort_ro") or len(request.words) < 2:
         return True
     key, words = request.words[1], [word.upper() for word in request.words[2:]]
-    patterns = [pattern for word, pattern in zip(words, words[1:], strict=False) if word == b"BY"]
+    patterns = [pattern for word, pattern in itertools.pairwise(words) if word == b"BY"]
     if version < (7, 2) and any(len(word) > 18 for word in words):
         # Redis 7.0 overflows with the largest limits.
         return False
@@ -66,4 +68,12 @@ def is_comparable(request, version):
     return key in (LIST, SET, SORTED_SET) or b"STORE" in words[:-1]
 
 
-FAMILY = Family({"sort": sort(0.3), "sort_ro": sort(0.03)}, create=create, is_comparable=is_comparable)
+# After any number that was out of range, SORT in Redis fails until another command has reset `errno`, as this one does.
+RESET_ERRNO = ["georadius_ro", b"missing", b"0", b"0", b"0", b"m"]
+
+FAMILY = Family(
+    {"sort": sort(0.3), "sort_ro": sort(0.03)},
+    create=create,
+    preceded_by={"sort": RESET_ERRNO, "sort_ro": RESET_ERRNO},
+    is_comparable=is_comparable,
+)
