@@ -83,7 +83,7 @@ def is_rolled_out(balancer):
 def test_a_new_command_is_held_back_until_every_replica_runs_it():
     # gunicorn binds its port late, so the range is one that no other test uses. A busy machine must not fail a check.
     common = ["replicas = 2", 'drain-timeout = "1s"', 'health-path = "/"', 'health-timeout = "30s"']
-    common += ['replica-ports = "30000-30999"']
+    common += ['replica-ports = "19000-19999"']
     with configured(gunicorn(1), *common) as balancer:
         balancer.settled(2)
         held = reload(balancer, gunicorn(2), 'tcp-keepalive = "7s"', 'stop-timeout = "6s"', *common)
