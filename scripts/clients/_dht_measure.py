@@ -111,4 +111,5 @@ def main() -> None:
             print(f"| {setup} | {depth} | " + " | ".join(cells) + " |", flush=True)
 
 
-main()
+if __name__ == "__main__":
+    main()
