@@ -1,12 +1,13 @@
 //! Reads all data of a server through RESP, with the deadlines of keys and fields.
 
-use crate::model::{Data, Entry, Field, Value};
+use crate::model::{Data, Entry, Field, Group, Stream, Value};
 use crate::resp::{Bytes, Command, Connection, Reply, Request};
 use dht::Dht;
 use sim::Simulation;
 
-/// The commands that read a key. Of the last three, two fail with `WRONGTYPE`.
-const READS: [&str; 4] = ["PEXPIRETIME", "GET", "HGETALL", "LRANGE 0 -1"];
+/// The commands that read a key. After the first, all but one fail with `WRONGTYPE`.
+const READS: [&str; 7] =
+    ["PEXPIRETIME", "GET", "HGETALL", "LRANGE 0 -1", "SMEMBERS", "ZRANGE 0 -1 WITHSCORES", "XRANGE - +"];
 
 /// Returns the data of a server to which no client is writing.
 pub(crate) fn dump(simulation: &mut Simulation<Dht>) -> Data {
@@ -19,13 +20,21 @@ pub(crate) fn dump(simulation: &mut Simulation<Dht>) -> Data {
         let reads: Vec<Request> =
             keys.iter().flat_map(|key| READS.map(|read| with_key(read, key, []))).collect();
         for (key, replies) in keys.iter().zip(connection.ask(simulation, &reads).chunks(READS.len())) {
-            let value = match &replies[1..] {
-                [Reply::Bulk(value), Reply::Error(_), Reply::Error(_)] => Value::String(value.clone()),
-                [Reply::Error(_), pairs, Reply::Error(_)] => hash(simulation, &mut connection, key, pairs),
-                [Reply::Error(_), Reply::Error(_), list] => {
-                    Value::List(list.items().iter().map(Reply::bytes).collect())
-                }
-                _ => panic!("KEYS lists {key:?}, but reading it returns {replies:?}"),
+            let Some((kind, content)) =
+                replies[1..].iter().enumerate().find(|(_, reply)| !matches!(reply, Reply::Error(_)))
+            else {
+                panic!("KEYS lists {key:?}, but reading it returns {replies:?}")
+            };
+            let strings = || content.items().iter().map(Reply::bytes);
+            let value = match READS[1 + kind] {
+                "GET" => Value::String(content.bytes()),
+                "HGETALL" => hash(simulation, &mut connection, key, content),
+                "LRANGE 0 -1" => Value::List(strings().collect()),
+                "SMEMBERS" => Value::Set(strings().collect()),
+                "XRANGE - +" => stream(simulation, &mut connection, key, content),
+                _ => Value::SortedSet(
+                    content.items().chunks(2).map(|pair| (pair[0].bytes(), pair[1].number())).collect(),
+                ),
             };
             assert!(database.get(key).is_none(), "KEYS lists {key:?} twice");
             database.insert(key, Entry { value, deadline_ms: deadline_ms(&replies[0]) });
@@ -59,6 +68,40 @@ fn hash(simulation: &mut Simulation<Dht>, connection: &mut Connection, key: &Byt
     Value::Hash(
         fields.map(|((name, value), at)| (name, Field { value, deadline_ms: deadline_ms(at) })).collect(),
     )
+}
+
+fn stream(
+    simulation: &mut Simulation<Dht>,
+    connection: &mut Connection,
+    key: &Bytes,
+    entries: &Reply,
+) -> Value {
+    let mut command = Command::new("XINFO STREAM FULL COUNT 0");
+    command.0.insert(2, key.clone());
+    let info = connection.ask(simulation, &[Request::Command(command)]).remove(0);
+    let group = field(&info, "groups").items().first().map(|group| {
+        let pending = field(group, "pending").items().iter().map(Reply::items);
+        Group {
+            last_id: id_number(field(group, "last-delivered-id")),
+            pending: pending.map(|entry| (id_number(&entry[0]), entry[1].bytes())).collect(),
+        }
+    });
+    let entries = entries.items().iter().map(Reply::items);
+    let entries = entries
+        .map(|entry| (id_number(&entry[0]), entry[1].items().iter().map(Reply::bytes).collect()))
+        .collect();
+    Value::Stream(Stream { entries, last_id: id_number(field(&info, "last-generated-id")), group })
+}
+
+fn field<'a>(map: &'a Reply, name: &str) -> &'a Reply {
+    &map.items().chunks(2).find(|pair| *pair[0].bytes() == *name.as_bytes()).expect("the field exists")[1]
+}
+
+/// The model knows only IDs with the sequence number 0. Other IDs, which `XADD *` generates, get different numbers too.
+fn id_number(id: &Reply) -> i64 {
+    let text = String::from_utf8_lossy(&id.bytes()).into_owned();
+    let (time, sequence) = text.split_once('-').expect("an ID has two parts");
+    time.parse::<i64>().expect("a time") + (sequence.parse::<i64>().expect("a sequence number") << 44)
 }
 
 /// Builds a command with `key` as its first argument and `rest` as its last ones.

@@ -10,6 +10,7 @@ mod durability;
 mod eviction;
 mod history;
 mod limits;
+mod long_replies;
 mod memory_limit;
 mod model;
 mod multi_core;

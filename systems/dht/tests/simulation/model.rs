@@ -7,11 +7,15 @@ mod database;
 mod hashes;
 mod keys;
 mod lists;
+mod sets;
+mod sorted_sets;
+mod streams;
 mod strings;
 
 use crate::resp::{Bytes, Command, Reply, Request};
 pub(crate) use database::{Database, Entry, Field, Value};
 use std::collections::BTreeMap;
+pub(crate) use streams::{Group, Stream};
 
 /// The databases that the workload uses.
 pub(crate) const DATABASES: usize = 3;
@@ -143,6 +147,9 @@ impl Model {
             [b"HLEN", key] => return Ok(count(database.hash(key)?.len(), self.has_expired)),
             [[b'H', ..], ..] => return hashes::execute(database, words, self.now_ms),
             [[b'L', ..] | [b'R', b'P', ..], ..] => return lists::execute(database, words),
+            [[b'Z', ..], ..] => return sorted_sets::execute(database, words),
+            [[b'X', ..], ..] => return streams::execute(database, words),
+            [name, ..] if is_among(name, sets::COMMANDS) => return sets::execute(database, words),
             [name, ..] if keys::COMMANDS.contains(&name) => {
                 return keys::execute(&mut self.data, selected, words);
             }
@@ -161,8 +168,13 @@ impl Conflict {
 /// Whether a command changes neither the data nor its session.
 pub(crate) fn is_read_only(command: &Command) -> bool {
     const READS: &str = "ECHO DBSIZE EXISTS TOUCH TYPE PEXPIRETIME GET MGET STRLEN GETRANGE HGET HMGET HGETALL HLEN \
-                         HPEXPIRETIME LLEN LINDEX LRANGE";
-    READS.split(' ').any(|name| *name.as_bytes() == *command.0[0])
+                         HPEXPIRETIME LLEN LINDEX LRANGE BITCOUNT SCARD SISMEMBER SMEMBERS SINTER SINTERCARD ZCARD ZSCORE \
+                         ZRANK ZRANGE XLEN XRANGE";
+    is_among(&command.0[0], READS)
+}
+
+fn is_among(name: &[u8], names: &str) -> bool {
+    names.split(' ').any(|other| other.as_bytes() == name)
 }
 
 fn count(live: usize, has_expired: bool) -> Reply {

@@ -34,6 +34,22 @@ const MORE_COMMANDS: &[&str] = &[
     "RPOPLPUSH $list $list",
     "RPUSH $list $blob $blob $blob $blob $blob",
     "HSET $hash $field $blob $field $blob f4 $blob f5 $blob f6 $blob",
+    "SPOP $set",
+    "SPOP $set $count",
+    "SADD $set $blob $blob $blob $blob $blob",
+    "ZADD $zset 1 $blob 2 $blob 3 $blob 4 $blob 5 $blob",
+    "ZMPOP 2 $zset $zset MIN COUNT $count",
+    "GEOADD $zset 13.4 52.5 $member",
+    "XADD $stream MAXLEN ~ $count * name $blob other $blob third $blob fourth $blob",
+    "XAUTOCLAIM $stream group $common 0 0 COUNT $count",
+    "XGROUP DELCONSUMER $stream group $common",
+    "PFADD $string $many-fields",
+    "PFCOUNT $string",
+    "PFMERGE $string $string",
+    "BITFIELD $string INCRBY u8 $count 7",
+    "BITOP XOR $string $string $string",
+    "SORT $set ALPHA STORE $list",
+    "SORT $list BY nosort GET *1 STORE $list",
 ];
 
 fn durability(seed: u64) -> Durability {

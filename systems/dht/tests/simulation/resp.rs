@@ -3,7 +3,7 @@
 use dht::Dht;
 use sim::{Client, Simulation};
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -118,6 +118,8 @@ pub(crate) enum Reply {
     AtLeast(i64),
     /// Used only in expectations: fields and values in any order.
     Pairs(BTreeMap<Bytes, Bytes>),
+    /// Used only in expectations: strings in any order.
+    Members(BTreeSet<Bytes>),
 }
 
 impl Reply {
@@ -144,6 +146,9 @@ impl Reply {
             (Self::AtLeast(least), Self::Integer(count)) => count >= least,
             (Self::Pairs(pairs), Self::Array(items)) => {
                 items.len() == 2 * pairs.len() && *pairs == received.pairs()
+            }
+            (Self::Members(members), Self::Array(items)) => {
+                items.len() == members.len() && *members == items.iter().map(Self::bytes).collect()
             }
             (Self::Array(expected), Self::Array(items)) => {
                 expected.len() == items.len()
@@ -195,7 +200,9 @@ impl Reply {
                 out.extend(format!("*{}\r\n", items.len()).bytes());
                 items.iter().for_each(|item| item.encode(version, out));
             }
-            Self::AtLeast(_) | Self::Pairs(_) => panic!("{self:?} has more than one encoding"),
+            Self::AtLeast(_) | Self::Pairs(_) | Self::Members(_) => {
+                panic!("{self:?} has more than one encoding")
+            }
         }
     }
 

@@ -30,6 +30,8 @@ const STRINGS: &[&str] = &[
     "STRLEN $string",
     "GETRANGE $string $index $index",
     "SETRANGE $string $count $value",
+    "SETBIT $string $count $bit",
+    "BITCOUNT $string",
     "ECHO $value",
 ];
 
@@ -80,6 +82,61 @@ const LISTS: &[&str] = &[
     "LREM $list $index $common",
 ];
 
+const SETS: &[&str] = &[
+    "SADD $set $member $member",
+    "SADD $set $value",
+    "SADD $set $many-fields",
+    "SADD $set $many-numbers",
+    "SREM $set $member $member",
+    "SREM $set $many-fields",
+    "SCARD $set",
+    "SISMEMBER $set $member",
+    "SMOVE $set $set $member",
+    "SINTERCARD 2 $set $set",
+    "SINTERSTORE $set $set $set",
+    "SUNIONSTORE $set $set $set $set",
+    "SDIFFSTORE $set $set $set",
+    "COPY $set $set REPLACE",
+];
+
+const SORTED_SETS: &[&str] = &[
+    "ZADD $zset $index $member $index $member",
+    "ZADD $zset $index $value",
+    "ZADD $zset $many-scores",
+    "ZINCRBY $zset $index $member",
+    "ZREM $zset $member $member",
+    "ZCARD $zset",
+    "ZSCORE $zset $member",
+    "ZRANK $zset $member",
+    "ZRANGE $zset $index $index WITHSCORES",
+    "ZREMRANGEBYRANK $zset $index $index",
+    "ZREMRANGEBYSCORE $zset $index $index",
+    "ZPOPMIN $zset $count",
+    "ZPOPMAX $zset $count",
+    "ZRANGESTORE $zset $zset $index $index",
+    "ZUNIONSTORE $zset 2 $zset $set AGGREGATE MAX",
+    "ZINTERSTORE $zset 2 $zset $zset AGGREGATE MAX",
+    "COPY $zset $zset REPLACE",
+];
+
+const STREAMS: &[&str] = &[
+    "XADD $stream $new-id name $value",
+    "XADD $stream $new-id name $value",
+    "XADD $stream $new-id $field $value $field $common",
+    "XADD $stream $new-id $many-pairs",
+    "XLEN $stream",
+    "XRANGE $stream $old-id +",
+    "XDEL $stream $old-id $old-id",
+    "XTRIM $stream MAXLEN $count",
+    "XGROUP CREATE $stream group 0 MKSTREAM",
+    "XREADGROUP GROUP group $common COUNT $count STREAMS $stream >",
+    "XREADGROUP GROUP group $common COUNT $count STREAMS $stream >",
+    "XACK $stream group $old-id $old-id",
+    "COPY $stream $stream REPLACE",
+];
+
+const COLLECTIONS: [&[&str]; 5] = [HASHES, LISTS, SETS, SORTED_SETS, STREAMS];
+
 const ANY_TYPE: &[&str] = &[
     "DEL $key",
     "TYPE $key",
@@ -117,7 +174,8 @@ const SEVERAL_KEYS: &[&str] = &[
 const SHARED: &[&str] = &[
     "HGETALL $hash",
     "HGETALL $hash",
-    "HGETALL $hash",
+    "SMEMBERS $set",
+    "SINTER $set $set",
     "DBSIZE",
     "DBSIZE",
     "DBSIZE",
@@ -129,15 +187,18 @@ const SHARED: &[&str] = &[
 
 pub(crate) struct Workload {
     rng: Rng,
-    /// The keys that usually hold strings, hashes and lists.
-    keys: [Vec<String>; 3],
+    /// The keys that usually hold strings, and then those of each type in [`COLLECTIONS`].
+    keys: [Vec<String>; 6],
+    /// Most commands on collections are drawn from these tables, so that they meet on the same keys.
+    main_tables: [&'static [&'static str]; 3],
+    last_id: u64,
     is_shared: bool,
     /// The wall-clock time from which deadlines are drawn.
     pub(crate) now_ms: i64,
 }
 
 impl Workload {
-    /// A workload for clients that all use the same `3 * keys_per_type` keys.
+    /// A workload for clients that all use the same `6 * keys_per_type` keys.
     pub(crate) fn shared(rng: Rng, keys_per_type: u64, now_ms: i64) -> Self {
         Self { is_shared: true, ..Self::private(rng, "key", keys_per_type, now_ms) }
     }
@@ -146,11 +207,13 @@ impl Workload {
     pub(crate) fn private(mut rng: Rng, name: &str, keys_per_type: u64, now_ms: i64) -> Self {
         // The hash tags put the keys on other cores for every seed, and some of them into one slot.
         let first_tag = rng.below(10_000);
-        let keys = ["s", "h", "l"].map(|kind| {
+        let keys = ["s", "h", "l", "u", "z", "x"].map(|kind| {
             let key = |index| format!("{{{}}}{name}:{kind}{index}", first_tag + rng.below(6 * keys_per_type));
             (0..keys_per_type).map(key).collect()
         });
-        Self { rng, keys, is_shared: false, now_ms }
+        let first = rng.below(5) as usize;
+        let main_tables = [0, 1, 3].map(|offset| COLLECTIONS[(first + offset) % 5]);
+        Self { rng, keys, main_tables, last_id: 0, is_shared: false, now_ms }
     }
 
     /// A command or a transaction.
@@ -169,13 +232,17 @@ impl Workload {
 
     /// A command that names all keys that it uses, and leaves the session as it is.
     pub(crate) fn keyed_command(&mut self) -> Command {
+        let any = self.pick(&COLLECTIONS);
+        let [first, second, third] = self.main_tables;
         self.draw_from(&[
             STRINGS,
-            HASHES,
-            LISTS,
             STRINGS,
-            HASHES,
-            LISTS,
+            first,
+            first,
+            second,
+            second,
+            third,
+            any,
             ANY_TYPE,
             SEVERAL_KEYS,
             SEVERAL_KEYS,
@@ -213,6 +280,18 @@ impl Workload {
             "$string" => self.key(0),
             "$hash" => self.key(1),
             "$list" => self.key(2),
+            "$set" => self.key(3),
+            "$zset" => self.key(4),
+            "$stream" => self.key(5),
+            "$new-id" => {
+                self.last_id += 1;
+                self.last_id.to_string()
+            }
+            "$old-id" => self.last_id.saturating_sub(self.mostly_below(6, 60)).to_string(),
+            "$member" => format!("{}{}", self.pick(&["f", ""]), self.mostly_below(4, FIELDS)),
+            "$bit" => self.rng.below(2).to_string(),
+            "$many-numbers" => self.many(|index, _| index.to_string()),
+            "$many-scores" => self.many(|index, stamp| format!("{} f{index}", (index * stamp) % 50)),
             "$key" => self.any_key(),
             "$value" => self.value(),
             "$blob" => self.bytes(BLOB_MIN),

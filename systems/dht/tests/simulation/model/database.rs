@@ -2,8 +2,9 @@
 //! copies the model at every step.
 
 use super::Outcome;
+use super::streams::Stream;
 use crate::resp::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -22,6 +23,9 @@ pub(crate) enum Value {
     String(Bytes),
     Hash(BTreeMap<Bytes, Field>),
     List(Vec<Bytes>),
+    Set(BTreeSet<Bytes>),
+    SortedSet(BTreeMap<Bytes, i64>),
+    Stream(Stream),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +79,9 @@ impl Database {
     /// Stores a value and keeps the key's deadline. An empty collection removes the key.
     pub(super) fn update(&mut self, key: &[u8], value: Value) {
         let is_empty = match &value {
-            Value::String(_) => false,
+            Value::String(_) | Value::Stream(_) => false,
+            Value::Set(members) => members.is_empty(),
+            Value::SortedSet(scores) => scores.is_empty(),
             Value::Hash(fields) => fields.is_empty(),
             Value::List(elements) => elements.is_empty(),
         };
@@ -84,6 +90,12 @@ impl Database {
         } else {
             self.insert(key, Entry { value, deadline_ms: self.deadline_ms(key) });
         }
+    }
+
+    /// Like [`update`](Self::update), but the key loses its deadline.
+    pub(super) fn replace(&mut self, key: &[u8], value: Value) {
+        self.remove(key);
+        self.update(key, value);
     }
 
     pub(super) fn string(&self, key: &[u8]) -> Outcome<Option<Bytes>> {
@@ -108,6 +120,32 @@ impl Database {
         match self.get(key).map(|entry| &entry.value) {
             None => Ok(Vec::new()),
             Some(Value::List(elements)) => Ok(elements.clone()),
+            Some(_) => Err(WRONG_TYPE),
+        }
+    }
+
+    /// Returns a copy of a set, which is empty if the key does not exist.
+    pub(super) fn set(&self, key: &[u8]) -> Outcome<BTreeSet<Bytes>> {
+        match self.get(key).map(|entry| &entry.value) {
+            None => Ok(BTreeSet::new()),
+            Some(Value::Set(members)) => Ok(members.clone()),
+            Some(_) => Err(WRONG_TYPE),
+        }
+    }
+
+    /// Returns a copy of a sorted set, which is empty if the key does not exist.
+    pub(super) fn sorted_set(&self, key: &[u8]) -> Outcome<BTreeMap<Bytes, i64>> {
+        match self.get(key).map(|entry| &entry.value) {
+            None => Ok(BTreeMap::new()),
+            Some(Value::SortedSet(members)) => Ok(members.clone()),
+            Some(_) => Err(WRONG_TYPE),
+        }
+    }
+
+    pub(super) fn stream(&self, key: &[u8]) -> Outcome<Option<Stream>> {
+        match self.get(key).map(|entry| &entry.value) {
+            None => Ok(None),
+            Some(Value::Stream(stream)) => Ok(Some(stream.clone())),
             Some(_) => Err(WRONG_TYPE),
         }
     }

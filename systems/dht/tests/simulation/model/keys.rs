@@ -35,6 +35,9 @@ pub(super) fn execute(data: &mut Data, selected: usize, words: &[&[u8]]) -> Outc
                 Some(Value::String(_)) => "string",
                 Some(Value::Hash(_)) => "hash",
                 Some(Value::List(_)) => "list",
+                Some(Value::Set(_)) => "set",
+                Some(Value::SortedSet(_)) => "zset",
+                Some(Value::Stream(_)) => "stream",
             };
             Reply::Status(name.into())
         }

@@ -86,7 +86,7 @@ fn pop(list: &mut Vec<Bytes>, end: &[u8], count: i64) -> Vec<Bytes> {
 }
 
 /// Converts an index that may count from the end.
-fn resolve(list: &[Bytes], index: &[u8]) -> i64 {
+fn resolve<T>(list: &[T], index: &[u8]) -> i64 {
     let index = integer(index);
     if index < 0 { index + list.len() as i64 } else { index }
 }
@@ -96,7 +96,7 @@ fn element<'a>(list: &'a mut [Bytes], index: &[u8]) -> Option<&'a mut Bytes> {
     list.get_mut(index)
 }
 
-fn range(list: &[Bytes], start: &[u8], end: &[u8]) -> Vec<Bytes> {
+pub(super) fn range<T: Clone>(list: &[T], start: &[u8], end: &[u8]) -> Vec<T> {
     let range = resolve(list, start)..=resolve(list, end);
     (0..).zip(list).filter(|(index, _)| range.contains(index)).map(|(_, element)| element.clone()).collect()
 }

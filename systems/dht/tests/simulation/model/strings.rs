@@ -37,6 +37,16 @@ fn execute_on_string(database: &mut Database, words: &[&[u8]]) -> Outcome {
             database.set_deadline(key, options.get(1).map(|deadline| integer(deadline)));
             return Ok(Reply::optional(stored));
         }
+        (b"BITCOUNT", []) => {
+            return Ok(Reply::Integer(value.iter().map(|byte| i64::from(byte.count_ones())).sum()));
+        }
+        (b"SETBIT", [offset, bit]) => {
+            let (index, mask) = (integer(offset) as usize / 8, 0x80 >> (integer(offset) % 8));
+            value.resize(value.len().max(index + 1), 0);
+            let was_set = value[index] & mask != 0;
+            value[index] = if *bit == b"1" { value[index] | mask } else { value[index] & !mask };
+            Reply::count(was_set)
+        }
         (b"GETDEL", []) => {
             database.remove(key);
             return Ok(Reply::optional(stored));
