@@ -1,5 +1,270 @@
-"""Requests of the family stream for compare_redis.py."""
+"""Requests of the family stream for compare_redis.py.
+
+Two servers never agree on the time. So IDs are explicit, unless the stream's last ID is in the future, and a minimum idle time
+is either zero or far from every idle time that occurs. The times in replies are compared with a tolerance.
+"""
+
+import re
 
 from _request_family import Family
+from _resp import Error, decoded
 
-FAMILY = Family({})
+LARGEST = b"%d" % (2**64 - 1)
+EDGE_IDS = [b"0", b"0-0", b"0-1", LARGEST, b"3-" + LARGEST, LARGEST + b"-" + LARGEST, b"+3-01", b" 2"]
+BAD_IDS = [b"", b"-", b"+", b"$", b"1-", b"-1", b"1-2-3", b"abc", b"1-*", b"(", b"(-", b"%d" % 2**64, b"0" * 128]
+FUTURE_ID = b"99999999999999-*"
+# These values have each of the lengths that a listpack of Redis distinguishes, which decide where its nodes end.
+VALUES = [
+    b"7",
+    b"-7",
+    b"200",
+    b"5000",
+    b"70000",
+    b"9000000",
+    b"5000000000",
+    b"v" * 63,
+    b"v" * 64,
+    b"v" * 125,
+    b"v" * 126,
+]
+SIZES = [0, 1, 3, 3, 5, 8, 8, 12] * 3 + [101, 210]
+IDLE_MS, IDLE_MIN_MS = b"5000000", b"1000000"
+MILLISECONDS_APART_MAX = 2000
+INTEGER = re.compile(rb"-?\d+")
+
+
+def entry_id(m):
+    if m.chance(0.1):
+        return m.random.choice(m.one(EDGE_IDS, BAD_IDS))
+    ms = m.random.randint(0, m.one(3, 3, 10, 90))
+    return m.one(b"%d" % ms, *[b"%d-%d" % (ms, m.random.randint(0, 2))] * 4)
+
+
+def entry_ids(m):
+    return [entry_id(m) for _ in range(m.random.randint(1, 5))]
+
+
+def bound(m, extreme):
+    return m.one(extreme, extreme, entry_id(m), b"(" + entry_id(m))
+
+
+def group(m):
+    return m.one(*[b"g"] * 6, b"other", b"")
+
+
+def consumer(m):
+    return m.one(b"alice", b"alice", b"bob", b"\x00\xff")
+
+
+def count(m):
+    return m.integer() if m.chance(0.15) else b"%d" % m.one(0, 1, 1, 2, 3, 5, 50, 100, 120, 200)
+
+
+def counted(m):
+    return ["COUNT", count(m)] if m.chance(0.6) else []
+
+
+def fields(m):
+    names = m.one([b"f"], [b"f"], [b"f", b"12"], [b"g", b"g", b""])
+    return [word for name in names for word in (name, m.value() if m.chance(0.1) else m.random.choice(VALUES))]
+
+
+def trimming(m):
+    mode = m.one([], [b"="], [b"~"], [b"~"])
+    limit = ["LIMIT", count(m)] if m.chance(0.4 if mode == [b"~"] else 0.05) else []
+    return m.one(["MAXLEN", *mode, count(m)], ["MINID", *mode, entry_id(m)]) + limit
+
+
+def add(m, new_id):
+    return [m.key(), *(m.some("NOMKSTREAM", lambda: trimming(m)) if m.chance(0.5) else []), new_id, *fields(m)]
+
+
+def streams(m, *symbols):
+    keys = m.keys(m.one(1, 1, 3))
+    return ["STREAMS", *keys, *(m.one(entry_id(m), *symbols) for _ in keys)]
+
+
+def block(m):
+    return ["BLOCK", m.one(b"1", b"1", b"-1", b"abc", b"%d" % (2**63 - 1))] if m.chance(0.15) else []
+
+
+def idle_min(m):
+    return m.one(b"0", b"0", b"0", b"-1", IDLE_MIN_MS, IDLE_MIN_MS, b"abc")
+
+
+def claim_options(m):
+    return m.some(
+        "FORCE",
+        "JUSTID",
+        lambda: ["IDLE", m.one(IDLE_MS, m.integer())],
+        lambda: ["TIME", m.integer()],
+        lambda: ["RETRYCOUNT", count(m)],
+        lambda: ["LASTID", entry_id(m)],
+    )
+
+
+def pending_range(m):
+    idle = ["IDLE", idle_min(m)] if m.chance(0.3) else []
+    return [*idle, bound(m, b"-"), bound(m, b"+"), count(m), *m.one([], [consumer(m)])]
+
+
+def position(m, *options):
+    return [m.key(), group(m), m.one(b"$", entry_id(m)), *m.some(*options, lambda: ["ENTRIESREAD", count(m)])]
+
+
+COMMANDS = {
+    "xadd": lambda m: add(m, m.one(entry_id(m), b"%d-*" % m.random.randint(0, 200), b"200-*")),
+    "xadd automatic": lambda m: add(m, b"*"),
+    "xtrim": lambda m: [m.key(), *trimming(m), *(trimming(m) if m.chance(0.05) else [])],
+    "xlen": lambda m: [m.key()],
+    "xrange": lambda m: [m.key(), bound(m, b"-"), bound(m, b"+"), *counted(m)],
+    "xrevrange": lambda m: [m.key(), bound(m, b"+"), bound(m, b"-"), *counted(m)],
+    "xdel": lambda m: [m.key(), *entry_ids(m)],
+    "xsetid": lambda m: [
+        m.key(),
+        m.one(entry_id(m), b"150"),
+        *m.some(lambda: ["ENTRIESADDED", count(m)], lambda: ["MAXDELETEDID", entry_id(m)]),
+    ],
+    "xread": lambda m: [
+        *counted(m),
+        *block(m),
+        *m.one(*[[]] * 20, ["NOACK"], ["GROUP", b"g", b"bob"]),
+        *streams(m, b"0", b"0", b"$", b"+", m.one(b"0", b">")),
+    ],
+    "xreadgroup": lambda m: [
+        *m.one(*[["GROUP", group(m), consumer(m)]] * 20, ["NOACK", "COUNT", b"1"]),
+        *counted(m),
+        *block(m),
+        *m.one([], [], [], ["NOACK"]),
+        *streams(m, b"0", b">", b">", b">"),
+    ],
+    "xack": lambda m: [m.key(), group(m), *entry_ids(m)],
+    "xpending": lambda m: [m.key(), group(m), *(pending_range(m) if m.chance(0.8) else [])],
+    "xclaim": lambda m: [m.key(), group(m), consumer(m), idle_min(m), *entry_ids(m), *claim_options(m)],
+    "xautoclaim": lambda m: [
+        m.key(),
+        group(m),
+        consumer(m),
+        idle_min(m),
+        bound(m, b"-"),
+        *counted(m),
+        *m.one([], ["JUSTID"]),
+    ],
+    "xgroup": lambda m: m.one([], ["NOSUCH", m.key(), b"g"]),
+    "xgroup|create": lambda m: position(m, "MKSTREAM"),
+    "xgroup|setid": position,
+    "xgroup|destroy": lambda m: [m.key(), group(m)],
+    "xgroup|createconsumer": lambda m: [m.key(), group(m), consumer(m)],
+    "xgroup|delconsumer": lambda m: [m.key(), group(m), consumer(m)],
+    "xgroup|help": lambda m: [],
+    "xinfo": lambda m: m.one([], ["NOSUCH", m.key()]),
+    "xinfo|stream": lambda m: [m.key(), *m.one([], ["FULL", *counted(m)])],
+    "xinfo|groups": lambda m: [m.key()],
+    "xinfo|consumers": lambda m: [m.key(), group(m)],
+    "xinfo|help": lambda m: [],
+}
+
+
+def create(m, key):
+    usual = fields(m)
+    requests = [
+        [b"XADD", key, b"%d-%d" % divmod(number + 1, 3), *(usual if m.chance(0.7) else fields(m))]
+        for number in range(m.random.choice(SIZES))
+    ]
+    if m.chance(0.85):
+        requests.append([b"XGROUP", b"CREATE", key, b"g", b"0", b"MKSTREAM"])
+        for name in m.one([], [b"alice"], [b"alice", b"bob"]):
+            requests.append(
+                [b"XREADGROUP", b"GROUP", b"g", name, b"COUNT", m.one(b"2", b"4", b"70"), b"STREAMS", key, b">"]
+            )
+    return requests
+
+
+def read(key, redis):
+    if b"redis_version:7.4" in decoded(redis.ask("INFO", "server")):
+        return [["xinfo|stream", key, b"FULL", b"COUNT", b"0"]]
+    return [["xrange", key, b"-", b"+"], ["xpending", key, b"g", b"-", b"+", b"1000"]]
+
+
+def flattened(reply):
+    return [item for pair in reply for item in pair] if reply and isinstance(reply[0], tuple) else reply
+
+
+def same_but_for_times(theirs, ours, _):
+    """Compares replies in which times may differ slightly, and the number of nodes of the radix tree may differ at all."""
+
+    def is_same(one, other, name):
+        if isinstance(one, list) and isinstance(other, list) and len(one) == len(other):
+            one, other = flattened(one), flattened(other)
+            names = [None, *one]
+            if name is None and len(one) in (3, 4) and type(one[-1]) is int:
+                # The time of a pending entry precedes its number of deliveries.
+                names[len(one) - 2] = b"idle"
+            return all(
+                is_same(*each[:2], each[2] if isinstance(each[2], bytes) else None) for each in zip(one, other, names)
+            )
+        if type(one) is int and type(other) is int and name in (b"idle", b"inactive", b"seen-time", b"active-time"):
+            return abs(one - other) <= MILLISECONDS_APART_MAX and (one < 0) == (other < 0)
+        return one == other or name == b"radix-tree-nodes"
+
+    return is_same(theirs, ours, None)
+
+
+def cannot_wait(theirs, ours, _):
+    return theirs is None and isinstance(ours, Error) and b"blocking is not supported" in ours
+
+
+def number_after(words, index):
+    return int(words[index + 1]) if index + 1 < len(words) and INTEGER.fullmatch(words[index + 1]) else -1
+
+
+def is_comparable(request, version):
+    words = [word.upper() for word in request.words]
+    name = words[0] if words else b""
+    if name == b"COMMAND" and b"STREAMS" in words:
+        # Redis takes its keys from any word STREAMS here, even if the command would refuse the request.
+        rest = words[words.index(b"STREAMS") + 1 :]
+        return len(rest) % 2 == 0 and len(words) - len(rest) == (7 if words[2] == b"XREADGROUP" else 4)
+    if not name.startswith(b"X"):
+        return True
+    options = {word: number_after(words, index) for index, word in enumerate(words)}
+    idle_min_ms = number_after(words, 3) if b"CLAIM" in name else options.get(b"IDLE", 0)
+    if 0 < idle_min_ms < int(IDLE_MIN_MS):
+        return False
+    if 0 <= options.get(b"BLOCK", -1) < 2**62:
+        # Redis must not wait for long. Unlike the dht, it creates the consumer before it waits.
+        would_create = name == b"XREADGROUP" and (b">" in words or EDGE_IDS[5] in words)
+        if options[b"BLOCK"] != 1 or would_create:
+            return False
+    if version < (7, 4) and name.startswith(b"XREAD"):
+        # Redis 7.0 has no ID `+`, and other error messages.
+        is_balanced = b"STREAMS" not in words or (len(words) - words.index(b"STREAMS")) % 2 == 1
+        return is_balanced and b"+" not in words and options.get(b"BLOCK", 0) < 2**62
+    return True
+
+
+# Redis 7.0 has fewer fields, other help texts, and other rules for the lag, for XSETID and for creating consumers.
+CHANGED = [
+    "xinfo|stream",
+    "xinfo|groups",
+    "xinfo|consumers",
+    "xinfo|help",
+    "xgroup|help",
+    "xgroup|createconsumer",
+    "xsetid",
+]
+
+FAMILY = Family(
+    COMMANDS,
+    create=create,
+    type_name=b"stream",
+    read=read,
+    preceded_by={"xadd automatic": ["xadd", None, FUTURE_ID, b"f", b"v"]},
+    forms={"xadd automatic": "xadd", **dict.fromkeys(CHANGED, "hexpire")},
+    never_spoilt=["xadd automatic"],
+    allowed=[
+        (["xpending", "xinfo|consumers", "xinfo|stream"], same_but_for_times, "the clock, and there is no radix tree"),
+        (["xread"], cannot_wait, "blocking is not supported yet"),
+    ],
+    is_comparable=is_comparable,
+)

@@ -154,3 +154,6 @@ impl Keyspace<'_> {
         self.edit_stream(key, |stream| stream.apply(effect)).ok()?
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -389,3 +389,6 @@ fn visit_unshared<T: Item>(
         None => true,
     }
 }
+
+#[cfg(test)]
+mod tests;
