@@ -117,9 +117,11 @@ impl Model {
             b"WATCH" | b"UNWATCH" | b"SELECT" => return,
             name => matches!(name, b"FLUSHDB" | b"FLUSHALL" | b"SWAPDB"),
         };
+        // As in Redis, a change of a consumer group need not count as a change of its key.
+        let is_on_group = is_among(&command.0[0], "XGROUP XREADGROUP XACK");
         for session in self.sessions.values_mut() {
             for (database, key) in &session.watched {
-                if before[*database].get(key) != self.data[*database].get(key) {
+                if !is_on_group && before[*database].get(key) != self.data[*database].get(key) {
                     session.conflict.raise(Conflict::Certain);
                 } else if names_all_keys || command.0.contains(key) {
                     session.conflict.raise(Conflict::Possible);

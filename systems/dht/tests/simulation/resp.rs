@@ -120,6 +120,8 @@ pub(crate) enum Reply {
     Pairs(BTreeMap<Bytes, Bytes>),
     /// Used only in expectations: strings in any order.
     Members(BTreeSet<Bytes>),
+    /// Used only in expectations: a reply of RESP2, and its different encoding in RESP3.
+    ByVersion(Box<Reply>, Bytes),
 }
 
 impl Reply {
@@ -139,10 +141,18 @@ impl Reply {
         Self::Array(values.into_iter().map(Self::Bulk).collect())
     }
 
+    /// This reply in RESP2. In RESP3 it is `head`, followed by `items`.
+    pub(crate) fn or_in_resp3(self, head: &str, items: impl IntoIterator<Item = Self>) -> Self {
+        let mut bytes = format!("{head}\r\n").into_bytes();
+        items.into_iter().for_each(|item| item.encode(Version::Three, &mut bytes));
+        Self::ByVersion(Box::new(self), Bytes::new(bytes))
+    }
+
     /// Whether `received` is a reply that this expectation allows.
     pub(crate) fn allows(&self, received: &Self) -> bool {
         match (self, received) {
             (Self::NilArray, Self::Nil) => true,
+            (Self::ByVersion(expected, _), _) => expected.allows(received),
             (Self::AtLeast(least), Self::Integer(count)) => count >= least,
             (Self::Pairs(pairs), Self::Array(items)) => {
                 items.len() == 2 * pairs.len() && *pairs == received.pairs()
@@ -188,6 +198,8 @@ impl Reply {
     pub(crate) fn encode(&self, version: Version, out: &mut Vec<u8>) {
         match self {
             Self::Nil | Self::NilArray if version == Version::Three => out.extend(b"_\r\n"),
+            Self::ByVersion(_, bytes) if version == Version::Three => out.extend_from_slice(bytes),
+            Self::ByVersion(reply, _) => reply.encode(version, out),
             Self::Nil => out.extend(b"$-1\r\n"),
             Self::NilArray => out.extend(b"*-1\r\n"),
             Self::Integer(number) => out.extend(format!(":{number}\r\n").bytes()),

@@ -49,13 +49,13 @@ fn execute_on_scores(scores: &mut Scores, words: &[&[u8]]) -> Reply {
         (b"ZINCRBY", [by, member]) => {
             let score = scores.entry(Bytes::new(member)).or_default();
             *score += integer(by);
-            Reply::Bulk(text(*score))
+            score_reply(*score)
         }
         (b"ZREM", members) => {
             Reply::count(members.iter().filter_map(|member| scores.remove(*member)).count())
         }
         (b"ZCARD", []) => Reply::count(scores.len()),
-        (b"ZSCORE", [member]) => Reply::optional(scores.get(*member).copied().map(text)),
+        (b"ZSCORE", [member]) => scores.get(*member).copied().map_or(Reply::Nil, score_reply),
         (b"ZRANK", [member]) => {
             all.iter().position(|(other, _)| **other == **member).map_or(Reply::Nil, Reply::count)
         }
@@ -91,9 +91,11 @@ fn ordered(scores: &Scores) -> Vec<(Bytes, i64)> {
 }
 
 fn with_scores(members: &[(Bytes, i64)]) -> Reply {
-    Reply::strings(members.iter().flat_map(|(member, score)| [member.clone(), text(*score)]))
+    let pairs = members.iter().map(|(member, score)| vec![Reply::Bulk(member.clone()), score_reply(*score)]);
+    Reply::Array(pairs.clone().flatten().collect())
+        .or_in_resp3(&format!("*{}", members.len()), pairs.map(Reply::Array))
 }
 
-fn text(score: i64) -> Bytes {
-    Bytes::new(score.to_string())
+fn score_reply(score: i64) -> Reply {
+    Reply::Bulk(Bytes::new(score.to_string())).or_in_resp3(&format!(",{score}"), [])
 }

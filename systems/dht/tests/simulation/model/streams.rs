@@ -78,7 +78,8 @@ fn execute_on_stream(stream: &mut Stream, words: &[&[u8]]) -> Outcome {
             group.last_id = **last;
             group.pending.extend(new.iter().map(|(id, _)| (**id, Bytes::new(consumer))));
             let new = Reply::Array(new.into_iter().map(entry_reply).collect());
-            Reply::Array(vec![Reply::Array(vec![Reply::Bulk(Bytes::new(key)), new])])
+            let pair = vec![Reply::Bulk(Bytes::new(key)), new];
+            Reply::Array(vec![Reply::Array(pair.clone())]).or_in_resp3("%1", pair)
         }
         _ => unknown(words),
     })
