@@ -1,6 +1,7 @@
 //! `dht export` writes all keys as the commands that set them, or as an RDB file. An export of a data directory has the keys
 //! that the server would recover at start-up. An export of a running server is a point-in-time snapshot only as an RDB file.
 
+mod key_commands;
 mod key_reader;
 mod output;
 mod rdb;

@@ -5,16 +5,12 @@
 //! several pages is read under `WATCH`. A scan of a hash, a set or a sorted set returns every element that exists throughout,
 //! and the entries of a stream never move, so they need no such protection.
 
+use super::key_commands::{KeyCommands, write_with};
 use super::source::{GONE, Replied, Source, array, integer, scan_page, string, strings};
 use super::stream_reader::{StreamPage, StreamReader};
 use dht::export::{Reply, write_request, write_set};
 use machine::WallTime;
 use reactor::ExitError;
-
-/// The number of elements in a collection's first page. Later pages have about `PAGE_BYTES`, and at most `PAGE_MAX` elements.
-const FIRST_PAGE: usize = 128;
-const PAGE_BYTES: usize = 256 * 1024;
-const PAGE_MAX: usize = 2048;
 
 /// Field names are added to a request for their values until the names total this many bytes.
 const NAMES_BYTES_MAX: usize = 16 * 1024;
@@ -77,9 +73,7 @@ enum Page {
 pub(super) struct KeyReader {
     key: Vec<u8>,
     step: Step,
-    /// The commands that create the part that has been read, and the number of its elements.
-    commands: Vec<u8>,
-    count: usize,
+    commands: KeyCommands,
     expiry: Option<i64>,
     /// The cursor of a scan, and the field names that HSCAN returned and whose values have not been read yet.
     cursor: Vec<u8>,
@@ -134,8 +128,8 @@ impl KeyReader {
             }
             Step::WholeList => write_request(requests, &[b"LRANGE", key, b"0", b"-1"]),
             _ => {
-                let [first, last] =
-                    [self.count, self.count + self.page_size() - 1].map(|index| index.to_string());
+                let [first, last] = [self.commands.count, self.commands.count + self.page_size() - 1]
+                    .map(|index| index.to_string());
                 write_request(requests, &[b"LRANGE", key, first.as_bytes(), last.as_bytes()]);
             }
         }
@@ -151,11 +145,7 @@ impl KeyReader {
 
     /// Each repetition of a step halves its page.
     fn page_size(&self) -> usize {
-        let size = match self.commands.len().checked_div(self.count) {
-            Some(element_bytes) => (PAGE_BYTES / element_bytes).min(PAGE_MAX),
-            None => FIRST_PAGE,
-        };
-        size.unbounded_shr(self.repeats as u32).max(1)
+        self.commands.page_size().unbounded_shr(self.repeats as u32).max(1)
     }
 
     /// Returns how many of `names` the next step reads.
@@ -178,7 +168,7 @@ impl KeyReader {
                 server.receive(|_| ())?;
                 let watched = server.receive(string)?;
                 server.receive(integer)?.map(|length| {
-                    self.clear();
+                    self.commands = KeyCommands::new(&self.key);
                     // A user who may not send WATCH can still read the whole list with one LRANGE.
                     self.go_to(if watched.is_ok() {
                         Step::ListPage(length as usize)
@@ -243,7 +233,7 @@ impl KeyReader {
     }
 
     fn on_type(&mut self, name: &[u8]) -> Progress {
-        self.clear();
+        self.commands = KeyCommands::new(&self.key);
         match name {
             b"string" => self.go_to(Step::String),
             b"hash" => self.go_to(Step::ScanHash),
@@ -285,13 +275,13 @@ impl KeyReader {
         let is_first_of_several = self.cursor == b"0" && cursor != b"0";
         self.cursor = cursor;
         match self.step {
-            Step::ScanSet => self.add(b"SADD", &words, 1),
+            Step::ScanSet => self.commands.add(b"SADD", &self.key, &words, 1),
             Step::ScanSortedSet => {
                 words.chunks_mut(2).for_each(<[_]>::reverse);
-                self.add(b"ZADD", &words, 2);
+                self.commands.add(b"ZADD", &self.key, &words, 2);
             }
             _ if source.has_field_expiry => self.names = words,
-            _ => self.add(b"HSET", &words, 2),
+            _ => self.commands.add(b"HSET", &self.key, &words, 2),
         }
         let progress = self.continue_scan(self.step);
         if is_first_of_several { Progress::Large } else { progress }
@@ -299,10 +289,10 @@ impl KeyReader {
 
     fn on_stream_page(&mut self, page: StreamPage) -> Progress {
         let mut stream = self.stream.take().expect(HAS_OUTLINE);
-        let (entries, has_more) = stream.on_page(page, self.page_size(), &mut self.commands);
-        self.count += entries;
+        let (entries, has_more) = stream.on_page(page, self.page_size(), &mut self.commands.bytes);
+        self.commands.count += entries;
         if !has_more {
-            stream.finish(&mut self.commands);
+            stream.finish(&mut self.commands.bytes);
             return self.finish();
         }
         self.stream = Some(stream);
@@ -323,8 +313,8 @@ impl KeyReader {
             }
             pairs.extend([name, value]);
         }
-        self.add(b"HSET", &pairs, 2);
-        self.commands.extend(commands);
+        self.commands.add(b"HSET", &self.key, &pairs, 2);
+        self.commands.bytes.extend(commands);
         self.continue_scan(Step::ScanHash)
     }
 
@@ -343,9 +333,11 @@ impl KeyReader {
             self.go_to(Step::Watch);
             return Progress::Large;
         }
-        self.add(b"RPUSH", elements, 1);
+        self.commands.add(b"RPUSH", &self.key, elements, 1);
         match self.step {
-            Step::ListPage(length) if self.count < length && !elements.is_empty() => self.go_to(self.step),
+            Step::ListPage(length) if self.commands.count < length && !elements.is_empty() => {
+                self.go_to(self.step)
+            }
             Step::ListPage(_) => self.go_to(Step::Exec),
             _ => self.finish(),
         }
@@ -354,32 +346,12 @@ impl KeyReader {
     fn on_exec(&mut self, is_unchanged: bool) -> Progress {
         if is_unchanged {
             self.finish()
-        } else if self.commands.len() <= WHOLE_LIST_MAX {
-            self.clear();
+        } else if self.commands.bytes.len() <= WHOLE_LIST_MAX {
+            self.commands = KeyCommands::new(&self.key);
             self.go_to(Step::WholeList)
         } else {
             self.restart(LARGE_LIST_TRIES_MAX)
         }
-    }
-
-    /// Appends commands that add elements, each with at most `PAGE_MAX` elements and about `PAGE_BYTES`.
-    fn add(&mut self, command: &[u8], words: &[Vec<u8>], words_per_element: usize) {
-        let (mut start, mut bytes) = (0, 0);
-        for end in (words_per_element..=words.len()).step_by(words_per_element) {
-            self.count += 1;
-            bytes += words[end - words_per_element..end].iter().map(Vec::len).sum::<usize>();
-            if end == words.len() || end - start == PAGE_MAX * words_per_element || bytes >= PAGE_BYTES {
-                write_with(&mut self.commands, &[command, &self.key], &words[start..end]);
-                (start, bytes) = (end, 0);
-            }
-        }
-    }
-
-    /// Discards the elements that have been read.
-    fn clear(&mut self) {
-        self.count = 0;
-        self.commands.clear();
-        write_request(&mut self.commands, &[b"DEL", &self.key]);
     }
 
     fn go_to(&mut self, step: Step) -> Progress {
@@ -391,13 +363,13 @@ impl KeyReader {
     fn finish(&mut self) -> Progress {
         // The key exists but no element was read, so all its elements must have been replaced during the read. Only a stream
         // can be empty.
-        if self.count == 0 && self.step != Step::StreamPage {
+        if self.commands.count == 0 && self.step != Step::StreamPage {
             return self.restart(TRIES_MAX);
         }
         if let Some(at) = self.expiry {
-            write_request(&mut self.commands, &[b"PEXPIREAT", &self.key, at.to_string().as_bytes()]);
+            write_request(&mut self.commands.bytes, &[b"PEXPIREAT", &self.key, at.to_string().as_bytes()]);
         }
-        Progress::Done(std::mem::take(&mut self.commands))
+        Progress::Done(std::mem::take(&mut self.commands.bytes))
     }
 
     fn repeat(&mut self) -> Progress {
@@ -413,10 +385,4 @@ impl KeyReader {
 
 fn try_again(has_tries_left: bool) -> Progress {
     if has_tries_left { Progress::Unfinished } else { Progress::Failed("it changes all the time".to_owned()) }
-}
-
-/// Appends a request of `words` followed by `more`.
-fn write_with(into: &mut Vec<u8>, words: &[&[u8]], more: &[Vec<u8>]) {
-    let all: Vec<&[u8]> = words.iter().copied().chain(more.iter().map(Vec::as_slice)).collect();
-    write_request(into, &all);
 }

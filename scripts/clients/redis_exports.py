@@ -1,0 +1,288 @@
+"""Redis and Valkey must load what dht writes: the payloads of DUMP, exports, and the files of `redis-cli --rdb`.
+
+redis_exports.py DHT
+"""
+
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+import time
+
+from _redis_server import Redis
+from _reference_servers import references
+from _resp import Error, Wire, decoded, encoded
+from _server import Server, run
+
+SERVERS, _ = references()
+SECONDS_MAX = 120
+FUTURE_MS = 33_333_333_333_333
+DATABASES = [0, 3]
+LARGE = 3000
+# The lengths at which an encoding of the RDB format or of a listpack changes.
+LENGTHS = [0, 63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379, 16_383, 16_384, 70_000]
+NUMBERS = [0, 127, 128, -1, 4095, 4096, -4096, -4097, 2**31, -(2**31) - 1, 2**62, -(2**63), "007"]
+SCORES = ["inf", "-inf", "1e300", "5e-324", "0.1", "-2.5", "9007199254740993", "0"]
+REPLCONF = ["REPLCONF", "capa", "eof", "rdb-only", 1]
+
+
+def requests(has_field_expiries):
+    """Yields requests that create small and large values of every type."""
+    words = [*(b"x" * length for length in LENGTHS), *NUMBERS, b"\r\n\0\xff"]
+    many = [f"element {number:030}" for number in range(LARGE)]
+    for database in DATABASES:
+        yield ["SELECT", database]
+        yield from (["SET", f"string {index}", word] for index, word in enumerate(words))
+        for size, elements in {"small": NUMBERS[:-1], "mixed": words, "large": many}.items():
+            yield ["RPUSH", f"list {size}", *elements]
+            yield ["SADD", f"set {size}", *elements]
+            yield ["HSET", f"hash {size}", *(word for element in elements for word in (element, element))]
+            pairs = zip(SCORES * LARGE, elements)
+            yield ["ZADD", f"zset {size}", *(word for pair in pairs for word in pair)]
+            if has_field_expiries and database > 0:
+                yield ["HPEXPIREAT", f"hash {size}", FUTURE_MS, "FIELDS", 2, *elements[:2]]
+                yield ["HPEXPIREAT", f"hash {size}", FUTURE_MS + 70_000, "FIELDS", 1, elements[2]]
+            if database > 0 or size != "large":
+                yield from stream_requests(f"stream {size}", elements)
+        yield ["XGROUP", "CREATE", "stream empty", "group", "$", "MKSTREAM"]
+        yield from stream_requests("stream emptied", NUMBERS)
+        yield ["XTRIM", "stream emptied", "MAXLEN", 0]
+        yield ["XADD", "stream extreme", "0-7", "a", 1]
+        yield ["XADD", "stream extreme", f"{2**64 - 1}-{2**64 - 1}", "a", 1]
+        yield from (["PEXPIREAT", key, FUTURE_MS] for key in ["string 1", "string 12", "set small", "stream mixed"])
+        yield ["PEXPIREAT", "list large", FUTURE_MS]
+
+
+def stream_requests(key, values):
+    """The stream has pending entries that were trimmed or deleted, and a consumer without any."""
+    for index, value in enumerate(values):
+        fields = ["field", value] if index % 5 else ["other", index, value, ""]
+        yield ["XADD", key, f"{index + 1}-{index % 3}", *fields]
+    yield ["XGROUP", "CREATE", key, "idle", "$"]
+    yield ["XGROUP", "CREATE", key, "busy", 0]
+    yield ["XGROUP", "CREATECONSUMER", key, "busy", "absent"]
+    yield ["XREADGROUP", "GROUP", "busy", "first", "COUNT", 5, "STREAMS", key, ">"]
+    yield ["XREADGROUP", "GROUP", "busy", "second", "COUNT", len(values) // 8 + 1, "STREAMS", key, ">"]
+    yield ["XCLAIM", key, "busy", "second", 0, "4-0", "RETRYCOUNT", 300, "TIME", 1234]
+    yield ["XTRIM", key, "MINID", 3]
+    if len(values) % 2 == 0:
+        yield ["XDEL", key, "5-1"]
+
+
+def as_bytes(words):
+    return [word if isinstance(word, bytes) else str(word).encode() for word in words]
+
+
+def ask_all(wire, commands):
+    commands = list(commands)
+    wire.send(b"".join(encoded(as_bytes(words)) for words in commands))
+    replies = [decoded(wire.reply()) for _ in commands]
+    errors = [(words[:2], reply) for words, reply in zip(commands, replies) if isinstance(reply, Error)]
+    assert not errors, errors[:3]
+    return replies
+
+
+def fill(server, has_field_expiries=False):
+    with Wire(server.resp) as wire:
+        ask_all(wire, requests(has_field_expiries))
+    return contents(server)
+
+
+def contents(server):
+    """Returns the type, the expiry and the value of every key."""
+    found = {}
+    with Wire(server.resp) as wire:
+        for database in DATABASES:
+            for key in ask_all(wire, [["SELECT", database], ["KEYS", "*"]])[1]:
+                kind, expiry = ask_all(wire, [["TYPE", key], ["PEXPIRETIME", key]])
+                found[database, key] = (kind, expiry, read_value(wire, kind, key))
+    return found
+
+
+def read_value(wire, kind, key):
+    def ask(name, *words):
+        return decoded(wire.ask(name, key, *words))
+
+    match kind:
+        case b"string":
+            return ask("GET")
+        case b"list":
+            return ask("LRANGE", 0, -1)
+        case b"set":
+            return sorted(ask("SMEMBERS"))
+        case b"zset":
+            return [(member, float(score)) for member, score in as_map(ask("ZRANGE", 0, -1, "WITHSCORES")).items()]
+        case b"hash":
+            fields = as_map(ask("HGETALL"))
+            expiries = ask("HPEXPIRETIME", "FIELDS", len(fields), *fields)
+            expiries = [-1] * len(fields) if isinstance(expiries, Error) else expiries
+            return {name: (value, expiry) for (name, value), expiry in zip(fields.items(), expiries)}
+    return read_stream(wire, key)
+
+
+def read_stream(wire, key):
+    info = as_map(decoded(wire.ask("XINFO", "STREAM", key, "FULL", "COUNT", 0)))
+    assert decoded(wire.ask("XREVRANGE", key, "+", "-")) == info[b"entries"][::-1], key
+    names = [b"length", b"last-generated-id", b"max-deleted-entry-id", b"entries-added", b"entries"]
+    return [info[name] for name in names], [describe_group(as_map(group)) for group in info[b"groups"]]
+
+
+def describe_group(group):
+    """An export of a running server computes most delivery times from idle times, so only the first are compared."""
+    pending = [row if index < 100 else [*row[:2], row[3]] for index, row in enumerate(group[b"pending"])]
+    consumers = [(consumer[b"name"], consumer[b"pel-count"]) for consumer in map(as_map, group[b"consumers"])]
+    return group[b"name"], group[b"last-delivered-id"], group[b"entries-read"], pending, consumers
+
+
+def as_map(words):
+    return dict(zip(words[::2], words[1::2]))
+
+
+def check_equal(server, expected, source):
+    found = contents(server)
+    different = [key for key in expected.keys() | found.keys() if expected.get(key) != found.get(key)]
+    assert not different, f"{source}: {different[:5]}"
+
+
+def output_of(*command, data=b""):
+    done = subprocess.run([*map(str, command)], check=False, input=data, capture_output=True, timeout=SECONDS_MAX)
+    assert done.returncode == 0, (command, done.stdout[-300:], done.stderr)
+    return done.stdout
+
+
+def export(source, *options):
+    return output_of(sys.argv[1], "export", *options, source if isinstance(source, str) else place(source))
+
+
+def place(server):
+    return "{}:{}".format(*server.resp)
+
+
+def check_file(file, reference, expected):
+    with tempfile.TemporaryDirectory() as directory:
+        pathlib.Path(directory, "dump.rdb").write_bytes(file)
+        with Redis(reference.program, dir=directory, sanitize_dump_payload="yes") as server:
+            check_equal(server, expected, reference)
+
+
+def check_commands(commands, server, expected):
+    with server:
+        output_of("redis-cli", "-p", server.resp[1], "--pipe", data=commands)
+        check_equal(server, expected, getattr(server, "program", "dht"))
+
+
+def reads_field_expiries(reference):
+    return reference.version >= (7, 4) and "valkey" not in str(reference)
+
+
+def test_every_server_restores_the_payloads_of_dump():
+    for has_field_expiries in (False, True):
+        with Server() as source, Wire(source.resp) as wire:
+            expected = fill(source, has_field_expiries)
+            restores = []
+            for (database, key), (_, expiry, _) in expected.items():
+                _, payload = ask_all(wire, [["SELECT", database], ["DUMP", key]])
+                restores += [["SELECT", database], ["RESTORE", key, max(expiry, 0), payload, "ABSTTL"]]
+        for reference in filter(reads_field_expiries, SERVERS) if has_field_expiries else SERVERS:
+            with Redis(reference.program, sanitize_dump_payload="yes") as target, Wire(target.resp) as wire:
+                ask_all(wire, restores)
+                check_equal(target, expected, reference)
+
+
+def test_every_server_loads_the_file_of_its_own_client():
+    with Server() as source, tempfile.TemporaryDirectory() as directory:
+        expected = fill(source)
+        for reference in SERVERS:
+            program = pathlib.Path(reference.program)
+            client = [program.with_name(program.name.replace("server", "cli")), "-p", source.resp[1]]
+            path = pathlib.Path(directory, "dump.rdb")
+            output_of(*client, "--rdb", path)
+            check_file(path.read_bytes(), reference, expected)
+        check_file(output_of(*client, "--rdb", "-"), reference, expected)
+        check_file(output_of(*client, "--functions-rdb", "-"), reference, {})
+
+
+def test_exports_of_a_server_and_of_its_directory_have_all_keys():
+    for has_field_expiries in (False, True):
+        targets = [each for each in SERVERS if reads_field_expiries(each)] if has_field_expiries else SERVERS[-1:]
+        with tempfile.TemporaryDirectory() as data:
+            with Server("--data", data) as source:
+                expected = fill(source, has_field_expiries)
+                exports = [(export(source), export(source, "--rdb"))]
+            exports.append((export(data), export(data, "--rdb")))
+        for commands, file in exports:
+            check_commands(commands, Server(), expected)
+            for reference in targets[:1]:
+                check_commands(commands, Redis(reference.program), expected)
+                check_file(file, reference, expected)
+
+
+def test_redis_and_valkey_are_exported():
+    for index, reference in enumerate(SERVERS):
+        # A server announces the length of the file only if it saves the file first.
+        options = {"repl_diskless_sync": "yes" if index % 2 else "no", "repl_diskless_sync_delay": 0}
+        with Redis(reference.program, **options) as source:
+            expected = fill(source, reference.version >= (7, 4))
+            check_commands(export(source), Server(), expected)
+            check_file(export(source, "--rdb"), reference, expected)
+
+
+def begin_sync(server):
+    """Returns a connection whose export has begun, and the mark that ends the file."""
+    wire = Wire(server.resp)
+    ask_all(wire, [REPLCONF])
+    wire.send(b"SYNC\r\n")
+    end = wire.line_end(0)
+    line, wire.start = bytes(wire.received[: end - 2]), end
+    return wire, line.removeprefix(b"$EOF:")
+
+
+def test_a_slow_reader_gets_the_data_of_one_moment_while_writes_and_snapshots_go_on():
+    with tempfile.TemporaryDirectory() as data, Server("--data", data) as source, Wire(source.resp) as wire:
+        # These values exceed the buffers of the connection, so the export has to wait for the reader.
+        ask_all(wire, (["SET", f"filler {number}", b"x" * 30_000] for number in range(600)))
+        expected = fill(source)
+        reader, mark = begin_sync(source)
+        changes = [["APPEND", f"filler {number}", "!"] for number in range(0, 600, 3)]
+        changes += [["APPEND", "string 12", "!"], ["SADD", "set large", "new"], ["DEL", "zset large"], ["SAVE"]]
+        ask_all(wire, [*changes, ["SWAPDB", 0, 3], ["LPOP", "list large"], ["BGSAVE"], ["FLUSHALL"], ["SET", "new", 1]])
+        with reader:
+            file = reader.until_closed()
+        assert file.endswith(mark)
+        check_file(file.removesuffix(mark), SERVERS[0], expected)
+
+
+def test_readers_that_leave_make_room_for_others_and_do_not_delay_a_shutdown():
+    with Server() as source, Wire(source.resp) as wire:
+        ask_all(wire, (["SET", number, b"x" * 30_000] for number in range(600)))
+        readers = [begin_sync(source) for _ in range(5)]
+        assert [line.startswith(b"-ERR too many") for _, line in readers] == [False] * 4 + [True]
+        readers[0][0].socket.close()
+        deadline = time.monotonic() + SECONDS_MAX
+        while (last := begin_sync(source))[1].startswith(b"-"):
+            last[0].socket.close()
+            assert time.monotonic() < deadline, "the export of a closed connection must end"
+            time.sleep(0.1)
+
+
+def test_a_reader_that_falls_too_far_behind_the_writes_is_closed():
+    core = str(min(os.sched_getaffinity(0)))
+    with Server("--cores", core) as source, Wire(source.resp) as wire:
+        writes = [["SET", number, b"x" * 30_000] for number in range(900)]
+        ask_all(wire, [["CONFIG", "SET", "client-output-buffer-limit", "replica 8mb 0 0"], *writes])
+        reader, mark = begin_sync(source)
+        ask_all(wire, writes)
+        with reader:
+            received = reader.until_closed()
+        assert not received.endswith((mark, b"(and did not close)"))
+
+
+def test_a_replica_is_refused():
+    with Server() as source, Wire(source.resp) as wire:
+        ask_all(wire, [["REPLCONF", "listening-port", 1], ["REPLCONF", "capa", "eof", "capa", "psync2"]])
+        for request in [["PSYNC", "?", -1], ["SYNC"]]:
+            assert wire.ask(*request).startswith(b"-ERR a Redis replica cannot follow this server")
+
+
+run(sys.modules[__name__])
