@@ -47,7 +47,10 @@ pub(crate) struct Keyspace<'a> {
     /// Usually the store of the executing core alone. A command on all keys has borrowed the stores of all cores.
     stores: &'a mut [Box<Store>],
     journal: &'a mut Journal,
+    /// The time at which keys and fields are checked for expiry.
     pub(crate) now: WallTime,
+    /// The time that commands read, in Unix milliseconds. It equals `now`, except in an import, where nothing may expire.
+    pub(crate) clock_ms: u64,
     /// The database that the client has selected.
     pub(crate) database: u8,
     /// Identifies the client for WATCH.
@@ -87,6 +90,7 @@ impl<'a> Keyspace<'a> {
             stores,
             journal,
             now,
+            clock_ms: now.millis(),
             database: 0,
             client: 0,
             scan_end: 0,
@@ -122,7 +126,7 @@ impl<'a> Keyspace<'a> {
 
     #[inline]
     pub(crate) fn now_ms(&self) -> i64 {
-        self.now.millis() as i64
+        self.clock_ms as i64
     }
 
     /// Returns a generator for one command's random choices.
@@ -168,6 +172,13 @@ impl<'a> Keyspace<'a> {
         }
         self.record(key, &Effect::Expiry(expiry));
         self.table_mut(key).set_expiry(place, expiry);
+    }
+
+    /// Sets the idle time or the access counter of a key, whichever the eviction policy uses. Neither is logged.
+    pub(crate) fn set_usage(&mut self, key: Key<'_>, idle_seconds: Option<u64>, frequency: Option<u8>) {
+        let Some(place) = self.find(key) else { return };
+        let now = self.now;
+        self.table_mut(key).set_usage(place, idle_seconds, frequency, now);
     }
 
     /// Moves a value with its expiry to a different key, and replaces that key's value. Returns whether `from` existed.

@@ -54,6 +54,21 @@ impl Table {
         self.mark_used(place.slot, place.segment, place.at(), now)
     }
 
+    /// Sets the idle time of an entry, up to 97 days, or its access counter. The one that the table does not track is ignored.
+    pub fn set_usage(
+        &mut self,
+        place: Place,
+        idle_seconds: Option<u64>,
+        frequency: Option<u8>,
+        now: WallTime,
+    ) {
+        let track = self.track;
+        if let Some(table) = super::of_slot_mut(&mut self.slots, place.slot) {
+            let update = |usage: Usage| usage.with(track, idle_seconds, frequency, now);
+            table.segment_mut(place.segment).mark_used(place.at(), now, update);
+        }
+    }
+
     /// Stores a value. `place` must be the result of [`place_of`](Self::place_of) for this key.
     #[inline]
     pub fn put(

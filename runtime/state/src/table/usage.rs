@@ -24,6 +24,9 @@ const LOG_FACTOR: u64 = 10;
 
 const SECONDS: u32 = 0xff_ffff;
 
+/// The longest idle time that can be set, in seconds. A longer one would soon wrap around and look recent.
+const IDLE_MAX: u64 = SECONDS as u64 / 2;
+
 /// The encoded usage: either a second modulo 2^24 (194 days), or a minute modulo 2^16 and a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage(u32);
@@ -43,6 +46,23 @@ impl Usage {
         match track {
             Track::Recency => Self(second(now)),
             Track::Frequency => Self::counted(FRESH_COUNT, now),
+        }
+    }
+
+    /// Returns the usage with the given idle time or counter, whichever `track` records. Otherwise it is unchanged.
+    pub(super) fn with(
+        self,
+        track: Track,
+        idle_seconds: Option<u64>,
+        count: Option<u8>,
+        now: WallTime,
+    ) -> Self {
+        match (track, idle_seconds, count) {
+            (Track::Recency, Some(idle), _) => {
+                Self(second(now).wrapping_sub(idle.min(IDLE_MAX) as u32) & SECONDS)
+            }
+            (Track::Frequency, _, Some(count)) => Self::counted(count, now),
+            _ => self,
         }
     }
 

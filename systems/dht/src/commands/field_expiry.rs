@@ -8,6 +8,7 @@ use crate::keyspace::hashes::HashEditor;
 use crate::protocol::errors::{Error, Result, shown};
 use crate::protocol::reply::Reply;
 use crate::values::hash::Field;
+use machine::WallTime;
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"], commands: &[
@@ -58,8 +59,8 @@ fn parse_expiry(args: &Args<'_>, index: usize, unit: TimeUnit, now_ms: i64) -> R
 }
 
 /// Sets the expiry of a field, or deletes the field if the time is past. Returns the field's reply code.
-fn expire_field(hash: &mut HashEditor<'_, '_>, name: &[u8], at_ms: u64, now_ms: i64) -> i64 {
-    if at_ms <= now_ms as u64 {
+fn expire_field(hash: &mut HashEditor<'_, '_>, name: &[u8], at_ms: u64, now: WallTime) -> i64 {
+    if at_ms <= now.millis() {
         hash.remove(name);
         return DELETED;
     }
@@ -80,7 +81,7 @@ fn persist_field(hash: &mut HashEditor<'_, '_>, name: &[u8]) -> i64 {
 }
 
 fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, unit: TimeUnit) -> Result {
-    let now_ms = keyspace.now_ms();
+    let (now, now_ms) = (keyspace.now, keyspace.now_ms());
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
         let at_ms = parse_expiry(args, 2, unit, now_ms)?;
         let condition = args.choice(3, CONDITIONS);
@@ -93,7 +94,7 @@ fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, u
                 Some(field) if condition.is_some_and(|condition| !condition.allows(field.expiry, at_ms)) => {
                     NOT_CHANGED
                 }
-                Some(_) => expire_field(hash, name, at_ms, now_ms),
+                Some(_) => expire_field(hash, name, at_ms, now),
             });
         }
         Ok(())
@@ -191,7 +192,7 @@ impl<'r> Options<'r> {
 }
 
 fn hgetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let now_ms = keyspace.now_ms();
+    let (now, now_ms) = (keyspace.now, keyspace.now_ms());
     keyspace.edit_hash(args.key(1, keyspace), |hash| {
         let options = Options::parse(args, false, now_ms)?;
         // The length is checked first, because an error must not follow a change.
@@ -203,7 +204,7 @@ fn hgetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
         for name in options.words {
             reply.optional(hash.get(name).map(|field| field.value));
             if let Some(at_ms) = options.expiry {
-                expire_field(hash, name, at_ms, now_ms);
+                expire_field(hash, name, at_ms, now);
             } else if options.has_flag {
                 persist_field(hash, name);
             }
@@ -213,7 +214,7 @@ fn hgetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
 }
 
 fn hsetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let now_ms = keyspace.now_ms();
+    let (now, now_ms) = (keyspace.now, keyspace.now_ms());
     let options = Options::parse(args, true, now_ms)?;
     let (pairs, _) = options.words.as_chunks();
     let is_set = keyspace.edit_hash(args.key(1, keyspace), |hash| {
@@ -226,7 +227,7 @@ fn hsetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
         for [name, value] in pairs {
             let expiry =
                 if options.has_flag { hash.get(name).and_then(|old| old.expiry) } else { options.expiry };
-            if expiry.is_some_and(|at_ms| at_ms <= now_ms as u64) {
+            if expiry.is_some_and(|at_ms| at_ms <= now.millis()) {
                 hash.remove(name);
             } else {
                 hash.set(Field { name, value, expiry });

@@ -160,7 +160,7 @@ impl<'a> Effect<'a> {
 }
 
 /// Writes the effects that recreate the value and expiry of `entry` under a key that does not exist yet.
-pub(super) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
+pub(crate) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
     match ValueRef::of(entry) {
         ValueRef::String(value) => {
             return Effect::Set { value: value.as_bytes(), expiry: entry.expiry }.write(into);

@@ -120,7 +120,7 @@ fn commit(
 }
 
 pub(super) fn xclaim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let now_ms = keyspace.now.millis();
+    let now_ms = keyspace.clock_ms;
     keyspace.edit_stream(args.key(1, keyspace), |editor| {
         let stream = editor.stream();
         let group = existing_group(args, stream)?;
@@ -156,7 +156,7 @@ pub(super) fn xclaim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 
 pub(super) fn xautoclaim(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     const INVALID_COUNT: &str = "ERR COUNT must be > 0";
-    let mut rules = Rules::parse(args, keyspace.now.millis(), "XAUTOCLAIM")?;
+    let mut rules = Rules::parse(args, keyspace.clock_ms, "XAUTOCLAIM")?;
     let start = parse::start(args.at(5))?;
     let mut count = 100;
     let mut index = 6;

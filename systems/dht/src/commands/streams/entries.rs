@@ -109,7 +109,7 @@ pub(super) fn xadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
         reply.null();
         return Ok(());
     }
-    let now_ms = keyspace.now.millis();
+    let now_ms = keyspace.clock_ms;
     keyspace.edit_stream(key, |editor| {
         let id = choose_id(wanted, editor.stream().counters().last_id, now_ms)?;
         if words.iter().map(|word| word.len()).sum::<usize>() > ENTRY_BYTES_MAX {

@@ -115,7 +115,7 @@ pub(super) fn destroy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut 
 }
 
 pub(super) fn create_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let activity = Activity { seen_ms: keyspace.now.millis(), active_ms: None };
+    let activity = Activity { seen_ms: keyspace.clock_ms, active_ms: None };
     edit(args, keyspace, false, |editor| {
         let is_new = existing_group(args, editor)?.consumer(args.at(3)).is_none();
         if is_new {

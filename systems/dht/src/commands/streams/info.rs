@@ -43,7 +43,7 @@ fn existing_stream<'k>(args: &Args<'_>, keyspace: &'k mut Keyspace<'_>) -> Resul
 }
 
 pub(super) fn consumers(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let now_ms = keyspace.now.millis();
+    let now_ms = keyspace.clock_ms;
     let since = |time_ms: u64| now_ms.saturating_sub(time_ms) as i64;
     let group = existing_stream(args, keyspace)?.group(args.at(2)).ok_or_else(|| no_group(args))?;
     write_array(group.consumers(), &mut reply.resp(), |consumer, into| {
@@ -196,7 +196,7 @@ impl<'r> Selection<'r> {
 
 pub(super) fn xpending(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let selection = (args.len() > 3).then(|| Selection::parse(args)).transpose()?;
-    let now_ms = keyspace.now.millis();
+    let now_ms = keyspace.clock_ms;
     let group = keyspace.stream(args.key(1, keyspace))?.and_then(|stream| stream.group(args.at(2)));
     let group = group.ok_or_else(|| no_key_or_group(args.at(1), args.at(2), ""))?;
     let into = &mut reply.resp();

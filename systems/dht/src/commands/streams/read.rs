@@ -132,7 +132,7 @@ impl<'r> Read<'r> {
             let Some(stream) = keyspace.stream(source.key)? else { return Ok(false) };
             return Ok(write_entries(source.key, entries_after(stream, source.after).take(self.count), into));
         };
-        let now_ms = keyspace.now.millis();
+        let now_ms = keyspace.clock_ms;
         keyspace.edit_stream(source.key, |editor| match source.after {
             NEW => self.deliver_new(source.key, member, editor, now_ms, into),
             _ => {
