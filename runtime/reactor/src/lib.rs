@@ -46,6 +46,7 @@ pub use run::{run, run_with_stand_in};
 pub use stand_in::StandIn;
 pub use supervisor::ProcessSupervisor;
 pub use wal::WalOptions;
+pub use wal::generations::first_snapshot::FirstSnapshot;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};
 pub use wire::auth;
 pub use wire::cluster_auth::Key as ClusterKey;

@@ -9,6 +9,8 @@
 //! Cores recover concurrently, and a log must not be modified while another core is reading it. All cores therefore
 //! wait at a barrier until every one has finished reading or one has failed.
 
+pub(crate) mod first_snapshot;
+
 use super::directory::{drop_page_cache, has_snapshot};
 use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
 use super::file_names::unusable;

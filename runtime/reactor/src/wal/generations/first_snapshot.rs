@@ -1,0 +1,124 @@
+//! Gives a new data directory its initial contents, before the service starts.
+//!
+//! The contents are the snapshot of generation 0, which has one core. The snapshot gets its name only when it is complete, and
+//! cores create their logs before they serve. So a directory without logs has never been served, and is filled again.
+
+use super::{Generation, directory_name, list, lock_directory};
+use crate::files::{create_private_folder, private_file};
+use crate::lifecycle::fatal::ExitError;
+use crate::wal::disk_format::{FileKind, Header};
+use crate::wal::file_names::{snapshot_name, unusable};
+use crate::wal::snapshot::Snapshot;
+use machine::{CoreId, NodeId, ShardInfo};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+/// The initial contents of a data directory, for a service that runs with [`RecoveryScope::All`](super::RecoveryScope::All).
+/// Dropping it without [`commit`](Self::commit) leaves the directory without data.
+#[derive(Debug)]
+pub struct FirstSnapshot {
+    /// The directory of the generation.
+    path: PathBuf,
+    file: File,
+    snapshot: Snapshot,
+    /// The data directory, which is locked while it is open.
+    data: File,
+}
+
+impl FirstSnapshot {
+    /// Begins the snapshot. Returns `None` if a service has already used the directory. This call blocks, as do all others.
+    ///
+    /// # Errors
+    /// Returns exit status 5 if the directory cannot be written, or if another process uses it.
+    pub fn begin(data: &Path, node: NodeId, system: &str, version: u32) -> Result<Option<Self>, ExitError> {
+        let wrong = |error: io::Error| unusable(data, error);
+        create_private_folder(data).map_err(wrong)?;
+        let lock = lock_directory(data)?;
+        for generation in list(data).map_err(wrong)? {
+            if was_used(&generation).map_err(wrong)? {
+                return Ok(None);
+            }
+        }
+        let path = data.join(directory_name(0, 1));
+        if path.exists() {
+            fs::remove_dir_all(&path).map_err(wrong)?;
+        }
+        create_private_folder(&path).map_err(wrong)?;
+        let file = private_file()
+            .create_new(true)
+            .write(true)
+            .open(path.join(snapshot_name(0, true)))
+            .map_err(wrong)?;
+        let mut snapshot = Snapshot::new();
+        let shard = ShardInfo { node, core: CoreId(0), cores: 1 };
+        let header = Header {
+            kind: FileKind::Snapshot,
+            system: system.to_owned(),
+            version,
+            shard,
+            base: 0,
+            salt: snapshot.salt,
+            number: 0,
+        };
+        snapshot.in_flight.extend(header.write());
+        Ok(Some(Self { path, file, snapshot, data: lock }))
+    }
+
+    /// Appends a part of at most [`RECORD_MAX`](crate::wal::RECORD_MAX) bytes.
+    ///
+    /// # Errors
+    /// Returns exit status 5 if the file cannot be written.
+    pub fn write(&mut self, part: &[u8]) -> Result<(), ExitError> {
+        self.snapshot.add_part(part);
+        self.flush().map_err(|error| unusable(&self.path, error))
+    }
+
+    /// Makes the snapshot durable. The next start of the service recovers it.
+    ///
+    /// # Errors
+    /// Returns exit status 5 if the file cannot be written.
+    pub fn commit(mut self) -> Result<(), ExitError> {
+        self.snapshot.commit(0);
+        self.publish().map_err(|error| unusable(&self.path, error))
+    }
+
+    fn publish(&mut self) -> io::Result<()> {
+        self.flush()?;
+        self.file.sync_all()?;
+        fs::rename(self.path.join(snapshot_name(0, true)), self.path.join(snapshot_name(0, false)))?;
+        File::open(&self.path)?.sync_all()?;
+        self.data.sync_all()
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        while !self.snapshot.is_written() {
+            self.snapshot.begin_write();
+            let bytes = self.snapshot.next_bytes();
+            self.file.write_all(bytes)?;
+            self.snapshot.wrote(bytes.len());
+        }
+        Ok(())
+    }
+}
+
+impl Drop for FirstSnapshot {
+    fn drop(&mut self) {
+        // After a commit there is no such file. If the removal fails, the next attempt repeats it.
+        if fs::remove_file(self.path.join(snapshot_name(0, true))).is_ok() {
+            drop(fs::remove_dir(&self.path));
+        }
+    }
+}
+
+/// Whether a generation has a log, or a snapshot that a service wrote.
+fn was_used(generation: &Generation) -> io::Result<bool> {
+    for entry in fs::read_dir(&generation.path)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|kind| kind == "log" || (kind == "snapshot" && generation.number > 0))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
