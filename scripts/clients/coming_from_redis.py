@@ -40,9 +40,8 @@ STRINGS = {
 EXPIRIES_MS = {"permanent": None, "mortal": 100_000, "brief": 3}
 REPLACED = 300
 EXPORTS = 50
-# The sizes of the collections of other types. Small ones use a packed encoding, and large ones do not.
+# The sizes of the sets, sorted sets and streams. Small ones use a packed encoding, and large ones do not.
 SIZES = (3, 600)
-OTHERS = {"sets": 4, "sorted sets": 2, "streams": 2}
 # The limits of each encoding of an element within a listpack or a ziplist.
 ELEMENTS = [b"%d" % (sign * 2**bits + step) for bits in (7, 12, 15, 23, 31, 63) for sign in (1, -1) for step in (-1, 0)]
 ELEMENTS += [b"0", b"12", b"13", b"007", b"\0\xff\r\n"]
@@ -90,11 +89,24 @@ def fill_stream(r, key, size):
     pipeline.execute()
 
 
+def check_others(r, size):
+    words = [b"word %d" % number for number in range(size)]
+    assert r.smembers(f"numbers:{size}") == {b"%d" % number for number in range(size)}
+    assert r.smembers(f"words:{size}") == set(words)
+    assert r.zrange(f"sorted:{size}", 0, -1, withscores=True) == [(word, at / 3) for at, word in enumerate(words)]
+    entries = [(b"%d-0" % (number + 1), {b"number": b"%d" % number, b"text": b"a value"}) for number in range(size)]
+    assert r.xrange(f"stream:{size}") == entries
+    assert r.xpending(f"stream:{size}", "group")["consumers"] == [{"name": b"consumer", "pending": size // 2}]
+
+
 def check(server, apart_ms_max=0):
     for database in DATABASES:
         r = client(server, database)
         expected = {**STRINGS, b"database": b"%d" % database, b"expires": b"later"}
-        assert sorted(r.keys()) == sorted([*expected, *LISTS, *HASHES]), f"keys of database {database}"
+        others = [f"{name}:{size}".encode() for name in ("numbers", "words", "sorted", "stream") for size in SIZES]
+        assert sorted(r.keys()) == sorted([*expected, *LISTS, *HASHES, *others]), f"keys of database {database}"
+        for size in SIZES:
+            check_others(r, size)
         assert {key: r.lrange(key, 0, -1) for key in LISTS} == LISTS, f"lists of database {database}"
         assert {key: r.hgetall(key) for key in HASHES} == HASHES, f"hashes of database {database}"
         for key, value in zip(expected, r.mget(list(expected))):
@@ -125,9 +137,8 @@ def test_a_snapshot():
             client(source, 0).save()
             file = pathlib.Path(source.folder.name, "dump.rdb")
             status, _, stderr = dht("import", file, "--to", place(server))
-            count = len(DATABASES) * (len(STRINGS) + len(LISTS) + len(HASHES) + 2)
-            left_out = ", ".join(f"{len(DATABASES) * each} {name}" for name, each in OTHERS.items())
-            assert status == 5 and f"imported {count} keys, and left out {left_out}" in stderr, (status, stderr)
+            count = len(DATABASES) * (len(STRINGS) + len(LISTS) + len(HASHES) + 4 * len(SIZES) + 2)
+            assert status == 0 and f"imported {count} keys" in stderr, (status, stderr)
             check(server)
 
 
@@ -136,8 +147,7 @@ def test_export_from_a_running_server():
         with Redis(program) as source, Server() as server:
             fill(source)
             status, requests, stderr = dht("export", place(source))
-            left_out = len(DATABASES) * sum(OTHERS.values())
-            assert status == 5 and f"left out {left_out} that have another type" in stderr, (program, status, stderr)
+            assert status == 0, (program, stderr)
             status, _, stderr = dht("import", "-", "--to", place(server), text=requests)
             assert status == 0, (program, stderr)
             check(server, apart_ms_max)

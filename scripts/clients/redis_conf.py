@@ -109,7 +109,7 @@ def test_only_a_stale_socket_file_is_replaced():
         assert (home / "dht.sock").read_text() == "notes"
 
 
-def test_a_rewritten_file_keeps_its_users_and_its_dump_is_reported():
+def test_a_rewritten_file_keeps_its_users_and_its_dump_is_loaded():
     with directory() as home:
         conf = home / "redis.conf"
         conf.write_text(f'port 0\nunixsocket {home}/dht.sock\ndbfilename old.rdb\nrequirepass "first "\n')
@@ -120,6 +120,7 @@ def test_a_rewritten_file_keeps_its_users_and_its_dump_is_reported():
                 client.execute_command("ACL", "SETUSER", "ann", "on", ">second", "allkeys", "allcommands")
                 client.config_set("slowlog-max-len", 7)
                 client.config_rewrite()
+                client.set("key", "value")
             finally:
                 server.terminate()
         with Dht(home, conf.read_text()) as dht:
@@ -129,7 +130,76 @@ def test_a_rewritten_file_keeps_its_users_and_its_dump_is_reported():
             for wrong in (None, "first", "second", hashed):
                 with raises(redis.AuthenticationError, ""):
                     dht.client(password=wrong).get("key")
-            assert "old.rdb is NOT loaded" in dht.log.read_text()
+            assert dht.client(password="first ").get("key") == "value"
+
+
+def redis_files(home):
+    return {path: path.read_bytes() for path in home.rglob("*") if path.suffix in (".rdb", ".aof", ".manifest")}
+
+
+def run_redis(home, conf, *commands):
+    """Lets Redis run the commands with this configuration, and stops it."""
+    (home / "redis.conf").write_text(conf)
+    with subprocess.Popen([installed(), "redis.conf"], cwd=home, stdout=subprocess.DEVNULL) as server:
+        try:
+            wait_until((home / "dht.sock").exists)
+            client = redis.Redis(unix_socket_path=str(home / "dht.sock"))
+            for command in commands:
+                client.execute_command(*command)
+        finally:
+            server.terminate()
+
+
+def test_only_the_first_start_loads_the_file_that_redis_would_load():
+    names = "dir .\nappenddirname logs\nappendfilename log.aof\ndbfilename old.rdb\n"
+    for appendonly, members, options in [("yes", {"saved", "logged"}, []), ("no", {"saved"}, ["--cores", "1"])]:
+        with directory() as home:
+            conf = SOCKET_ONLY + names + 'appendonly yes\nsave ""\n'
+            run_redis(home, conf, ["SADD", "set", "saved"], ["SAVE"], ["SADD", "set", "logged"])
+            files = redis_files(home)
+            conf = SOCKET_ONLY + names + f"appendonly {appendonly}\n"
+            for expected in (members, members):
+                with Dht(home, conf, *options) as dht:
+                    assert dht.client().smembers("set") == expected
+            with Dht(home, conf) as dht:
+                assert dht.client().flushall()
+            with Dht(home, conf) as dht:
+                assert dht.client().dbsize() == 0 and "is NOT loaded" in dht.log.read_text()
+            assert redis_files(home) == files
+
+
+def test_a_first_start_that_was_interrupted_loads_again():
+    conf = SOCKET_ONLY + "dir .\n"
+    for leftover in ("core-0.snapshot.new", "core-0.snapshot"):
+        with directory() as home:
+            run_redis(home, conf, ["SET", "key", "value"])
+            (home / "era-0000-of-1").mkdir()
+            (home / "era-0000-of-1" / leftover).write_text("the server never ran with this file")
+            with Dht(home, conf) as dht:
+                assert dht.client().get("key") == "value"
+
+
+def test_a_server_that_stores_nothing_loads_the_snapshot_at_every_start():
+    with directory() as home:
+        conf = SOCKET_ONLY + 'save ""\n'
+        run_redis(home, conf, ["SET", "key", 1], ["SAVE"])
+        for _ in range(2):
+            with Dht(home, conf) as dht:
+                assert dht.client().incr("key") == 2
+        assert not list(home.glob("era-*"))
+
+
+def test_data_that_cannot_be_loaded_stops_the_start():
+    with directory() as home:
+        conf = SOCKET_ONLY + "dir .\nappendonly yes\nsave 1000 1\n"
+        run_redis(home, conf, ["SELECT", 5], ["SET", "key", "whole"], ["SET", "key", "torn"])
+        Dht(home, conf + "databases 4\n").check_refusal(5, "1 keys of database 5")
+        for path in [home / "dump.rdb", *home.glob("appendonlydir/*.incr.aof")]:
+            path.write_bytes(path.read_bytes()[:-3])
+        Dht(home, conf + "appendonly no\n").check_refusal(5, "dump.rdb is truncated")
+        Dht(home, conf + "aof-load-truncated no\n").check_refusal(5, "`aof-load-truncated yes` loads")
+        with Dht(home, conf) as dht:
+            assert dht.client(db=5).get("key") == "whole"
 
 
 def test_user_lines_do_not_turn_off_a_password_of_the_command_line():

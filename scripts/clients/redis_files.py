@@ -1,4 +1,4 @@
-"""`dht import` must give the strings, hashes and lists that a real server loads from the same files, and report the rest.
+"""`dht import` must give the keys that a real server loads from the same files, and report those of unsupported types.
 
     redis_files.py DHT [SERVER...]     the servers default to the installed redis-server; also try Redis 8 and Valkey 9
 
@@ -27,8 +27,15 @@ GROUPS = 600
 COMMANDS_PER_GROUP = 15
 # Expiries are either this short, so that they have passed when the keys are compared, or far in the future.
 BRIEF_MS = 300
-KINDS = {b"set": "sets", b"zset": "sorted sets", b"stream": "streams"}
-KINDS |= {b"array": "arrays", b"vectorset": "values of modules"}
+UNSUPPORTED = (b"array", b"vectorset")
+# The command that reads a whole value, by type.
+READ = {
+    b"string": ["GET"],
+    b"list": ["LRANGE", 0, -1],
+    b"set": ["SMEMBERS"],
+    b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
+    b"stream": ["XRANGE", "-", "+"],
+}
 
 # A word in lower case stands for a random argument. A server rejects the commands that it does not have. Each BITFIELD
 # begins with a write that succeeds, because Redis otherwise creates the key without logging the command.
@@ -61,10 +68,20 @@ HSETEX key PX span FIELDS 1 name text; HSETEX key FNX PX span FIELDS 2 name text
 HSETEX key FXX KEEPTTL FIELDS 1 name number; HGETEX key PX span FIELDS 1 name; HGETEX key PERSIST FIELDS 1 name
 """
 OTHER_COMMANDS = """
-SADD key number; SPOP key; SMOVE key key number; SINTERSTORE key key key; ZADD key 1 number; ZPOPMIN key;
-ZUNIONSTORE key 1 key; GEOADD key 1 1 here; GEORADIUS key 1 1 5 KM STORE key; XADD key * f text;
-XGROUP CREATE key g 0 MKSTREAM; XREADGROUP GROUP g c STREAMS key >; XTRIM key MAXLEN 0; ARSET key 0 text; ARDEL key 0;
+SADD key number; ZADD key 1 number; XADD key * f text; PFADD key name; PFCOUNT key; ARSET key 0 text; ARDEL key 0;
 VADD key VALUES 2 1 2 e; VREM key e
+"""
+SET_COMMANDS = """
+SADD key number number; SADD key name text; SPOP key; SMOVE key key number; SINTERSTORE key key key; SREM key name;
+SUNIONSTORE key key key
+"""
+SORTED_SET_COMMANDS = """
+ZADD key number name large text; ZINCRBY key 0.1 name; ZPOPMIN key; ZUNIONSTORE key 2 key key; ZRANGESTORE key key 0 1;
+ZREMRANGEBYRANK key index index; GEOADD key 1 1 here; GEORADIUS key 1 1 5 KM STORE key
+"""
+STREAM_COMMANDS = """
+XADD key * f text; XADD key MAXLEN 2 * name number; XADD key IDMP p name * f text; XGROUP CREATE key g 0 MKSTREAM;
+XREADGROUP GROUP g name COUNT 1 STREAMS key >; XTRIM key MAXLEN 1; XAUTOCLAIM key g name 0 0; XGROUP DELCONSUMER key g a
 """
 
 
@@ -74,6 +91,7 @@ class Workload:
         self.payloads = payloads
         # Each group of keys prefers one type. Otherwise, most commands on collections would find a string.
         mixes = [[STRING_COMMANDS] * 2, [LIST_COMMANDS] * 12, [HASH_COMMANDS] * 12]
+        mixes += [[SET_COMMANDS] * 30, [SORTED_SET_COMMANDS] * 30, [STREAM_COMMANDS] * 60]
         mixes = [";".join([*mix, STRING_COMMANDS, LIST_COMMANDS, HASH_COMMANDS, OTHER_COMMANDS]) for mix in mixes]
         self.templates = [[each.split() for each in mix.split(";")] for mix in mixes]
 
@@ -138,9 +156,24 @@ def read_hashes(wire, keys):
         yield key, dict(zip(words[::2], zip(words[1::2], expiries)))
 
 
+def read_groups(wire, key):
+    """Returns the name, last ID, pending entries and consumers of each group of a stream."""
+    for _, name, _, _, _, _, _, last_id, *_ in ask_all(wire, [["XINFO", "GROUPS", key]])[0]:
+        pending, consumers = ask_all(wire, [["XPENDING", key, name, "-", "+", 999], ["XINFO", "CONSUMERS", key, name]])
+        yield name, last_id, [(entry, owner, count) for entry, owner, _, count in pending], [c[1] for c in consumers]
+
+
+def comparable(wire, kind, key, value):
+    if kind == b"zset":
+        return list(zip(value[::2], map(float, value[1::2])))
+    if kind == b"stream":
+        return value, list(read_groups(wire, key))
+    return set(value) if kind == b"set" else value
+
+
 def contents(server):
-    """Returns the strings, hashes and lists with their expiry, and the number of keys of each other type."""
-    values, others = {}, collections.Counter()
+    """Returns each key with its type, value and expiry, and the number of keys whose type dht does not have."""
+    values, unsupported = {}, 0
     with connect(server) as wire:
         for database in DATABASES:
             _, keys = ask_all(wire, [["SELECT", database], ["KEYS", "*"]])
@@ -148,11 +181,13 @@ def contents(server):
             by_type = collections.defaultdict(list)
             for key, kind in zip(keys, ask_each(wire, "TYPE", keys)):
                 by_type[kind].append(key)
-            strings, lists, hashes = (by_type.pop(kind, []) for kind in (b"string", b"list", b"hash"))
-            found = [*zip(strings, ask_each(wire, "GET", strings)), *zip(lists, ask_each(wire, "LRANGE", lists, 0, -1))]
-            values |= {(database, key): (value, expiries[key]) for key, value in [*found, *read_hashes(wire, hashes)]}
-            others.update({KINDS[kind]: len(keys) for kind, keys in by_type.items()})
-    return values, others
+            unsupported += sum(len(by_type[kind]) for kind in UNSUPPORTED)
+            for key, value in read_hashes(wire, by_type[b"hash"]):
+                values[database, key] = b"hash", value, expiries[key]
+            for kind, (command, *arguments) in READ.items():
+                for key, value in zip(by_type[kind], ask_each(wire, command, by_type[kind], *arguments)):
+                    values[database, key] = kind, comparable(wire, kind, key, value), expiries[key]
+    return values, unsupported
 
 
 def fill(server, seed):
@@ -183,27 +218,21 @@ def place(server):
 
 def check_import(path, loaded, data=b""):
     """Imports `path` into a new dht, and compares the result with `loaded`, the contents that a real server loaded."""
-    values, others = loaded
-    counts = collections.Counter(type(value) for value, _ in values.values())
-    assert others and min(counts[kind] for kind in (bytes, list, dict)) > GROUPS // 4, "every type must have keys"
+    values, unsupported = loaded
+    counts = collections.Counter(kind for kind, _, _ in values.values())
+    assert min(counts[kind] for kind in [*READ, b"hash"]) > GROUPS // 10, f"every type must have keys: {counts}"
     with Server() as server:
         status, _, messages = dht("import", path, "--to", place(server), data=data)
         imported, _ = contents(server)
     summary = messages.splitlines()[-1]
-    assert status == 5 and summary.startswith(f"dht: imported {len(imported)} keys, and left out "), messages
-    assert ";" not in summary and "does not contain" not in messages, messages
-    left_out = collections.Counter({kind: int(count) for count, kind in re.findall(r"(\d+) ([a-z ]+)", summary)})
-    wrong = {key: (value, values.get(key)) for key, value in imported.items() if value != values.get(key)}
-    assert not wrong, f"seed {SEED}: {list(wrong.items())[:3]}"
-    # SORT of a set or a sorted set gives a list whose elements are unknown.
-    unknown = sum(count for kind, count in left_out.items() if kind.startswith(("strings", "lists")))
-    missing = values.keys() - imported.keys()
-    assert len(missing) <= unknown <= GROUPS // 20, f"seed {SEED}: {sorted(missing)[:9]}; {summary}"
-    for kind in KINDS.values():
-        certain, uncertain = left_out[kind], left_out[f"{kind} that may be empty"]
-        assert others[kind] <= certain + uncertain, f"seed {SEED}: {others}; {summary}"
-        # A key that is reported as certain can be missing only if its expiry is in doubt.
-        assert certain <= others[kind] + GROUPS // 50, f"seed {SEED}: {others}; {summary}"
+    assert f"imported {len(imported)} keys" in summary and ";" not in summary, messages
+    assert "does not contain" not in messages, messages
+    # An array or a vector set that the log has emptied is reported too.
+    left_out = sum(map(int, re.findall(r"(\d+) (?:arrays|values of)", summary)))
+    assert left_out >= unsupported and status == (5 if left_out else 0), messages
+    wrong = {key: (imported.get(key), values.get(key)) for key in {*values, *imported}}
+    wrong = {key: pair for key, pair in wrong.items() if pair[0] != pair[1]}
+    assert not wrong, f"seed {SEED}: {len(wrong)} keys differ: {list(wrong.items())[:3]}"
 
 
 def test_files_import_as_the_server_loads_them():
@@ -238,7 +267,7 @@ def test_a_snapshot_of_a_cluster_node_is_piped_from_redis_cli():
             snapshot = subprocess.run(command, check=False, capture_output=True, timeout=SECONDS_MAX).stdout
             status, _, messages = dht("import", "-", "--to", place(server), data=snapshot)
             assert status == 0, messages
-            assert contents(server)[0] == {(0, b"apples"): (b"5", -1)}
+            assert contents(server)[0] == {(0, b"apples"): (b"string", b"5", -1)}
 
 
 def test_an_export_is_input_for_redis_cli():
@@ -266,14 +295,14 @@ def test_a_redis_is_reached_by_its_socket_and_refuses_without_a_password():
             assert (status, export) == (5, b"") and "--auth-file" in messages, messages
 
 
-def test_values_do_not_take_memory():
-    size = 128 << 20
-    limit = ["prlimit", f"--data={size // 2}"]
-    commands = [[b"SET", b"large", bytes(size)], [b"APPEND", b"large", b"x"], [b"SET", b"small", b"1"]]
+def test_a_snapshot_is_not_held_in_memory():
+    keys = [b"\0\x01%c\x80\0\x20\0\0" % name + bytes(2 << 20) for name in range(64)]
     with Server() as server:
-        data = b"".join(map(encoded, commands))
-        status, _, messages = dht("import", "-", "--to", place(server), data=data, under=limit)
-        assert status == 5 and "imported 1 keys, and left out 1 strings that are too long" in messages, messages
+        data = b"".join([b"REDIS0004", *keys, b"\xff"])
+        status, _, messages = dht(
+            "import", "-", "--to", place(server), data=data, under=["prlimit", f"--data={64 << 20}"]
+        )
+        assert status == 0 and "imported 64 keys" in messages, messages
 
 
 if __name__ == "__main__":

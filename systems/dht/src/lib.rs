@@ -38,7 +38,7 @@ pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};
 pub use log::legacy::record::{LogEntry, LogReader};
-pub use log::{LOG_VERSION, export};
+pub use log::{LOG_VERSION, export, import};
 pub use message::Message;
 pub use protocol::framed_text;
 pub use service::Dht;

@@ -6,6 +6,7 @@
 //! the log is thus a prefix of the history that ends between commands, and recovery has nothing to undo.
 
 pub mod export;
+pub mod import;
 pub(crate) mod legacy;
 mod record;
 pub(crate) mod recovery;

@@ -18,6 +18,7 @@ use crate::ports::{Guard, Ports};
 use ::dht::auth::Users;
 use ::dht::{Announce, Config, Dht, Durability, Limits};
 use clap::{ArgAction, Args, Parser, Subcommand};
+use exchange::import::first_start::RedisFiles;
 use limits::LimitOptions;
 pub(crate) use listeners::FRAME_PORT;
 use listeners::PortOptions;
@@ -108,11 +109,10 @@ impl Serve {
         Err(ExitError::misuse(conflict.to_owned()))
     }
 
-    /// Logs the differences from Redis that could otherwise lose data unnoticed.
+    /// Logs a difference from Redis that could otherwise lose data unnoticed.
     fn warn_of_data_loss(&self) {
-        let data = self.common.data.as_deref();
-        self.redis.warn_of_redis_files(data);
-        if self.redis.redis_files.is_some() && data.is_none() && self.limits.durability.is_none() {
+        if self.redis.redis_files.is_some() && self.common.data.is_none() && self.limits.durability.is_none()
+        {
             let warning = "nothing is stored on disk, because the redis.conf has no dir, save or appendonly: add \
                            `dir` to keep the data, or `save \"\"` for a cache";
             logs::say(Level::Warn, warning);
@@ -207,7 +207,10 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let mut plan = common.runtime("dht", config, addresses);
     plan.node = this.as_ref().map_or(plan.node, |this| this.id);
     plan.cores = cores;
-    plan.data = common.data.clone();
+    // The ports are bound by now, so a Redis that still runs with the same file has stopped this start.
+    let redis_files = RedisFiles::new(args.redis.redis_files.as_deref(), common.data.as_deref());
+    let temporary = redis_files.load(plan.node, &plan.config)?;
+    plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));
     plan.recovery = RecoveryScope::All;
     plan.log_version = ::dht::LOG_VERSION;
     plan.wal_options =

@@ -58,8 +58,8 @@ fn export(server: &Program) -> Vec<u8> {
     output.stdout
 }
 
-/// Returns the keys of an export as sorted lines: database, key, value and expiry. A list is shown as `[a] [b]`, and a hash
-/// as `field=value@expiry` in the order of its fields' names.
+/// Returns the keys of an export as sorted lines: database, key, value and expiry. A list is shown as `[a] [b]`, a hash
+/// as `field=value@expiry`, a set as `member`, and a sorted set as `score=member`. A stream is shown as its commands.
 fn keys_of(mut export: &[u8]) -> Vec<String> {
     let mut keys: Vec<(String, BTreeMap<String, String>)> = Vec::new();
     let mut database = "0".to_owned();
@@ -70,7 +70,13 @@ fn keys_of(mut export: &[u8]) -> Vec<String> {
             (b"SET" | b"DEL", _) => keys.push((format!("{database} {}", words.join(" ")), BTreeMap::new())),
             (b"RPUSH", Some((line, _))) => line.extend(words[1..].iter().map(|word| format!(" [{word}]"))),
             (b"PEXPIREAT", Some((line, _))) => *line += &format!(" PXAT {}", words[1]),
-            (b"HSET", Some((_, fields))) => {
+            (b"SADD", Some((_, members))) => {
+                members.extend(words[1..].iter().map(|word| (word.clone(), word.clone())))
+            }
+            ([b'X', ..], Some((line, _))) => {
+                *line += &format!("; {} {}", value[0].escape_ascii(), words.join(" "))
+            }
+            (b"HSET" | b"ZADD", Some((_, fields))) => {
                 fields.extend(words[1..].chunks(2).map(|pair| (pair[0].clone(), pair.join("="))));
             }
             (b"HPEXPIREAT", Some((_, fields))) => {
@@ -99,14 +105,14 @@ fn check_replay(server: &Program, commands: &str, summary: &str, keys: &[&str]) 
 }
 
 #[test]
-fn snapshot_import_loads_strings_hashes_and_lists_and_reports_other_types() {
+fn snapshot_import_loads_every_type_and_reports_what_is_left_out() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
-    let expected = "imported 9 keys, and left out 1 function libraries, 2 keys of database 20 (ERR DB index is \
-                    out of range), 2 sets, 2 sorted sets, 1 streams";
+    let expected = "imported 14 keys, and left out 1 function libraries, 2 keys of database 20 (ERR DB index is \
+                    out of range)";
     check_contains(&import(SNAPSHOT, &server, 5), expected);
     let mut connection = Connection::to(&server);
-    assert_eq!(connection.ask("DBSIZE"), ":8");
+    assert_eq!(connection.ask("DBSIZE"), ":13");
     assert_eq!(connection.text("GET number"), "-70000");
     assert_eq!(connection.text("GET long"), "ab".repeat(500));
     assert_eq!(connection.ask("PEXPIRETIME ends"), ":33333333333333");
@@ -118,10 +124,8 @@ fn snapshot_import_loads_strings_hashes_and_lists_and_reports_other_types() {
 fn directories_of_redis_8_and_valkey_9_import_as_those_servers_load_them() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
-    let both = "1 function libraries, 3 sets, 2 sorted sets, 1 streams";
-    for (name, left_out) in
-        [("redis-8", format!("2 arrays, {both}, 1 values of modules")), ("valkey-9", both.to_owned())]
-    {
+    let of_redis = "2 arrays, 1 function libraries, 1 values of the module type vectorset";
+    for (name, left_out) in [("redis-8", of_redis), ("valkey-9", "1 function libraries")] {
         let directory = Path::new(FIXTURES).join(name);
         let expected = keys_of(&fs::read(directory.with_extension("resp")).expect("the fixture is readable"));
         assert!(expected.contains(&"0 renamed renewed PXAT 33333333333333".to_owned()));
@@ -236,7 +240,7 @@ fn commands_may_follow_a_snapshot_and_stay_in_their_database() {
         "SET count 1; MULTI; INCR count; EXEC; SELECT 20; SET plain wrong; SELECT 3; APPEND three 3",
     );
     let messages = import(&[SNAPSHOT, &rest].concat(), &server, 5);
-    check_contains(&messages, "imported 10 keys");
+    check_contains(&messages, "imported 15 keys");
     check_contains(&messages, "3 keys of database 20");
     let mut connection = Connection::to(&server);
     assert_eq!((connection.text("GET count"), connection.text("GET plain")), ("2".into(), "value".into()));
@@ -271,44 +275,55 @@ fn values_that_cannot_be_imported_are_reported() {
     let check = |commands: &str, left_out: &str| {
         check_replay(&server, commands, &format!("imported 0 keys, and left out {left_out}"), &[]);
     };
-    check("HSET a f 1; ZADD b 1 m; RENAME b a", "1 sorted sets");
-    check("HSET a f 1; HINCRBYFLOAT a f 0.1; HSET a g 1", "1 hashes with unknown fields");
-    check(
-        "SADD s 1 2; SORT s STORE a; DEL s; RPUSH b 1; LMOVE a b LEFT LEFT; DEL a",
-        "1 lists with unknown elements",
-    );
     check(&format!("RPUSH a 1 {}", "x".repeat(1025)), "1 lists with an element that is too long");
-    check("SET a 1; SADD b 1; SINTERSTORE a b", "1 sets, 1 sets that may be empty");
-    check("SADD a 1; PEXPIREAT a 1000; SREM a 1; SADD a 2", "1 sets");
-    check("SADD a 1; PEXPIREAT a 1000; SREM a 1; SET a 1.5 KEEPTTL", "1 strings whose expiry is unknown");
-    check("PFADD a x; COPY a b; APPEND b x", "2 HyperLogLogs");
     check("SET a 1; SETRANGE a 1024 x", "1 strings that are too long");
-    check(
-        "SET a 1; JSON.SET b $ 1; RENAME b a",
-        "1 commands of modules, 1 values of modules that may be empty",
-    );
-    check_replay(&server, "SADD a 1; SREM a 1; INCR a", "imported 1 keys", &["0 a 1"]);
+    check("HSET a f 1; ARSET b 0 x; RENAME b a; COPY a c DB 3", "2 arrays");
+    check("SET a 1; JSON.SET b $ 1; RENAME b a", "1 commands of modules, 1 values of modules");
+    check_replay(&server, "ARSET a 0 x; DEL a", "imported 0 keys", &[]);
+    check_replay(&server, "ARSET a 0 x; ARDEL a 0; INCR a", "imported 1 keys", &["0 a 1"]);
     check_replay(&server, "SET a x; INCR a", "imported 1 keys; 1 commands of the input failed", &["0 a x"]);
 }
 
 #[test]
-fn commands_that_servers_log_in_another_form_are_replayed() {
+fn commands_of_every_type_are_replayed() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
     let check = |commands: &str, keys: &[&str]| {
         check_replay(&server, commands, &format!("imported {} keys", keys.len()), keys);
     };
-    check("RPUSH a 1 2 3 4 5; BLPOP none a 0; BRPOP a 0; BLMPOP 0 2 none a LEFT COUNT 2", &["0 a [4]"]);
-    check("RPUSH a 1 2 3; BRPOPLPUSH a b 0; BLMOVE a b LEFT RIGHT 0; LMPOP 1 a RIGHT", &["0 b [3] [1]"]);
     check(
-        "HSET h a 1 b 2; HEXPIREAT h 33333333333 FIELDS 1 a; HPEXPIRE h -1 FIELDS 1 b",
+        "SADD s 2 1 3; SREM s 3; SORT s DESC STORE l; ZUNIONSTORE z 1 s WEIGHTS 2; ZINCRBY z 1 1",
+        &["0 l [2] [1]", "0 s 1 2", "0 z 2=2 3=1"],
+    );
+    check("SET a 1; SELECT 1; SET a 2; MOVE a 0 REPLACE; SETBIT b 1 1", &["0 a 2", "1 b @"]);
+    check(
+        "HSET h a 1 b 2; HEXPIREAT h 33333333333 FIELDS 1 a; HPEXPIRE h 0 FIELDS 1 b",
         &["0 h a=1@33333333333000"],
     );
-    check(
-        "HSETEX h PXAT 1000 FIELDS 2 a 1 b 2; HGETEX h PERSIST FIELDS 1 a; HSETEX h NX FIELDS 1 c 3",
-        &["0 h a=1"],
-    );
-    check("HSETEX h XX FIELDS 1 a 1; HSETEX h FXX FIELDS 1 a 1", &[]);
+    check("HSETEX h PXAT 1000 FIELDS 2 a 1 b 2; HGETEX h PERSIST FIELDS 1 a", &["0 h a=1"]);
+    check("HSETEX h PXAT 1000 FIELDS 1 a 1", &[]);
+}
+
+#[test]
+fn relative_times_in_a_log_count_from_the_import() {
+    let scratch = scratch();
+    let server = start(scratch.path(), &[]);
+    import(&requests("SELECT 0; SETEX a 5000 x; HSET h f v; HEXPIRE h 5000 FIELDS 1 f"), &server, 0);
+    let mut connection = Connection::to(&server);
+    let seconds: u32 = connection.ask("TTL a")[1..].parse().expect("the key expires");
+    assert!((4000..=5000).contains(&seconds), "{seconds}");
+    assert_eq!(connection.ask("HLEN h"), ":1");
+}
+
+#[test]
+fn a_pending_entry_survives_the_deletion_of_its_stream_entry() {
+    let scratch = scratch();
+    let server = start(scratch.path(), &[]);
+    let log = "XADD s IDMP p m 1-0 a 1; XGROUP CREATE s g 0; XCLAIM s g c 0 1-0 TIME 5 FORCE JUSTID; \
+               XNACK s g FAIL IDS 1 1-0; XDEL s 1-0; COPY s t";
+    import(&requests(log), &server, 0);
+    let mut connection = Connection::to(&server);
+    assert_eq!([connection.ask("XACK s g 1-0"), connection.ask("XACK t g 1-0")], [":1", ":1"]);
 }
 
 #[test]

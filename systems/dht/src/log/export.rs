@@ -12,7 +12,7 @@ use crate::rdb::write::file::FileWriter;
 use crate::rdb::write::write_entry;
 use crate::values::ValueRef;
 use machine::{CoreId, Recovered, Seed, WallTime};
-use rebuild::rebuild;
+pub(super) use rebuild::rebuild;
 use state::{Entry, Slot};
 pub use stream_requests::StreamRequests;
 pub use wire::Outcome;

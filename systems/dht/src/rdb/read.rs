@@ -1,1 +1,50 @@
-//! Reads the RDB format.
+//! Reads the RDB format of Redis and Valkey: snapshots, and the payloads of DUMP.
+//!
+//! Reading has two steps. A value is first decoded and checked completely, and only then [stored](store). Damaged input therefore never
+//! changes a key. No length in the input is trusted as the size of an allocation: memory grows only with the bytes that were read.
+
+mod collections;
+pub(crate) mod file;
+pub(crate) mod input;
+mod lzf;
+mod packed;
+pub(crate) mod store;
+mod stream;
+#[cfg(test)]
+mod tests;
+pub(crate) mod value;
+
+use crate::rdb::format::{crc64, opcode};
+use input::{Dialect, Input, ReadError, invalid};
+use value::Decoded;
+
+/// The payload of a DUMP whose version and checksum are right.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Payload<'a> {
+    body: &'a [u8],
+    dialect: Dialect,
+}
+
+impl<'a> Payload<'a> {
+    /// Checks the footer, which has a two-byte version and a checksum.
+    pub(crate) fn verify(bytes: &'a [u8]) -> Option<Self> {
+        let (covered, checksum) = bytes.split_last_chunk()?;
+        let (body, version) = covered.split_last_chunk()?;
+        let dialect = Dialect::of(u16::from_le_bytes(*version).into()).ok()?;
+        (crc64(0, covered) == u64::from_le_bytes(*checksum)).then_some(Self { body, dialect })
+    }
+
+    pub(crate) fn decode(self) -> Result<Decoded<'a>, ReadError> {
+        let mut input = Input(self.body);
+        let mut value_type = input.byte()?;
+        if value_type == opcode::KEY_METADATA_OR_SLOT_IMPORT && self.dialect == Dialect::Redis {
+            input.skip_key_metadata()?;
+            value_type = input.byte()?;
+        }
+        let value = collections::reader(value_type, self.dialect)?(&mut input)?;
+        if value.is_empty_collection() || !input.0.is_empty() {
+            return invalid("the payload is not exactly one value");
+        }
+        Ok(value)
+    }
+}

@@ -1,15 +1,9 @@
 //! Options of `dht serve` that are named after Redis settings, and hidden options that only a redis.conf sets.
 
-use crate::logs::{self, Level};
 use clap::{Args, value_parser};
 use dht::Limits;
 use dht::auth::Users;
 use reactor::ExitError;
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-
-/// The files in which Redis keeps its data, unless its configuration renames them.
-const DEFAULT_FILES: [&str; 3] = ["dump.rdb", "appendonlydir", "appendonly.aof"];
 
 #[derive(Args)]
 pub(super) struct RedisOptions {
@@ -42,7 +36,7 @@ pub(super) struct RedisOptions {
     /// The users of a redis.conf: lines of `NAME >PASSWORD`, `NAME #SHA256` or `default nopass`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) acl_users: Option<String>,
-    /// The files that Redis would load with the redis.conf, one on each line
+    /// The settings of a redis.conf that locate the files of Redis: lines of `NAME VALUE`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) redis_files: Option<String>,
 }
@@ -75,22 +69,6 @@ impl RedisOptions {
             added.map_err(|why| ExitError::misuse(format!("user {name}: {why}")))?;
         }
         Ok(())
-    }
-
-    /// Logs a warning for each Redis data file that exists in the data directory or at a path that the redis.conf implies.
-    pub(super) fn warn_of_redis_files(&self, data: Option<&Path>) {
-        let configured = self.redis_files.iter().flat_map(|lines| lines.lines()).map(PathBuf::from);
-        let usual = data.into_iter().flat_map(|data| DEFAULT_FILES.map(|name| data.join(name)));
-        let found: BTreeSet<PathBuf> =
-            configured.chain(usual).filter_map(|path| path.canonicalize().ok()).collect();
-        for path in found {
-            let path = path.display();
-            let warning = format!(
-                "the Redis data in {path} is NOT loaded: load it with `dht import {path}` before clients write, \
-                 then move it away"
-            );
-            logs::say(Level::Warn, &warning);
-        }
     }
 }
 

@@ -68,7 +68,7 @@ const WITHOUT_OPTION: &str = "
 const CRITICAL: &[&str] =
     &["appendfsync", "appendonly", "auth-file", "requirepass", "unixsocket", "unixsocketperm"];
 
-/// The hidden option with the files that Redis would load. [`read`] always sets it, so it also identifies the format.
+/// The hidden option that locates the files of Redis. [`read`] always sets it, so it also identifies the format.
 const REDIS_FILES: &str = "redis-files";
 
 /// Limits for which Redis allows more than the option does, with the option's maximum. Larger values are reduced to it.

@@ -94,13 +94,10 @@ impl File {
         if let Some(socket) = self.get("unixsocket").filter(|path| !path.is_empty()) {
             self.set("unixsocket", self.path(socket).display().to_string());
         }
-        let stored = [
-            ("dbfilename", "dump.rdb"),
-            ("appenddirname", "appendonlydir"),
-            ("appendfilename", "appendonly.aof"),
-        ];
         let stored =
-            stored.map(|(name, default)| self.path(self.get(name).unwrap_or(default)).display().to_string());
+            ["dir", "dbfilename", "appenddirname", "appendfilename", "appendonly", "aof-load-truncated"];
+        let stored =
+            stored.map(|name| self.get(name).map_or(String::new(), |value| format!("{name} {value}")));
         self.set(REDIS_FILES, stored.join("\n"));
         let acl = std::mem::take(&mut self.acl);
         acl.apply(&mut self.settings)?;

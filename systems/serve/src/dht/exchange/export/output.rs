@@ -1,8 +1,8 @@
 //! The output of an export: the commands of each key, between two markers.
 
-use crate::dht::exchange::checksum::crc64;
 use crate::dht::exchange::marker::Marker;
 use dht::export::write_request;
+use dht::rdb::crc64;
 use reactor::ExitError;
 use std::io::{self, Write};
 

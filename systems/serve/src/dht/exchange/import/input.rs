@@ -3,13 +3,11 @@
 //! Each file is opened once and its length is fixed then, so all passes see the same bytes even if a running Redis
 //! appends to the file or replaces it. A pipe is first copied to a temporary file.
 
-use super::extent::{Extent, temporary_file_error};
 use super::manifest;
 use reactor::ExitError;
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 /// The size of the longest manifest, in bytes. A longer one is refused.
 const MANIFEST_MAX: u64 = 1024 * 1024;
@@ -20,7 +18,10 @@ const SPOOL_BUFFER: usize = 64 * 1024;
 pub(super) struct InputFile {
     /// The name to use in messages.
     pub(super) name: String,
-    pub(super) content: Extent,
+    pub(super) file: File,
+    pub(super) length: u64,
+    /// Whether the file is truncated, and `length` was reduced to its complete part.
+    pub(super) is_cut: bool,
 }
 
 /// Opens the file, directory or manifest that the user named, or standard input for `-`. Returns the files in the order
@@ -29,14 +30,15 @@ pub(super) fn open(argument: &str) -> Result<Vec<InputFile>, ExitError> {
     let path = Path::new(argument);
     let file = if argument == "-" {
         let name = "standard input".to_owned();
-        let content = spool(io::stdin().lock()).map_err(|error| unreadable(Path::new(&name), &error))?;
-        InputFile { name, content }
+        let (file, length) =
+            spool(io::stdin().lock()).map_err(|error| unreadable(Path::new(&name), &error))?;
+        InputFile { name, file, length, is_cut: false }
     } else if let Some(parts) = find_parts(path)? {
         return parts.iter().map(|part| open_file(part)).collect();
     } else {
         open_file(path)?
     };
-    if file.content.len() == 0 {
+    if file.length == 0 {
         let name = file.name;
         return Err(ExitError::unreadable(format!(
             "{name} is empty, so the export that wrote it may have failed"
@@ -93,7 +95,8 @@ fn manifests_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(manifests)
 }
 
-fn read_manifest(path: &Path) -> Result<Vec<PathBuf>, ExitError> {
+/// Returns the paths of the files that a manifest lists.
+pub(super) fn read_manifest(path: &Path) -> Result<Vec<PathBuf>, ExitError> {
     let mut text = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MANIFEST_MAX + 1).read_to_end(&mut text));
     let is_too_long = read.map_err(|error| unreadable(path, &error))? as u64 > MANIFEST_MAX;
@@ -104,25 +107,23 @@ fn read_manifest(path: &Path) -> Result<Vec<PathBuf>, ExitError> {
     Ok(names.iter().map(|name| path.with_file_name(name)).collect())
 }
 
-fn open_file(path: &Path) -> Result<InputFile, ExitError> {
+pub(super) fn open_file(path: &Path) -> Result<InputFile, ExitError> {
     let content = File::open(path).and_then(|file| {
         let metadata = file.metadata()?;
-        if metadata.is_file() { Ok(Extent::new(Rc::new(file), 0, metadata.len())) } else { spool(file) }
+        if metadata.is_file() { Ok((file, metadata.len())) } else { spool(file) }
     });
-    Ok(InputFile {
-        name: path.display().to_string(),
-        content: content.map_err(|error| unreadable(path, &error))?,
-    })
+    let (file, length) = content.map_err(|error| unreadable(path, &error))?;
+    Ok(InputFile { name: path.display().to_string(), file, length, is_cut: false })
 }
 
-fn spool(mut pipe: impl Read) -> io::Result<Extent> {
+fn spool(mut pipe: impl Read) -> io::Result<(File, u64)> {
     let mut file = tempfile::tempfile().map_err(temporary_file_error)?;
     let mut buffer = vec![0; SPOOL_BUFFER];
     let mut length = 0;
     loop {
         let count = pipe.read(&mut buffer)?;
         if count == 0 {
-            return Ok(Extent::new(Rc::new(file), 0, length));
+            return Ok((file, length));
         }
         file.write_all(&buffer[..count]).map_err(temporary_file_error)?;
         length += count as u64;
@@ -131,4 +132,13 @@ fn spool(mut pipe: impl Read) -> io::Result<Extent> {
 
 fn unreadable(path: &Path, error: &io::Error) -> ExitError {
     ExitError::unreadable(format!("cannot read {}: {error}", path.display()))
+}
+
+/// Adds the location of temporary files to an error, and how to change it.
+fn temporary_file_error(error: io::Error) -> io::Error {
+    let directory = std::env::temp_dir();
+    io::Error::other(format!(
+        "cannot write a temporary file in {} (set TMPDIR to use another directory): {error}",
+        directory.display()
+    ))
 }

@@ -2,7 +2,6 @@
 //!
 //! Each line is a list of names and values, such as `file appendonly.aof.1.base.rdb seq 1 type b`.
 
-use super::text::parse_integer;
 use dht::export::{Outcome, requests};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
@@ -44,7 +43,7 @@ fn parse_line(line: &[u8]) -> Option<(OsString, i64, u8)> {
     };
     let name = field("file").filter(|name| !name.contains(&b'/'))?;
     let &[file_type] = field("type")? else { return None };
-    Some((OsString::from_vec(name.to_vec()), parse_integer(field("seq")?)?, file_type))
+    Some((OsString::from_vec(name.to_vec()), wire::resp::integer(field("seq")?)?, file_type))
 }
 
 #[cfg(test)]

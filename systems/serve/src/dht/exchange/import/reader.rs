@@ -2,191 +2,249 @@
 //!
 //! A file that ends between two commands can still be truncated: within a transaction, or before the end marker of an
 //! export. The reader tracks both, and fails at the end of the file if either is open.
+//!
+//! In an export, a string is one `SET`, and a collection is a `DEL` followed by the commands that fill it. Nothing marks the end of a
+//! collection, so it is complete only when another key, a `SELECT` or the end marker follows.
 
-use super::command::{self, Command};
-use super::cursor::{Cursor, invalid};
-use super::exported::ExportedKey;
-use super::extent::Extent;
-use super::rdb::{self, Snapshot};
-use super::record::Record;
+use super::command::{self, invalid};
+use super::input::InputFile;
+use super::window::Window;
 use crate::dht::exchange::marker::Marker;
-use std::io::{self, ErrorKind, Read as _};
+use dht::import::{RdbKey, RdbReader, RdbRecord, ReadError};
+use dht::rdb::crc64;
+use reactor::ExitError;
 
 /// `redis-cli --rdb -` leaves the delimiter of the transfer after the snapshot: this many hexadecimal digits.
 const DELIMITER_LENGTH: u64 = 40;
 
+pub(super) enum Record<'a> {
+    /// The following records belong to this database.
+    Select(u64),
+    Key(RdbKey<'a>),
+    /// A command, and the position of its first byte.
+    Command {
+        words: Vec<&'a [u8]>,
+        position: u64,
+        role: Role,
+    },
+    /// A library of functions, by its name.
+    Library(Vec<u8>),
+    /// Something that the user should know, and that does not make the import fail.
+    Note(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The command is not part of an export, and may affect any key.
+    Logged,
+    BeginsKey,
+    ContinuesKey,
+}
+
+/// The reason why reading ended early.
+pub(super) struct Stop {
+    pub(super) error: ExitError,
+    /// If the file is truncated, the length of the part that has only complete commands, transactions and exported keys.
+    /// A snapshot has no such part, because its checksum is at its end.
+    pub(super) complete_length: Option<u64>,
+}
+
 enum State {
-    Start,
-    Snapshot(Snapshot),
+    Snapshot(RdbReader),
+    /// Directly after a snapshot.
+    Delimiter,
     Commands,
     /// After a `MULTI` at this position.
     Transaction(u64),
     /// Between the markers of an export.
-    Export,
+    Export {
+        checksum: u64,
+        /// The position and the name of the collection to which the next command may add.
+        collection: Option<(u64, Vec<u8>)>,
+    },
 }
 
-pub(super) struct Reader {
-    cursor: Cursor,
-    state: State,
-    /// The position of the record that is being read.
-    record_position: u64,
-    /// The exported hash or list that is being read. The next command may add elements to it.
-    collection: Option<ExportedKey>,
-    /// The record of the command that ended a collection. It follows the record of that collection.
-    queued: Option<Record>,
+/// Passes each record of a file to `visit`. The first record selects database 0.
+pub(super) fn read(
+    input: &InputFile,
+    mut visit: impl FnMut(Record<'_>) -> Result<(), ExitError>,
+) -> Result<(), Stop> {
+    let stop = |error| Stop { error, complete_length: None };
+    let mut window = Window::new(&input.file, input.length);
+    let extend = |window: &mut Window<'_>, missing| {
+        let unreadable = |error| stop(ExitError::unreadable(format!("cannot read {}: {error}", input.name)));
+        window.extend(missing).map_err(unreadable)
+    };
+    extend(&mut window, 0)?;
+    let mut state = if RdbReader::has_magic(window.unread()) {
+        State::Snapshot(RdbReader::default())
+    } else {
+        State::Commands
+    };
+    visit(Record::Select(0)).map_err(stop)?;
+    // An export that was cut to its complete part needs no end marker.
+    while window.remaining() > 0 || !(input.is_cut || matches!(state, State::Commands | State::Delimiter)) {
+        let error = match state.next(&window) {
+            Ok((record, length)) => {
+                record.map_or(Ok(()), &mut visit).map_err(stop)?;
+                window.consume(length);
+                continue;
+            }
+            Err(error) => error,
+        };
+        if !matches!(error, ReadError::Truncated(missing) if extend(&mut window, missing)?) {
+            return Err(state.describe(&input.name, window.position(), error));
+        }
+    }
+    Ok(())
 }
 
-impl Reader {
-    pub(super) fn new(content: Extent) -> Self {
-        Self {
-            cursor: Cursor::new(content),
-            state: State::Start,
-            record_position: 0,
-            collection: None,
-            queued: None,
-        }
-    }
-
-    /// Like `next`, for a file that was verified. It may have been shortened, so an export needs no end marker.
-    pub(super) fn next_verified(&mut self) -> io::Result<Option<Record>> {
-        if self.cursor.remaining() == 0 && self.queued.is_none() {
-            return Ok(self.collection.take().map(ExportedKey::into_record));
-        }
-        self.next()
-    }
-
-    /// Returns the next record, or `None` at the end of a complete file. The first record selects database 0.
-    pub(super) fn next(&mut self) -> io::Result<Option<Record>> {
-        if let Some(record) = self.queued.take() {
-            return Ok(Some(record));
-        }
-        self.record_position = self.cursor.position();
-        let record = match self.state {
-            State::Start => {
-                self.state = State::Commands;
-                if rdb::has_magic(self.cursor.peek()?) {
-                    self.state = State::Snapshot(Snapshot::default());
+impl State {
+    /// Parses the next part of the file, and returns its record and its length.
+    fn next<'a>(&mut self, window: &'a Window<'_>) -> Result<(Option<Record<'a>>, usize), ReadError> {
+        let bytes = window.unread();
+        match self {
+            Self::Snapshot(reader) => {
+                reader.next(bytes).map(|(record, length)| (self.on_rdb_record(record), length))
+            }
+            Self::Delimiter
+                if window.remaining() == DELIMITER_LENGTH && (bytes.len() as u64) < DELIMITER_LENGTH =>
+            {
+                Err(ReadError::Truncated(1))
+            }
+            Self::Delimiter => {
+                *self = Self::Commands;
+                let is_delimiter =
+                    window.remaining() == DELIMITER_LENGTH && bytes.iter().all(u8::is_ascii_hexdigit);
+                Ok((None, if is_delimiter { bytes.len() } else { 0 }))
+            }
+            Self::Commands | Self::Transaction(_) | Self::Export { .. } => {
+                let (words, length) = command::parse(bytes, window.position() == 0)?;
+                let was_in_export = matches!(self, Self::Export { .. });
+                let record = self.on_command(words, window.position())?;
+                if let (Self::Export { checksum, .. }, true) = (self, was_in_export) {
+                    *checksum = crc64(*checksum, &bytes[..length]);
                 }
+                Ok((record, length))
+            }
+        }
+    }
+
+    fn on_rdb_record<'a>(&mut self, record: RdbRecord<'a>) -> Option<Record<'a>> {
+        Some(match record {
+            RdbRecord::Select(database) => Record::Select(database),
+            RdbRecord::Key(key) => Record::Key(key),
+            RdbRecord::Library(code) => Record::Library(library_name(&code)),
+            RdbRecord::ModuleData => Record::Note(
+                "data that modules store beside the keys, such as search indexes, is not imported".to_owned(),
+            ),
+            RdbRecord::Nothing => return None,
+            RdbRecord::End => {
+                *self = Self::Delimiter;
                 Record::Select(0)
             }
-            State::Snapshot(ref mut snapshot) => match snapshot.next(&mut self.cursor)? {
-                Some(record) => record,
-                None => {
-                    self.state = State::Commands;
-                    self.skip_delimiter()?;
-                    Record::Select(0)
+        })
+    }
+
+    fn on_command<'a>(
+        &mut self,
+        words: Vec<&'a [u8]>,
+        position: u64,
+    ) -> Result<Option<Record<'a>>, ReadError> {
+        let Some((name, arguments)) = words.split_first() else { return Ok(None) };
+        let is = |wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
+        if let (true, [text]) = (is("ECHO"), arguments)
+            && let Some(marker) = Marker::parse(text)
+        {
+            return self.on_marker(marker);
+        }
+        let role = match (&mut *self, arguments) {
+            (state, [number]) if is("SELECT") => {
+                if let Self::Export { collection, .. } = state {
+                    *collection = None;
                 }
-            },
-            State::Commands if self.cursor.remaining() == 0 => return Ok(None),
-            State::Commands | State::Transaction(_) | State::Export => self.next_command()?,
+                let database = wire::resp::integer(number).and_then(|number| number.try_into().ok());
+                return database.map_or_else(
+                    || invalid("SELECT has an invalid database number"),
+                    |number| Ok(Some(Record::Select(number))),
+                );
+            }
+            (Self::Export { collection, .. }, [key, ..]) if is("SET") || is("DEL") => {
+                *collection = is("DEL").then(|| (position, key.to_vec()));
+                Role::BeginsKey
+            }
+            (Self::Export { collection, .. }, _) => {
+                match (collection, arguments.get(usize::from(is("XGROUP")))) {
+                    (Some((_, name)), Some(key)) if name == key => Role::ContinuesKey,
+                    _ => return invalid("a command does not belong to the key before it"),
+                }
+            }
+            (Self::Commands, []) if is("MULTI") => {
+                *self = Self::Transaction(position);
+                return Ok(None);
+            }
+            (Self::Transaction(_), []) if is("EXEC") => {
+                *self = Self::Commands;
+                return Ok(None);
+            }
+            _ if is("MULTI") || is("EXEC") => return invalid("MULTI and EXEC do not alternate"),
+            _ => Role::Logged,
         };
-        Ok(Some(record))
+        Ok(Some(Record::Command { words, position, role }))
     }
 
-    /// After an error, returns the length of the part that has only complete commands, transactions and exported keys.
-    /// A snapshot has no such part, because its checksum is at its end.
-    pub(super) fn complete_length(&self) -> Option<u64> {
-        match self.state {
-            State::Start | State::Snapshot(_) => None,
-            State::Transaction(position) => Some(position),
-            State::Commands | State::Export => {
-                Some(self.collection.as_ref().map_or(self.record_position, |collection| collection.position))
-            }
-        }
-    }
-
-    /// Describes an error that `next` returned for the file `name`.
-    pub(super) fn describe(&self, name: &str, error: &io::Error) -> String {
-        let position = self.record_position;
-        match (error.kind(), &self.state) {
-            (ErrorKind::UnexpectedEof, State::Export) => {
-                format!("{name} is truncated: the export that wrote it has no end marker")
-            }
-            (ErrorKind::UnexpectedEof, State::Transaction(position)) => {
-                format!("{name} is truncated: the transaction at byte {position} has no EXEC")
-            }
-            (ErrorKind::UnexpectedEof, _) => {
-                format!("{name} is truncated: the record at byte {position} is incomplete")
-            }
-            _ => format!("{name} cannot be read at byte {position}: {error}"),
-        }
-    }
-
-    fn skip_delimiter(&mut self) -> io::Result<()> {
-        if self.cursor.remaining() == DELIMITER_LENGTH {
-            let mut rest = [0; DELIMITER_LENGTH as usize];
-            self.cursor.ahead(DELIMITER_LENGTH)?.read_exact(&mut rest)?;
-            if rest.iter().all(u8::is_ascii_hexdigit) {
-                self.cursor.skip(DELIMITER_LENGTH)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn next_command(&mut self) -> io::Result<Record> {
-        let checksum = self.cursor.checksum;
-        let Some(command) = command::read(&mut self.cursor)? else { return Ok(Record::Nothing) };
-        if let Some(collection) = self.collection.as_mut().filter(|_| ExportedKey::is_continued_by(&command))
-        {
-            return collection.add(&command).map(|()| Record::Nothing);
-        }
-        let completed = self.collection.take();
-        let record = self.convert(command, checksum)?;
-        let Some(completed) = completed else { return Ok(record) };
-        self.queued = Some(record);
-        Ok(completed.into_record())
-    }
-
-    /// Converts a command into a record. `checksum` covers the bytes before the command.
-    fn convert(&mut self, command: Command, checksum: u64) -> io::Result<Record> {
-        if let ("ECHO", [text]) = (&*command.name, &*command.arguments)
-            && let Some(marker) = Marker::parse(text.short())
-        {
-            return self.on_marker(marker, checksum);
-        }
-        match (&*command.name, &*command.arguments, &self.state) {
-            ("SELECT", [number], _) => match number.integer().and_then(|number| number.try_into().ok()) {
-                Some(database) => return Ok(Record::Select(database)),
-                None => return invalid("SELECT has an invalid database number"),
-            },
-            (_, _, State::Export) => match ExportedKey::begin(&command)? {
-                key if key.is_collection() => self.collection = Some(key),
-                key => return Ok(key.into_record()),
-            },
-            ("MULTI", [], State::Commands) => self.state = State::Transaction(command.position),
-            ("EXEC", [], State::Transaction(_)) => self.state = State::Commands,
-            ("MULTI" | "EXEC", ..) => return invalid("MULTI and EXEC do not alternate"),
-            _ => return Ok(Record::Command(command)),
-        }
-        Ok(Record::Nothing)
-    }
-
-    /// `actual` is the checksum of the bytes before the marker.
-    fn on_marker(&mut self, marker: Marker, actual: u64) -> io::Result<Record> {
-        match (marker, &self.state) {
-            (Marker::Begin, State::Commands) => {
-                self.state = State::Export;
-                self.cursor.checksum = 0;
-                Ok(Record::Select(0))
+    fn on_marker(&mut self, marker: Marker) -> Result<Option<Record<'static>>, ReadError> {
+        match (marker, &*self) {
+            (Marker::Begin, Self::Commands) => {
+                *self = Self::Export { checksum: 0, collection: None };
+                Ok(Some(Record::Select(0)))
             }
             (Marker::Begin, _) => invalid("an export begins here, but the preceding part is truncated"),
-            (Marker::End { left_out, checksum }, State::Export) if checksum == actual => {
-                self.state = State::Commands;
-                Ok(match left_out {
-                    0 => Record::Nothing,
-                    _ => Record::Note(format!("the export does not contain {left_out} keys of its source")),
-                })
+            (Marker::End { left_out, checksum }, Self::Export { checksum: actual, .. })
+                if checksum == *actual =>
+            {
+                *self = Self::Commands;
+                Ok((left_out > 0).then(|| {
+                    Record::Note(format!("the export does not contain {left_out} keys of its source"))
+                }))
             }
-            (Marker::End { .. }, State::Export) => invalid("the export does not match its checksum"),
+            (Marker::End { .. }, Self::Export { .. }) => invalid("the export does not match its checksum"),
             (Marker::End { .. }, _) => invalid("an export ends here, but its beginning is missing"),
         }
     }
+
+    /// Describes an error in the record at `position` of the file `name`.
+    fn describe(&self, name: &str, position: u64, error: ReadError) -> Stop {
+        let (sentence, complete_length) = match (error, self) {
+            (ReadError::Invalid(reason), _) => {
+                (format!("{name} cannot be read at byte {position}: {reason}"), None)
+            }
+            (ReadError::Truncated(_), Self::Export { collection, .. }) => (
+                format!("{name} is truncated: the export that wrote it has no end marker"),
+                Some(collection.as_ref().map_or(position, |(start, _)| *start)),
+            ),
+            (ReadError::Truncated(_), Self::Transaction(start)) => {
+                (format!("{name} is truncated: the transaction at byte {start} has no EXEC"), Some(*start))
+            }
+            (ReadError::Truncated(_), _) => (
+                format!("{name} is truncated: the record at byte {position} is incomplete"),
+                matches!(self, Self::Commands).then_some(position),
+            ),
+        };
+        Stop { error: ExitError::unreadable(sentence), complete_length }
+    }
+}
+
+/// Returns the name of a function library from the first line of its code, such as `#!lua name=mine`.
+pub(super) fn library_name(code: &[u8]) -> Vec<u8> {
+    let name = code.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="));
+    name.unwrap_or_default().to_vec()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dht::exchange::checksum::crc64;
+    use std::io::Write as _;
 
     /// Saved by real servers; see the README beside them.
     const SNAPSHOTS: [&[u8]; 3] = [
@@ -197,15 +255,16 @@ mod tests {
 
     const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
 
-    fn verify(content: Extent) -> Result<(), String> {
-        let mut reader = Reader::new(content);
-        while reader.next().map_err(|error| reader.describe("file", &error))?.is_some() {}
-        Ok(())
+    fn verify(bytes: &[u8]) -> Result<(), String> {
+        let mut file = tempfile::tempfile().expect("a temporary file");
+        file.write_all(bytes).expect("the file is writable");
+        let input = InputFile { name: "file".to_owned(), file, length: bytes.len() as u64, is_cut: false };
+        read(&input, |_| Ok(())).map_err(|stop| stop.error.sentence)
     }
 
     #[track_caller]
     fn check_error(parts: &[&[u8]], expected: &str) {
-        let error = verify(Extent::of(&parts.concat())).expect_err("the file is invalid");
+        let error = verify(&parts.concat()).expect_err("the file is invalid");
         assert!(error.contains(expected), "{error}");
     }
 
@@ -223,10 +282,9 @@ mod tests {
     #[test]
     fn truncation_is_detected_at_every_offset() {
         for file in SNAPSHOTS.into_iter().chain([&*export()]) {
-            let whole = Extent::of(file);
-            assert_eq!(verify(whole.clone()), Ok(()));
-            for length in 1..whole.len() {
-                let error = verify(whole.slice(0, length)).expect_err("the file is truncated");
+            assert_eq!(verify(file), Ok(()));
+            for length in 1..file.len() {
+                let error = verify(&file[..length]).expect_err("the file is truncated");
                 assert!(length < 6 || error.contains("is truncated"), "{length}: {error}");
             }
         }
@@ -241,7 +299,7 @@ mod tests {
                 changed[offset] ^= 1 << (offset % 5);
                 // The count of keys that were left out is only informative.
                 let is_count = file[..offset].ends_with(b"left-out=");
-                assert!(is_count || verify(Extent::of(&changed)).is_err(), "byte {offset}");
+                assert!(is_count || verify(&changed).is_err(), "byte {offset}");
             }
         }
     }
@@ -250,14 +308,14 @@ mod tests {
     fn exports_can_be_concatenated_only_if_complete() {
         let export = export();
         let begin = Marker::Begin.to_command();
-        assert_eq!(verify(Extent::of(&export.repeat(2))), Ok(()));
+        assert_eq!(verify(&export.repeat(2)), Ok(()));
         check_error(&[&begin, SET, &export], "the preceding part is truncated");
         check_error(&[&export[begin.len()..]], "its beginning is missing");
     }
 
     #[test]
     fn only_a_transfer_delimiter_or_commands_may_follow_a_snapshot() {
-        assert_eq!(verify(Extent::of(&[SNAPSHOTS[0], &[b'e'; 40]].concat())), Ok(()));
+        assert_eq!(verify(&[SNAPSHOTS[0], &[b'e'; 40]].concat()), Ok(()));
         check_error(&[SNAPSHOTS[0], &[0; 40]], "a RESP command should begin here");
         check_error(&[SNAPSHOTS[0], SNAPSHOTS[0]], "a RESP command should begin here");
     }

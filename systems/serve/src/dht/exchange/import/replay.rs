@@ -1,108 +1,98 @@
-//! Replays the commands of an append-only file on an empty keyspace, as Redis does when it starts.
+//! Replays an append-only file on an empty keyspace, as Redis does when it starts.
 //!
-//! Nothing expires during the replay, because a later command may extend a key's life or rename it. Redis logs a `DEL`
-//! for each key that really expired. An unknown command could have changed any key, so it fails the whole import.
+//! The engine of dht executes the commands. An unknown command could have changed any key, so it fails the whole import.
 
-mod bits;
-mod hashes;
-mod keys;
-mod keyspace;
-mod lists;
-mod opaque;
-mod sort;
-mod strings;
-
-use super::command::Command;
-use super::record::{Record, library_name};
-use super::report::Report;
-use keyspace::{Failure, Keyspace};
+use super::reader::{Record, Role, library_name};
+use super::report::{Report, shorten};
+use dht::import::{Failure, Loader};
+use machine::WallTime;
 use reactor::ExitError;
 use std::collections::BTreeSet;
 
-#[derive(Default)]
 pub(super) struct Replay {
-    keyspace: Keyspace,
+    loader: Loader,
     /// The names of the function libraries.
     libraries: BTreeSet<Vec<u8>>,
+    /// Word 1 of the previous command.
+    previous_key: Vec<u8>,
 }
 
 impl Replay {
+    pub(super) fn new(now: WallTime) -> Self {
+        Self { loader: Loader::new(now), libraries: BTreeSet::new(), previous_key: Vec::new() }
+    }
+
     /// Applies a record of the file `name`.
-    pub(super) fn apply(&mut self, record: Record, name: &str, report: &mut Report) -> Result<(), ExitError> {
+    pub(super) fn apply(
+        &mut self,
+        record: Record<'_>,
+        name: &str,
+        report: &mut Report,
+    ) -> Result<(), ExitError> {
         match record {
-            Record::Select(database) => self.keyspace.selected = database,
-            Record::Key(key, entry) => self.keyspace.insert(key, entry),
-            Record::Library(name) => {
-                self.libraries.insert(name);
+            Record::Select(database) => {
+                self.loader.select(database).map_err(|failure| unsupported("SELECT", &failure))?
             }
-            Record::Note(note) => report.note(note),
-            Record::Nothing => {}
-            Record::Command(command) => {
-                let place = || format!("{} at byte {} of {name}", command.name, command.position);
-                let fatal =
-                    |reason: &str| Err(ExitError::unreadable(format!("cannot replay {}: {reason}", place())));
-                match self.execute(&command, report) {
+            Record::Key(key) => self.loader.insert(&key),
+            Record::Library(name) => _ = self.libraries.insert(name),
+            Record::Note(_) => {}
+            Record::Command { words, position, role } => {
+                let place = || {
+                    format!(
+                        "{} at byte {position} of {name}",
+                        shorten(words[0]).to_ascii_uppercase().escape_ascii()
+                    )
+                };
+                match self.execute(&words, role, report) {
                     Ok(()) => {}
-                    Err(Failure::Rejected(reason)) => report.fail_command(|| format!("{} failed: {reason}", place())),
-                    Err(Failure::MissingKey) => report.note(
-                        "the input changes keys that it does not contain; those commands have no effect on the server"
-                            .to_owned(),
-                    ),
-                    Err(Failure::Unsupported) => {
-                        return fatal("the command or its arguments are not supported (import a snapshot instead)");
+                    Err(Failure::Rejected(reason)) => {
+                        report.fail_command(|| format!("{} failed: {reason}", place()))
                     }
-                    Err(Failure::Io(error)) => return fatal(&error.to_string()),
+                    Err(failure) => return Err(unsupported(&place(), &failure)),
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns the result of the replay, as the records of a snapshot.
-    pub(super) fn into_records(self) -> impl Iterator<Item = Record> {
-        self.libraries.into_iter().map(Record::Library).chain(self.keyspace.into_records())
+    /// Reports the function libraries that are left, and returns the keys.
+    pub(super) fn finish(self, report: &mut Report) -> Loader {
+        self.libraries.iter().for_each(|name| report.leave_out(name, "function libraries"));
+        self.loader
     }
 
-    fn execute(&mut self, command: &Command, report: &mut Report) -> Result<(), Failure> {
-        let Command { name, arguments, .. } = command;
-        let keyspace = &mut self.keyspace;
-        // The last family also takes the commands on hashes and lists whose elements are unknown.
-        let families = [
-            strings::execute,
-            keys::execute,
-            hashes::execute,
-            lists::execute,
-            bits::execute,
-            sort::execute,
-            opaque::execute,
-        ];
-        for family in families {
-            if let Some(result) = family(keyspace, name, arguments) {
-                return result;
+    fn execute(&mut self, words: &[&[u8]], role: Role, report: &mut Report) -> Result<(), Failure> {
+        let is = |index: usize, word: &str| {
+            words.get(index).is_some_and(|found| found.eq_ignore_ascii_case(word.as_bytes()))
+        };
+        if is(0, "FUNCTION") {
+            match words {
+                [_, _, .., code] if is(1, "LOAD") => _ = self.libraries.insert(library_name(code)),
+                [_, _, library] if is(1, "DELETE") => _ = self.libraries.remove(*library),
+                _ if is(1, "FLUSH") => self.libraries.clear(),
+                _ if is(1, "RESTORE") => _ = self.libraries.insert(b"(restored)".to_vec()),
+                _ => return Err(Failure::Unsupported("the subcommand is unknown".to_owned())),
             }
+            return Ok(());
         }
-        match (&**name, &**arguments) {
-            // PFCOUNT is logged because it updates a cache within the value. Skipping that update does not change the count.
-            ("PING" | "ECHO" | "GET" | "PUBLISH" | "SCRIPT" | "PFCOUNT", _) => {}
-            ("FUNCTION", [action, .., code]) if action.is("LOAD") => {
-                self.libraries.insert(library_name(&code.text())?);
-            }
-            ("FUNCTION", [action, library]) if action.is("DELETE") => {
-                self.libraries.remove(&library.to_vec()?);
-            }
-            ("FUNCTION", [action, ..]) if action.is("FLUSH") => self.libraries.clear(),
-            ("FUNCTION", [action, ..]) if action.is("RESTORE") => {
-                self.libraries.insert(b"(restored)".to_vec());
-            }
-            // By convention, the commands of a module have its name as a prefix, as in JSON.SET.
-            _ if name.contains('.') => {
-                report.leave_out(name.as_bytes(), "commands of modules");
-                if let Some(key) = arguments.first() {
-                    opaque::apply_module_command(keyspace, key)?;
-                }
-            }
-            _ => return Err(Failure::Unsupported),
+        if words[0].contains(&b'.') {
+            report.leave_out(words[0], "commands of modules");
         }
-        Ok(())
+        if let Some(key) = words.get(1) {
+            // Redis can log the deletion of a key that the previous command has emptied.
+            let is_deletion =
+                role == Role::Logged && (is(0, "DEL") || is(0, "UNLINK")) && *key != self.previous_key;
+            if is_deletion && !words[1..].iter().any(|key| self.loader.contains(key)) {
+                report.note("the input deletes keys that it does not contain; those commands have no effect on the server".to_owned());
+            }
+            (*key).clone_into(&mut self.previous_key);
+        }
+        self.loader.execute(words)
     }
+}
+
+/// Returns the error for a command that ends the import. `place` names the command and its position.
+pub(super) fn unsupported(place: &str, failure: &Failure) -> ExitError {
+    let (Failure::Rejected(reason) | Failure::Unsupported(reason)) = failure;
+    ExitError::unreadable(format!("cannot replay {place}: {reason} (a snapshot of Redis needs no replay)"))
 }

@@ -1,5 +1,7 @@
 //! Counts the keys that were imported, left out or refused, and derives the summary and the exit status from the counts.
 
+use crate::logs::{self, Level};
+use dht::import::{Loaded, LoadedKey};
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,48 +14,64 @@ const KEY_SHOWN_MAX: usize = 100;
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) imported: u64,
-    pub(super) expired: u64,
+    expired: u64,
     /// The keys that the server evicted during the import.
     pub(super) evicted: u64,
     refused: u64,
     failed_commands: u64,
-    /// Counts by description, such as "sets".
+    /// Counts by description, such as "arrays".
     left_out: BTreeMap<String, u64>,
     notes: BTreeSet<String>,
+    /// Messages go to the server's log instead of standard error.
+    is_logged: bool,
 }
 
 impl Report {
+    /// Returns a report for a server that is starting.
+    pub(super) fn logged() -> Self {
+        Self { is_logged: true, ..Self::default() }
+    }
+
     /// Prints a note, unless it was printed before.
     pub(super) fn note(&mut self, note: String) {
         if !self.notes.contains(&note) {
-            eprintln!("{note}");
+            show(self.is_logged, &note);
             self.notes.insert(note);
         }
+    }
+
+    /// Returns the key if there is one to import, and otherwise counts the reason.
+    pub(super) fn count_if_missing<'a>(&mut self, loaded: Loaded<'a>) -> Option<LoadedKey<'a>> {
+        match loaded {
+            Loaded::Key(key) => return Some(key),
+            Loaded::Unsupported { name, description } => self.leave_out(name, description),
+            Loaded::Expired => self.expired += 1,
+        }
+        None
     }
 
     /// Counts something that is not imported. `description` is in the plural.
     pub(super) fn leave_out(&mut self, name: &[u8], description: &str) {
         let count = self.left_out.entry(description.to_owned()).or_default();
-        count_and_show(count, || format!("left out \"{}\" ({description})", shorten(name).escape_ascii()));
+        count_and_show(self.is_logged, count, || {
+            format!("left out \"{}\" ({description})", shorten(name).escape_ascii())
+        });
     }
 
     /// Counts a key that the server did not accept.
     pub(super) fn refuse(&mut self, key: &[u8], error: &str) {
-        count_and_show(&mut self.refused, || {
+        count_and_show(self.is_logged, &mut self.refused, || {
             format!("the server refused \"{}\": {error}", key.escape_ascii())
         });
     }
 
     /// Counts a command of the input that would also fail in Redis.
     pub(super) fn fail_command(&mut self, message: impl FnOnce() -> String) {
-        count_and_show(&mut self.failed_commands, message);
+        count_and_show(self.is_logged, &mut self.failed_commands, message);
     }
 
-    /// Prints the summary if everything was imported, and otherwise returns it as the error.
-    pub(super) fn finish(&self) -> Result<(), ExitError> {
-        if self.expired > 0 {
-            eprintln!("skipped {} keys that have expired", self.expired);
-        }
+    /// Returns the text that follows the number of imported keys in the summary. It is empty if nothing went wrong.
+    pub(super) fn problems(&self) -> String {
         let mut problems = String::new();
         if !self.left_out.is_empty() {
             let counts = self.left_out.iter().map(|(description, count)| format!("{count} {description}"));
@@ -69,6 +87,15 @@ impl Report {
             problems +=
                 &format!("; the server evicted {} keys meanwhile, so raise its memory limit", self.evicted);
         }
+        problems
+    }
+
+    /// Prints the summary if everything was imported, and otherwise returns it as the error.
+    pub(super) fn finish(&self) -> Result<(), ExitError> {
+        if self.expired > 0 {
+            eprintln!("skipped {} keys that have expired", self.expired);
+        }
+        let problems = self.problems();
         let summary = format!("imported {} keys{problems}", self.imported);
         if !problems.is_empty() {
             return Err(ExitError::unreadable(summary));
@@ -83,9 +110,13 @@ pub(super) fn shorten(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KEY_SHOWN_MAX)]
 }
 
-fn count_and_show(count: &mut u64, message: impl FnOnce() -> String) {
+fn count_and_show(is_logged: bool, count: &mut u64, message: impl FnOnce() -> String) {
     *count += 1;
     if *count <= SHOWN_MAX {
-        eprintln!("{}", message());
+        show(is_logged, &message());
     }
+}
+
+fn show(is_logged: bool, message: &str) {
+    if is_logged { logs::say(Level::Warn, message) } else { eprintln!("{message}") }
 }

@@ -1,20 +1,22 @@
 //! Sends keys to the server in pipelines, and reports the keys that the server cannot store.
 //!
-//! A transaction replaces a hash or a list, so a key that the server refuses keeps its old value. A large collection
+//! A transaction replaces a collection, so a key that the server refuses keeps its old value. A large collection
 //! takes several transactions. If the server refuses a later one, the incomplete key is deleted.
 //!
 //! No key may land in a database other than its own, so the keys of a database that the server refuses to select are
 //! left out.
 
-use super::record::{Entry, Record, Value};
 use super::report::{Report, shorten};
-use super::requests::{Batch, Collection, write_set};
-use crate::dht::exchange::connection::{Connection, error_text, now};
-use dht::export::Reply;
+use crate::dht::exchange::connection::{Connection, error_text};
+use dht::export::{Reply, write_request};
+use dht::import::{Loaded, LoadedKey};
 use reactor::ExitError;
 
 /// The replies are read when this many are outstanding.
-const PIPELINE_MAX: usize = 256;
+const PIPELINE_MAX: usize = 1024;
+
+/// A transaction takes no further request once it has this many bytes.
+const BATCH_BYTES: usize = 512 * 1024;
 
 pub(super) struct Target {
     server: Connection,
@@ -22,9 +24,12 @@ pub(super) struct Target {
     /// The maximum length of a key or value, in bytes. The server closes the connection if it receives a longer one.
     length_max: u64,
     evicted_before: u64,
-    now_ms: i64,
-    /// The database of the following keys, and the one that the server was last asked to select.
-    database: u64,
+    /// Whether the server accepts the RESTORE of a stream, once that has been tried.
+    can_restore: Option<bool>,
+    /// The requests of the transaction that is being assembled, and their number.
+    batch: Vec<u8>,
+    batch_requests: usize,
+    /// The database that the server was last asked to select.
     selected: u64,
     /// Set if the server refused to select the database `selected`. The text describes that database's keys in the report.
     unavailable: Option<String>,
@@ -41,8 +46,9 @@ impl Target {
             server,
             report,
             length_max: length_max.unwrap_or(u64::MAX),
-            now_ms: now().millis() as i64,
-            database: 0,
+            can_restore: None,
+            batch: Vec::new(),
+            batch_requests: 0,
             selected: 0,
             unavailable: None,
             pending: Vec::new(),
@@ -50,16 +56,19 @@ impl Target {
         })
     }
 
-    pub(super) fn add(&mut self, record: Record) -> Result<(), ExitError> {
-        match record {
-            Record::Select(database) => self.database = database,
-            Record::Key(key, entry) => self.add_key(&key, entry)?,
-            Record::Library(name) => self.report.leave_out(&name, "function libraries"),
-            Record::Note(note) => self.report.note(note),
-            Record::Nothing => {}
-            Record::Command(_) => {
-                return Err(ExitError::unreadable("the input changed after it was verified"));
-            }
+    pub(super) fn add(&mut self, loaded: Loaded<'_>) -> Result<(), ExitError> {
+        let Some(key) = self.report.count_if_missing(loaded) else { return Ok(()) };
+        self.select(key.database)?;
+        let is_short = |word: &&[u8]| word.len() as u64 <= self.length_max;
+        if let Some(description) = &self.unavailable {
+            self.report.leave_out(key.name(), description);
+        } else if key.bytes() as u64 > self.length_max
+            && !key.each_request(|words| words.iter().all(is_short))
+        {
+            let problem = if key.plural() == "strings" { "that are" } else { "with an element that is" };
+            self.report.leave_out(key.name(), &format!("{} {problem} too long", key.plural()));
+        } else if !(key.has_groups() && self.restore(&key)?) {
+            self.rebuild(&key)?;
         }
         Ok(())
     }
@@ -78,77 +87,104 @@ impl Target {
         }
     }
 
-    fn add_key(&mut self, key: &[u8], Entry { value, expiry }: Entry) -> Result<(), ExitError> {
-        let may_be_new = matches!(value, Value::Opaque(opaque) if opaque.may_be_new);
-        if expiry.is_some_and(|expiry| expiry <= self.now_ms) && !may_be_new {
-            self.report.expired += 1;
-            return Ok(());
-        }
-        self.select()?;
-        let description = match (&self.unavailable, value) {
-            (Some(description), _) => description.clone(),
-            (None, Value::String(text)) if text.len().max(key.len() as u64) <= self.length_max => {
-                self.server.send(|socket| write_set(socket, key, &text, expiry))?;
-                return self.expect_replies(key, 1);
+    /// Sends a stream with consumer groups as one RESTORE, if the server can take that. Returns whether it did.
+    fn restore(&mut self, key: &LoadedKey<'_>) -> Result<bool, ExitError> {
+        let payload = key.payload();
+        if payload.len() as u64 <= self.length_max && self.can_restore != Some(false) {
+            let expiry = key.expiry().map_or(0, |expiry| expiry.millis()).to_string();
+            let words = [b"RESTORE", key.name(), expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
+            if self.can_restore.is_some() {
+                self.push(&words);
+                return self
+                    .send_batch()
+                    .and_then(|replies| self.expect_replies(key.name(), replies))
+                    .map(|()| true);
             }
-            (None, Value::String(_)) => "strings that are too long".to_owned(),
-            (None, Value::Hash(hash)) => {
-                return self.replace(key, &Collection::Hash(hash.into_live_fields(self.now_ms)), expiry);
-            }
-            (None, Value::List(list)) => return self.replace(key, &Collection::List(list.into()), expiry),
-            (None, Value::Unknown(description)) => description.to_owned(),
-            (None, Value::Opaque(opaque)) if opaque.may_be_empty => {
-                format!("{} that may be empty", opaque.kind.plural())
-            }
-            (None, Value::Opaque(opaque)) => opaque.kind.plural().to_owned(),
-        };
-        self.report.leave_out(key, &description);
-        Ok(())
-    }
-
-    fn replace(&mut self, key: &[u8], collection: &Collection, expiry: Option<i64>) -> Result<(), ExitError> {
-        if collection.longest().max(key.len() as u64) > self.length_max {
-            self.report.leave_out(key, &format!("{} with an element that is too long", collection.plural()));
-            return Ok(());
-        }
-        match &*collection.batches(key, expiry) {
-            [] => self.report.expired += 1,
-            [batch] => {
-                let replies = self.server.send(|socket| batch.write(socket))?;
-                self.expect_replies(key, replies)?;
-            }
-            batches => self.send_in_turn(key, batches)?,
-        }
-        Ok(())
-    }
-
-    /// Sends each batch only after the previous one has succeeded, so a collection never has a gap.
-    fn send_in_turn(&mut self, key: &[u8], batches: &[Batch<'_>]) -> Result<(), ExitError> {
-        self.receive_replies()?;
-        for (index, batch) in batches.iter().enumerate() {
-            let replies = self.server.send(|socket| batch.write(socket))?;
-            let Outcome { mut error, was_missing } = self.receive_outcome(replies)?;
-            // A hash is also missing if all fields so far have expired, and then nothing is lost.
-            if index > 0 && was_missing && evicted_keys(&mut self.server)? > self.evicted_before {
-                error.get_or_insert_with(|| "it was evicted before all its parts were sent".to_owned());
-            }
-            if let Some(error) = error {
-                if index > 0 {
-                    self.server.call(&[b"DEL", key], |_| ())?;
-                }
-                self.report.refuse(shorten(key), &error);
-                return Ok(());
-            }
-        }
-        self.report.imported += 1;
-        Ok(())
-    }
-
-    fn select(&mut self) -> Result<(), ExitError> {
-        if self.selected != self.database {
             self.receive_replies()?;
-            self.selected = self.database;
-            let number = self.database.to_string();
+            let error = self.server.call(&words, error_text)?;
+            // Other errors, such as MOVED, concern only this key.
+            if error.as_ref().is_none_or(|error| error.starts_with("ERR") || error.starts_with("NOPERM")) {
+                self.can_restore = Some(error.is_none());
+            }
+            if error.is_none() {
+                self.report.imported += 1;
+                return Ok(true);
+            }
+        }
+        let note = "some streams were sent as commands instead of with RESTORE, which resets the idle times of their consumers";
+        self.report.note(note.to_owned());
+        Ok(false)
+    }
+
+    /// Sends the requests that rebuild a key. Each transaction is sent only after the previous one has succeeded, so a collection
+    /// never has a gap. The expiry comes last, because a later transaction would recreate a key that has expired.
+    fn rebuild(&mut self, key: &LoadedKey<'_>) -> Result<(), ExitError> {
+        let mut parts_sent = 0;
+        let mut outcome = Ok(true);
+        key.each_request(|words| {
+            if self.batch.len() >= BATCH_BYTES {
+                outcome = self.send_part(key.name(), parts_sent);
+                parts_sent += 1;
+                if !matches!(outcome, Ok(true)) {
+                    return false;
+                }
+                self.push(&[b"MULTI"]);
+                self.push(&[b"EXISTS", key.name()]);
+            } else if words[0] == b"DEL" {
+                self.push(&[b"MULTI"]);
+            }
+            self.push(words);
+            true
+        });
+        match outcome? {
+            true if parts_sent == 0 => {
+                if self.batch_requests > 1 {
+                    self.push(&[b"EXEC"]);
+                }
+                self.send_batch().and_then(|replies| self.expect_replies(key.name(), replies))
+            }
+            true => self
+                .send_part(key.name(), parts_sent)
+                .map(|is_stored| self.report.imported += u64::from(is_stored)),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends the transaction with the part `index` of a large collection, and returns whether the server stored it.
+    fn send_part(&mut self, key: &[u8], index: usize) -> Result<bool, ExitError> {
+        self.receive_replies()?;
+        self.push(&[b"EXEC"]);
+        let replies = self.send_batch()?;
+        let Outcome { mut error, was_missing } = self.receive_outcome(replies)?;
+        // A hash is also missing if all fields so far have expired, and then nothing is lost.
+        if index > 0 && was_missing && evicted_keys(&mut self.server)? > self.evicted_before {
+            error.get_or_insert_with(|| "it was evicted before all its parts were sent".to_owned());
+        }
+        let Some(error) = error else { return Ok(true) };
+        if index > 0 {
+            self.server.call(&[b"DEL", key], |_| ())?;
+        }
+        self.report.refuse(shorten(key), &error);
+        Ok(false)
+    }
+
+    fn push(&mut self, words: &[&[u8]]) {
+        write_request(&mut self.batch, words);
+        self.batch_requests += 1;
+    }
+
+    /// Queues the assembled requests for sending, and returns their number.
+    fn send_batch(&mut self) -> Result<usize, ExitError> {
+        self.server.send(|socket| socket.write_all(&self.batch))?;
+        self.batch.clear();
+        Ok(std::mem::take(&mut self.batch_requests))
+    }
+
+    fn select(&mut self, database: u64) -> Result<(), ExitError> {
+        if self.selected != database {
+            self.receive_replies()?;
+            self.selected = database;
+            let number = database.to_string();
             let error = self.server.call(&[b"SELECT", number.as_bytes()], error_text)?;
             self.unavailable = error.map(|error| format!("keys of database {number} ({error})"));
         }
@@ -188,12 +224,12 @@ impl Target {
     }
 }
 
-/// The result of a `SET` or a [`Batch`].
+/// The result of a single request or a transaction.
 #[derive(Default)]
 struct Outcome {
     /// The first error among the replies, or within the reply to `EXEC`.
     error: Option<String>,
-    /// The key did not exist before the batch.
+    /// The key did not exist before the transaction.
     was_missing: bool,
 }
 

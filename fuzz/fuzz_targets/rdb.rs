@@ -1,0 +1,77 @@
+//! Checks the RDB reader, and dht's own packed encodings behind it.
+//!
+//! The input is eight bytes that choose commands, followed by the body of a DUMP. The body is read as a file and as a payload. If
+//! RESTORE accepts it, the value is changed, dumped and restored again, and both values must be equal.
+#![no_main]
+
+use dht::import::{Loaded, Loader, RdbReader, RdbRecord};
+use dht::rdb::crc64;
+use libfuzzer_sys::fuzz_target;
+use machine::WallTime;
+
+/// A command for another type fails and changes nothing. `$` stands for a part of the input.
+const CHANGES: &str = "APPEND k $;SETBIT k 77 1;PFADD k $;PFCOUNT k;RPUSH k $;LPOP k;LINSERT k BEFORE a $;LSET k -1 $;LREM k 0 a;\
+    HSET k $ $;HDEL k a;HPEXPIREAT k 33333333333333 FIELDS 1 a;HINCRBY k a 1;SADD k $;SADD k -70000;SPOP k;SREM k a 1;\
+    ZADD k 1.5 $;ZINCRBY k -1 a;ZPOPMIN k;ZREMRANGEBYRANK k 1 2;XADD k * $ $;XTRIM k MAXLEN 1;XDEL k 2-0;XACK k group 1-0;\
+    XREADGROUP GROUP group $ STREAMS k >;XAUTOCLAIM k group a 0 0;XGROUP DELCONSUMER k group consumer;XINFO STREAM k FULL";
+
+fn read_as_file(body: &[u8]) {
+    let mut reader = RdbReader::default();
+    reader.next(b"REDIS0012").expect("the header is valid");
+    let mut rest = body;
+    while let Ok((record, length)) = reader.next(rest)
+        && !matches!(record, RdbRecord::End)
+    {
+        rest = &rest[length..];
+    }
+}
+
+/// Removes the key, and returns its payload and the sorted words that describe its value.
+fn take(loader: &mut Loader) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
+    let mut taken = None;
+    let Ok(()) = loader.take(b"k", |loaded| {
+        if let Loaded::Key(key) = loaded {
+            let mut words = Vec::new();
+            key.each_request(|request| {
+                words.extend(request[2.min(request.len())..].iter().map(|word| word.to_vec()));
+                true
+            });
+            words.sort();
+            taken = Some((key.payload(), words));
+        }
+        Ok::<_, std::convert::Infallible>(())
+    });
+    taken
+}
+
+fn check(loader: &mut Loader, choices: &[u8; 8], body: &[u8]) {
+    let version: u16 = if choices[0] % 8 == 1 { 80 } else { 13 };
+    let mut payload = [body, &version.to_le_bytes()].concat();
+    payload.extend(crc64(0, &payload).to_le_bytes());
+    if loader.execute(&[b"RESTORE", b"k", b"0", &payload]).is_err() {
+        return assert!(!loader.contains(b"k"), "a refused payload changes nothing");
+    }
+    let changes: Vec<&str> = CHANGES.split(';').collect();
+    for choice in choices[1..].iter().map(|choice| usize::from(*choice)) {
+        let part = &body[..body.len().min(choice)];
+        let words = changes[choice % changes.len()]
+            .split(' ')
+            .map(|word| if word == "$" { part } else { word.as_bytes() });
+        drop(loader.execute(&words.collect::<Vec<_>>()));
+    }
+    let Some((dumped, words)) = take(loader) else { return };
+    loader.execute(&[b"RESTORE", b"k", b"0", &dumped]).expect("RESTORE accepts the result of DUMP");
+    assert_eq!(take(loader).map(|(_, words)| words), Some(words));
+}
+
+thread_local! {
+    /// A new loader for each input would take most of the time. It is empty between inputs.
+    static LOADER: std::cell::RefCell<Loader> = Loader::new(WallTime::from_millis(1 << 41)).into();
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    if let Some((choices, body)) = bytes.split_first_chunk() {
+        read_as_file(body);
+        LOADER.with_borrow_mut(|loader| check(loader, choices, body));
+    }
+});

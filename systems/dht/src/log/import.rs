@@ -1,0 +1,313 @@
+//! Loads the keys of RDB files, and replays append-only files and exports, outside a server.
+//!
+//! The [`Loader`] keeps the keys in ordinary stores, and runs the ordinary command functions on them. Nothing expires meanwhile, because
+//! a later command may extend the life of a key or rename it. Redis logs a deletion for each key that really expired.
+//!
+//! A key whose type dht does not have is stored as a placeholder, which is a string with a unique prefix. It can then be renamed,
+//! replaced and deleted like any key, and is reported only if it exists at the end.
+
+mod loaded;
+mod logged_commands;
+
+pub use crate::rdb::read::file::{RdbKey, RdbReader, RdbRecord};
+pub use crate::rdb::read::input::ReadError;
+pub use loaded::{Loaded, LoadedKey, SnapshotWriter};
+pub use logged_commands::Failure;
+
+use crate::commands::args::Args;
+use crate::commands::row::{Command, Handler};
+use crate::commands::table;
+use crate::config::Limits;
+use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, visit_slot};
+use crate::keyspace::journal::Journal;
+use crate::keyspace::store::Store;
+use crate::keyspace::{Keyspace, expiry_at};
+use crate::protocol::buffer::Buffer;
+use crate::protocol::reply::{Reply, ReplyFormat};
+use crate::rdb::read::Payload;
+use crate::rdb::read::store::store;
+use crate::rdb::read::value::Decoded;
+use crate::values::ValueRef;
+use logged_commands::Translation;
+use machine::{CoreId, Seed, WallTime};
+use state::{Expiry, Slot, Value};
+use std::collections::BTreeMap;
+
+/// The input may use this many different databases. Each of them costs up to about a megabyte.
+const DATABASES_MAX: usize = 1024;
+
+/// The maximum length of a string in Redis, in bytes.
+const VALUE_MAX: usize = 512 * 1024 * 1024;
+
+/// Keys that are being loaded.
+#[derive(Debug)]
+pub struct Loader {
+    /// Redis can have more databases than a store, so each database is table 0 of a store of its own.
+    stores: BTreeMap<u64, Box<Store>>,
+    selected: u64,
+    journal: Journal,
+    limits: Limits,
+    replies: Buffer,
+    now: WallTime,
+    /// The prefix of placeholders, once there has been one.
+    placeholder: Option<String>,
+}
+
+impl Loader {
+    /// Returns a loader without keys. Relative times in commands count from `now`.
+    #[must_use]
+    pub fn new(now: WallTime) -> Self {
+        let limits = Limits {
+            value_max: VALUE_MAX,
+            reply_max: usize::MAX / 2,
+            cluster_enabled: false,
+            ..Limits::default()
+        };
+        let mut loader = Self {
+            stores: BTreeMap::new(),
+            selected: 0,
+            journal: Journal::default(),
+            limits,
+            replies: Buffer::default(),
+            now,
+            placeholder: None,
+        };
+        loader.select(0).expect("the first database is within the limit");
+        loader
+    }
+
+    /// Selects the database of the following keys and commands.
+    ///
+    /// # Errors
+    /// Fails if the input uses more than 1,024 databases.
+    pub fn select(&mut self, database: u64) -> Result<(), Failure> {
+        self.create_store(database).map(|()| self.selected = database)
+    }
+
+    fn create_store(&mut self, database: u64) -> Result<(), Failure> {
+        if self.stores.len() == DATABASES_MAX && !self.stores.contains_key(&database) {
+            return Err(Failure::Unsupported(format!("the input uses more than {DATABASES_MAX} databases")));
+        }
+        // All stores have the same seed, so they can exchange tables.
+        let new = || Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(self.now.micros())));
+        self.stores.entry(database).or_insert_with(new);
+        Ok(())
+    }
+
+    /// Stores a key of an RDB file.
+    pub fn insert(&mut self, key: &RdbKey<'_>) {
+        // A time of 0 would not be in the future even here.
+        let expiry = key.expiry_ms.map(|at_ms| expiry_at(at_ms.max(1)));
+        if let Decoded::Unsupported(description) = &key.value {
+            return self.set_placeholder(&key.name, description, expiry.map_or(Expiry::Never, Expiry::At));
+        }
+        let mut keyspace = self.keyspace();
+        let located = keyspace.key(&key.name);
+        store(&mut keyspace, located, &key.value, expiry);
+    }
+
+    /// Whether the selected database has a key.
+    pub fn contains(&mut self, name: &[u8]) -> bool {
+        let mut keyspace = self.keyspace();
+        keyspace.exists(keyspace.key(name))
+    }
+
+    /// Replays a command that Redis, Valkey or an export has logged. `words` must not be empty.
+    ///
+    /// # Errors
+    /// See [`Failure`].
+    pub fn execute(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
+        match logged_commands::translate(words) {
+            Translation::Same => self.execute_known(words),
+            Translation::Words(words) => self.execute_known(&words),
+            Translation::Nothing => Ok(()),
+            Translation::OnUnsupported { key, description } => {
+                if !self.contains(key) {
+                    self.set_placeholder(key, description, Expiry::Never);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn execute_known(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
+        let command = table::find(words[0])
+            .ok_or_else(|| Failure::Unsupported("dht does not have this command".to_owned()))?;
+        if let ("move", [name, key, database, option]) = (command.name, words)
+            && option.eq_ignore_ascii_case(b"REPLACE")
+        {
+            return self.with_other_database(command, &[name, key, database], 2, true);
+        }
+        let command = table::resolve(command, words).map_err(|error| logged_commands::classify(&error))?;
+        let database_option =
+            || (3..words.len() - 1).rfind(|index| words[*index].eq_ignore_ascii_case(b"DB"));
+        match command.name {
+            "flushall" => self.stores.values_mut().for_each(|store| store.flush(0)),
+            "swapdb" => self.swap_tables((database_of(words[1])?, 0), (database_of(words[2])?, 0))?,
+            "move" => self.with_other_database(command, words, 2, false)?,
+            "copy" => match database_option() {
+                Some(index) => self.with_other_database(command, words, index + 1, false)?,
+                None => self.call(command, words)?,
+            },
+            "restore" => {
+                self.call(command, words).or_else(|failure| self.restore_unsupported(words).ok_or(failure))?
+            }
+            _ => self.call(command, words)?,
+        }
+        while self.store().free_some() {}
+        Ok(())
+    }
+
+    /// Runs MOVE or COPY, whose destination is the database at `index`. That database is table 1 of the selected store meanwhile.
+    fn with_other_database(
+        &mut self,
+        command: &Command,
+        words: &[&[u8]],
+        index: usize,
+        replaces: bool,
+    ) -> Result<(), Failure> {
+        let other = database_of(words[index])?;
+        let mut words = words.to_vec();
+        if other == self.selected {
+            words[index] = b"0";
+            return self.call(command, &words);
+        }
+        words[index] = b"1";
+        self.swap_tables((self.selected, 1), (other, 0))?;
+        if replaces && self.contains(words[1]) {
+            let mut keyspace = self.keyspace();
+            keyspace.remove(keyspace.key(words[1]).in_database(1));
+        }
+        let result = self.call(command, &words);
+        self.swap_tables((self.selected, 1), (other, 0)).and(result)
+    }
+
+    /// Exchanges two tables, each given by its store and its number there.
+    fn swap_tables(&mut self, one: (u64, u8), other: (u64, u8)) -> Result<(), Failure> {
+        self.create_store(one.0)?;
+        self.create_store(other.0)?;
+        let mut first = self.stores.remove(&one.0).expect(STORE_EXISTS);
+        if let Some(second) = self.stores.get_mut(&other.0) {
+            core::mem::swap(first.databases.table_mut(one.1), second.databases.table_mut(other.1));
+        }
+        self.stores.insert(one.0, first);
+        Ok(())
+    }
+
+    fn call(&mut self, command: &Command, words: &[&[u8]]) -> Result<(), Failure> {
+        let (Handler::Keys(execute) | Handler::Stores(execute, _)) = command.handler else {
+            return Err(Failure::Unsupported("it is not a data command".to_owned()));
+        };
+        self.remove_stale_placeholders(command, words);
+        let store = self.stores.get_mut(&self.selected).expect(STORE_EXISTS);
+        let mut keyspace = frozen_keyspace(store, &mut self.journal, self.now);
+        let args =
+            Args { words: command.own_words(words), blob: None, first_key: None, limits: &self.limits };
+        Reply::write(&mut self.replies, ReplyFormat::Silent, |reply| execute(&args, &mut keyspace, reply))
+            .map_err(|error| logged_commands::classify(&error))
+    }
+
+    /// Redis removes an array or a vector set with its last element, and does not log that. But it logs only commands that succeed. If
+    /// such a command needs a key to be free, or to have a type that dht has, the placeholder there is stale.
+    fn remove_stale_placeholders(&mut self, command: &Command, words: &[&[u8]]) {
+        let Some(prefix) = self.placeholder.clone() else { return };
+        let (skipped, database) = match (command.name, command.group) {
+            ("move", _) => (0, 1),
+            ("copy", _) => (1, u8::from(words[3..].contains(&&b"1"[..]))),
+            ("renamenx", _) => (1, 0),
+            ("restore", _) => (0, 0),
+            (_, "generic") => return,
+            _ => (0, 0),
+        };
+        let mut keyspace = self.keyspace();
+        for name in command.keys_of(words).skip(skipped) {
+            let key = keyspace.key(name).in_database(database);
+            if matches!(keyspace.string_for_update(key), Ok(Some(value)) if value.starts_with(prefix.as_bytes()))
+            {
+                keyspace.remove(key);
+            }
+        }
+    }
+
+    /// Stores a placeholder if the payload of a RESTORE has a type that dht does not have.
+    fn restore_unsupported(&mut self, words: &[&[u8]]) -> Option<()> {
+        let Ok(Decoded::Unsupported(description)) = Payload::verify(words[3])?.decode() else { return None };
+        self.set_placeholder(words[1], &description, Expiry::Never);
+        Some(())
+    }
+
+    fn set_placeholder(&mut self, name: &[u8], description: &str, expiry: Expiry) {
+        let prefix = self.placeholder.get_or_insert_with(|| format!("\0placeholder {}\0", self.now.micros()));
+        let value = format!("{prefix}{description}");
+        let mut keyspace = self.keyspace();
+        keyspace.set_string(keyspace.key(name), Value::Bytes(value.as_bytes()), expiry);
+    }
+
+    /// Removes a key from the selected database, if it exists, and passes it to `visit`.
+    ///
+    /// # Errors
+    /// Returns the error of `visit`.
+    pub fn take<E>(&mut self, name: &[u8], visit: impl FnOnce(Loaded<'_>) -> Result<(), E>) -> Result<(), E> {
+        let store = self.stores.get_mut(&self.selected).expect(STORE_EXISTS);
+        let mut keyspace = frozen_keyspace(store, &mut self.journal, self.now);
+        let key = keyspace.key(name);
+        let Some(entry) = keyspace.peek(key) else { return Ok(()) };
+        let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= self.now.millis());
+        if let ValueRef::Hash(hash) = ValueRef::of(&entry)
+            && is_due(hash.next_expiry())
+        {
+            let expired: Vec<_> =
+                hash.iter().filter(|field| is_due(field.expiry)).map(|field| field.name.to_vec()).collect();
+            let removed =
+                keyspace.edit_hash(key, |hash| expired.iter().for_each(|name| _ = hash.remove(name)));
+            removed.expect("the value is a hash");
+        }
+        let result =
+            visit(match keyspace.peek(key).filter(|entry| entry.expiry.is_none_or(|at| at > self.now)) {
+                Some(entry) => Loaded::of(self.selected, entry, self.placeholder.as_deref()),
+                None => Loaded::Expired,
+            });
+        keyspace.remove(key);
+        while self.store().free_some() {}
+        result
+    }
+
+    /// Removes all keys, and passes them to `visit` in the order of their databases.
+    ///
+    /// # Errors
+    /// Stops at the first error of `visit`.
+    pub fn take_all<E>(mut self, mut visit: impl FnMut(Loaded<'_>) -> Result<(), E>) -> Result<(), E> {
+        let mut names = Vec::new();
+        while let Some(database) = self.stores.keys().next() {
+            self.selected = *database;
+            for slot in Slot::all() {
+                visit_slot(self.store().databases.table(0), slot, |entry| names.push(entry.key.to_vec()));
+                names.drain(..).try_for_each(|name| self.take(&name, &mut visit))?;
+            }
+            self.stores.pop_first();
+        }
+        Ok(())
+    }
+
+    fn store(&mut self) -> &mut Store {
+        self.stores.get_mut(&self.selected).expect(STORE_EXISTS)
+    }
+
+    fn keyspace(&mut self) -> Keyspace<'_> {
+        frozen_keyspace(self.stores.get_mut(&self.selected).expect(STORE_EXISTS), &mut self.journal, self.now)
+    }
+}
+
+const STORE_EXISTS: &str = "a database gets its store before it is used";
+
+/// Returns a keyspace in which nothing expires, and whose commands read the time `now`.
+fn frozen_keyspace<'a>(store: &'a mut Box<Store>, journal: &'a mut Journal, now: WallTime) -> Keyspace<'a> {
+    let mut keyspace = Keyspace::new(core::slice::from_mut(store), journal, BEFORE_ANY_EXPIRY);
+    keyspace.clock_ms = now.millis();
+    keyspace
+}
+
+fn database_of(word: &[u8]) -> Result<u64, Failure> {
+    let number = wire::resp::integer(word).and_then(|number| number.try_into().ok());
+    number.ok_or_else(|| Failure::Unsupported("the number of a database is invalid".to_owned()))
+}

@@ -1,0 +1,129 @@
+//! The keys that result from an import, as requests for a server or as a snapshot for a data directory.
+
+use crate::keyspace::effect::{self, Effect};
+use crate::log::export;
+use crate::log::record::{self, RecordWriter};
+use crate::rdb::write::dump;
+use crate::values::ValueRef;
+use machine::WallTime;
+use state::{Entry, Slot};
+
+/// A part of a snapshot ends after the key with which it reaches this many bytes.
+const PART_BYTES: usize = 1024 * 1024;
+
+/// The outcome for one key.
+#[derive(Debug)]
+pub enum Loaded<'a> {
+    /// The key exists.
+    Key(LoadedKey<'a>),
+    /// The key has a type that dht does not have.
+    Unsupported {
+        /// The name of the key.
+        name: &'a [u8],
+        /// Describes such values in the plural.
+        description: &'a str,
+    },
+    /// The key, or each of its fields, has expired.
+    Expired,
+}
+
+impl<'a> Loaded<'a> {
+    pub(super) fn of(database: u64, entry: Entry<'a>, placeholder: Option<&str>) -> Self {
+        if let (ValueRef::String(value), Some(prefix)) = (ValueRef::of(&entry), placeholder)
+            && let Some(Ok(description)) =
+                value.as_bytes().strip_prefix(prefix.as_bytes()).map(str::from_utf8)
+        {
+            return Self::Unsupported { name: entry.key, description };
+        }
+        Self::Key(LoadedKey { database, entry })
+    }
+}
+
+/// A key with its value.
+#[derive(Debug)]
+pub struct LoadedKey<'a> {
+    /// The number of its database, which a server may not have.
+    pub database: u64,
+    entry: Entry<'a>,
+}
+
+impl LoadedKey<'_> {
+    /// The name of the key.
+    #[must_use]
+    pub fn name(&self) -> &[u8] {
+        self.entry.key
+    }
+
+    /// The time at which the key expires.
+    #[must_use]
+    pub fn expiry(&self) -> Option<WallTime> {
+        self.entry.expiry
+    }
+
+    /// The name of the value's type, in the plural.
+    #[must_use]
+    pub fn plural(&self) -> &'static str {
+        match ValueRef::of(&self.entry) {
+            ValueRef::String(_) => "strings",
+            ValueRef::Hash(_) => "hashes",
+            ValueRef::List(_) => "lists",
+            ValueRef::Set(_) => "sets",
+            ValueRef::SortedSet(_) => "sorted sets",
+            ValueRef::Stream(_) => "streams",
+        }
+    }
+
+    /// The memory that the key uses, in bytes. No element is longer.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.entry.cost()
+    }
+
+    /// Calls `visit` with each request that rebuilds the key, until it returns false. The first request is a SET or a DEL.
+    pub fn each_request(&self, mut visit: impl FnMut(&[&[u8]]) -> bool) -> bool {
+        export::rebuild(self.entry.key, ValueRef::of(&self.entry), self.entry.expiry, &mut visit)
+    }
+
+    /// Whether the key is a stream with consumer groups. Only RESTORE can recreate the times at which consumers were last seen.
+    #[must_use]
+    pub fn has_groups(&self) -> bool {
+        matches!(ValueRef::of(&self.entry), ValueRef::Stream(stream) if stream.groups().next().is_some())
+    }
+
+    /// Returns the result of DUMP.
+    #[must_use]
+    pub fn payload(&self) -> Vec<u8> {
+        dump(ValueRef::of(&self.entry))
+    }
+}
+
+/// Encodes keys as the parts of a snapshot of dht.
+#[derive(Debug, Default)]
+pub struct SnapshotWriter {
+    effects: Vec<u8>,
+    has_begun: bool,
+}
+
+impl SnapshotWriter {
+    /// Adds a key, whose database must be one of the sixteen. Passes any complete parts to `write`.
+    pub fn add(&mut self, key: &LoadedKey<'_>, write: impl FnMut(&[u8])) {
+        let name = key.name();
+        Effect::Key { database: key.database as u8, slot: Slot::of(name), name }.write(&mut self.effects);
+        // The input may contain a key twice.
+        Effect::Delete.write(&mut self.effects);
+        effect::write_value(&key.entry, &mut self.effects);
+        if self.effects.len() >= PART_BYTES {
+            self.flush(write);
+        }
+    }
+
+    /// Passes the remaining parts to `write`.
+    pub fn flush(&mut self, mut write: impl FnMut(&[u8])) {
+        if !core::mem::replace(&mut self.has_begun, true) {
+            write(&record::snapshot_start(1));
+        }
+        let mut record = RecordWriter::default();
+        record.add(&core::mem::take(&mut self.effects));
+        record.finish(write);
+    }
+}

@@ -1,0 +1,130 @@
+//! The elements of the RDB format, such as lengths and strings, and the errors of reading them.
+
+use super::lzf;
+use std::borrow::Cow;
+
+/// The reason why input cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReadError {
+    /// The input ends too early. At least this many further bytes are needed.
+    Truncated(u64),
+    /// The input is damaged or not understood, for this reason.
+    Invalid(String),
+}
+
+pub(super) type Result<T = ()> = core::result::Result<T, ReadError>;
+
+pub(super) fn invalid<T>(reason: impl Into<String>) -> Result<T> {
+    Err(ReadError::Invalid(reason.into()))
+}
+
+pub(super) fn ensure(holds: bool, reason: &str) -> Result {
+    if holds { Ok(()) } else { invalid(reason) }
+}
+
+pub(super) const USE_EXPORT: &str = "(`dht export HOST` reads the keys from the running server instead)";
+
+/// Redis and Valkey share the format up to version 11. After that, they assign different meanings to the same numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Redis,
+    Valkey,
+}
+
+impl Dialect {
+    /// A new version only adds types. Versions 15 and 81 are accepted although some of their types are unknown here. This is
+    /// safe because input that uses an unknown type is refused.
+    pub(super) fn of(version: u32) -> Result<Self> {
+        match version {
+            0..=15 => Ok(Self::Redis),
+            80..=81 => Ok(Self::Valkey),
+            _ => invalid(format!("RDB version {version} is not supported {USE_EXPORT}")),
+        }
+    }
+}
+
+/// The bytes that have not been read yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Input<'a>(pub(super) &'a [u8]);
+
+impl<'a> Input<'a> {
+    #[inline]
+    pub(super) fn take(&mut self, count: u64) -> Result<&'a [u8]> {
+        let missing = count.saturating_sub(self.0.len() as u64);
+        self.0.split_off(..count as usize).ok_or(ReadError::Truncated(missing))
+    }
+
+    #[inline]
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        Ok(self.take(N as u64)?.try_into().expect("the slice has N bytes"))
+    }
+
+    #[inline]
+    pub(super) fn byte(&mut self) -> Result<u8> {
+        self.array().map(|[byte]| byte)
+    }
+
+    /// Reads a time in Unix milliseconds.
+    pub(super) fn time(&mut self) -> Result<i64> {
+        self.array().map(i64::from_le_bytes)
+    }
+
+    #[inline]
+    pub(super) fn length(&mut self) -> Result<u64> {
+        Ok(match self.byte()? {
+            first @ 0..0x40 => first.into(),
+            first @ 0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte()?]).into(),
+            0x80 => u32::from_be_bytes(self.array()?).into(),
+            0x81 => u64::from_be_bytes(self.array()?),
+            _ => return invalid("a length is malformed"),
+        })
+    }
+
+    pub(super) fn string(&mut self) -> Result<Cow<'a, [u8]>> {
+        let Some(0xc0..) = self.0.first() else {
+            let length = self.length()?;
+            return self.take(length).map(Cow::Borrowed);
+        };
+        let number: i32 = match self.byte()? & 0x3f {
+            0 => i8::from_le_bytes(self.array()?).into(),
+            1 => i16::from_le_bytes(self.array()?).into(),
+            2 => i32::from_le_bytes(self.array()?),
+            3 => {
+                let packed_length = self.length()?;
+                let length = self.length()?;
+                let string = lzf::decompress(self.take(packed_length)?, length as usize);
+                return string
+                    .map_or_else(|| invalid("a compressed string is damaged"), |bytes| Ok(bytes.into()));
+            }
+            encoding => return invalid(format!("a string has the unknown encoding {encoding}")),
+        };
+        Ok(itoa::Buffer::new().format(number).as_bytes().to_vec().into())
+    }
+
+    /// Reads a count, and then calls `read` that many times. `read` must consume input, which bounds the loop.
+    pub(super) fn each(&mut self, mut read: impl FnMut(&mut Self) -> Result) -> Result {
+        (0..self.length()?).try_for_each(|_| read(self))
+    }
+
+    pub(super) fn skip_lengths(&mut self, count: usize) -> Result {
+        (0..count).try_for_each(|_| self.length().map(drop))
+    }
+
+    /// Skips the data of a module, which consists of tagged parts up to an end tag.
+    pub(super) fn skip_module_data(&mut self) -> Result {
+        loop {
+            match self.length()? {
+                0 => return Ok(()),
+                1 | 2 => _ = self.length()?,
+                3 => _ = self.take(4)?,
+                4 => _ = self.take(8)?,
+                5 => _ = self.string()?,
+                tag => return invalid(format!("the data of a module has the unknown tag {tag}")),
+            }
+        }
+    }
+
+    pub(super) fn skip_key_metadata(&mut self) -> Result {
+        self.each(|input| input.take(4).and_then(|_| input.skip_module_data()))
+    }
+}

@@ -1,0 +1,213 @@
+//! Decodes the blocks in which Redis packs small elements: listpacks since version 7, ziplists before that, intsets,
+//! and the zipmaps of hashes up to version 2.4. An RDB file stores each block as one string.
+
+use super::input::{Result, invalid};
+use super::value::Strings;
+
+/// The last byte of every block.
+const END: u8 = 0xff;
+
+/// Announces a four-byte length in a ziplist or a zipmap.
+const LONG_LENGTH: u8 = 0xfe;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Element<'a> {
+    Integer(i64),
+    Bytes(&'a [u8]),
+}
+
+impl Element<'_> {
+    pub(super) fn push_to(self, strings: &mut Strings) {
+        match self {
+            Self::Integer(number) => strings.push(itoa::Buffer::new().format(number).as_bytes()),
+            Self::Bytes(bytes) => strings.push(bytes),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Packing {
+    Intset,
+    Listpack,
+    Ziplist,
+    Zipmap,
+}
+
+impl Packing {
+    /// Returns the elements of a block. In a hash, fields and values alternate.
+    pub(super) fn unpack(self, block: &[u8]) -> Result<Vec<Element<'_>>> {
+        self.elements(Bytes(block))
+            .map_or_else(|| invalid(format!("a block of type {self:?} is damaged")), Ok)
+    }
+
+    fn elements(self, mut bytes: Bytes<'_>) -> Option<Vec<Element<'_>>> {
+        // A header has the block's size, in a ziplist the offset of the last element, and a count that saturates.
+        let size = bytes.0.len();
+        let count = match self {
+            Self::Intset => return bytes.intset(),
+            Self::Zipmap => Some(bytes.unsigned(1)?).filter(|pairs| *pairs < 254).map(|pairs| 2 * pairs),
+            Self::Listpack | Self::Ziplist => {
+                (bytes.unsigned(4)? == size).then_some(())?;
+                bytes.take(if matches!(self, Self::Ziplist) { 4 } else { 0 })?;
+                Some(bytes.unsigned(2)?).filter(|count| *count < 0xffff)
+            }
+        };
+        let mut elements = Vec::new();
+        while *bytes.0.first()? != END {
+            match self {
+                Self::Listpack => elements.push(bytes.listpack_element()?),
+                Self::Ziplist => elements.push(bytes.ziplist_element()?),
+                _ => elements.extend(bytes.zipmap_pair()?),
+            }
+        }
+        (bytes.0.len() == 1 && count.is_none_or(|count| count == elements.len())).then_some(elements)
+    }
+}
+
+/// The unread part of a block. Each method returns `None` if the block is damaged.
+struct Bytes<'a>(&'a [u8]);
+
+impl<'a> Bytes<'a> {
+    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
+        self.0.split_off(..count)
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.0.split_off_first().copied()
+    }
+
+    /// Reads a little-endian number of at most four bytes.
+    fn unsigned(&mut self, width: usize) -> Option<usize> {
+        Some(self.take(width)?.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte)))
+    }
+
+    /// Reads a signed little-endian number of one to eight bytes.
+    fn integer(&mut self, width: usize) -> Option<Element<'a>> {
+        let mut bytes = [0; 8];
+        bytes[8 - width..].copy_from_slice(self.take(width)?);
+        Some(Element::Integer(i64::from_le_bytes(bytes) >> (64 - 8 * width)))
+    }
+
+    fn string(&mut self, length: usize) -> Option<Element<'a>> {
+        Some(Element::Bytes(self.take(length)?))
+    }
+
+    /// An intset has the width of its numbers, their count, and the numbers.
+    fn intset(&mut self) -> Option<Vec<Element<'a>>> {
+        let width = self.unsigned(4).filter(|width| matches!(width, 2 | 4 | 8))?;
+        let count = self.unsigned(4).filter(|count| count * width == self.0.len())?;
+        (0..count).map(|_| self.integer(width)).collect()
+    }
+
+    fn short_or_long_length(&mut self) -> Option<usize> {
+        match self.byte()? {
+            LONG_LENGTH => self.unsigned(4),
+            END => None,
+            length => Some(length.into()),
+        }
+    }
+
+    fn listpack_element(&mut self) -> Option<Element<'a>> {
+        let before = self.0.len();
+        let tag = self.byte()?;
+        let element = match tag {
+            0..0x80 => Element::Integer(tag.into()),
+            0x80..0xc0 => self.string(usize::from(tag & 0x3f))?,
+            // A signed number of 13 bits.
+            0xc0..0xe0 => Element::Integer((i16::from_be_bytes([tag, self.byte()?]) << 3 >> 3).into()),
+            0xe0..0xf0 => {
+                let length = u16::from_be_bytes([tag & 0x0f, self.byte()?]);
+                self.string(length.into())?
+            }
+            0xf0 => {
+                let length = self.unsigned(4)?;
+                self.string(length)?
+            }
+            0xf1..=0xf3 => self.integer(usize::from(tag - 0xef))?,
+            0xf4 => self.integer(8)?,
+            _ => return None,
+        };
+        self.skip_back_length(before - self.0.len())?;
+        Some(element)
+    }
+
+    /// Skips the size after a listpack element, which has seven bits in each byte. For a size just below a power of 128,
+    /// Redis may begin with an unnecessary zero.
+    fn skip_back_length(&mut self, size: usize) -> Option<()> {
+        let mut stored = usize::from(self.byte()?);
+        while stored < size {
+            let byte = self.byte().filter(|byte| byte & 0x80 != 0)?;
+            stored = stored << 7 | usize::from(byte & 0x7f);
+        }
+        (stored == size).then_some(())
+    }
+
+    fn ziplist_element(&mut self) -> Option<Element<'a>> {
+        // The size of the previous element.
+        self.short_or_long_length()?;
+        let tag = self.byte()?;
+        let length = match tag {
+            0..0x40 => usize::from(tag),
+            0x40..0x80 => u16::from_be_bytes([tag & 0x3f, self.byte()?]).into(),
+            0x80 => u32::from_be_bytes(self.take(4)?.try_into().ok()?) as usize,
+            0xc0 => return self.integer(2),
+            0xd0 => return self.integer(4),
+            0xe0 => return self.integer(8),
+            0xf0 => return self.integer(3),
+            0xf1..=0xfd => return Some(Element::Integer((tag - 0xf1).into())),
+            0xfe => return self.integer(1),
+            _ => return None,
+        };
+        self.string(length)
+    }
+
+    fn zipmap_pair(&mut self) -> Option<[Element<'a>; 2]> {
+        let length = self.short_or_long_length()?;
+        let field = self.string(length)?;
+        let length = self.short_or_long_length()?;
+        let unused = self.unsigned(1)?;
+        let value = self.string(length)?;
+        self.take(unused)?;
+        Some([field, value])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks the elements of a block, and that no truncation of it is accepted.
+    #[track_caller]
+    fn check(packing: Packing, block: &[u8], expected: &[&str]) {
+        let mut strings = Strings::default();
+        packing
+            .unpack(block)
+            .expect("the block is valid")
+            .iter()
+            .for_each(|element| element.push_to(&mut strings));
+        assert_eq!(strings.iter().map(String::from_utf8_lossy).collect::<Vec<_>>(), expected);
+        assert!((0..block.len()).all(|length| packing.unpack(&block[..length]).is_err()));
+    }
+
+    /// Current servers do not write zipmaps. `scripts/clients/coming_from_redis.py` covers the other blocks.
+    #[test]
+    fn a_zipmap_has_unused_bytes_and_long_lengths() {
+        check(Packing::Zipmap, b"\x02\x01a\x02\x03xy...\x00\x00\x00\xff", &["a", "xy", "", ""]);
+        let long = "v".repeat(300);
+        let block = [b"\xfe\x01a\xfe\x2c\x01\0\0\0", long.as_bytes(), b"\xff"].concat();
+        check(Packing::Zipmap, &block, &["a", &long]);
+    }
+
+    #[test]
+    fn a_block_must_match_its_header() {
+        check(Packing::Listpack, b"\x0c\0\0\0\x02\0\x05\x01\xdf\xff\x02\xff", &["5", "-1"]);
+        check(Packing::Listpack, b"\x09\0\0\0\xff\xff\x05\x01\xff", &["5"]);
+        check(Packing::Intset, b"\x02\0\0\0\x02\0\0\0\xff\xff\x07\0", &["-1", "7"]);
+        check(Packing::Ziplist, b"\x0d\0\0\0\x0a\0\0\0\x01\0\0\xfd\xff", &["12"]);
+        for block in
+            [&b"\x09\0\0\0\x02\0\x05\x01\xff"[..], b"\x09\0\0\0\x01\0\x05\x02\xff", b"\x08\0\0\0\0\0\xff\xff"]
+        {
+            assert!(Packing::Listpack.unpack(block).is_err(), "{block:?}");
+        }
+    }
+}

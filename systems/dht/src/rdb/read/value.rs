@@ -1,0 +1,111 @@
+//! A value that has been decoded and checked, and is ready to be stored.
+
+use crate::values::stream::{Activity, Counters, Delivery, Id, Position};
+use core::ops::Range;
+use std::borrow::Cow;
+
+#[derive(Debug)]
+pub(crate) enum Decoded<'a> {
+    String(Cow<'a, [u8]>),
+    List(Strings),
+    Set(Strings),
+    /// The members and their scores.
+    SortedSet(Strings, Vec<f64>),
+    /// Names and values in turn, and the expiry of each field in Unix milliseconds.
+    Hash(Strings, Vec<Option<i64>>),
+    Stream(Box<DecodedStream>),
+    /// A value of a type that dht does not have. The text describes such values in the plural.
+    Unsupported(String),
+}
+
+impl Decoded<'_> {
+    pub(super) fn is_empty_collection(&self) -> bool {
+        match self {
+            Self::List(strings)
+            | Self::Set(strings)
+            | Self::SortedSet(strings, _)
+            | Self::Hash(strings, _) => strings.len() == 0,
+            Self::String(_) | Self::Stream(_) | Self::Unsupported(_) => false,
+        }
+    }
+
+    /// The length of the string, or of the longest element.
+    pub(crate) fn longest(&self) -> usize {
+        let longest = |strings: &Strings| strings.iter().map(<[u8]>::len).max().unwrap_or(0);
+        match self {
+            Self::String(bytes) => bytes.len(),
+            Self::List(strings)
+            | Self::Set(strings)
+            | Self::SortedSet(strings, _)
+            | Self::Hash(strings, _) => longest(strings),
+            Self::Stream(stream) => longest(&stream.names).max(longest(&stream.values)),
+            Self::Unsupported(_) => 0,
+        }
+    }
+}
+
+/// A sequence of strings in one buffer.
+#[derive(Debug, Default)]
+pub(crate) struct Strings {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl Strings {
+    pub(super) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub(super) fn push(&mut self, string: &[u8]) {
+        self.bytes.extend_from_slice(string);
+        self.ends.push(self.bytes.len());
+    }
+
+    pub(super) fn get(&self, index: usize) -> &[u8] {
+        &self.bytes[index.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[index]]
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.len()).map(|index| self.get(index))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DecodedStream {
+    /// In ascending order of their IDs.
+    pub(super) entries: Vec<StreamEntry>,
+    /// The names of fields. Entries with the same fields may share them.
+    pub(super) names: Strings,
+    pub(super) values: Strings,
+    pub(super) counters: Counters,
+    pub(super) groups: Vec<Group>,
+}
+
+#[derive(Debug)]
+pub(super) struct StreamEntry {
+    pub(super) id: Id,
+    /// The indexes of the names of its fields, and the index of its first value.
+    pub(super) names: Range<usize>,
+    pub(super) first_value: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Group {
+    pub(super) name: Vec<u8>,
+    pub(super) position: Position,
+    pub(super) consumers: Vec<Consumer>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Consumer {
+    pub(super) name: Vec<u8>,
+    pub(super) activity: Activity,
+    pub(super) pending: Vec<Delivery>,
+}
+
+/// Whether any two strings are equal. Sorting has no bad case that a client could provoke, as a hash table might have.
+pub(super) fn has_duplicates<'a>(strings: impl Iterator<Item = &'a [u8]>) -> bool {
+    let mut sorted: Vec<&[u8]> = strings.collect();
+    sorted.sort_unstable();
+    sorted.windows(2).any(|pair| pair[0] == pair[1])
+}

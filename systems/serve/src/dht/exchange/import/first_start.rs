@@ -1,0 +1,160 @@
+//! The first start with a redis.conf loads the files that Redis would load.
+//!
+//! They are converted into the first snapshot of the data directory before the server starts, so clients never see partial data. The
+//! files of Redis are only read. Once the server has run in the directory, they are never loaded again.
+
+use super::input::{self, InputFile};
+use super::report::Report;
+use super::source::Source;
+use crate::logs::{self, Level};
+use dht::Config;
+use dht::import::SnapshotWriter;
+use machine::NodeId;
+use reactor::{ExitError, FirstSnapshot};
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+
+/// The files in which Redis keeps its data.
+pub(in crate::dht) struct RedisFiles<'a> {
+    /// The settings of the redis.conf, as lines of `NAME VALUE`, if there is such a file.
+    settings: Option<&'a str>,
+    /// The data directory of dht.
+    data: Option<&'a Path>,
+}
+
+impl<'a> RedisFiles<'a> {
+    pub(in crate::dht) fn new(settings: Option<&'a str>, data: Option<&'a Path>) -> Self {
+        Self { settings, data }
+    }
+
+    /// Loads the files if this is the first start, and otherwise warns that they are not loaded. A server without a data directory
+    /// loads them at every start, as Redis does. It must then recover from the returned directory.
+    pub(in crate::dht) fn load(&self, node: NodeId, config: &Config) -> Result<Option<TempDir>, ExitError> {
+        let Some(path) = self.current().filter(|_| self.settings.is_some() && config.nodes.is_empty()) else {
+            self.warn(match self.settings {
+                None => "the server has no redis.conf",
+                Some(_) if config.nodes.is_empty() => "Redis would not load it with this value of appendonly",
+                Some(_) => "the keys are divided among several nodes",
+            });
+            return Ok(None);
+        };
+        let no_directory = |error| {
+            ExitError::unreadable(format!("cannot create a temporary directory (set TMPDIR): {error}"))
+        };
+        let temporary =
+            self.data.is_none().then(|| TempDir::with_prefix("dht-")).transpose().map_err(no_directory)?;
+        let data =
+            self.data.or(temporary.as_ref().map(TempDir::path)).expect("there is one of the two directories");
+        let Some(snapshot) = FirstSnapshot::begin(data, node, "dht", dht::LOG_VERSION)? else {
+            self.warn("only the first start loads it, and the directory has data of dht");
+            return Ok(None);
+        };
+        let shown = path.display();
+        logs::say(Level::Info, &format!("loading the Redis data in {shown}"));
+        let count = self.convert(&path, snapshot, config).map_err(|error| {
+            ExitError::unreadable(format!(
+                "{}. Nothing was loaded. Correct this and start again, or move the files of Redis away to start without \
+                 keys; `dht import` can then load the keys that are usable",
+                error.sentence
+            ))
+        })?;
+        logs::say(Level::Info, &format!("loaded {count} keys from {shown}, which is left unchanged"));
+        Ok(temporary)
+    }
+
+    /// Writes the snapshot, and returns the number of its keys.
+    fn convert(&self, path: &Path, mut snapshot: FirstSnapshot, config: &Config) -> Result<u64, ExitError> {
+        let mut report = Report::logged();
+        let truncation_hint =
+            self.is("aof-load-truncated", "no").then_some("`aof-load-truncated yes` loads the complete part");
+        let source = Source::verify(self.open(path)?, truncation_hint, &mut report)?;
+        let mut writer = SnapshotWriter::default();
+        let mut written = Ok(());
+        source.each_key(|loaded| {
+            match report.count_if_missing(loaded) {
+                Some(key) if key.database >= config.limits.databases.into() => {
+                    report.leave_out(key.name(), &format!("keys of database {}", key.database));
+                }
+                Some(key) if key.name().len() > config.limits.key_max => {
+                    report.leave_out(key.name(), "keys whose name is too long")
+                }
+                Some(key) => {
+                    report.imported += 1;
+                    writer.add(&key, |part| written = written.clone().and_then(|()| snapshot.write(part)));
+                }
+                None => {}
+            }
+            written.clone()
+        })?;
+        let problems = report.problems();
+        if !problems.is_empty() {
+            let sentence = format!(
+                "dht cannot hold all data of {}: it read {} keys{problems}",
+                path.display(),
+                report.imported
+            );
+            return Err(ExitError::unreadable(sentence));
+        }
+        writer.flush(|part| written = written.clone().and_then(|()| snapshot.write(part)));
+        written.and_then(|()| snapshot.commit()).map(|()| report.imported)
+    }
+
+    fn open(&self, path: &Path) -> Result<Vec<InputFile>, ExitError> {
+        if path.extension().is_some_and(|extension| extension == "manifest") {
+            return input::read_manifest(path)?.iter().map(|part| input::open_file(part)).collect();
+        }
+        match input::open_file(path)? {
+            // An append-only file is empty until the first write.
+            file if file.length == 0 && !self.is("appendonly", "yes") => {
+                Err(ExitError::unreadable(format!("{} is empty", file.name)))
+            }
+            file => Ok(vec![file]),
+        }
+    }
+
+    /// Returns the file that Redis would load, if it exists.
+    fn current(&self) -> Option<PathBuf> {
+        let [snapshot, logs @ ..] = self.names();
+        if self.is("appendonly", "yes") { self.find(&logs).next() } else { self.find(&[snapshot]).next() }
+    }
+
+    /// The paths of the snapshot, of the manifest, and of a single append-only file of Redis 6. Redis 7 moves the latter into the directory
+    /// of the manifest.
+    fn names(&self) -> [PathBuf; 4] {
+        let directory = Path::new(self.get("appenddirname").unwrap_or("appendonlydir"));
+        let log = self.get("appendfilename").unwrap_or("appendonly.aof");
+        let snapshot = self.get("dbfilename").unwrap_or("dump.rdb");
+        [snapshot.into(), directory.join(format!("{log}.manifest")), log.into(), directory.join(log)]
+    }
+
+    /// Returns those of the files that exist. An option can override the `dir` of the redis.conf, so both directories are searched.
+    fn find<'s>(&'s self, names: &'s [PathBuf]) -> impl Iterator<Item = PathBuf> + 's {
+        let configured = self.settings.map(|_| Path::new(self.get("dir").unwrap_or(".")));
+        let paths = self
+            .data
+            .into_iter()
+            .chain(configured)
+            .flat_map(move |directory| names.iter().map(|name| directory.join(name)));
+        // A file that cannot be examined counts as present, so that reading it reports the reason.
+        paths.filter(|path| path.try_exists().unwrap_or(true))
+    }
+
+    fn warn(&self, reason: &str) {
+        if let Some(path) = self.current().or_else(|| self.find(&self.names()).next()) {
+            let path = path.display();
+            let warning = format!(
+                "the Redis data in {path} is NOT loaded, because {reason}: move it away, and if you still need its keys, load \
+                 them with `dht import`"
+            );
+            logs::say(Level::Warn, &warning);
+        }
+    }
+
+    fn get(&self, name: &str) -> Option<&'a str> {
+        self.settings?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
+    }
+
+    fn is(&self, name: &str, value: &str) -> bool {
+        self.get(name).is_some_and(|found| found.eq_ignore_ascii_case(value))
+    }
+}

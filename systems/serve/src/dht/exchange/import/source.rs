@@ -1,0 +1,138 @@
+//! Verifies the input, and then yields its keys.
+
+use super::input::InputFile;
+use super::reader::{self, Record, Role, Stop};
+use super::replay::{Replay, unsupported};
+use super::report::Report;
+use crate::dht::exchange::connection::now;
+use dht::import::{Loaded, Loader};
+use reactor::ExitError;
+
+/// Input that has been verified.
+pub(super) enum Source {
+    /// Snapshots and exports. They describe one key after another, so only one key is in memory at a time.
+    Files(Vec<InputFile>),
+    /// The result of input with other commands.
+    Replayed(Box<Loader>),
+}
+
+impl Source {
+    /// Reads all files. A truncated last file is cut to its complete part, unless there is a `truncation_hint` for the error.
+    pub(super) fn verify(
+        mut files: Vec<InputFile>,
+        truncation_hint: Option<&str>,
+        report: &mut Report,
+    ) -> Result<Self, ExitError> {
+        let mut contents = Contents::default();
+        let count = files.len();
+        for (index, file) in files.iter_mut().enumerate() {
+            // Only the last file can be torn by a crash. A gap before it would corrupt later commands.
+            match (contents.scan(file, report), truncation_hint) {
+                (Ok(()), _) => {}
+                (Err(Stop { error, complete_length: Some(length) }), None) if index + 1 == count => {
+                    report.note(format!("{}; only the first {length} bytes are imported", error.sentence));
+                    (file.length, file.is_cut) = (length, true);
+                }
+                (Err(Stop { error, complete_length: Some(_) }), Some(hint)) if index + 1 == count => {
+                    return Err(ExitError::unreadable(format!("{} ({hint})", error.sentence)));
+                }
+                (Err(stop), _) => return Err(stop.error),
+            }
+        }
+        if contents.has_logged_commands {
+            let mut replay = Replay::new(now());
+            for file in &files {
+                reader::read(file, |record| replay.apply(record, &file.name, report))
+                    .map_err(|stop| stop.error)?;
+            }
+            return Ok(Self::Replayed(Box::new(replay.finish(report))));
+        }
+        if contents.has_export {
+            stream(&files, |_| Ok(()))?;
+        }
+        contents.libraries.iter().for_each(|name| report.leave_out(name, "function libraries"));
+        Ok(Self::Files(files))
+    }
+
+    pub(super) fn each_key(
+        self,
+        visit: impl FnMut(Loaded<'_>) -> Result<(), ExitError>,
+    ) -> Result<(), ExitError> {
+        match self {
+            Self::Files(files) => stream(&files, visit),
+            Self::Replayed(loader) => loader.take_all(visit),
+        }
+    }
+}
+
+/// A summary of the input.
+#[derive(Default)]
+struct Contents {
+    has_logged_commands: bool,
+    has_export: bool,
+    libraries: Vec<Vec<u8>>,
+}
+
+impl Contents {
+    fn scan(&mut self, file: &InputFile, report: &mut Report) -> Result<(), Stop> {
+        reader::read(file, |record| {
+            match record {
+                Record::Command { words, position, role: Role::Logged } => {
+                    self.has_logged_commands = true;
+                    // An append-only file begins with SELECT, so this is probably an export of an earlier release.
+                    if position == 0 && words[0] == b"SET" {
+                        report.note(format!(
+                            "{} has no markers, so commands missing at its end cannot be detected",
+                            file.name
+                        ));
+                    }
+                }
+                Record::Command { .. } => self.has_export = true,
+                Record::Library(name) => self.libraries.push(name),
+                Record::Note(note) => report.note(note),
+                Record::Select(_) | Record::Key(_) => {}
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Passes each key of snapshots and exports to `visit` as soon as it is complete.
+fn stream(
+    files: &[InputFile],
+    mut visit: impl FnMut(Loaded<'_>) -> Result<(), ExitError>,
+) -> Result<(), ExitError> {
+    let mut loader = Loader::new(now());
+    // The name of the key that is being loaded. Taking a key that the loader does not have does nothing.
+    let mut current = Vec::new();
+    for file in files {
+        let read = reader::read(file, |record| {
+            if !matches!(record, Record::Command { role: Role::ContinuesKey, .. }) {
+                loader.take(&current, &mut visit)?;
+            }
+            match record {
+                Record::Select(database) => {
+                    loader.select(database).map_err(|failure| unsupported("SELECT", &failure))
+                }
+                Record::Key(key) => {
+                    loader.insert(&key);
+                    key.name[..].clone_into(&mut current);
+                    Ok(())
+                }
+                Record::Command { role: Role::Logged, .. } => {
+                    Err(ExitError::unreadable("the input changed after it was verified"))
+                }
+                Record::Command { words, position, role } => {
+                    if role == Role::BeginsKey {
+                        words[1].clone_into(&mut current);
+                    }
+                    let place = || format!("{} at byte {position} of {}", words[0].escape_ascii(), file.name);
+                    loader.execute(&words).map_err(|failure| unsupported(&place(), &failure))
+                }
+                Record::Library(_) | Record::Note(_) => Ok(()),
+            }
+        });
+        read.map_err(|stop| stop.error)?;
+    }
+    loader.take(&current, visit)
+}

@@ -1,0 +1,61 @@
+//! Reads a file through a buffer that grows until it holds a whole record.
+//!
+//! A parser that runs out of bytes starts again after the buffer has doubled. The total work therefore stays linear.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+
+/// The least number of bytes that are read at once.
+const READ_MIN: u64 = 1024 * 1024;
+
+pub(super) struct Window<'f> {
+    file: &'f File,
+    /// Bytes that the file has gained after this length are ignored.
+    length: u64,
+    buffer: Vec<u8>,
+    /// The index of the first unread byte in the buffer, and its position in the file.
+    start: usize,
+    position: u64,
+}
+
+impl<'f> Window<'f> {
+    pub(super) fn new(file: &'f File, length: u64) -> Self {
+        Self { file, length, buffer: Vec::new(), start: 0, position: 0 }
+    }
+
+    pub(super) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// The number of bytes up to the end of the file.
+    pub(super) fn remaining(&self) -> u64 {
+        self.length - self.position
+    }
+
+    /// The next bytes of the file, as far as they are buffered.
+    pub(super) fn unread(&self) -> &[u8] {
+        &self.buffer[self.start..]
+    }
+
+    pub(super) fn consume(&mut self, count: usize) {
+        self.start += count;
+        self.position += count as u64;
+    }
+
+    /// Buffers at least `missing` further bytes. Returns false, and reads nothing, if the file does not have that many.
+    pub(super) fn extend(&mut self, missing: u64) -> io::Result<bool> {
+        let buffered = self.unread().len();
+        let available = self.remaining() - buffered as u64;
+        if missing > available {
+            return Ok(false);
+        }
+        let count = (missing.max(buffered as u64) + READ_MIN).min(available) as usize;
+        self.buffer.drain(..self.start);
+        self.start = 0;
+        self.buffer.shrink_to(2 * (buffered + count));
+        self.buffer.try_reserve_exact(count)?;
+        self.buffer.resize(buffered + count, 0);
+        self.file.read_exact_at(&mut self.buffer[buffered..], self.position + buffered as u64).map(|()| true)
+    }
+}
