@@ -223,8 +223,11 @@ mod tests {
     #[test]
     fn the_arity_of_a_command_covers_its_first_key() {
         for command in &COMMANDS {
+            let is_optional = |spec: &KeySpec| matches!(spec.find, Find::Rest { .. } | Find::Options(_));
+            let is_covered = |spec: &KeySpec| spec.begin < command.arity.unsigned_abs();
+            assert!(command.keys.first().is_none_or(is_covered), "{}", command.name);
             assert!(
-                command.keys.iter().all(|spec| spec.begin < command.arity.unsigned_abs()),
+                command.keys.iter().all(|spec| is_covered(spec) || is_optional(spec)),
                 "{}",
                 command.name
             );

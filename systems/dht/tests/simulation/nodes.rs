@@ -343,6 +343,7 @@ fn resp_clients_are_redirected() {
     let slot = Slot::of(there.as_bytes()).number();
     let moved = format!("-MOVED {slot} {}", nodes[1].resp.expect("the node has a RESP address"));
     let crossed = "-CROSSSLOT Keys in request don't hash to the same slot";
+    let denied = "-ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.";
     let client = simulation.client();
     for (request, reply) in [
         (format!("SET {here} v"), "+OK"),
@@ -352,6 +353,9 @@ fn resp_clients_are_redirected() {
         (format!("MGET {there}"), &*moved),
         (format!("MGET {here} {there}"), crossed),
         (format!("MGET {here} {{{here}}}"), "*2\r\n$1\r\nv\r\n$-1"),
+        (format!("RPUSH {{{here}}}list 1"), ":1"),
+        (format!("SORT {{{here}}}list BY {{{here}}}* GET #"), "*1\r\n$1\r\n1"),
+        (format!("SORT {{{here}}}list GET *{{{here}}}"), denied),
     ] {
         check(&mut simulation, client, &[(&request, reply)]);
     }
