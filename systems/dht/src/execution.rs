@@ -140,6 +140,7 @@ impl Engine {
         if let Some(store) = &mut self.store {
             store.databases.track(self.limits.policy.track());
             store.hll_sparse_max = self.encoding.hll_sparse_max();
+            store.stream_chunk_max = self.encoding.stream_chunk_max();
         }
     }
 

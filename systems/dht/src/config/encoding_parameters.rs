@@ -1,12 +1,14 @@
 //! The parameters with which Redis chooses the encodings of collections.
 //!
 //! Applications and test suites set them, read them back and restore them, so they are validated and stored as in Redis.
-//! Only `hll-sparse-max-bytes` affects how values are stored, because the limits of this server's own encodings are fixed.
+//! Only `hll-sparse-max-bytes` and `stream-node-max-entries` affect how values are stored, because clients can observe them. The other
+//! limits of this server's own encodings are fixed.
 
 use core::ops::RangeInclusive;
 
 const COUNT: Syntax = Syntax::Integer(0..=i64::MAX);
 const HLL_SPARSE_MAX: &str = "hll-sparse-max-bytes";
+const STREAM_CHUNK_MAX: &str = "stream-node-max-entries";
 
 #[derive(Debug)]
 pub(super) enum Syntax {
@@ -17,7 +19,7 @@ pub(super) enum Syntax {
 
 /// The names of each parameter, its default and its syntax. A second name is the alias that was used before Redis 7.
 #[rustfmt::skip]
-static PARAMETERS: [(&[&str], i64, Syntax); 10] = [
+static PARAMETERS: [(&[&str], i64, Syntax); 12] = [
     (&["hash-max-listpack-entries", "hash-max-ziplist-entries"], 128, COUNT),
     (&["hash-max-listpack-value", "hash-max-ziplist-value"], 64, Syntax::Memory),
     (&[HLL_SPARSE_MAX], 3000, Syntax::Memory),
@@ -26,6 +28,8 @@ static PARAMETERS: [(&[&str], i64, Syntax); 10] = [
     (&["set-max-intset-entries"], 512, COUNT),
     (&["set-max-listpack-entries"], 128, COUNT),
     (&["set-max-listpack-value"], 64, COUNT),
+    (&["stream-node-max-bytes"], 4096, Syntax::Memory),
+    (&[STREAM_CHUNK_MAX], 100, COUNT),
     (&["zset-max-listpack-entries", "zset-max-ziplist-entries"], 128, COUNT),
     (&["zset-max-listpack-value", "zset-max-ziplist-value"], 64, Syntax::Memory),
 ];
@@ -49,7 +53,16 @@ impl EncodingParameters {
 
     /// The length in bytes beyond which a sparse HyperLogLog becomes dense.
     pub(crate) fn hll_sparse_max(self) -> usize {
-        let (index, _) = find(HLL_SPARSE_MAX).expect("the parameter is in the table");
+        self.get(HLL_SPARSE_MAX)
+    }
+
+    /// The maximum number of entries in a chunk of a stream, or 0 if only its bytes are limited.
+    pub(crate) fn stream_chunk_max(self) -> usize {
+        self.get(STREAM_CHUNK_MAX)
+    }
+
+    fn get(self, name: &str) -> usize {
+        let (index, _) = find(name).expect("the parameter is in the table");
         self.0[usize::from(index)] as usize
     }
 

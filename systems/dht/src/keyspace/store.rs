@@ -46,6 +46,8 @@ pub(crate) struct Store {
     pub(super) hash_seed: u64,
     /// The value of `hll-sparse-max-bytes`.
     pub(crate) hll_sparse_max: usize,
+    /// The value of `stream-node-max-entries`.
+    pub(crate) stream_chunk_max: usize,
     pub(super) garbage: Garbage,
 }
 
@@ -94,6 +96,7 @@ impl Store {
             random: seed.stream("samples"),
             hash_seed: seed.stream("fields").next_u64(),
             hll_sparse_max: EncodingParameters::default().hll_sparse_max(),
+            stream_chunk_max: EncodingParameters::default().stream_chunk_max(),
             garbage: Garbage::default(),
         }
     }

@@ -15,6 +15,8 @@ pub(crate) struct StreamEditor<'a, 'j> {
     journal: &'a mut KeyJournal<'j>,
     /// The removed groups, which may be too large to be freed at once.
     garbage: &'a mut Vec<Stream>,
+    /// The value of `stream-node-max-entries`.
+    pub(crate) chunk_max: usize,
 }
 
 impl StreamEditor<'_, '_> {
@@ -26,7 +28,7 @@ impl StreamEditor<'_, '_> {
     /// Appends an entry whose `words` are alternating field names and values. Its ID must be greater than the last ID.
     #[inline]
     pub(crate) fn add(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
-        self.stream.add(id, words)?;
+        self.stream.add(id, words, self.chunk_max)?;
         self.record(StreamEffect::Add { id, words: List::Items(words) })
     }
 
@@ -143,8 +145,10 @@ impl Keyspace<'_> {
         edit: impl FnOnce(&mut StreamEditor<'_, '_>) -> R,
     ) -> Result<R> {
         let mut garbage = Vec::new();
-        let result = self
-            .edit(key, |stream, journal| edit(&mut StreamEditor { stream, journal, garbage: &mut garbage }));
+        let chunk_max = self.store(key).stream_chunk_max;
+        let result = self.edit(key, |stream, journal| {
+            edit(&mut StreamEditor { stream, journal, garbage: &mut garbage, chunk_max })
+        });
         garbage.into_iter().for_each(|removed| self.store(key).garbage.add(Some(Box::new(removed))));
         result
     }

@@ -73,10 +73,11 @@ impl Stream {
     }
 
     /// Appends an entry whose `words` are alternating field names and values. Its ID must be greater than the last ID.
+    /// `chunk_max` is the value of `stream-node-max-entries`.
     #[inline]
-    pub(crate) fn add(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
+    pub(crate) fn add(&mut self, id: Id, words: &[&[u8]], chunk_max: usize) -> Option<()> {
         (id > self.counters.last_id && !words.is_empty() && words.len().is_multiple_of(2)).then(|| {
-            self.entries.push(id, words);
+            self.entries.push(id, words, chunk_max);
             self.counters.last_id = id;
             self.counters.entries_added = self.counters.entries_added.wrapping_add(1);
         })

@@ -9,8 +9,6 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::stream::{Counters, Id, Stream, Threshold};
 
-/// The most entries that approximate trimming removes if the request has no LIMIT.
-const DEFAULT_TRIM_LIMIT: usize = 10_000;
 /// The most bytes that the words of an entry may have. Redis cannot load a longer entry.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 
@@ -74,13 +72,20 @@ impl Trimming {
         let Some(threshold) = self.threshold else { return 0 };
         let entries = editor.stream().entries();
         let count = match self.is_approximate {
-            true => entries
-                .excess_in_chunks(threshold, self.limit.map_or(DEFAULT_TRIM_LIMIT, parse::unlimited_if_zero)),
+            true => entries.excess_in_chunks(
+                threshold,
+                self.limit.map_or(default_limit(editor.chunk_max), parse::unlimited_if_zero),
+            ),
             false => entries.excess(threshold),
         };
         editor.trim(count);
         count
     }
+}
+
+/// The most entries that approximate trimming removes if the request has no LIMIT: those of 100 full chunks.
+fn default_limit(chunk_max: usize) -> usize {
+    if chunk_max == 0 { 10_000 } else { chunk_max.min(10_000) * 100 }
 }
 
 pub(super) fn xadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

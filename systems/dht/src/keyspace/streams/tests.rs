@@ -198,7 +198,7 @@ fn a_stream_matches_a_model_and_so_do_its_copies_its_log_and_its_snapshot() {
 fn a_damaged_effect_is_refused_or_applied_without_a_panic() {
     let mut stream = Stream::default();
     let id = Id { ms: 300, seq: 1 };
-    stream.add(id, &[b"name", b"1"]);
+    stream.add(id, &[b"name", b"1"], 0);
     stream.set_group(b"g", Position::default());
     stream.edit_group(b"g", |group| {
         group.set_consumer(b"c", Activity::default());

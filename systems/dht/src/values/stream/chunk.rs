@@ -16,8 +16,6 @@ use smallvec::SmallVec;
 use state::table::Relocator;
 use std::sync::Arc;
 
-/// The default of `stream-node-max-entries` in Redis.
-const ENTRIES_MAX: usize = 100;
 /// The default of `stream-node-max-bytes` in Redis.
 const LISTPACK_BYTES_MAX: usize = 4096;
 /// The bytes of a node of Redis before it has field names or entries.
@@ -51,9 +49,9 @@ pub(super) struct Chunk {
     buffer: Arc<Vec<u8>>,
     /// The offset of the first entry. Trimming only advances it.
     start: usize,
-    len: u8,
+    len: u16,
     /// The number of entries, including removed ones.
-    added: u8,
+    added: u16,
     /// The size of the node in Redis, which keeps the bytes of removed entries. It saturates.
     listpack_bytes: u16,
 }
@@ -96,10 +94,11 @@ impl Chunk {
         self.len.into()
     }
 
-    /// Whether the chunk takes another entry whose words have this many bytes.
+    /// Whether the chunk takes another entry whose words have this many bytes. An `entries_max` of 0 is no limit.
     #[inline]
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
-        usize::from(self.added) < ENTRIES_MAX && usize::from(self.listpack_bytes) + bytes < LISTPACK_BYTES_MAX
+    pub(super) fn has_room(&self, bytes: usize, entries_max: usize) -> bool {
+        (entries_max == 0 || usize::from(self.added) < entries_max)
+            && usize::from(self.listpack_bytes) + bytes < LISTPACK_BYTES_MAX
     }
 
     #[inline]
@@ -194,7 +193,7 @@ impl Chunk {
     /// Removes the first `count` entries, which must exist.
     pub(super) fn trim(&mut self, count: usize) {
         self.start = self.spans().take(count).last().map_or(self.start, |(_, span)| span.end);
-        self.len -= count as u8;
+        self.len -= count as u16;
     }
 
     pub(super) fn remove(&mut self, id: Id) -> Option<()> {

@@ -124,11 +124,11 @@ impl Entries {
 
     /// Appends an entry whose ID is greater than all others.
     #[inline]
-    pub(super) fn push(&mut self, id: Id, words: &[&[u8]]) {
+    pub(super) fn push(&mut self, id: Id, words: &[&[u8]], chunk_max: usize) {
         let bytes = words.iter().map(|word| word.len()).sum();
         let words: SmallVec<[Word<'_>; 32]> = words.iter().map(|word| Word::new(word)).collect();
         match &mut self.tail {
-            Some(tail) if tail.has_room(bytes) => tail.push(id, &words),
+            Some(tail) if tail.has_room(bytes, chunk_max) => tail.push(id, &words),
             tail => {
                 let chunk = Chunk::new(id, &words, tail.as_ref());
                 if let Some(mut full) = tail.replace(chunk) {
