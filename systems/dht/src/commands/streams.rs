@@ -38,7 +38,7 @@ pub(super) const FAMILY: Family = Family { group: "stream", categories: &["strea
     on_keys("xlen", 2, READONLY | FAST, INSPECTS, entries::xlen, "Returns the number of entries."),
     on_keys("xpending", -3, READONLY, READS, info::xpending, "Returns the pending entries of a group, or a summary of them."),
     on_keys("xrange", -4, READONLY, READS, entries::xrange, "Returns the entries in a range of IDs."),
-    on_keys("xread", -4, READONLY | BLOCKING, &[in_options(1, AFTER_STREAMS, "RO access")], read::xread, "Returns the entries after an ID."),
+    on_keys("xread", -4, READONLY | BLOCKING, &[in_options(1, AFTER_STREAMS, "RO access")], read::xread, "Returns entries after an ID."),
     on_keys("xreadgroup", -7, WRITE | BLOCKING | COPIES, &[in_options(4, AFTER_STREAMS, "RO access")], read::xreadgroup,
         "Delivers new or pending entries to a consumer."),
     on_keys("xrevrange", -4, READONLY, READS, entries::xrevrange, "Returns the entries in a range of IDs, the newest first."),

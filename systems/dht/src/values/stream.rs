@@ -23,7 +23,7 @@ use tree::Tree;
 /// The number of items that one step frees.
 const FREE_ITEMS: usize = 1024;
 
-/// What a stream remembers about entries that it may no longer have.
+/// The history of a stream, which outlives its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
     /// New entries must have a greater ID. No entry has a greater one.

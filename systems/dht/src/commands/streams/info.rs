@@ -38,6 +38,12 @@ fn write_optional(number: Option<u64>, into: &mut Writer<'_>) {
     }
 }
 
+/// Fails if the names of the owners alone exceed `reply_max`. A name is stored once, but the reply repeats it for each entry.
+fn check_owners<'a>(pending: impl Iterator<Item = &'a Pending>, args: &Args<'_>) -> Result {
+    let bytes: usize = pending.map(|pending| pending.owner.len()).sum();
+    if bytes > args.limits.reply_max { Err(Error::REPLY_TOO_LONG) } else { Ok(()) }
+}
+
 fn existing_stream<'k>(args: &Args<'_>, keyspace: &'k mut Keyspace<'_>) -> Result<&'k Stream> {
     keyspace.stream(args.key(1, keyspace))?.ok_or(Error::NO_SUCH_KEY)
 }
@@ -99,6 +105,7 @@ pub(super) fn stream(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     field("entries-added", into).integer(counters.entries_added as i64);
     write_id(extent.first_id, field("recorded-first-entry-id", into));
     if let Some(count) = full_count {
+        check_owners(stream.groups().flat_map(|group| group.pending_from(Id::MIN).take(count)), args)?;
         write_array(entries.iter().take(count), field("entries", into), write_entry);
         write_array(stream.groups(), field("groups", into), |group, into| {
             write_full_group(group, &extent, count, into)
@@ -185,12 +192,15 @@ impl<'r> Selection<'r> {
         &self,
         pending: impl Iterator<Item = &'a Pending> + Clone,
         now_ms: u64,
+        args: &Args<'_>,
         into: &mut Writer<'_>,
-    ) {
+    ) -> Result {
         let idle_ms = |pending: &Pending| now_ms.saturating_sub(pending.delivery.time_ms);
         let in_range = pending.take_while(|pending| pending.delivery.id <= self.end);
         let selected = in_range.filter(|pending| idle_ms(pending) >= self.idle_min_ms).take(self.count);
+        check_owners(selected.clone(), args)?;
         write_array(selected, into, |pending, into| write_pending(pending, idle_ms(pending), into));
+        Ok(())
     }
 }
 
@@ -203,9 +213,9 @@ pub(super) fn xpending(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
     match selection {
         None => write_summary(group, into),
         Some(selection) => match selection.consumer.map(|name| group.consumer(name)) {
-            None => selection.write(group.pending_from(selection.start), now_ms, into),
+            None => selection.write(group.pending_from(selection.start), now_ms, args, into)?,
             Some(Some(consumer)) => {
-                selection.write(group.pending_of(consumer, selection.start), now_ms, into)
+                selection.write(group.pending_of(consumer, selection.start), now_ms, args, into)?
             }
             Some(None) => into.array(0),
         },

@@ -22,7 +22,8 @@ impl Extent {
 
     /// Returns the position of a group after it has read the next entry, which has this ID.
     pub(super) fn advance(&self, position: Position, id: Id) -> Position {
-        let entries_read = match self.reliable_count(position) {
+        // The entries between the position and the first entry may have been trimmed.
+        let entries_read = match self.reliable_count(position).filter(|_| position.last_id >= self.first_id) {
             Some(count) => Some(count.wrapping_add(1)),
             None if self.counters.entries_added == 0 => position.entries_read,
             None => self.added_up_to(id),

@@ -20,6 +20,9 @@ use wire::resp::{Version, Writer};
 
 const CANNOT_WAIT: Error =
     Error::new("ERR blocking is not supported yet: there are no entries to read, so try again without BLOCK");
+const NEW_NEEDS_GROUP: Error = Error::new(
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+);
 
 /// Returns the indexes of the keys, or an empty range if the request is invalid.
 pub(super) fn key_positions(words: &[&[u8]]) -> Range<usize> {
@@ -92,7 +95,10 @@ impl<'r> Read<'r> {
         }
         if (args.len() - index).is_multiple_of(2) {
             let (name, symbol) = if is_for_group { ("xreadgroup", '>') } else { ("xread", '$') };
-            return Err(format!("ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{symbol}' must be specified.").into());
+            let text = format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{symbol}' must be specified."
+            );
+            return Err(text.into());
         }
         if is_for_group && read.member.is_none() {
             return Err("ERR Missing GROUP option for XREADGROUP".into());
@@ -104,14 +110,10 @@ impl<'r> Read<'r> {
     fn resolve(&self, key: &[u8], stream: Option<&Stream>, word: &[u8]) -> Result<(Id, bool)> {
         let has_entries_after = |id| stream.is_some_and(|stream| entries_after(stream, id).next().is_some());
         let Some([group, _]) = self.member else {
-            let last_id = stream.map(|stream| stream.counters().last_id);
-            let after = match (word, last_id) {
-                (b"$" | b"+", None) => Id::MIN,
-                (b"$", Some(last_id)) => last_id,
-                (b"+", Some(last_id)) => last_id.previous().ok_or("ERR the stream last element ID is 0-0")?,
-                (b">", _) => {
-                    return Err("ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.".into());
-                }
+            let after = match word {
+                b"$" => stream.map_or(Id::MIN, |stream| stream.counters().last_id),
+                b"+" => stream.and_then(|stream| stream.entries().last()?.id.previous()).unwrap_or(Id::MIN),
+                b">" => return Err(NEW_NEEDS_GROUP),
                 _ => parse::id(word)?,
             };
             return Ok((after, has_entries_after(after)));

@@ -82,6 +82,9 @@ impl<'a> Word<'a> {
     #[inline]
     pub(super) fn listpack_length(self) -> usize {
         match self {
+            Self::Bytes(bytes) if matches!(bytes.len(), 19 | 20) && wire::resp::integer(bytes).is_some() => {
+                10
+            }
             Self::Bytes(bytes) => {
                 bytes.len() + 2 + usize::from(bytes.len() >= 64) + usize::from(bytes.len() >= 126)
             }
