@@ -10,7 +10,9 @@ LARGE_SHARE = 0.25
 # The integers at the edges of each width, and words that only look like integers.
 EDGES = [b"%d" % (sign * 2**bits + step) for bits in (7, 15, 23, 31, 55, 63) for sign in (1, -1) for step in (0, -1)]
 TEXTS = [b"a", b"b", b"", b"\x00\xff\r\n", b"01", b"-0", b"+1", b"m" * 64, b"member:1", b"member:99"]
-ORDERED = (b"intset", b"listpack")
+# A stored result inherits the order of its sources, which is random if Redis keeps one as a hash table. So only these
+# keys are destinations, and the insertion order is compared for all others.
+DESTINATIONS = [b"n", b"{tag}b"]
 
 
 def integer_member(m):
@@ -55,8 +57,9 @@ def same_members(theirs, ours):
 
 
 def same_if_unordered(theirs, ours, asked):
-    """The order may differ only if Redis stores the set as a hash table."""
-    if decoded(asked.previous) in ORDERED:
+    """The order may differ only if Redis stores the set as a hash table, or may have copied it from one."""
+    encoding = decoded(asked.previous)
+    if encoding == b"intset" or (encoding == b"listpack" and asked.request.words[1] not in DESTINATIONS):
         return False
     if asked.request.name == "sscan":
         return theirs[0] == ours[0] and same_members(theirs[1], ours[1])
@@ -73,12 +76,9 @@ def members_of_the_set(theirs, ours, asked):
 
 
 def is_comparable(request, version):
-    """Redis 7.0 has neither listpacks for sets nor NOVALUES, so its small sets have another order."""
-    if version >= (7, 4):
-        return True
-    return request.name not in ("sscan", "srandmember") or not {b"NOVALUES", b"%d" % -(2**63)} & {
-        word.upper() for word in request.words
-    }
+    """Redis 7.0 has no NOVALUES, and reports the smallest count differently."""
+    changed = {"sscan": b"NOVALUES", "srandmember": b"%d" % -(2**63)}.get(request.name)
+    return version >= (7, 4) or changed not in map(bytes.upper, request.words)
 
 
 FAMILY = Family(
@@ -95,7 +95,7 @@ FAMILY = Family(
         "sscan": scan,
         "sintercard": lambda m: [*counted(m, m.keys(3)), *m.some(lambda: ["LIMIT", count(m)])],
         **dict.fromkeys(["sinter", "sunion", "sdiff"], lambda m: m.keys(4)),
-        **dict.fromkeys(["sinterstore", "sunionstore", "sdiffstore"], lambda m: [m.key(), *m.keys(4)]),
+        **dict.fromkeys(["sinterstore", "sunionstore", "sdiffstore"], lambda m: [m.one(*DESTINATIONS), *m.keys(4)]),
     },
     create=create,
     type_name=b"set",
