@@ -126,3 +126,59 @@ impl Keyspace<'_> {
         self.edit_set(key, apply).ok().map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Durability;
+    use crate::keyspace::apply::apply;
+    use crate::keyspace::journal::Journal;
+    use crate::keyspace::store::Store;
+    use crate::values::set_algebra::intersection;
+    use machine::{CoreId, Seed, WallTime};
+    use state::Slot;
+
+    const NAMES: [&[u8]; 3] = [b"a", b"b", b"c"];
+
+    /// Returns the members of each set. Those of a large set are sorted, because their order depends on the seed.
+    fn contents(stores: &mut [Box<Store>]) -> [Vec<Vec<u8>>; 3] {
+        let mut journal = Journal::default();
+        let mut keyspace = Keyspace::new(stores, &mut journal, WallTime::default());
+        NAMES.map(|name| {
+            let set = keyspace.set(keyspace.key(name)).unwrap();
+            let mut members: Vec<Vec<u8>> = set.iter().map(Element::to_vec).collect();
+            if let SetRef::Table(_) = set {
+                members.sort();
+            }
+            members
+        })
+    }
+
+    #[test]
+    fn applying_the_effects_gives_the_same_sets_in_the_same_order() {
+        for seed in 0..30 {
+            let new_store = |seed| [Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(seed)))];
+            let [mut stores, mut replayed] = [seed, seed + 100].map(new_store);
+            let mut journal = Journal::new(Durability::Batch);
+            let mut keyspace = Keyspace::new(&mut stores, &mut journal, WallTime::default());
+            let mut random = Seed::new(seed).stream("changes");
+            let members = [4, 40, 900][seed as usize % 3];
+            let keys = NAMES.map(|name| keyspace.key(name));
+            for _ in 0..members * 4 {
+                let number = random.below(members);
+                let member = if number < seed % 2 * 2 { format!("m{number}") } else { number.to_string() };
+                let key = keys[random.below(2) as usize];
+                let change = |set: &mut SetEditor<'_, '_>| match random.below(3) {
+                    0 => set.insert(member.as_bytes()),
+                    1 => set.append(member.as_bytes()),
+                    _ => set.remove(member.as_bytes()),
+                };
+                keyspace.edit_set(key, change).unwrap();
+            }
+            let common = intersection(&mut keyspace.sets(&keys[..2]).unwrap(), seed);
+            keyspace.store_set(keys[2], common).unwrap();
+            apply(&journal.take_batch().1, &mut replayed[0]).unwrap();
+            assert!(contents(&mut stores) == contents(&mut replayed), "seed {seed}");
+        }
+    }
+}
