@@ -3,17 +3,25 @@
 Redis does not check the inside of a packed block by default, and can crash later. So only plain encodings are inconsistent here.
 """
 
+import functools
 import struct
 
 from _request_family import Family
+
+MANY = [b"w%d" % number for number in range(200)]
+
+
+@functools.cache
+def crc_of_byte(checksum):
+    for _ in range(8):
+        checksum = checksum >> 1 ^ (0x95AC9329AC4BC9B5 if checksum & 1 else 0)
+    return checksum
 
 
 def crc64(data):
     checksum = 0
     for byte in data:
-        checksum ^= byte
-        for _ in range(8):
-            checksum = checksum >> 1 ^ (0x95AC9329AC4BC9B5 if checksum & 1 else 0)
+        checksum = crc_of_byte(checksum & 0xFF ^ byte) ^ checksum >> 8
     return checksum
 
 
@@ -48,23 +56,25 @@ def value(m):
     """Returns a type and a value."""
     words = [b"w%d" % number for number in m.random.sample(range(1000), m.one(1, 2, 5, 20))]
     # These may be empty, have a duplicate, or be too many for a packed collection.
-    plain = m.one(words, words, words, [], words + words[:1], [b"w%d" % number for number in range(200)])
+    plain = m.one(words, words, words, [], words + words[:1], MANY)
     scores = [0, 1.5, -7, float("inf")] + [float("nan")] * m.chance(0.2)
     numbers = sorted(m.random.sample(range(-500, 500), len(words)))
     return m.one(
-        b"\x00" + string(m.value()),
-        b"\x00\xc1\x39\x30",
-        b"\x00\xc3\x05\x0a\x00a\xe0\x00\x00",
-        b"\x01" + length(len(plain)) + b"".join(map(string, plain)),
-        b"\x02" + length(len(plain)) + b"".join(map(string, plain)),
-        b"\x04" + length(len(words)) + b"".join(string(word) * 2 for word in words),
-        b"\x05" + length(len(plain)) + b"".join(string(word) + struct.pack("<d", m.one(*scores)) for word in plain),
-        b"\x0b" + string(struct.pack(f"<II{len(numbers)}h", 2, len(numbers), *numbers)),
-        b"\x0d" + ziplist([each for word in words for each in (word, b"value")]),
-        b"\x0e\x02" + ziplist(words) * 2,
-        stream(words),
-        b"\x63\x00",
-    )
+        lambda: b"\x00" + string(m.value()),
+        lambda: b"\x00\xc1\x39\x30",
+        lambda: b"\x00\xc3\x05\x0a\x00a\xe0\x00\x00",
+        lambda: b"\x01" + length(len(plain)) + b"".join(map(string, plain)),
+        lambda: b"\x02" + length(len(plain)) + b"".join(map(string, plain)),
+        lambda: b"\x04" + length(len(words)) + b"".join(string(word) * 2 for word in words),
+        lambda: (
+            b"\x05" + length(len(plain)) + b"".join(string(word) + struct.pack("<d", m.one(*scores)) for word in plain)
+        ),
+        lambda: b"\x0b" + string(struct.pack(f"<II{len(numbers)}h", 2, len(numbers), *numbers)),
+        lambda: b"\x0d" + ziplist([each for word in words for each in (word, b"value")]),
+        lambda: b"\x0e\x02" + ziplist(words) * 2,
+        lambda: stream(words),
+        lambda: b"\x63\x00",
+    )()
 
 
 def payload(m):
@@ -75,6 +85,9 @@ def payload(m):
 
 def restore(m):
     times = m.one([b"0"], [b"0"], [m.amount(1000)], [m.moment(1000), "ABSTTL"])
+    # Redis lets such a time overflow.
+    if times[0].startswith(b"92233720368547"):
+        times[0] = b"0"
     # The idle time stays 0, because OBJECT IDLETIME is compared.
     options = m.some(
         "REPLACE", "REPLACE", lambda: ["IDLETIME", m.one(b"0", b"-1", b"x")], lambda: ["FREQ", m.integer()]

@@ -81,7 +81,9 @@ ZREMRANGEBYRANK key index index; GEOADD key 1 1 here; GEORADIUS key 1 1 5 KM STO
 """
 STREAM_COMMANDS = """
 XADD key * f text; XADD key MAXLEN 2 * name number; XADD key IDMP p name * f text; XGROUP CREATE key g 0 MKSTREAM;
-XREADGROUP GROUP g name COUNT 1 STREAMS key >; XTRIM key MAXLEN 1; XAUTOCLAIM key g name 0 0; XGROUP DELCONSUMER key g a
+XREADGROUP GROUP g name COUNT 1 STREAMS key >; XTRIM key MAXLEN 1; XAUTOCLAIM key g name 0 0; XGROUP DELCONSUMER key g a;
+XADD key id f 1; XDELEX key policy IDS 2 1-0 70000-0; XACKDEL key g policy IDS 2 0-1 1-0;
+XTRIM key MAXLEN 2 KEEPREF
 """
 
 
@@ -116,6 +118,8 @@ class Workload:
             "side": lambda: pick(["BEFORE", "AFTER"]),
             "order": lambda: pick(["ASC", "DESC"]),
             "pattern": lambda: f"{group}:*{pick(['', '->a'])}",
+            "id": lambda: pick(["0-1", "1-0", "70000-0"]),
+            "policy": lambda: pick(["KEEPREF", "DELREF", "ACKED"]),
             "payload": lambda: pick(self.payloads),
         }
         return choices[word]() if word in choices else word

@@ -37,8 +37,10 @@ pub use config::eviction_policy::EvictionPolicy;
 pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};
+#[doc(hidden)]
+pub use log::import;
 pub use log::legacy::record::{LogEntry, LogReader};
-pub use log::{LOG_VERSION, export, import};
+pub use log::{LOG_VERSION, export};
 pub use message::Message;
 pub use protocol::framed_text;
 pub use service::Dht;

@@ -73,6 +73,8 @@ fn keys_of(mut export: &[u8]) -> Vec<String> {
             (b"SADD", Some((_, members))) => {
                 members.extend(words[1..].iter().map(|word| (word.clone(), word.clone())))
             }
+            // Only dht has a consumer for the entries that were released with XNACK.
+            (b"XGROUP", _) if words.last().is_some_and(String::is_empty) => {}
             ([b'X', ..], Some((line, _))) => {
                 *line += &format!("; {} {}", value[0].escape_ascii(), words.join(" "))
             }
@@ -320,10 +322,11 @@ fn a_pending_entry_survives_the_deletion_of_its_stream_entry() {
     let scratch = scratch();
     let server = start(scratch.path(), &[]);
     let log = "XADD s IDMP p m 1-0 a 1; XGROUP CREATE s g 0; XCLAIM s g c 0 1-0 TIME 5 FORCE JUSTID; \
-               XNACK s g FAIL IDS 1 1-0; XDEL s 1-0; COPY s t";
+               XNACK s g FAIL IDS 1 1-0; XDELEX s IDS 1 1-0; XADD s IDMP p m * a 2; COPY s t";
     import(&requests(log), &server, 0);
     let mut connection = Connection::to(&server);
     assert_eq!([connection.ask("XACK s g 1-0"), connection.ask("XACK t g 1-0")], [":1", ":1"]);
+    assert_eq!(connection.ask("XLEN s"), ":0");
 }
 
 #[test]

@@ -61,8 +61,7 @@ fn restore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         ..0 => return Err("ERR Invalid TTL value, must be >= 0".into()),
         0 => None,
         at_ms if options.is_absolute => Some(expiry_at(at_ms)),
-        // As in Redis, a time that overflows is in the past.
-        span_ms => Some(expiry_at(span_ms.wrapping_add(keyspace.now_ms()))),
+        span_ms => Some(expiry_at(span_ms.saturating_add(keyspace.now_ms()))),
     };
     let payload = Payload::verify(args.at(3)).ok_or("ERR DUMP payload version or checksum are wrong")?;
     let value = match payload.decode() {

@@ -8,6 +8,7 @@
 
 mod loaded;
 mod logged_commands;
+mod stream_deletion;
 
 pub use crate::rdb::read::file::{RdbKey, RdbReader, RdbRecord};
 pub use crate::rdb::read::input::ReadError;
@@ -121,6 +122,10 @@ impl Loader {
             Translation::Same => self.execute_known(words),
             Translation::Words(words) => self.execute_known(&words),
             Translation::Nothing => Ok(()),
+            Translation::DeleteEntries { key, group, options } => {
+                let deleted = stream_deletion::delete_entries(&mut self.keyspace(), key, group, options);
+                deleted.ok_or_else(|| Failure::Unsupported("its arguments are invalid".to_owned()))
+            }
             Translation::OnUnsupported { key, description } => {
                 if !self.contains(key) {
                     self.set_placeholder(key, description, Expiry::Never);

@@ -21,6 +21,12 @@ pub(super) enum Translation<'a> {
     Words(Vec<&'a [u8]>),
     /// The command changes nothing that dht stores.
     Nothing,
+    /// XDELEX, or with a group XACKDEL.
+    DeleteEntries {
+        key: &'a [u8],
+        group: Option<&'a [u8]>,
+        options: &'a [&'a [u8]],
+    },
     /// The command changes a value whose type dht does not have.
     OnUnsupported {
         key: &'a [u8],
@@ -28,7 +34,7 @@ pub(super) enum Translation<'a> {
     },
 }
 
-pub(super) fn translate<'a>(words: &[&'a [u8]]) -> Translation<'a> {
+pub(super) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     let mut buffer = [0; NAME_MAX];
     let name = buffer.get_mut(..words[0].len()).unwrap_or_default();
     name.iter_mut().zip(words[0]).for_each(|(upper, letter)| *upper = letter.to_ascii_uppercase());
@@ -40,7 +46,11 @@ pub(super) fn translate<'a>(words: &[&'a [u8]]) -> Translation<'a> {
             _,
         ) => Translation::Nothing,
         (b"RESTORE-ASKING", arguments) => Translation::Words([&[&b"RESTORE"[..]], arguments].concat()),
-        (b"XADD", _) => without_producer(words),
+        (b"XADD" | b"XTRIM", _) => without_newer_options(words),
+        (b"XDELEX", [key, options @ ..]) => Translation::DeleteEntries { key, group: None, options },
+        (b"XACKDEL", [key, group, options @ ..]) => {
+            Translation::DeleteEntries { key, group: Some(group), options }
+        }
         (b"XNACK", [key, group, mode, _, count, rest @ ..]) => as_claim(key, group, mode, count, rest),
         (
             b"ARSET" | b"ARMSET" | b"ARINSERT" | b"ARRING" | b"ARSEEK" | b"ARDEL" | b"ARDELRANGE",
@@ -58,23 +68,31 @@ pub(super) fn translate<'a>(words: &[&'a [u8]]) -> Translation<'a> {
     }
 }
 
-/// Removes `IDMP producer message` or `IDMPAUTO producer` from XADD. The options end at the ID, which has a dash in a log.
-fn without_producer<'a>(words: &[&'a [u8]]) -> Translation<'a> {
-    let mut index = 2;
-    while let Some(word) = words.get(index) {
+/// Removes `IDMP producer message`, `IDMPAUTO producer` and the default `KEEPREF` from XADD or XTRIM.
+fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
+    let mut kept = Vec::with_capacity(words.len());
+    let (start, mut rest) = words.split_at(words.len().min(2));
+    kept.extend(start);
+    let mut has_producer = false;
+    while let Some(word) = rest.first() {
         let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
-        if is("IDMP") || is("IDMPAUTO") {
-            let rest = words.get(index + 2 + usize::from(is("IDMP"))..).unwrap_or_default();
-            return Translation::Words([&words[..index], rest].concat());
-        } else if is("MAXLEN") || is("MINID") {
-            index += if matches!(words.get(index + 1), Some(&(b"=" | b"~"))) { 3 } else { 2 };
-        } else if word.contains(&b'-') || is("*") {
-            break;
-        } else {
-            index += 1;
-        }
+        has_producer |= is("IDMP") || is("IDMPAUTO");
+        let (length, is_kept) = match rest.get(1) {
+            _ if is("IDMP") => (3, false),
+            _ if is("IDMPAUTO") => (2, false),
+            _ if is("KEEPREF") => (1, false),
+            _ if is("NOMKSTREAM") => (1, true),
+            Some(&(b"=" | b"~")) if is("MAXLEN") || is("MINID") => (3, true),
+            _ if is("MAXLEN") || is("MINID") || is("LIMIT") => (2, true),
+            // Redis logs the ID of an entry that it has added. It logs a duplicate message too, but leaves its `*`.
+            _ if has_producer && is("*") => return Translation::Nothing,
+            _ => break,
+        };
+        let Some(option) = rest.split_off(..length) else { return Translation::Same };
+        kept.extend(option.iter().filter(|_| is_kept));
     }
-    Translation::Same
+    kept.extend(rest);
+    Translation::Words(kept)
 }
 
 /// XNACK releases pending entries. They go to the consumer with the empty name, and can be claimed at once.
