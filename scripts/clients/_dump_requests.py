@@ -31,7 +31,7 @@ def restored(payload, wire):
 def same_value(theirs, ours, asked):
     if type(theirs) is not bytes or type(ours) is not bytes:
         return False
-    with Wire(asked.redis.resp) as wire:
+    with Wire(asked.redis.socket.getpeername()) as wire:
         return restored(ours, wire) == restored(theirs, wire)
 
 

@@ -45,7 +45,8 @@ impl Listpack {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        // Redis derives the number of these bytes from the length, and its upper bounds are one less than would fit.
+        // A reader derives the number of these bytes from the length. These are the bounds of Redis 7. Redis 8.8 and Valkey 9.1 use one byte
+        // less for a length of exactly 16,383, and no encoding of such an element suits both.
         let more = [128, 16_383, 2_097_151, 268_435_455].iter().filter(|bound| length >= **bound).count();
         self.bytes.push((length >> (7 * more)) as u8);
         self.bytes.extend((0..more).rev().map(|index| (length >> (7 * index)) as u8 | 0x80));

@@ -23,6 +23,8 @@ pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u
     // An older server rejects these options, and sends the file all the same.
     server.call(&[b"REPLCONF", b"capa", b"eof"], |_| ())?;
     server.call(&[b"REPLCONF", b"rdb-only", b"1"], |_| ())?;
+    // Without a version, Valkey 9 uses an older format, and fails at the first hash whose fields expire.
+    server.call(&[b"REPLCONF", b"version", b"9.0.0"], |_| ())?;
     let mut request = Vec::new();
     write_request(&mut request, &[b"SYNC"]);
     server.send(|socket| socket.write_all(&request))?;
