@@ -39,6 +39,7 @@ READ = {
 
 # A word in lower case stands for a random argument. A server rejects the commands that it does not have. Each BITFIELD
 # begins with a write that succeeds, because Redis otherwise creates the key without logging the command.
+# SORT with BY and ALPHA is left out, because equal weights leave a set in the order of its hash table.
 STRING_COMMANDS = """
 SET key text; SET key number; SET key text NX; SET key text XX GET; SET key number KEEPTTL; SET key text PX span;
 SET key number IFEQ number; SET key number IFNE number KEEPTTL; SET key text IFDNE 0000000000000000; SETNX key number;
@@ -48,7 +49,7 @@ APPEND key text; APPEND key number; SETRANGE key offset text; INCR key; DECR key
 INCRBYFLOAT key 0.1; INCREX key BYINT 3 PX span; DELEX key IFNE number; DELIFEQ key number; SETBIT key offset bit;
 BITOP operator key key key key; BITOP NOT key key;
 BITFIELD key INCRBY u2 0 1 OVERFLOW overflow INCRBY field offset large;
-BITFIELD key INCRBY u2 0 1 GET u8 0 OVERFLOW overflow SET field #3 large INCRBY field offset number;
+BITFIELD key INCRBY u2 0 1 GET u8 0 OVERFLOW overflow SET field #3 number INCRBY field offset number;
 DEL key key; UNLINK key; PEXPIRE key span; PEXPIRE key span condition; PERSIST key; RENAME key key; RENAMENX key key;
 COPY key key; COPY key key DB database REPLACE; MOVE key database; SELECT database; RESTORE key span payload REPLACE;
 EVAL redis.call('incr',KEYS[1])redis.call('append',KEYS[2],'0') 2 key key
@@ -58,7 +59,7 @@ RPUSH key number number number text; LPUSH key number number; RPUSH key name nam
 RPUSHX key text; LPOP key; RPOP key 2; LMPOP 2 key key end COUNT 2; LMOVE key key end end; RPOPLPUSH key key;
 LTRIM key index index; LSET key index text; LREM key index number; LREM key index text; LINSERT key side number text;
 SORT key order STORE key; SORT key ALPHA order LIMIT index index STORE key; SORT key BY STORE order STORE key;
-SORT key BY pattern order GET # GET pattern STORE key; SORT key BY pattern ALPHA order STORE key
+SORT key BY pattern order GET # GET pattern STORE key
 """
 HASH_COMMANDS = """
 HSET key name text name number; HMSET key name number name number; HSETNX key name text; HDEL key name name;
