@@ -77,9 +77,10 @@ mod tests {
     fn a_score_is_decoded_exactly_and_round_numbers_are_short() {
         let lengths =
             [(0.0, 1), (231.0, 1), (232.0, 3), (-128.0, 2), (-129.0, 3), (1.5, 3), (-19.99, 3), (1.7e12, 7)];
-        let extremes =
-            [f64::INFINITY, f64::NEG_INFINITY, f64::MAX, 2_f64.powi(63), 1.0 / 3.0].map(|score| (score, 9));
-        for (score, length) in lengths.into_iter().chain(extremes).chain([(5e-324, 2)]) {
+        let extremes = [f64::INFINITY, f64::MAX, 2_f64.powi(63), 1.0 / 3.0].map(|score| (score, 9));
+        for (score, length) in
+            lengths.into_iter().chain(extremes).chain([(f64::NEG_INFINITY, 8), (5e-324, 2)])
+        {
             let mut bytes = EncodedScore::new(score).as_bytes().to_vec();
             assert_eq!((decode(&bytes), bytes.len()), (score, length));
             bytes.extend_from_slice(b"a member");

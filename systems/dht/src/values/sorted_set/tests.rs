@@ -130,8 +130,10 @@ fn the_tree_shrinks_when_most_elements_are_removed() {
 #[test]
 fn a_large_set_is_freed_in_steps_and_its_copy_is_kept() {
     let mut set = ascending(20_000, 30);
-    let copy = set.clone();
+    let mut copy = set.clone();
     set.remove_range(0..1);
-    assert!((0..).take_while(|_| set.free_some()).count() > 1);
+    while set.free_some() {}
+    drop(set);
     assert!(copy.as_ref().iter().map(|element| element.score as usize).eq(0..20_000));
+    assert!((0..).take_while(|_| copy.free_some()).count() > 1);
 }
