@@ -1,4 +1,4 @@
-//! ZADD and ZINCRBY. GEOADD uses [`add_elements`] too.
+//! ZADD and ZINCRBY.
 
 use super::score::parse_score;
 use crate::commands::args::Args;
