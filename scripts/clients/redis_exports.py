@@ -213,7 +213,10 @@ def test_exports_of_a_server_and_of_its_directory_have_all_keys():
                 exports = [(export(source), export(source, "--rdb"))]
             exports.append((export(data), export(data, "--rdb")))
         for commands, file in exports:
-            check_commands(commands, Server(), expected)
+            for data in (commands, file):
+                with Server() as target:
+                    output_of(sys.argv[1], "import", "-", "--to", place(target), data=data)
+                    check_equal(target, expected, "dht import")
             for reference in targets[:1]:
                 check_commands(commands, Redis(reference.program), expected)
                 check_file(file, reference, expected)
