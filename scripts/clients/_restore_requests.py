@@ -95,4 +95,5 @@ def restore(m):
     return [m.key(), times[0], payload(m), *times[1:], *options]
 
 
-FAMILY = Family({"restore": restore})
+# Without its ABSTTL, a time in the past would be a millisecond from now.
+FAMILY = Family({"restore": restore}, never_spoilt=["restore"])
