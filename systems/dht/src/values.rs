@@ -116,7 +116,7 @@ impl<'a> ValueRef<'a> {
 
 /// Returns the collection of an object whose tag is that of `C`.
 #[inline]
-pub(crate) fn downcast<C: Collection>(object: &dyn Object) -> &C {
+fn downcast<C: Collection>(object: &dyn Object) -> &C {
     (object as &dyn Any).downcast_ref().expect("the tag names the type")
 }
 

@@ -1,15 +1,18 @@
 //! The commands on hashes, except those about the expiry of fields.
 
 use crate::commands::args::Args;
+use crate::commands::long_replies::continue_later;
 use crate::commands::random_elements::{Population, Selection};
 use crate::commands::row::*;
 use crate::commands::scan::{ScanOptions, parse_cursor};
 use crate::keyspace::Keyspace;
+use crate::protocol::continuation::{Portable, STEP_BYTES};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
-use crate::values::hash::{Field, HashRef};
+use crate::values::hash::{Field, Hash, HashRef};
 use crate::values::long_double::LongDouble;
 use machine::Rng;
+use wire::resp::Writer;
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"], commands: &[
@@ -67,13 +70,16 @@ fn hmget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
 }
 
 fn hgetall(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let hash = keyspace.hash(args.key(1, keyspace))?;
-    reply.resp().map(hash.len());
-    hash.iter().for_each(|field| {
-        reply.bulk(field.name);
-        reply.bulk(field.value);
-    });
-    Ok(())
+    write_fields(
+        args,
+        keyspace,
+        reply,
+        |count, into| into.map(count),
+        |field, into| {
+            into.bulk(field.name);
+            into.bulk(field.value);
+        },
+    )
 }
 
 fn all_fields(
@@ -82,9 +88,38 @@ fn all_fields(
     reply: &mut Reply<'_>,
     part: fn(Field<'_>) -> &[u8],
 ) -> Result {
-    let hash = keyspace.hash(args.key(1, keyspace))?;
-    reply.array(hash.len());
-    hash.iter().for_each(|field| reply.bulk(part(field)));
+    write_fields(
+        args,
+        keyspace,
+        reply,
+        |count, into| into.array(count),
+        move |field, into| into.bulk(part(field)),
+    )
+}
+
+#[inline]
+fn write_fields(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    write_header: fn(usize, &mut Writer<'_>),
+    write: impl Fn(Field<'_>, &mut Writer<'_>) + Clone + Portable,
+) -> Result {
+    let key = args.key(1, keyspace);
+    let hash = keyspace.hash(key)?;
+    let mut into = reply.resp();
+    write_header(hash.len(), &mut into);
+    if !matches!(hash, HashRef::Table(table) if table.bytes() > STEP_BYTES) {
+        hash.iter().for_each(|field| write(field, &mut into));
+        return Ok(());
+    }
+    let mut cursor = 0;
+    continue_later(key, keyspace, reply, move |copy: &mut Hash, output| {
+        copy.drain_some(&mut cursor, |field| {
+            write(field, &mut output.resp());
+            !output.is_full()
+        })
+    });
     Ok(())
 }
 

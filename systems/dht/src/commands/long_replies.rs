@@ -1,12 +1,13 @@
 //! Replies that list the elements of one stored collection, and so can have any length.
 //!
 //! Such a command has a *step*: a closure that writes the next elements and remembers its position. The command calls it once, which is
-//! enough for all but very long replies, and otherwise passes it to [`continue_later`].
+//! enough for all but very long replies, and otherwise passes it to [`continue_later`]. Hashes and sets have no
+//! position at which a reader could resume, so they decide by their size, and the step drains the copy.
 
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::continuation::{Output, Portable};
 use crate::protocol::reply::Reply;
-use crate::values::{Collection, downcast};
+use crate::values::{Collection, downcast_mut};
 use state::table::Object;
 
 /// Lets `step` finish a reply later, from a copy of the key's current value. `step` returns whether the reply is complete.
@@ -17,10 +18,10 @@ pub(super) fn continue_later<C: Collection>(
     key: Key<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
-    mut step: impl FnMut(&C, &mut Output<'_>) -> bool + Clone + Portable,
+    mut step: impl FnMut(&mut C, &mut Output<'_>) -> bool + Clone + Portable,
 ) {
     let value =
         keyspace.peek(key).and_then(|entry| entry.object()).expect("a long reply comes from an object");
-    let step = move |value: &dyn Object, output: &mut Output<'_>| step(downcast(value), output);
+    let step = move |value: &mut dyn Object, output: &mut Output<'_>| step(downcast_mut(value), output);
     reply.continue_with(value.duplicate(), Box::new(step));
 }

@@ -1,11 +1,13 @@
 //! The commands on sets.
 
 use crate::commands::args::Args;
+use crate::commands::long_replies::continue_later;
 use crate::commands::random_elements::{Population, Selection};
 use crate::commands::row::*;
 use crate::commands::scan::{ScanOptions, parse_cursor};
 use crate::keyspace::sets::Sets;
 use crate::keyspace::{Key, Keyspace};
+use crate::protocol::continuation::STEP_BYTES;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::element::Element;
@@ -85,7 +87,20 @@ fn smismember(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_
 }
 
 fn smembers(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    write_set(keyspace.set(args.key(1, keyspace))?, reply);
+    let key = args.key(1, keyspace);
+    let set = keyspace.set(key)?;
+    if !matches!(set, SetRef::Table(table) if table.bytes() > STEP_BYTES) {
+        write_set(set, reply);
+        return Ok(());
+    }
+    reply.resp().set(set.len());
+    let mut cursor = 0;
+    continue_later(key, keyspace, reply, move |copy: &mut Set, output| {
+        copy.drain_some(&mut cursor, |member| {
+            output.resp().bulk(member);
+            !output.is_full()
+        })
+    });
     Ok(())
 }
 

@@ -6,6 +6,7 @@ mod groups;
 mod info;
 mod lag;
 mod parse;
+mod ranges;
 mod read;
 mod replies;
 
@@ -37,11 +38,11 @@ pub(super) const FAMILY: Family = Family { group: "stream", categories: &["strea
     on_keys("xinfo|stream", -3, READONLY, READS_SECOND, info::stream, "Describes a stream."),
     on_keys("xlen", 2, READONLY | FAST, INSPECTS, entries::xlen, "Returns the number of entries."),
     on_keys("xpending", -3, READONLY, READS, info::xpending, "Returns the pending entries of a group, or a summary of them."),
-    on_keys("xrange", -4, READONLY, READS, entries::xrange, "Returns the entries in a range of IDs."),
+    on_keys("xrange", -4, READONLY, READS, ranges::xrange, "Returns the entries in a range of IDs."),
     on_keys("xread", -4, READONLY | BLOCKING, &[in_options(1, AFTER_STREAMS, "RO access")], read::xread, "Returns entries after an ID."),
     on_keys("xreadgroup", -7, WRITE | BLOCKING | COPIES, &[in_options(4, AFTER_STREAMS, "RO access")], read::xreadgroup,
         "Delivers new or pending entries to a consumer."),
-    on_keys("xrevrange", -4, READONLY, READS, entries::xrevrange, "Returns the entries in a range of IDs, the newest first."),
+    on_keys("xrevrange", -4, READONLY, READS, ranges::xrevrange, "Returns the entries in a range of IDs, the newest first."),
     on_keys("xsetid", -3, WRITE | DENYOOM | FAST, UPDATES, entries::xsetid, "Sets the last ID and the counters of a stream."),
     on_keys("xtrim", -4, WRITE, DELETES, entries::xtrim, "Deletes the oldest entries."),
 ]};

@@ -10,7 +10,7 @@ use state::table::Object;
 use wire::resp::{Version, Writer};
 
 /// One step writes about this many bytes.
-const STEP_BYTES: usize = 64 * 1024;
+pub(crate) const STEP_BYTES: usize = 64 * 1024;
 /// The most bytes that a continuation counts towards the limits on unread replies. Its copy shares the memory of the stored collection
 /// until that changes, so the full size would be far too much.
 const CHARGE_MAX: usize = 16 * 1024 * 1024;
@@ -63,12 +63,13 @@ pub(crate) trait Portable: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
 
 impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Portable for T {}
 
-/// A closure that writes the next elements of a value, and returns whether the reply is complete.
-pub(crate) trait Step: FnMut(&dyn Object, &mut Output<'_>) -> bool + Portable {
+/// A closure that writes the next elements of a value, and returns whether the reply is complete. It may free the written
+/// elements, because the value is its own copy.
+pub(crate) trait Step: FnMut(&mut dyn Object, &mut Output<'_>) -> bool + Portable {
     fn duplicate(&self) -> Box<dyn Step>;
 }
 
-impl<F: FnMut(&dyn Object, &mut Output<'_>) -> bool + Clone + Portable> Step for F {
+impl<F: FnMut(&mut dyn Object, &mut Output<'_>) -> bool + Clone + Portable> Step for F {
     fn duplicate(&self) -> Box<dyn Step> {
         Box::new(self.clone())
     }
@@ -78,11 +79,12 @@ pub(crate) struct Continuation {
     value: Box<dyn Object>,
     step: Box<dyn Step>,
     version: Version,
+    charge: usize,
 }
 
 impl Continuation {
     pub(super) fn new(value: Box<dyn Object>, step: Box<dyn Step>, version: Version) -> Self {
-        Self { value, step, version }
+        Self { charge: value.bytes().min(CHARGE_MAX), value, step, version }
     }
 
     pub(super) fn duplicate(&self) -> Self {
@@ -91,13 +93,13 @@ impl Continuation {
 
     /// The bytes that count towards the limits on unread replies.
     pub(crate) fn charge(&self) -> usize {
-        self.value.bytes().min(CHARGE_MAX)
+        self.charge
     }
 
     /// Returns the next bytes of the reply, and whether they are the last.
     pub(crate) fn write_some(&mut self) -> (Vec<u8>, bool) {
         let mut bytes = Vec::with_capacity(STEP_BYTES + STEP_BYTES / 8);
-        let is_complete = (self.step)(&*self.value, &mut Output::new(&mut bytes, self.version));
+        let is_complete = (self.step)(&mut *self.value, &mut Output::new(&mut bytes, self.version));
         (bytes, is_complete)
     }
 

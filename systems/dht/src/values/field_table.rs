@@ -106,7 +106,7 @@ impl FieldTable {
     }
 
     /// The heap memory of the table, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.totals.bytes + self.root.len() * (Root::ENTRY_BYTES + ARC_HEADER + size_of::<Page>())
     }
 

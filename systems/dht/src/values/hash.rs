@@ -182,7 +182,7 @@ impl Hash {
         true
     }
 
-    /// Visits the next fields of a snapshot's own copy, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
+    /// Visits the next fields of a copy that has no other use, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
     /// the first call. Returns whether all fields have been visited. A packed hash is visited in one call.
     pub(crate) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(Field<'_>) -> bool) -> bool {
         if let Self::Table(table) = self {

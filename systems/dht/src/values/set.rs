@@ -259,7 +259,7 @@ impl Set {
         true
     }
 
-    /// Visits the next members of a snapshot's own copy, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
+    /// Visits the next members of a copy that has no other use, until `visit` returns false, and frees the parts that are done. `cursor` is 0 in
     /// the first call. Returns whether all members have been visited. A packed set is visited in one call.
     pub(crate) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(&[u8]) -> bool) -> bool {
         if let Self::Table(table) = self {

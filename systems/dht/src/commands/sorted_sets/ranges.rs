@@ -98,7 +98,9 @@ pub(super) fn zrange(
         left.is_empty()
     };
     if !step(set, &mut reply.first_step()) {
-        continue_later(key, keyspace, reply, move |set: &SortedSet, output| step(set.as_ref(), output));
+        continue_later(key, keyspace, reply, move |set: &mut SortedSet, output| {
+            step(SortedSet::as_ref(set), output)
+        });
     }
     Ok(())
 }

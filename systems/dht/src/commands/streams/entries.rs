@@ -1,7 +1,7 @@
 //! The commands on the entries of one stream: XADD, XTRIM, XDEL, XSETID, XLEN and the ranges.
 
 use super::parse::{self, NewId, is_option};
-use super::replies::{write_array, write_entry, write_id};
+use super::replies::write_id;
 use crate::commands::args::Args;
 use crate::keyspace::Keyspace;
 use crate::keyspace::streams::StreamEditor;
@@ -214,41 +214,4 @@ pub(super) fn xsetid(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 pub(super) fn xlen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     reply.count(keyspace.stream(args.key(1, keyspace))?.map_or(0, Stream::len));
     Ok(())
-}
-
-pub(super) fn xrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let (start, end) = (parse::start(args.at(2))?, parse::end(args.at(3))?);
-    if let Some((stream, count)) = begin_range(args, keyspace, reply)? {
-        write_array(stream.entries().range(start, end).take(count), &mut reply.resp(), write_entry);
-    }
-    Ok(())
-}
-
-pub(super) fn xrevrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let (start, end) = (parse::start(args.at(3))?, parse::end(args.at(2))?);
-    if let Some((stream, count)) = begin_range(args, keyspace, reply)? {
-        write_array(stream.entries().range_back(start, end).take(count), &mut reply.resp(), write_entry);
-    }
-    Ok(())
-}
-
-/// Returns the stream and the COUNT of a range. If the key does not exist or the count is 0, it writes the reply and returns `None`.
-fn begin_range<'k>(
-    args: &Args<'_>,
-    keyspace: &'k mut Keyspace<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<Option<(&'k Stream, usize)>> {
-    let mut count = usize::MAX;
-    for index in (4..args.len()).step_by(2) {
-        if !is_option(args, index, "COUNT") {
-            return Err(Error::SYNTAX);
-        }
-        count = parse::clamped_count(args, index + 1)?;
-    }
-    match keyspace.stream(args.key(1, keyspace))? {
-        None => reply.array(0),
-        Some(_) if count == 0 => reply.resp().null_array(),
-        Some(stream) => return Ok(Some((stream, count))),
-    }
-    Ok(None)
 }

@@ -6,6 +6,7 @@
 use super::groups::note_attempt;
 use super::lag::Extent;
 use super::parse::{self, is_option};
+use super::ranges::Selection;
 use super::replies::{no_key_or_group, write_array, write_entry, write_id};
 use crate::commands::args::Args;
 use crate::keyspace::streams::StreamEditor;
@@ -58,6 +59,7 @@ struct Source<'r> {
     key: Key<'r>,
     /// The entries after this ID are read. For a consumer, those are its pending entries, and [`NEW`] selects undelivered entries.
     after: Id,
+    has_reply: bool,
 }
 
 /// The ID that `>` stands for.
@@ -106,6 +108,21 @@ impl<'r> Read<'r> {
         Ok(read)
     }
 
+    /// Resolves all streams of the request. Fails if the request would have to wait.
+    fn sources(&self, args: &Args<'r>, keyspace: &mut Keyspace<'_>) -> Result<SmallVec<[Source<'r>; 4]>> {
+        let positions = key_positions(args.words);
+        let mut sources = SmallVec::<[Source<'r>; 4]>::new();
+        for index in positions.clone() {
+            let key = args.key(index, keyspace);
+            let (after, has_reply) =
+                self.resolve(key.name, keyspace.stream(key)?, args.at(index + positions.len()))?;
+            sources.push(Source { key, after, has_reply });
+        }
+        let must_wait =
+            self.may_block && !keyspace.is_in_exec && !sources.iter().any(|source| source.has_reply);
+        if must_wait { Err(CANNOT_WAIT) } else { Ok(sources) }
+    }
+
     /// Returns the ID that a word stands for, and whether the stream has a reply.
     fn resolve(&self, key: &[u8], stream: Option<&Stream>, word: &[u8]) -> Result<(Id, bool)> {
         let has_entries_after = |id| stream.is_some_and(|stream| entries_after(stream, id).next().is_some());
@@ -129,11 +146,13 @@ impl<'r> Read<'r> {
     }
 
     /// Writes the key and the entries of one stream. Returns false, having written nothing, if the stream has no reply.
-    fn serve(&self, source: Source<'_>, keyspace: &mut Keyspace<'_>, into: &mut Writer<'_>) -> Result<bool> {
-        let Some(member) = self.member else {
-            let Some(stream) = keyspace.stream(source.key)? else { return Ok(false) };
-            return Ok(write_entries(source.key, entries_after(stream, source.after).take(self.count), into));
-        };
+    fn deliver(
+        &self,
+        source: Source<'_>,
+        member: [&[u8]; 2],
+        keyspace: &mut Keyspace<'_>,
+        into: &mut Writer<'_>,
+    ) -> Result<bool> {
         let now_ms = keyspace.clock_ms;
         keyspace.edit_stream(source.key, |editor| match source.after {
             NEW => self.deliver_new(source.key, member, editor, now_ms, into),
@@ -247,45 +266,47 @@ fn write_entries<'a>(
 }
 
 pub(super) fn xread(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    execute(&Read::parse(args, false, keyspace.now_ms())?, args, keyspace, reply)
+    let read = Read::parse(args, false, keyspace.now_ms())?;
+    let mut sources = read.sources(args, keyspace)?;
+    sources.retain(|source| source.has_reply);
+    write_header(sources.len(), reply);
+    for Source { key, after, .. } in sources {
+        reply.check_length(args.limits.reply_max)?;
+        write_key(key, &mut reply.resp());
+        let start = after.next().expect("the stream has a later entry");
+        Selection { start, end: Id::MAX, count: read.count, is_reversed: false }
+            .write(key, keyspace, reply)?;
+    }
+    Ok(())
 }
 
 pub(super) fn xreadgroup(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    execute(&Read::parse(args, true, keyspace.now_ms())?, args, keyspace, reply)
-}
-
-fn execute(read: &Read<'_>, args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let positions = key_positions(args.words);
-    let mut sources = SmallVec::<[Source<'_>; 4]>::new();
-    let mut is_ready = false;
-    for index in positions.clone() {
-        let key = args.key(index, keyspace);
-        let (after, has_reply) =
-            read.resolve(key.name, keyspace.stream(key)?, args.at(index + positions.len()))?;
-        sources.push(Source { key, after });
-        is_ready |= has_reply;
-    }
-    if !is_ready && read.may_block && !keyspace.is_in_exec {
-        return Err(CANNOT_WAIT);
-    }
-
+    let read = Read::parse(args, true, keyspace.now_ms())?;
+    let member = read.member.expect("the parser requires GROUP");
     // The number of streams comes first in the reply, and is known only at the end.
-    let mut body = Vec::with_capacity(if is_ready { 1024 } else { 0 });
+    let mut body = Vec::new();
     let mut count = 0;
-    for source in sources {
-        match read.member {
-            _ if body.len() <= args.limits.reply_max => {}
+    for source in read.sources(args, keyspace)? {
+        if body.len() > args.limits.reply_max {
             // The entries so far have been delivered, so the request must not fail. The other streams are left unread.
-            Some(_) => break,
-            None => return Err(Error::REPLY_TOO_LONG),
+            break;
         }
-        count += usize::from(read.serve(source, keyspace, &mut Writer::new(&mut body, reply.version()))?);
+        count += usize::from(read.deliver(
+            source,
+            member,
+            keyspace,
+            &mut Writer::new(&mut body, reply.version()),
+        )?);
     }
-    match reply.version() {
-        _ if count == 0 => reply.resp().null_array(),
-        Version::Two => reply.array(count),
-        Version::Three => reply.resp().map(count),
-    }
+    write_header(count, reply);
     reply.raw(Piece::Bytes(&body));
     Ok(())
+}
+
+fn write_header(streams: usize, reply: &mut Reply<'_>) {
+    match reply.version() {
+        _ if streams == 0 => reply.resp().null_array(),
+        Version::Two => reply.array(streams),
+        Version::Three => reply.resp().map(streams),
+    }
 }

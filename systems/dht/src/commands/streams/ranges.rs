@@ -1,0 +1,99 @@
+//! XRANGE and XREVRANGE, and the replies that list a range of entries.
+
+use super::parse::{self, is_option};
+use super::replies::write_entry;
+use crate::commands::args::Args;
+use crate::commands::long_replies::continue_later;
+use crate::keyspace::{Key, Keyspace};
+use crate::protocol::continuation::Output;
+use crate::protocol::errors::{Error, Result};
+use crate::protocol::reply::Reply;
+use crate::values::stream::{Entry, Id, Stream};
+
+/// At most `count` entries from `start` to `end`, inclusive.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Selection {
+    pub(super) start: Id,
+    pub(super) end: Id,
+    pub(super) count: usize,
+    pub(super) is_reversed: bool,
+}
+
+impl Selection {
+    /// Writes the selected entries as an array, which is empty if the key does not exist.
+    pub(super) fn write(
+        mut self,
+        key: Key<'_>,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result {
+        let Some(stream) = keyspace.stream(key)? else {
+            reply.array(0);
+            return Ok(());
+        };
+        self.count = self.count_in(stream);
+        reply.array(self.count);
+        if !self.write_some(stream, &mut reply.first_step()) {
+            continue_later(key, keyspace, reply, move |stream, output| self.write_some(stream, output));
+        }
+        Ok(())
+    }
+
+    fn count_in(&self, stream: &Stream) -> usize {
+        let entries = stream.entries();
+        if self.end >= stream.counters().last_id && entries.first().is_none_or(|first| self.start <= first.id)
+        {
+            return entries.len().min(self.count);
+        }
+        entries.range(self.start, self.end).take(self.count).count()
+    }
+
+    /// Writes the next entries and removes them from the selection. Returns whether none is left.
+    fn write_some(&mut self, stream: &Stream, output: &mut Output<'_>) -> bool {
+        let Self { start, end, count, is_reversed } = *self;
+        let mut last = start;
+        let write = |entry: Entry<'_>, into: &mut wire::resp::Writer<'_>| {
+            last = entry.id;
+            write_entry(entry, into);
+        };
+        if is_reversed {
+            self.count -= output.fill(stream.entries().range_back(start, end).take(count), write);
+            self.end = last.previous().unwrap_or(Id::MIN);
+        } else {
+            self.count -= output.fill(stream.entries().range(start, end).take(count), write);
+            self.start = last.next().unwrap_or(Id::MAX);
+        }
+        self.count == 0
+    }
+}
+
+pub(super) fn xrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    write_range(args, keyspace, reply, false)
+}
+
+pub(super) fn xrevrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    write_range(args, keyspace, reply, true)
+}
+
+fn write_range(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    is_reversed: bool,
+) -> Result {
+    let (start, end) = if is_reversed { (3, 2) } else { (2, 3) };
+    let (start, end) = (parse::start(args.at(start))?, parse::end(args.at(end))?);
+    let mut count = usize::MAX;
+    for index in (4..args.len()).step_by(2) {
+        if !is_option(args, index, "COUNT") {
+            return Err(Error::SYNTAX);
+        }
+        count = parse::clamped_count(args, index + 1)?;
+    }
+    let key = args.key(1, keyspace);
+    if count == 0 && keyspace.stream(key)?.is_some() {
+        reply.resp().null_array();
+        return Ok(());
+    }
+    Selection { start, end, count, is_reversed }.write(key, keyspace, reply)
+}
