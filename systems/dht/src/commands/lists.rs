@@ -8,6 +8,7 @@ use crate::keyspace::lists::ListEditor;
 use crate::protocol::continuation::Output;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::element::Element;
 use crate::values::list::End::{self, Back, Front};
 use crate::values::list::ListRef;
 use core::ops::Range;
@@ -50,6 +51,14 @@ fn range(first: i64, last: i64, length: usize) -> Range<usize> {
     start..position(last, length).map_or(0, |last| last + 1).clamp(start, length)
 }
 
+#[inline]
+fn write_element(element: Option<Element<'_>>, reply: &mut Reply<'_>) {
+    match element {
+        Some(element) => element.with_bytes(|bytes| reply.bulk(bytes)),
+        None => reply.null(),
+    }
+}
+
 fn llen(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     reply.count(keyspace.list(args.key(1, keyspace))?.len());
     Ok(())
@@ -80,7 +89,7 @@ fn pop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, end:
     };
     keyspace.edit_list(args.key(1, keyspace), |list| match count {
         None => {
-            reply.optional(list.list().peek(end));
+            write_element(list.list().peek(end), reply);
             list.trim(end, 1);
         }
         Some(_) if list.len() == 0 => reply.resp().null_array(),
@@ -90,7 +99,10 @@ fn pop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>, end:
 
 fn pop_many(list: &mut ListEditor<'_, '_>, end: End, count: usize, reply: &mut Reply<'_>) {
     reply.array(count.min(list.len()));
-    ListRef::Chunked(list.list()).iter_at(end).take(count).for_each(|element| reply.bulk(element));
+    ListRef::Chunked(list.list())
+        .iter_at(end)
+        .take(count)
+        .for_each(|element| write_element(Some(element), reply));
     list.trim(end, count);
 }
 
@@ -124,7 +136,7 @@ fn move_element(
     to: End,
 ) -> Result {
     let source = args.key(1, keyspace);
-    let element = keyspace.edit_list(source, |list| list.list().peek(from).map(<[u8]>::to_vec))?;
+    let element = keyspace.edit_list(source, |list| list.list().peek(from).map(Element::to_vec))?;
     if let Some(element) = &element {
         // Push before popping, for two reasons. The push fails if the destination has another type. Also, a list that is rotated must
         // never become empty, or it would lose its expiry.
@@ -139,7 +151,7 @@ fn move_element(
 fn lindex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let list = keyspace.list(args.key(1, keyspace))?;
     let index = if list.len() > 0 { position(args.integer(2)?, list.len()) } else { None };
-    reply.optional(index.and_then(|index| list.iter_from(index).next()));
+    write_element(index.and_then(|index| list.iter_from(index).next()), reply);
     Ok(())
 }
 
@@ -150,8 +162,9 @@ fn lrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     let mut left = range(first, last, list.len());
     reply.array(left.len());
     let mut step = move |list: ListRef<'_>, output: &mut Output<'_>| {
-        left.start +=
-            output.fill(list.iter_from(left.start).take(left.len()), |element, into| into.bulk(element));
+        left.start += output.fill(list.iter_from(left.start).take(left.len()), |element, into| {
+            element.with_bytes(|bytes| into.bulk(bytes))
+        });
         left.is_empty()
     };
     if !step(list, &mut reply.first_step()) {
@@ -186,7 +199,8 @@ fn lset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
 fn linsert(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let offset = args.choice(2, &[("BEFORE", 0), ("AFTER", 1)]).ok_or(Error::SYNTAX)?;
     keyspace.edit_list(args.key(1, keyspace), |list| {
-        let pivot = ListRef::Chunked(list.list()).iter().position(|element| element == args.at(3));
+        let wanted = Element::new(args.at(3));
+        let pivot = ListRef::Chunked(list.list()).iter().position(|element| element == wanted);
         match pivot {
             Some(pivot) => list.insert(pivot + offset, args.at(4)),
             None if list.len() > 0 => return reply.integer(-1),
@@ -225,8 +239,9 @@ fn lpos(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     let list = keyspace.list(args.key(1, keyspace))?;
     let length = list.len();
     let elements = list.iter_at(if rank < 0 { Back } else { Front }).take(or_unlimited(length_max));
+    let wanted = Element::new(args.at(2));
     let indexes: Vec<usize> = (elements.enumerate())
-        .filter(|(_, element)| *element == args.at(2))
+        .filter(|(_, element)| *element == wanted)
         .map(|(step, _)| if rank < 0 { length - 1 - step } else { step })
         .skip(rank.unsigned_abs() as usize - 1)
         .take(count.map_or(1, or_unlimited))

@@ -118,10 +118,15 @@ fn copy_elements(value: ValueRef<'_>, options: &Options<'_>) -> Result<Strings> 
     let mut elements = Strings::default();
     let mut push = |element: &[u8]| elements.push(element);
     match value {
-        ValueRef::List(list) if is_reversed => {
-            list.iter().rev().skip(wanted.start).take(wanted.len()).for_each(push)
+        ValueRef::List(list) if is_reversed => list
+            .iter()
+            .rev()
+            .skip(wanted.start)
+            .take(wanted.len())
+            .for_each(|element| element.with_bytes(&mut push)),
+        ValueRef::List(list) => {
+            list.iter_from(wanted.start).take(wanted.len()).for_each(|element| element.with_bytes(&mut push))
         }
-        ValueRef::List(list) => list.iter_from(wanted.start).take(wanted.len()).for_each(push),
         ValueRef::SortedSet(set) if is_reversed => {
             set.range(set.len() - wanted.end..set.len() - wanted.start)
                 .rev()

@@ -166,7 +166,7 @@ pub(crate) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
             return Effect::Set { value: value.as_bytes(), expiry: entry.expiry }.write(into);
         }
         ValueRef::Hash(hash) => hash.iter().for_each(|field| Effect::SetField(field).write(into)),
-        ValueRef::List(list) => list.iter().for_each(|element| Effect::Push(End::Back, element).write(into)),
+        ValueRef::List(list) => list.for_each(|element| Effect::Push(End::Back, element).write(into)),
         ValueRef::Set(set) => sets::write_all(set, into),
         ValueRef::SortedSet(sorted_set) => sorted_sets::write_all(sorted_set, into),
         ValueRef::Stream(stream) => streams::write_all(stream, into),

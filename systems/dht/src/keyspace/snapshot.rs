@@ -252,7 +252,7 @@ fn write_fields(hash: &mut Hash, cursor: &mut u64, length_max: usize, into: &mut
 fn write_elements(list: &mut List, length_max: usize, into: &mut Vec<u8>) -> bool {
     let mut count = 0;
     for element in ListRef::Chunked(list).iter() {
-        Effect::Push(End::Back, element).write(into);
+        element.with_bytes(|element| Effect::Push(End::Back, element).write(into));
         count += 1;
         if into.len() >= length_max {
             break;

@@ -117,18 +117,13 @@ async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
         ValueRef::List(list) => {
             encoder.count(list.len());
             for element in list.iter() {
-                encoder.string(element).await;
+                write_element(element, encoder).await;
             }
         }
         ValueRef::Set(set) => {
             encoder.count(set.len());
             for member in set.iter() {
-                match member {
-                    Element::Text(bytes) => encoder.string(bytes).await,
-                    Element::Integer(number) => {
-                        encoder.string(itoa::Buffer::new().format(number).as_bytes()).await
-                    }
-                }
+                write_element(member, encoder).await;
             }
         }
         ValueRef::SortedSet(set) => {
@@ -139,6 +134,13 @@ async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
             }
         }
         ValueRef::Stream(stream) => stream::write(stream, encoder).await,
+    }
+}
+
+async fn write_element(element: Element<'_>, encoder: &mut Encoder<'_>) {
+    match element {
+        Element::Text(bytes) => encoder.string(bytes).await,
+        Element::Integer(number) => encoder.string(itoa::Buffer::new().format(number).as_bytes()).await,
     }
 }
 

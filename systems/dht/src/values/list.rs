@@ -1,9 +1,10 @@
 //! Lists: a queue of copy-on-write chunks. A short list is packed, which means that it is stored as the bytes of one chunk.
 //!
-//! An element is its length as a varint, its bytes, and the same varint reversed, so a chunk can be read from either end.
+//! A chunk is a sequence of mirrored [`Element`]s, so it can be read from either end.
 
-use crate::values::block_size::BlockSize;
-use crate::values::{Collection, Type, varint};
+use crate::values::block_size::{BlockSize, size_class};
+use crate::values::element::Element;
+use crate::values::{Collection, Type};
 use state::table::{Object, Relocator};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,8 +13,12 @@ use std::sync::Arc;
 const PACKED_BYTES_MAX: usize = 1024;
 /// The maximum size of a chunk, in bytes. A longer element has a chunk of its own.
 const CHUNK_BYTES_MAX: usize = 4096;
+/// The size of the smallest buffer of a chunk, in bytes.
+const CAPACITY_MIN: usize = 256;
+/// The chunks of a shorter list grow in small steps. In a longer list the unused bytes hardly matter, so a new chunk has its full size.
+const GROWING_CHUNKS_MAX: usize = 8;
 /// The bytes that a chunk costs besides its buffer.
-const CHUNK_OVERHEAD: usize = 80;
+const CHUNK_OVERHEAD: usize = 72;
 
 const VALID: &str = "a stored element is valid";
 
@@ -29,13 +34,12 @@ pub(crate) enum End {
 struct Elements<'a>(&'a [u8]);
 
 impl<'a> Iterator for Elements<'a> {
-    type Item = &'a [u8];
+    type Item = Element<'a>;
 
-    #[inline]
-    fn next(&mut self) -> Option<&'a [u8]> {
-        let (length, prefix) = varint::read(self.0)?;
-        let (element, rest) = self.0[prefix..].split_at(length as usize);
-        self.0 = &rest[prefix..];
+    #[inline(always)]
+    fn next(&mut self) -> Option<Element<'a>> {
+        let element;
+        (element, self.0) = Element::decode::<true>(self.0)?;
         Some(element)
     }
 }
@@ -43,10 +47,8 @@ impl<'a> Iterator for Elements<'a> {
 impl DoubleEndedIterator for Elements<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        let (length, suffix) = varint::read(self.0.iter().rev())?;
-        let end = self.0.len() - suffix;
-        let (rest, element) = self.0[..end].split_at(end - length as usize);
-        self.0 = &rest[..rest.len() - suffix];
+        let element;
+        (element, self.0) = Element::decode_last(self.0)?;
         Some(element)
     }
 }
@@ -60,8 +62,10 @@ struct Chunk {
     len: usize,
 }
 
-fn encoded_length(element: &[u8]) -> usize {
-    element.len() + 2 * varint::encode(element.len() as u64).1
+#[inline]
+fn encoded_length(element: Element<'_>) -> usize {
+    let (prefix, text) = element.encode();
+    text.len() + prefix.as_bytes().len() * if let Element::Text(_) = element { 2 } else { 1 }
 }
 
 impl Chunk {
@@ -75,14 +79,13 @@ impl Chunk {
     }
 
     #[inline]
-    fn has_room(&self, element: &[u8]) -> bool {
+    fn has_room(&self, element: Element<'_>) -> bool {
         self.len == 0 || self.end - self.start + encoded_length(element) <= CHUNK_BYTES_MAX
     }
 
     #[inline]
-    fn push(&mut self, end: End, element: &[u8]) {
-        let (prefix, prefix_length) = varint::encode(element.len() as u64);
-        let length = element.len() + 2 * prefix_length;
+    fn push(&mut self, end: End, element: Element<'_>) {
+        let length = encoded_length(element);
         let free = if end == End::Front { self.start } else { self.buffer.len() - self.end };
         if free < length {
             self.make_room(end, length);
@@ -98,18 +101,18 @@ impl Chunk {
             }
         };
         let place = &mut self.buffer[start..start + length];
-        for (index, byte) in prefix[..prefix_length].iter().enumerate() {
-            place[index] = *byte;
-            place[length - 1 - index] = *byte;
-        }
-        place[prefix_length..length - prefix_length].copy_from_slice(element);
+        let (prefix, text) = element.encode();
+        // The mirrored prefix is written first. An integer has none, so the prefix itself overwrites it.
+        place.iter_mut().rev().zip(prefix.as_bytes()).for_each(|(place, byte)| *place = *byte);
+        place.iter_mut().zip(prefix.as_bytes()).for_each(|(place, byte)| *place = *byte);
+        place[prefix.as_bytes().len()..][..text.len()].copy_from_slice(text);
         self.len += 1;
     }
 
     /// Moves the elements to the other end of a buffer that has at least `length` free bytes.
     fn make_room(&mut self, end: End, length: usize) {
         let needed = self.end - self.start + length;
-        let capacity = if needed > CHUNK_BYTES_MAX { needed } else { needed.next_power_of_two().max(64) };
+        let capacity = if needed > CHUNK_BYTES_MAX { needed } else { size_class(needed.max(CAPACITY_MIN)) };
         self.resize(end, capacity);
     }
 
@@ -153,12 +156,18 @@ impl<'a> ListRef<'a> {
         }
     }
 
-    pub(crate) fn iter(self) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+    /// Iterates over the elements, which are canonical.
+    pub(crate) fn iter(self) -> impl DoubleEndedIterator<Item = Element<'a>> {
         self.iter_chunks(0)
     }
 
+    /// Calls `visit` with the bytes of each element.
+    pub(crate) fn for_each(self, mut visit: impl FnMut(&[u8])) {
+        self.iter().for_each(|element| element.with_bytes(&mut visit));
+    }
+
     /// Iterates from the element with this index on.
-    pub(crate) fn iter_from(self, index: usize) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn iter_from(self, index: usize) -> impl Iterator<Item = Element<'a>> {
         let (chunk, offset) = match self {
             Self::Packed(_) => (0, index),
             Self::Chunked(list) => list.locate(index),
@@ -168,13 +177,13 @@ impl<'a> ListRef<'a> {
 
     /// Iterates from one end to the other.
     #[inline]
-    pub(crate) fn iter_at(self, end: End) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn iter_at(self, end: End) -> impl Iterator<Item = Element<'a>> {
         let mut elements = self.iter();
         core::iter::from_fn(move || if end == End::Front { elements.next() } else { elements.next_back() })
     }
 
     #[inline]
-    fn iter_chunks(self, first: usize) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+    fn iter_chunks(self, first: usize) -> impl DoubleEndedIterator<Item = Element<'a>> {
         let (packed, chunks) = match self {
             Self::Packed(bytes) => (bytes, Default::default()),
             Self::Chunked(list) => (&[][..], list.chunks.range(first..)),
@@ -206,15 +215,16 @@ impl List {
 
     /// Returns the element at one end.
     #[inline]
-    pub(crate) fn peek(&self, end: End) -> Option<&[u8]> {
+    pub(crate) fn peek(&self, end: End) -> Option<Element<'_>> {
         let mut elements = self.chunks.get(self.chunk_at(end))?.elements();
         if end == End::Front { elements.next() } else { elements.next_back() }
     }
 
     #[inline]
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
+        let element = Element::new(element);
         if !self.chunks.get(self.chunk_at(end)).is_some_and(|chunk| chunk.has_room(element)) {
-            self.add_chunk(end);
+            self.add_chunk(end, encoded_length(element));
         }
         let number = self.chunk_at(end);
         let chunk = Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[number]);
@@ -225,8 +235,8 @@ impl List {
         self.block.update(self.bytes, self.chunks.len());
     }
 
-    /// Adds an empty chunk at one end. The chunk that was at that end is shrunk if much of its buffer is unused.
-    fn add_chunk(&mut self, end: End) {
+    /// Adds an empty chunk for an element of `length` bytes. The chunk that was at that end is shrunk if much of its buffer is unused.
+    fn add_chunk(&mut self, end: End, length: usize) {
         let number = self.chunk_at(end);
         let chunks = Arc::make_mut(&mut self.chunks);
         if let Some(full) = chunks.get_mut(number).and_then(Arc::get_mut) {
@@ -236,8 +246,12 @@ impl List {
                 self.bytes -= capacity - used;
             }
         }
-        chunks.insert(if end == End::Front { 0 } else { chunks.len() }, Arc::default());
-        self.bytes += CHUNK_OVERHEAD;
+        let mut chunk = Chunk::default();
+        if chunks.len() >= GROWING_CHUNKS_MAX && length <= CHUNK_BYTES_MAX / 2 {
+            chunk.resize(end, CHUNK_BYTES_MAX);
+        }
+        self.bytes += chunk.cost();
+        chunks.insert(if end == End::Front { 0 } else { chunks.len() }, Arc::new(chunk));
     }
 
     /// Removes up to `count` elements from one end.
@@ -270,6 +284,7 @@ impl List {
 
     /// Removes the first `count_max` elements that equal `element`, as seen from one end. Returns their number.
     pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
+        let element = Element::new(element);
         let mut left = count_max;
         let mut emptied = Vec::new();
         let chunks = Arc::make_mut(&mut self.chunks);
@@ -308,13 +323,14 @@ impl List {
 
     /// Replaces `removed` elements at `index`, all in one chunk, with `element`.
     fn splice(&mut self, index: usize, removed: usize, element: &[u8]) {
+        let element = Element::new(element);
         let (number, offset) = self.locate(index);
         let old = Arc::clone(&self.chunks[number]);
+        let elements =
+            old.elements().take(offset).chain([element]).chain(old.elements().skip(offset + removed));
         // A chunk that overflows is split evenly, so that repeated insertions do not leave a trail of tiny chunks.
         let is_split = !old.has_room(element) && removed == 0;
         let mut new = vec![Chunk::default()];
-        let elements =
-            old.elements().take(offset).chain([element]).chain(old.elements().skip(offset + removed));
         for (position, element) in elements.enumerate() {
             let is_middle = is_split && position == old.len.div_ceil(2);
             if is_middle || new.last().is_some_and(|last| !last.has_room(element)) {

@@ -29,16 +29,8 @@ pub(crate) fn rebuild(
             return visit(&[b"SET", key, value.as_bytes(), b"PXAT", at.as_bytes()]);
         }
         _ if !visit(&[b"DEL", key]) => false,
-        (ValueRef::List(list), _) => {
-            add_elements(b"RPUSH", key, list.iter().map(|element| [element.into()]), visit)
-        }
-        (ValueRef::Set(set), _) => {
-            let members = set.iter().map(|member| match member {
-                Element::Text(bytes) => [bytes.into()],
-                Element::Integer(number) => [decimal(number)],
-            });
-            add_elements(b"SADD", key, members, visit)
-        }
+        (ValueRef::List(list), _) => add_elements(b"RPUSH", key, list.iter().map(words_of), visit),
+        (ValueRef::Set(set), _) => add_elements(b"SADD", key, set.iter().map(words_of), visit),
         (ValueRef::SortedSet(set), _) => {
             // The debug format is the shortest that keeps the exact value, and uses an exponent for extreme numbers.
             let pairs = set
@@ -112,6 +104,13 @@ fn add_stream(key: &[u8], stream: &Stream, visit: &mut Visit<'_>) -> bool {
         requests.write_entry(pair(entry.id), &borrowed(&fields.collect::<Vec<_>>()), visit)
     });
     has_entries && requests.finish(visit)
+}
+
+fn words_of(element: Element<'_>) -> [Cow<'_, [u8]>; 1] {
+    match element {
+        Element::Text(bytes) => [bytes.into()],
+        Element::Integer(number) => [decimal(number)],
+    }
 }
 
 fn decimal(number: i64) -> Cow<'static, [u8]> {

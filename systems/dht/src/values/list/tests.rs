@@ -5,11 +5,12 @@ use machine::Seed;
 
 #[track_caller]
 fn check(list: &List, model: &[Vec<u8>]) {
+    let model = model.iter().map(|element| Element::new(element));
     for list in [Some(ListRef::Chunked(list)), list.packed().map(ListRef::Packed)].into_iter().flatten() {
         assert_eq!(list.len(), model.len());
-        assert!(list.iter().eq(model) && list.iter_at(End::Back).eq(model.iter().rev()));
+        assert!(list.iter().eq(model.clone()) && list.iter_at(End::Back).eq(model.clone().rev()));
         for start in [0, model.len() / 3, model.len() * 2 / 3, model.len()] {
-            assert!(list.iter_from(start).eq(&model[start..]));
+            assert!(list.iter_from(start).eq(model.clone().skip(start)));
         }
     }
     assert_eq!(list.bytes, list.chunks.iter().map(|chunk| chunk.cost()).sum::<usize>());
@@ -24,8 +25,8 @@ fn a_list_matches_a_model_and_its_copies_do_not_change() {
         let mut model: Vec<Vec<u8>> = Vec::new();
         for _ in 0..400 {
             let copy = (random.below(10) == 0).then(|| (list.clone(), model.clone()));
-            let length = [0, 1, 20, 127, 128, 900, 5_000][random.below(3 + seed % 5) as usize];
-            let element = vec![random.below(2) as u8; length];
+            let length = [0, 1, 12, 119, 120, 900, 5_000][random.below(3 + seed % 5) as usize];
+            let element = vec![b"01"[random.below(2) as usize]; length];
             let end = if random.below(2) == 0 { End::Front } else { End::Back };
             let index = random.below(model.len() as u64 + 1) as usize;
             let count = random.below(5) as usize;
@@ -53,7 +54,7 @@ fn a_list_matches_a_model_and_its_copies_do_not_change() {
                 }
                 _ => {
                     list.push(end, &element);
-                    assert_eq!(list.peek(end), Some(&element[..]));
+                    assert_eq!(list.peek(end), Some(Element::new(&element)));
                     model.insert(if end == End::Front { 0 } else { model.len() }, element);
                 }
             }
