@@ -202,7 +202,7 @@ def test_an_engine_that_ends_and_comes_back():
 def test_a_filter_that_forbids_rings_is_told_and_the_shipped_one_allows_them():
     forbidding = pathlib.Path(engine.folder, "no-ring.json")
     forbidding.write_text(json.dumps(NO_RING))
-    sentence = "io_uring: forbidden by the filter of a container"
+    sentence = "io_uring: forbidden by the container's seccomp filter"
     mend = "--security-opt seccomp=scripts/container/seccomp.json"
     with beside("--replicas", "0", profile=forbidding) as balancer:
         status, body = balancer.json("POST", "/add", {"n": 1, "hostnames": ["S5"]})

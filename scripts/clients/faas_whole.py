@@ -179,7 +179,7 @@ def test_only_who_shows_a_token_is_served():
         none = subprocess.run(
             [sys.argv[1], "serve", "--port", "0", "--store", "memory", "--auth-file", os.devnull], capture_output=True, text=True
         )
-        assert none.returncode == 2 and "there is no token in it" in none.stderr, none
+        assert none.returncode == 2 and "the file contains no tokens" in none.stderr, none
 
 
 @in_each_mode

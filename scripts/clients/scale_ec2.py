@@ -193,7 +193,7 @@ def test_a_run_starts_and_terminates_instances_or_explains_the_failure():
     together(
         works,
         lambda: fails("too few machines of this type are free", RunInstances="InsufficientInstanceCapacity"),
-        lambda: fails("does not answer ssh within 1 s", "--answers-within", "1", ssh="never"),
+        lambda: fails("was not reachable by ssh within 1 s", "--answers-within", "1", ssh="never"),
     )
 
 

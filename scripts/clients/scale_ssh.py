@@ -120,7 +120,7 @@ def test_a_node_is_killed_and_back_and_nothing_is_left():
         assert running.returncode == 0, output + "".join(log.read_text() for log in folder.glob("sshd-*.log"))
         assert not left(), left()
         found = json.loads((folder / "out/findings.json").read_text())
-        assert [event["what"] for event in found["steps"][0]["events"]] == ["node 1 killed", "node 1 started again"]
+        assert [event["what"] for event in found["steps"][0]["events"]] == ["node 1 killed", "node 1 restarted"]
         assert [machine["name"] for machine in found["machines"]] == [name(host) for host in range(HOSTS)]
         assert "node 1 killed" in (folder / "out/report.html").read_text()
 
@@ -139,7 +139,7 @@ def test_nothing_is_left_of_a_run_that_is_killed():
     with hosts() as folder:
         running = begin(folder, 60)
         for line in running.stdout:
-            if "started again" in line:
+            if "restarted" in line:
                 break
         else:
             raise AssertionError("the run ended early")

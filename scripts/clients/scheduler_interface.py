@@ -62,7 +62,7 @@ def jobs(scheduler):
     job = scheduler.wait(scheduler.send("import time; time.sleep(60)", timeout_s=1))
     assert job["state"] == "failed" and "time limit" in job["result"]["why"], job
     job = scheduler.wait(scheduler.send("x = 'a' * (2 << 30); print(len(x))", memory_mb=64))
-    assert job["state"] == "failed" and "of the 64 MiB it may (memory_mb)" in job["result"]["why"], job
+    assert job["state"] == "failed" and "limit is 64 MiB (memory_mb)" in job["result"]["why"], job
     job = scheduler.wait(scheduler.send("print('a' * 100_000 + 'b' * 100_000)"))
     result = job["result"]
     assert result["stdout"].startswith("a" * 65536) and result["stdout"].endswith("b\n"), "head and tail"
@@ -378,7 +378,7 @@ def twice(scheduler):
     words = [sys.argv[1], "up", "--workers", str(scheduler.workers), "--port", "0", "--data", scheduler.data]
     done = subprocess.run(words, capture_output=True, text=True, timeout=60)
     assert done.returncode == 5, (done.returncode, done.stdout, done.stderr)
-    assert "another process keeps its data there" in done.stderr, done.stderr
+    assert "another process is using this data directory" in done.stderr, done.stderr
     assert "cannot be started" in done.stderr and "READY" not in done.stdout, (done.stdout, done.stderr)
 
 

@@ -119,7 +119,7 @@ def test_data_of_another_cluster_is_refused():
         ours.start(*THREE)
         jobs = [ours.submit(node, f"at-{node}") for node in THREE]
         ours.kill(3)
-        ours.assert_refused(3, THREE, "another cluster than that of nodes 1, 2", data=theirs.data / "3")
+        ours.assert_refused(3, THREE, "a different cluster from that of nodes 1, 2", data=theirs.data / "3")
         ours.assert_has(1, [*jobs, ours.submit(1, "after")])
 
 

@@ -8,7 +8,7 @@
 #   docker compose run --rm loadgen  load for the hash table, for ten seconds
 
 x-ringwise: &ringwise
-  # Engines from 25 on forbid io_uring, and the kernel counts the memory that rings lock for all containers together.
+  # Docker 25 and later block io_uring by default, and the rings of all containers share one locked memory limit.
   security_opt: ["seccomp=./seccomp.json"]
   cap_add: [IPC_LOCK]
   environment: &open

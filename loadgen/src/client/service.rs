@@ -300,13 +300,13 @@ impl Service for Client {
     fn metrics(&self, into: &mut Metrics) {
         let (second, errors, response) = self.result.timeline.last_second();
         let all_errors = self.result.errors.sum() + self.result.errors_before.sum();
-        into.gauge("loadgen_stage", "what this core is doing", self.stage as i64);
+        into.gauge("loadgen_stage", "this core's current stage of the run", self.stage as i64);
         into.gauge("loadgen_second", "the last whole second of the run", second as i64);
-        into.gauge("loadgen_open", "connections open", self.connections.open as i64);
-        into.gauge("loadgen_second_errors", "failures in the last whole second", errors as i64);
+        into.gauge("loadgen_open", "open connections", self.connections.open as i64);
+        into.gauge("loadgen_second_errors", "errors in the last whole second", errors as i64);
         into.counter("loadgen_loaded_total", "keys written before the run", self.result.preloaded);
         into.counter("loadgen_answered_total", "measured requests answered", self.result.answered);
-        into.counter("loadgen_errors_total", "failures", all_errors);
+        into.counter("loadgen_errors_total", "errors, including those before the measurement", all_errors);
         into.histogram("loadgen_second_response_us", "response times in the last whole second", response);
     }
 }

@@ -314,7 +314,7 @@ pub(crate) struct AgentArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArgs {
-    /// Number of connections to check for.
+    /// Number of connections that the machine must support.
     #[arg(short = 'c', long, default_value = "10k", value_parser = units::count)]
     pub(crate) connections: u64,
 

@@ -72,7 +72,7 @@ impl FailIf {
             Figure::Rate => format!("{found:.1}/s"),
             Figure::Errors | Figure::Requests => format_count(found as u64),
         };
-        fails.then(|| format!("{}: it was {value}", self.typed))
+        fails.then(|| format!("{}: the measured value was {value}", self.typed))
     }
 }
 
@@ -86,13 +86,13 @@ mod tests {
             assert_eq!(parse(text).unwrap().failure(Some(found)).as_deref(), expected, "{text} {found}");
         };
         check("p99>20ms", 20_000.0, None);
-        check("p99>20ms", 20_400.0, Some("p99>20ms: it was 20.4 ms"));
-        check("p99.9 >= 20ms", 20_000.0, Some("p99.9 >= 20ms: it was 20.0 ms"));
+        check("p99>20ms", 20_400.0, Some("p99>20ms: the measured value was 20.4 ms"));
+        check("p99.9 >= 20ms", 20_000.0, Some("p99.9 >= 20ms: the measured value was 20.0 ms"));
         check("errors>0.1%", 0.001, None);
-        check("errors>0.1%", 0.002, Some("errors>0.1%: it was 0.200 %"));
-        check("errors>0", 1.0, Some("errors>0: it was 1"));
+        check("errors>0.1%", 0.002, Some("errors>0.1%: the measured value was 0.200 %"));
+        check("errors>0", 1.0, Some("errors>0: the measured value was 1"));
         check("rate<1k", 1_000.0, None);
-        check("rate<1k", 999.5, Some("rate<1k: it was 999.5/s"));
+        check("rate<1k", 999.5, Some("rate<1k: the measured value was 999.5/s"));
         assert_eq!(parse("max>1s").unwrap().failure(None).unwrap(), "max>1s: nothing was measured");
         assert_eq!(parse("p99.9>1s").unwrap().figure, Figure::Quantile(0.999));
     }

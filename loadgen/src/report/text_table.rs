@@ -41,7 +41,7 @@ pub(crate) fn text_table(report: &Report) -> String {
     if !redirect.is_empty() {
         let (p50, max) = (format_micros(redirect.value_at_quantile(0.5)), format_micros(redirect.max()));
         let count = format_count(redirect.len());
-        line("redirects", format!("{count}, received after p50 {p50}, max {max}"));
+        line("redirects", format!("{count}, latency p50 {p50}, max {max}"));
     }
     if let Some(busy) = report.busy {
         line("busy", format!("{:.0} % CPU on the busiest worker", busy * 100.0));
@@ -103,7 +103,7 @@ fn connections(report: &Report) -> String {
         held += &format!(" of {}", format_count(*connections));
     }
     let [p50, _, p99, _, max] = Percentiles::of(&latencies.connect).formatted();
-    format!("{held}, each connected in p50 {p50}, p99 {p99}, max {max}")
+    format!("{held}, connect time p50 {p50}, p99 {p99}, max {max}")
 }
 
 fn rate(report: &Report) -> String {

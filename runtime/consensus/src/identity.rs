@@ -104,7 +104,7 @@ impl core::fmt::Display for IdentityError {
                 write!(f, "the data belongs to a cluster of nodes {}", list(stored))
             }
             Self::OtherCluster { peers } => {
-                write!(f, "the data belongs to another cluster than that of nodes {}", list(peers))
+                write!(f, "the data belongs to a different cluster from that of nodes {}", list(peers))
             }
             Self::PeersHaveOtherMembers { members } => {
                 write!(f, "the running cluster consists of nodes {}", list(members))

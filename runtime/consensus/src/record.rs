@@ -50,7 +50,7 @@ impl core::fmt::Display for Unreadable {
         match self {
             Self::Newer(version) => write!(
                 f,
-                "the Raft log has format version {version}, but this program supports only up to {VERSION}: start the newer one"
+                "the Raft log has format version {version}, but this program supports only up to {VERSION}: run a newer release"
             ),
             Self::Malformed => f.write_str("the Raft log contains a malformed record"),
         }

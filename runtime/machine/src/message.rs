@@ -205,7 +205,7 @@ impl Batch {
         let length = self.bytes.len() - start - HEADER;
         assert!(
             length <= i32::MAX as usize,
-            "a message of {length} bytes: the archive's pointers end at 2 GiB"
+            "a message of {length} bytes exceeds the archive format's limit of 2 GiB"
         );
         let flags = if blob { FLAG_BLOB } else { 0 };
         self.bytes[start..start + 4].copy_from_slice(&(length as u32).to_le_bytes());

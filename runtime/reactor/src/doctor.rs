@@ -190,12 +190,12 @@ fn check_ring(facts: &Facts) -> Finding {
             Some("sudo sysctl -w kernel.io_uring_disabled=0".to_owned()),
         ),
         Err(libc::EPERM) => (
-            "forbidden by the filter of a container (Docker's default one from engine 25 on)".to_owned(),
+            "forbidden by the container's seccomp filter (the default in Docker 25 and later)".to_owned(),
             Some("docker run --security-opt seccomp=scripts/container/seccomp.json …".to_owned()),
         ),
         Err(libc::ENOSYS) => (
             "not supported by this kernel or sandbox".to_owned(),
-            Some("run it on a kernel with CONFIG_IO_URING, outside of a sandbox".to_owned()),
+            Some("use a kernel with CONFIG_IO_URING, and run outside the sandbox".to_owned()),
         ),
         Err(libc::EINVAL) => {
             ("this kernel's io_uring is too old (no DEFER_TASKRUN)".to_owned(), Some(kernel_upgrade_advice()))
@@ -217,14 +217,14 @@ fn check_open_files(needs: &Needs, facts: &Facts) -> Finding {
             _ => limit,
         }
     };
-    let found = format!("{} of {needed} needed", facts.open_files);
+    let found = format!("limit {}, {needed} needed", facts.open_files);
     Finding::new("open files", found, (facts.open_files < needed).then(fix))
 }
 
 fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
     let allowed = facts.cores.len();
     let list = facts.cores.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let found = format!("{allowed} allowed of {} needed ({list})", needs.cores);
+    let found = format!("{allowed} available ({list}), {} needed", needs.cores);
     let fix = (allowed < needs.cores.max(1)).then(|| format!("--cores {list}"));
     Finding::new("cores", found, fix)
 }
@@ -302,10 +302,10 @@ mod tests {
         let setup = CoreSetup { wanted: 64, made: 40, refusal };
         check(&Facts { setup: Some(setup), ..good.clone() }, "locked memory", "40 of 64", "--memlock=");
         let files = Facts { open_files: 1024, ..good.clone() };
-        check(&files, "open files", "1024 of 10000", "sudo prlimit --pid $$ --nofile=10000:10000");
+        check(&files, "open files", "limit 1024, 10000 needed", "sudo prlimit --pid $$ --nofile=10000:10000");
         let files = Facts { open_files: 1024, open_files_most: Some(4096), ..good.clone() };
-        check(&files, "open files", "1024 of 10000", "sysctl -w fs.nr_open=10000 && sudo prlimit");
-        check(&Facts { cores: vec![3], ..good }, "cores", "1 allowed of 2 needed (3)", "--cores 3");
+        check(&files, "open files", "limit 1024, 10000 needed", "sysctl -w fs.nr_open=10000 && sudo prlimit");
+        check(&Facts { cores: vec![3], ..good }, "cores", "1 available (3), 2 needed", "--cores 3");
     }
 
     #[test]

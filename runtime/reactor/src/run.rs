@@ -272,7 +272,9 @@ async fn serve<S: Service>(
             );
         }
         if shard.core.0 == 0 && !log.is_direct() {
-            eprintln!("{name}: the file system of the data directory writes through the page cache");
+            eprintln!(
+                "{name}: the data directory does not support direct I/O, so writes go through the page cache"
+            );
         }
         cx.storage.open(log);
     }

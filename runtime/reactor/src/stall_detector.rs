@@ -43,12 +43,12 @@ impl Step {
     const fn name(self) -> &'static str {
         match self {
             Self::Timers => "timers",
-            Self::Commands => "controls",
-            Self::Messages => "peers",
+            Self::Commands => "commands",
+            Self::Messages => "messages",
             Self::Completions => "completions",
-            Self::PendingEvents => "happenings",
+            Self::PendingEvents => "pending_events",
             Self::Flush => "flush",
-            Self::Enter => "enter",
+            Self::Enter => "io_uring_enter",
         }
     }
 
@@ -92,7 +92,7 @@ impl StallWarnings {
         drop(last);
         match held_back {
             0 => (self.warn)(line),
-            count => (self.warn)(&format!("{line}; {count} more since the last such line")),
+            count => (self.warn)(&format!("{line}; {count} more stalls since the previous warning")),
         }
     }
 }
@@ -189,15 +189,16 @@ impl StallDetector {
             return;
         }
         let (core, step, threshold) = (self.core.0, step.name(), self.threshold);
-        let what = event.map_or_else(String::new, |event| format!(", event {}", event.name()));
-        let line = format!("core {core} stalled: step {step}{what} took {took:.1?}, over {threshold:?}");
+        let what = event.map_or_else(String::new, |event| format!(" (event {})", event.name()));
+        let line =
+            format!("core {core} stalled: step {step}{what} took {took:.1?}; the threshold is {threshold:?}");
         self.warnings.warn(self.at, &line);
     }
 
     pub(crate) fn write_metrics(&self, into: &mut Metrics) {
         into.counter(
             "reactor_events_total",
-            "events given to the service, a batch of messages as one",
+            "events delivered to the service; a batch of messages counts as one event",
             self.events,
         );
         into.counter(
@@ -209,8 +210,8 @@ impl StallDetector {
         let (step, event) = (step.name(), event.map_or("", Event::name));
         let name = format!("reactor_longest_us{{step=\"{step}\",event=\"{event}\"}}");
         let took = i64::try_from(took.as_micros()).unwrap_or(i64::MAX);
-        into.gauge(name, "the longest event or step since the start", took);
-        into.histogram("reactor_hop_ns", "time of messages from core to core", &self.hops);
+        into.gauge(name, "duration of the longest event or event loop step since startup", took);
+        into.histogram("reactor_hop_ns", "latency of messages between cores", &self.hops);
     }
 }
 
@@ -256,8 +257,8 @@ mod tests {
         assert_eq!(
             warnings,
             [
-                "core 3 stalled: step completions, event bytes took 40.0ms, over 10ms",
-                "core 3 stalled: step enter took 11.0ms, over 10ms; 2 more since the last such line",
+                "core 3 stalled: step completions (event bytes) took 40.0ms; the threshold is 10ms",
+                "core 3 stalled: step io_uring_enter took 11.0ms; the threshold is 10ms; 2 more stalls since the previous warning",
             ]
         );
         detector.received_from_core(at(62_010));

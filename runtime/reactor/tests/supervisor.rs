@@ -407,7 +407,7 @@ fn memory_is_watched() {
     let ChildEvent::Unstarted(sentence) = updates.wait_end(&mut client, child) else {
         panic!("expected the reason for the kill")
     };
-    assert!(sentence.ends_with("MiB of the 32 MiB it may"), "{sentence}");
+    assert!(sentence.ends_with("MiB, but its memory limit is 32 MiB"), "{sentence}");
 }
 
 fn signal_reaches_grandchildren() {

@@ -284,9 +284,13 @@ impl<R: Copy> HttpServer<R> {
             "connections reset because the client stopped reading",
             counts.stalled,
         );
-        into.counter("web_missed_total", "events that slow listeners missed", counts.missed);
-        into.gauge("web_connections", "connections of the HTTP server", self.sessions.len() as i64);
-        into.gauge("web_listeners", "clients of event streams", self.live.listeners() as i64);
+        into.counter(
+            "web_missed_total",
+            "events dropped because an event stream's client was too slow",
+            counts.missed,
+        );
+        into.gauge("web_connections", "open connections to the HTTP server", self.sessions.len() as i64);
+        into.gauge("web_listeners", "clients connected to event streams", self.live.listeners() as i64);
     }
 
     /// Handles a connection's timer. Timers are postponed lazily, so the actual deadline may not have passed yet.
@@ -307,7 +311,7 @@ impl<R: Copy> HttpServer<R> {
             }
             Some((_, DeadlineKind::Slow)) => {
                 self.counts.slow += 1;
-                self.cut_short(&mut session, 408, "the request did not come in time", cx);
+                self.cut_short(&mut session, 408, "the request was not received in time", cx);
             }
             // The client is still reading earlier output, so it may not have seen the ping yet.
             Some((_, DeadlineKind::Heartbeat)) if is_reading && session.awaits_pong => {

@@ -43,7 +43,7 @@ pub fn read(text: &str) -> Result<Vec<Credential<'_>>, &'static str> {
             }
         })
         .collect();
-    if found.is_empty() { Err("there is no token in it") } else { Ok(found) }
+    if found.is_empty() { Err("the file contains no tokens or passwords") } else { Ok(found) }
 }
 
 /// Returns whether `shown` equals the secret. The running time depends only on the length of the secret.

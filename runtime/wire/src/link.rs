@@ -106,26 +106,26 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::Stranger => {
-                f.write_str("the peer on the link port is not a node: check the address it was given")
+                f.write_str("the peer on the link port is not a node: check that no client is configured to use this port")
             }
-            Refusal::Name => f.write_str("a node sent a malformed system name in its hello"),
+            Refusal::Name => f.write_str("a node sent a malformed system name in its handshake"),
             Refusal::OtherSystem { theirs, ours } => {
                 write!(f, "a node of system '{theirs}' connected to system '{ours}': check its list of nodes")
             }
             Refusal::Newer { theirs, ours } => {
                 write!(
                     f,
-                    "the other node speaks version {theirs} and this one {ours}: upgrade this node first"
+                    "the other node uses protocol version {theirs}, but this node uses version {ours}: upgrade this node first"
                 )
             }
             Refusal::Keyless => f.write_str(
-                "the other node has no cluster key and this one has: give both the same --key-file",
+                "this node has a cluster key, but the other node has none: give both the same --key-file",
             ),
             Refusal::Keyed => f.write_str(
-                "the other node has a cluster key and this one has none: give both the same --key-file",
+                "the other node has a cluster key, but this node has none: give both the same --key-file",
             ),
             Refusal::OtherKey => {
-                f.write_str("the other node has another cluster key: give both the same --key-file")
+                f.write_str("the other node has a different cluster key: give both the same --key-file")
             }
         }
     }

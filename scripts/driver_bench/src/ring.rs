@@ -45,7 +45,7 @@ impl Ring {
         match self.uring.submit_and_wait(wait) {
             Ok(_) => {}
             Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::EBUSY | libc::EAGAIN)) => {}
-            Err(error) => panic!("the ring: {error}"),
+            Err(error) => panic!("io_uring_enter failed: {error}"),
         }
     }
 

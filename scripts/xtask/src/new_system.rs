@@ -118,13 +118,17 @@ fn serve(text: &str, name: &str) -> Result<String, String> {
 
 /// Inserts `new` before the first occurrence of `line`.
 fn before(text: &str, line: &str, new: &str) -> Result<String, String> {
-    let at = text.find(&format!("{line}\n")).ok_or_else(|| format!("no line `{line}` to write before"))?;
+    let at = text
+        .find(&format!("{line}\n"))
+        .ok_or_else(|| format!("cannot find the line `{line}`, before which the new text belongs"))?;
     Ok(format!("{}{new}{}", &text[..at], &text[at..]))
 }
 
 /// Inserts `new` after the last line that contains `mark`.
 fn after_last(text: &str, mark: &str, new: &str) -> Result<String, String> {
-    let at = text.rfind(mark).ok_or_else(|| format!("no line with `{mark}` to write after"))?;
+    let at = text
+        .rfind(mark)
+        .ok_or_else(|| format!("cannot find a line with `{mark}`, after which the new text belongs"))?;
     let end = text[at..].find('\n').map_or(text.len(), |length| at + length + 1);
     Ok(format!("{}{new}{}", &text[..end], &text[end..]))
 }

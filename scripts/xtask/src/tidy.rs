@@ -25,7 +25,7 @@ pub(crate) fn report(root: &Path) -> Result<(), String> {
     }
     match problems.len() {
         0 => Ok(()),
-        count => Err(format!("tidy: {count} to fix")),
+        count => Err(format!("tidy: {count} problem(s) to fix")),
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) fn handshake(stream: &mut TcpStream, own_end: End, key: Option<&Key>)
     };
     exchange(stream, own_end, key).map_err(|error| match error.kind() {
         UnexpectedEof | ConnectionReset | BrokenPipe => io::Error::other(format!(
-            "the peer closed the connection during the handshake: {likely}, or use another protocol version"
+            "the peer closed the connection during the handshake: {likely}, or it may use a different protocol version"
         )),
         WouldBlock => io::Error::other(format!(
             "the handshake timed out after {} s: the peer may be busy with another run",

@@ -40,7 +40,7 @@ impl<M: Message> CoreContext<M> {
             return false;
         }
         if let Listening::Failed(why) = event {
-            panic!("links cannot be accepted: {why}");
+            panic!("cannot accept links from other nodes: {why}");
         }
         true
     }

@@ -41,11 +41,15 @@ impl<M: Message> CoreContext<M> {
         if NodeId(theirs.node) != node {
             let addresses = self.links.dialled[index].addresses.iter().map(ToString::to_string);
             let at = addresses.collect::<Vec<_>>().join(" or ");
-            let sentence = format!("the node at {at} is node {}: check the list of nodes", theirs.node);
+            let sentence = format!(
+                "the node at {at} identifies itself as node {}: check the list of nodes",
+                theirs.node
+            );
             return Err(self.refuse(Some(node), sentence));
         }
         if self.links.key().is_none() && self.connections.peer_user(id) == User::Other {
-            let sentence = "the peer belongs to another user of this machine: give the cluster a key";
+            let sentence =
+                "the peer runs as another user of this machine: give every node the same --key-file";
             return Err(self.refuse(Some(node), sentence));
         }
         let mut consumed = used;
@@ -94,13 +98,14 @@ impl<M: Message> CoreContext<M> {
             }
         };
         if self.links.key().is_none() && self.connections.peer_user(id) == User::Other {
-            let sentence = "the peer belongs to another user of this machine, which requires a cluster key";
+            let sentence =
+                "the peer runs as another user of this machine: give every node the same --key-file";
             return Err(self.refuse(None, sentence));
         }
         if theirs.version < ours.version {
             // The peer sees from our hello that its version is too old, and closes the link.
             let sentence = format!(
-                "node {} speaks version {} and this one {}: upgrade that node, too",
+                "node {} uses protocol version {}, but this node uses version {}: upgrade that node, too",
                 theirs.node, theirs.version, ours.version
             );
             self.links.warn_refused(self.now.at, None, &sentence);

@@ -195,7 +195,7 @@ where
             Some(work(executor))
         };
         let thread = std::thread::Builder::new().name(name).spawn(thread_main)?;
-        let gone = |_| Some(Refusal::Other("its thread has ended".to_owned()));
+        let gone = |_| Some(Refusal::Other("a core's thread exited during setup".to_owned()));
         set_up.recv().unwrap_or_else(gone).map_or(Ok(()), Err)?;
         self.waiting.push((start, thread));
         Ok(())

@@ -88,7 +88,7 @@ impl<C> RuntimeConfig<C> {
         match self.cores.iter().find(|core| !allowed.contains(core)) {
             None => Ok((self.cores.clone(), self.pinned)),
             Some(core) => Err(ExitError::misuse(format!(
-                "this program may not run on core {core}: choose from {allowed:?}"
+                "core {core} is not available to this process: choose from {allowed:?}"
             ))),
         }
     }

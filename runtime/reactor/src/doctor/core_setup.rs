@@ -32,7 +32,8 @@ impl CoreSetup {
         let (found, fix) = match (refusal, limit) {
             (None, _) => (format!("enough for {made} cores"), None),
             (Some(_), Some(limit)) if limit < MEMLOCK_A_CORE => {
-                let found = format!("{} KiB of at least {} KiB", limit / 1024, MEMLOCK_A_CORE / 1024);
+                let found =
+                    format!("limit {} KiB, at least {} KiB needed", limit / 1024, MEMLOCK_A_CORE / 1024);
                 (found, Some(raise(DEFAULT_MEMLOCK)))
             }
             (Some(Refusal::LockedMemory), Some(limit)) => {
@@ -45,12 +46,13 @@ impl CoreSetup {
                 (found, Some(raise((limit + more).next_multiple_of(1 << 20)) + fewer))
             }
             (Some(Refusal::LockedMemory), None) => {
-                let found = format!("the machine has none left after {made} of {wanted} cores");
+                let found =
+                    format!("the machine ran out of memory after setting up {made} of {wanted} cores");
                 (found, Some("free --mebi".to_owned()))
             }
             (Some(Refusal::Other(why)), _) => {
-                let found = format!("{made} of {wanted} can be set up: {why}");
-                return Finding::new("cores at once", found, Some("dmesg | tail".to_owned()));
+                let found = format!("only {made} of {wanted} cores can be set up: {why}");
+                return Finding::new("setup of cores", found, Some("dmesg | tail".to_owned()));
             }
         };
         Finding::new("locked memory", found, fix)
@@ -76,9 +78,9 @@ mod tests {
         let usual = Some(DEFAULT_MEMLOCK);
         check(40, Refusal::LockedMemory, usual, "8192 KiB are enough for 40 of 64 cores", "(--cores)");
         check(0, Refusal::LockedMemory, usual, "enough for 0 of 64", "sudo prlimit --pid $$ --memlock=");
-        check(0, Refusal::LockedMemory, None, "none left after 0 of 64", "free");
+        check(0, Refusal::LockedMemory, None, "after setting up 0 of 64", "free");
         let why = || Refusal::Other("Too many open files".into());
-        check(9, why(), usual, "9 of 64 can be set up: Too many open files", "dmesg");
-        check(0, why(), Some(64 << 10), "64 KiB of at least 512 KiB", "--memlock=8388608:8388608");
+        check(9, why(), usual, "9 of 64 cores can be set up: Too many open files", "dmesg");
+        check(0, why(), Some(64 << 10), "64 KiB, at least 512 KiB", "--memlock=8388608:8388608");
     }
 }

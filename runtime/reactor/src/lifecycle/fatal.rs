@@ -122,7 +122,7 @@ fn report(panic: &PanicHookInfo<'_>) -> String {
     let name = name();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     format!(
-        "{name}: this is a bug in {name}, not in its use. Please report what follows.\n  what: {what}\n  where: {place}, \
+        "{name}: this is a bug in {name}. Please report it with the details below.\n  what: {what}\n  where: {place}, \
          thread {thread}\n  version: {}\n  arguments: {arguments:?}\n{stack}",
         env!("CARGO_PKG_VERSION"),
     )

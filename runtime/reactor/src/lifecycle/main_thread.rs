@@ -92,7 +92,7 @@ impl<C: Clone> MainThread<'_, C> {
             }
         }
         self.command_all(|| CoreCommand::Stop);
-        self.give_up_start("another core cannot run");
+        self.give_up_start("another core failed to start");
         if let Some(child) = state.upgrade.child.take().filter(|_| !state.upgrade.is_done) {
             child.abandon();
         }

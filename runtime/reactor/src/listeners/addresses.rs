@@ -306,7 +306,9 @@ fn unix_refusal(path: &str, error: &io::Error) -> ExitError {
 fn refusal(at: SocketAddr, error: &io::Error) -> ExitError {
     let why = match error.raw_os_error() {
         Some(libc::EADDRINUSE) => "another program listens there; choose another port or stop it".into(),
-        Some(libc::EACCES) => "ports under 1024 need the right to bind them; choose a higher one".into(),
+        Some(libc::EACCES) => {
+            "ports below 1024 require root or CAP_NET_BIND_SERVICE; choose a higher port".into()
+        }
         Some(libc::EADDRNOTAVAIL) => "this machine has no such address".into(),
         _ => error.to_string(),
     };

@@ -16,29 +16,29 @@ impl<M> CoreContext<M> {
             write_cpu_time(into);
         }
         for (name, help, count) in [
-            ("reactor_turns_total", "turns of the event loop", turns),
-            ("reactor_enters_total", "calls of io_uring_enter", self.ring.enters),
+            ("reactor_turns_total", "event loop iterations", turns),
+            ("reactor_enters_total", "io_uring_enter system calls", self.ring.enters),
             ("reactor_completions_total", "completions taken from the io_uring", completions),
-            ("reactor_parks_total", "times that the core slept", sleeps),
-            ("reactor_long_parks_total", "sleeps that ended with nothing to do", idle_sleeps),
-            ("reactor_idle_us_total", "time with nothing to do, asleep or polling", idle),
+            ("reactor_parks_total", "times the core went to sleep", sleeps),
+            ("reactor_long_parks_total", "wake-ups that found no work", idle_sleeps),
+            ("reactor_idle_us_total", "idle time, spent sleeping or polling", idle),
             ("reactor_sends_total", "sends submitted to the kernel", sends),
             ("reactor_accepted_total", "connections accepted", accepted),
             ("reactor_received_bytes_total", "bytes received", bytes_in),
             ("reactor_sent_bytes_total", "bytes sent", bytes_out),
-            ("reactor_no_buffers_total", "receives that found no buffer", no_buffers),
+            ("reactor_no_buffers_total", "receives that found no free buffer", no_buffers),
             ("reactor_lane_messages_total", "messages sent to other cores", self.channels.messages),
-            ("reactor_lane_wakes_total", "sleeping cores woken", self.channels.wakes),
+            ("reactor_lane_wakes_total", "wake-ups sent to sleeping cores", self.channels.wakes),
         ] {
             into.counter(name, help, count);
         }
         for (name, help, count) in [
-            ("reactor_connections", "connections held", self.connections.len()),
-            ("reactor_timers", "timers set", self.service_timers.len()),
-            ("reactor_children", "child processes that have not ended", self.children.count()),
+            ("reactor_connections", "open connections", self.connections.len()),
+            ("reactor_timers", "pending timers", self.service_timers.len()),
+            ("reactor_children", "running child processes", self.children.count()),
             (
                 "reactor_log_waiting_bytes",
-                "bytes of the log that wait for the disk",
+                "log and snapshot bytes waiting to be written to disk",
                 self.storage.waiting_bytes(),
             ),
         ] {
@@ -55,7 +55,7 @@ fn write_memory(into: &mut Metrics) {
         line.trim().trim_end_matches(" kB").parse::<i64>().ok().map(|kilobytes| kilobytes * 1024)
     };
     for (field, name, help) in [
-        ("VmRSS:", "process_resident_memory_bytes", "bytes of the process in memory"),
+        ("VmRSS:", "process_resident_memory_bytes", "resident memory of the process, in bytes"),
         ("VmHWM:", "process_resident_memory_peak_bytes", "peak resident memory of the process, in bytes"),
     ] {
         if let Some(bytes) = bytes(field) {

@@ -98,7 +98,7 @@ impl SupervisorClient {
         self.alive.insert(child, None);
         if bytes.len() > MESSAGE_MAX {
             let sentence = format!(
-                "cannot start {}: its arguments and environment take {} bytes of at most {MESSAGE_MAX}",
+                "cannot start {}: its arguments and environment take {} bytes, but the limit is {MESSAGE_MAX}",
                 shortened(&command.program),
                 bytes.len(),
             );
@@ -134,7 +134,7 @@ impl SupervisorClient {
                     }
                     Some(libc::EMSGSIZE) => {
                         if let Some((child, _)) = self.take_unsent() {
-                            let sentence = "cannot start it: its arguments and environment exceed this \
+                            let sentence = "cannot start the child: its arguments and environment exceed this \
                                             machine's net.core.wmem_default";
                             self.refuse(child, sentence);
                         }
@@ -187,7 +187,10 @@ impl SupervisorClient {
             ChildEvent::Started { .. } if descriptors.len() < pipes.len() => {
                 self.signal(child, Signal::Kill);
                 self.flush();
-                self.refuse(child, "cannot start it: this process has no descriptor left for its pipes");
+                self.refuse(
+                    child,
+                    "cannot start the child: this process has no descriptor left for its pipes",
+                );
                 return None;
             }
             ChildEvent::Started { pid } => {
@@ -205,7 +208,7 @@ impl SupervisorClient {
     fn end_next(&mut self) -> Option<ChildUpdate> {
         let (child, started) = self.alive.pop_first()?;
         let what = match started {
-            None => ChildEvent::Unstarted("cannot start it: the process supervisor has exited".into()),
+            None => ChildEvent::Unstarted("cannot start the child: the process supervisor has exited".into()),
             Some(pid) => {
                 // A group's ID is not reused while it has members. If it has just become empty, reuse would require all
                 // PIDs to have wrapped around in the meantime.

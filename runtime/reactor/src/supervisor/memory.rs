@@ -65,7 +65,7 @@ impl MemoryLimit {
     pub(super) fn excess(&self) -> Option<String> {
         let used = self.used.or_else(|| self.group.as_ref()?.usage_at_oom_kill(self.bytes))?;
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-        Some(format!("used {} MiB of the {} MiB it may", mib(used), mib(self.bytes)))
+        Some(format!("used {} MiB, but its memory limit is {} MiB", mib(used), mib(self.bytes)))
     }
 }
 
@@ -130,6 +130,6 @@ mod tests {
         limit.bytes = 1;
         assert!(limit.is_over(libc::pid_t::MAX, &families) && !limit.is_watched());
         limit = MemoryLimit { bytes: 128 << 20, group: None, used: Some((142 << 20) + 1) };
-        assert_eq!(limit.excess().as_deref(), Some("used 143 MiB of the 128 MiB it may"));
+        assert_eq!(limit.excess().as_deref(), Some("used 143 MiB, but its memory limit is 128 MiB"));
     }
 }

@@ -245,7 +245,10 @@ impl Supervisor {
         let started = if self.children.len() < CHILDREN_MAX {
             spawn::spawn(child, command, &mut self.defaults)
         } else {
-            Err(format!("cannot start {}: {CHILDREN_MAX} children are running", command.program))
+            Err(format!(
+                "cannot start {}: the limit of {CHILDREN_MAX} child processes has been reached",
+                command.program
+            ))
         };
         match started {
             Ok(started) => {

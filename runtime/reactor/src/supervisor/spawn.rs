@@ -99,10 +99,10 @@ impl Place {
         defaults.isolated = defaults.isolated.wrapping_add(1);
         let above = dir.unwrap_or_else(std::env::temp_dir);
         let own = create_folder(&above, id.0, user)
-            .map_err(|error| format!("cannot make a folder in {}: {error}", above.display()))?;
+            .map_err(|error| format!("cannot create a working directory in {}: {error}", above.display()))?;
         write_files(&own, &command.env, user).map_err(|error| {
             remove_folder(&own);
-            format!("cannot write to a folder in {}: {error}", above.display())
+            format!("cannot write to the working directory in {}: {error}", above.display())
         })?;
         Ok(Self { dir: Some(own), user, isolation: Some(defaults.isolation.clone()) })
     }

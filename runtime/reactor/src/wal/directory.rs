@@ -87,7 +87,7 @@ impl LogDirectory {
         let lock_path = path.join(format!("core-{core}.lock"));
         let lock = private_file().create(true).truncate(false).write(true).open(&lock_path).map_err(at)?;
         retry_lock(|| lock.try_lock()).map_err(|error| match error {
-            TryLockError::WouldBlock => unusable(path, "another process keeps its data there"),
+            TryLockError::WouldBlock => unusable(path, "another process is using this data directory"),
             TryLockError::Error(error) => at(error),
         })?;
         let calls = options.calls.as_deref().map(Calls::append_to).transpose().map_err(at)?;

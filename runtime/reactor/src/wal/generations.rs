@@ -208,7 +208,7 @@ pub fn inspect_logs(
     Ok(summaries)
 }
 
-const IN_USE: &str = "a program keeps its data there; stop it first";
+const IN_USE: &str = "another process is using this data directory; stop it first";
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Generation {

@@ -104,7 +104,7 @@ impl Source {
         if let Some((name, first)) = needed.first()
             && first.base > found.upto
         {
-            return Err(unusable(&self.path.join(name), "the records before it are missing"));
+            return Err(unusable(&self.path.join(name), "the log records before it are missing"));
         }
         found.end = found.upto;
         for (index, (name, header)) in needed.iter().enumerate() {
@@ -155,15 +155,18 @@ impl Source {
         } else if header.version > self.version {
             let (theirs, ours) = (header.version, self.version);
             format!(
-                "version {theirs} of {} wrote it and this is version {ours}: start the newer one",
+                "it was written by {} in data format {theirs}, but this program supports only up to {ours}: run a newer release",
                 self.system
             )
         } else if theirs.node != ours.node {
             format!("it belongs to node {}, not to node {}", theirs.node.0, ours.node.0)
         } else if theirs.cores != ours.cores {
-            format!("it was written by a program on {} cores, this one has {}", theirs.cores, ours.cores)
+            format!(
+                "it was written by a server with {} cores, but this server has {}",
+                theirs.cores, ours.cores
+            )
         } else if theirs.core != ours.core {
-            "it was renamed".to_owned()
+            "it was renamed or moved: its header names a different core".to_owned()
         } else {
             return Ok(());
         };

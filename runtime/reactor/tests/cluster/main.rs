@@ -155,14 +155,17 @@ fn keys() {
     for (node, other) in [(0, 1), (1, 0)] {
         cluster.wait_line(node, &format!("UP {other}"));
     }
-    cluster.wait_line(0, "sender: the link to node 2 was refused: the other node has another cluster key: give both the same --key-file");
     cluster.wait_line(
         0,
-        "sender: the link to node 3 was refused: the other node has no cluster key and this one has",
+        "sender: the link to node 2 was refused: the other node has a different cluster key: give both the same --key-file",
+    );
+    cluster.wait_line(
+        0,
+        "sender: the link to node 3 was refused: this node has a cluster key, but the other node has none",
     );
     cluster.wait_line(
         3,
-        "sender: the link to node 0 was refused: the other node has a cluster key and this one has none",
+        "sender: the link to node 0 was refused: the other node has a cluster key, but this node has none",
     );
     // Long enough for both cores to retry several times.
     std::thread::sleep(Duration::from_secs(4));
@@ -197,7 +200,7 @@ fn older() {
     stream.write_all(&hello).expect("write failed");
     cluster.wait_line(
         0,
-        "sender: a link was refused: node 1 speaks version 0 and this one 1: upgrade that node, too",
+        "sender: a link was refused: node 1 uses protocol version 0, but this node uses version 1: upgrade that node, too",
     );
     cluster.stop_all();
 }

@@ -23,13 +23,20 @@ pub(super) fn steps(text: &str) -> Result<Vec<(usize, String, Step)>, ParseError
                 "crlf" => b"\r\n",
                 "lf" => b"\n",
                 "nothing" => b"",
-                other => return Err((number, format!("lines end with crlf, lf or nothing, not {other}"))),
+                other => {
+                    return Err((
+                        number,
+                        format!("expected the line ending crlf, lf or nothing, found {other}"),
+                    ));
+                }
             };
             continue;
         }
         let (name, step) = data_line(line, end)
             .or_else(|| directive(line))
-            .ok_or_else(|| format!("neither sent (>), expected (< or ~) nor a directive: {line}"))
+            .ok_or_else(|| {
+                format!("a line must be input (>), expected output (< or ~) or a directive: {line}")
+            })
             .and_then(|(name, step)| Ok((name, step?)))
             .map_err(|what| (number, what))?;
         // Consecutive lines for the same connection are sent together.

@@ -70,20 +70,22 @@ fn refusals_explain_the_mismatch() {
         Outcome::Fault(refusal) => assert_eq!(refusal.to_string(), expected),
         other => panic!("{} gave {other:?}", bytes.escape_ascii()),
     };
-    let stranger = "the peer on the link port is not a node: check the address it was given";
+    let stranger =
+        "the peer on the link port is not a node: check that no client is configured to use this port";
     check(b"GET / HTTP/1.1", stranger);
     check(b"RWX", stranger);
-    let newer = "the other node speaks version 4 and this one 3: upgrade this node first";
+    let newer =
+        "the other node uses protocol version 4, but this node uses version 3: upgrade this node first";
     check(b"RWLK\x00\x04\0\0\0\0\x03dht", newer);
     let other = "a node of system 'waves' connected to system 'dht': check its list of nodes";
     check(b"RWLK\x00\x03\0\0\0\0\x05waves", other);
-    let name = "a node sent a malformed system name in its hello";
+    let name = "a node sent a malformed system name in its handshake";
     check(b"RWLK\x00\x03\0\0\0\0\x03d\nt", name);
     check(b"RWLK\x00\x03\0\0\0\0\x00", name);
     check(b"RWLK\x00\x03\0\0\0\0\x21", name);
     assert_eq!(link::read_hello(b"X", &OURS), Outcome::Fault(Refusal::Stranger));
     let keyed = b"RWLK\x00\x03\0\0\0\0\x03dht\x01";
-    check(keyed, "the other node has a cluster key and this one has none: give both the same --key-file");
+    check(keyed, "the other node has a cluster key, but this node has none: give both the same --key-file");
     let keyless = link::read_hello(b"RWLK\x00\x03\0\0\0\0\x03dht\0", &KEYED);
     assert_eq!(keyless, Outcome::Fault(Refusal::Keyless));
 }

@@ -67,7 +67,8 @@ pub(super) fn bars(bars: &Bars) -> String {
         text,
         r##"<line x1="{LEFT}" x2="{right}" y1="{even:.1}" y2="{even:.1}" stroke="#444" stroke-dasharray="5 4"/>"##
     );
-    text + &label(right, TOP + 16.0, "end", 12, &format!("dashed: even, {:.3}", bars.even)) + "</svg>\n"
+    text + &label(right, TOP + 16.0, "end", 12, &format!("dashed: equal share, {:.3}", bars.even))
+        + "</svg>\n"
 }
 
 /// Draws a line chart as SVG.

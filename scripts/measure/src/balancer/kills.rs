@@ -103,15 +103,15 @@ fn results(args: &Options, gaps: &[f64], totals: &Totals, seconds: f64, retried:
     let requests = totals.latencies.len();
     let latency = |part: f64| f64::from(quantile(&totals.latencies, part)) / 1e3;
     let options = match &args.options[..] {
-        [] => "no other option".to_owned(),
+        [] => "default options".to_owned(),
         words => words.join(" "),
     };
     let columns: Columns<'_, ()> = &[
-        ("times", &|()| args.times.to_string()),
+        ("replica failures", &|()| args.times.to_string()),
         ("requests", &|()| requests.to_string()),
         ("failed", &|()| totals.failed.to_string()),
         ("retried", &|()| retried.to_string()),
-        ("until another answered: p50, p99, at most, ms", &|()| {
+        ("recovery time: p50, p99, max, ms", &|()| {
             format!("{:.1}, {:.1}, {:.1}", quantile(gaps, 0.5), quantile(gaps, 0.99), quantile(gaps, 1.0))
         }),
         ("latency: p50, p99, p99.9, max, ms", &|()| {

@@ -169,7 +169,7 @@ fn connect_with_retries(at: SocketAddr) -> Result<TcpStream, String> {
 fn shares_chart(rounds: &[Round], args: &Options) -> String {
     let drawn: Vec<&Round> = rounds.iter().filter(|round| round.replicas == args.drawn).collect();
     chart::bars(&Bars {
-        title: format!("{} requests at once over {} replicas", args.requests, args.drawn),
+        title: format!("{} concurrent requests over {} replicas", args.requests, args.drawn),
         unit: "share of all requests".to_owned(),
         groups: drawn.iter().map(|round| (round.ring.to_owned(), round.shares())).collect(),
         even: 1.0 / f64::from(args.drawn.max(1)),
@@ -189,7 +189,7 @@ fn deviation_chart(rounds: &[Round], args: &Options) -> String {
     }
     chart::lines(&Lines {
         title: format!(
-            "{} requests at once: mean and standard deviation of a replica's requests",
+            "{} concurrent requests: mean and standard deviation of requests per replica",
             args.requests
         ),
         x_label: "replicas",

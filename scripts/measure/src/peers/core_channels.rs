@@ -28,7 +28,7 @@ pub(super) fn measure(root: &Path, options: &Options) -> Result<Results, String>
     let (lines, [first, last]) = bench::run(&program, options.rounds, ("--seconds", options.seconds), shown)?;
     Ok(Results {
         name: "hops".to_owned(),
-        title: "From core to core".to_owned(),
+        title: "Messages between cores".to_owned(),
         method: format!(
             "Two pinned threads exchange a 64-byte request and its reply in a closed loop. Every channel carries the same \
              envelopes, written by rkyv and read in place. Each measurement takes {} s; medians of {} alternating rounds. \
@@ -64,11 +64,13 @@ fn table(lines: &[Value]) -> Table {
     };
     let millions = |rate: f64| figure(rate / 1e6, 2) + if rate.is_nan() { "" } else { "M" };
     let columns: Columns<'_, String> = &[
-        ("way", &String::clone),
+        ("channel", &String::clone),
         ("round trip p50 µs, one in flight", &|way| figure(median_of(way, 1, 1, "p50_ns") / 1e3, 2)),
         ("p99 µs", &|way| figure(median_of(way, 1, 1, "p99_ns") / 1e3, 2)),
         ("messages/s, 1,024 in flight", &|way| millions(median_of(way, 1024, 1, "messages_per_second"))),
-        ("the same in batches of 32", &|way| millions(median_of(way, 1024, 32, "messages_per_second"))),
+        ("messages/s, 1,024 in flight in batches of 32", &|way| {
+            millions(median_of(way, 1024, 32, "messages_per_second"))
+        }),
     ];
     Table::of(&distinct(lines.iter().map(|line| text(line, "way"))), columns)
 }

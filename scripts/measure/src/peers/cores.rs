@@ -72,7 +72,7 @@ pub(super) fn measure(root: &Path, dht: &Path, options: &Options) -> Result<Resu
     }
     Ok(Results {
         name: "dht-cores".to_owned(),
-        title: "The same rate on one core and on more".to_owned(),
+        title: "The same request rate on one core and on all cores".to_owned(),
         method: format!(
             "dht serves uniform GETs of 100,000 keys with 3-byte values on {} connections, at {} requests per second with \
              Poisson arrivals. Each round takes {} s; medians of {} alternating rounds. The load runs on the last core, \
@@ -135,7 +135,7 @@ fn table(rounds: &[Round], all: usize) -> Table {
         ("cores", &usize::to_string),
         ("requests/s", &|cores| figure(median_of(rounds, *cores, |round| round.sample.rate), 0)),
         ("server's CPU µs per request", &|cores| figure(median_of(rounds, *cores, Round::cost_us), 2)),
-        ("cross cores", &|cores| {
+        ("cross-core requests", &|cores| {
             format!("{:.1} %", median_of(rounds, *cores, |round| round.hops_per_request) * 100.0)
         }),
         ("p50 µs", &|cores| figure(median_of(rounds, *cores, |round| round.sample.latency_us[0]), 0)),
@@ -147,7 +147,7 @@ fn table(rounds: &[Round], all: usize) -> Table {
 
 fn remark(rounds: &[Round], all: usize) -> String {
     let ratio = median_of(rounds, all, Round::cost_us) / median_of(rounds, 1, Round::cost_us);
-    format!("A request costs {ratio:.2} times as much processor time on {all} cores as on 1.")
+    format!("A request costs {ratio:.2} times as much CPU time on {all} cores as on 1.")
 }
 
 #[cfg(test)]
@@ -170,7 +170,7 @@ mod tests {
         let rows = table(&rounds, 2).rows;
         assert_eq!(rows[0], ["1", "100", "5.00", "0.0 %", "1", "2", "3"]);
         assert_eq!(rows[1][..4], ["2", "100", "9.00", "50.0 %"]);
-        let expected = "A request costs 1.80 times as much processor time on 2 cores as on 1.";
+        let expected = "A request costs 1.80 times as much CPU time on 2 cores as on 1.";
         assert_eq!(remark(&rounds, 2), expected);
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn measure(root: &Path, options: &Options) -> Result<Results, String>
         bench::run(&program, options.rounds, ("--milliseconds", options.milliseconds), shown)?;
     Ok(Results {
         name: "driver".to_owned(),
-        title: "Ways to drive a ring".to_owned(),
+        title: "Ways to use io_uring".to_owned(),
         method: format!(
             "A closed-loop client loads a server that counts requests and replies to each with the same 39 bytes. Each \
              cell has the requests per CPU-second of the server thread, relative to the reactor's variant in the same \
@@ -42,7 +42,7 @@ pub(super) fn measure(root: &Path, options: &Options) -> Result<Results, String>
              load on core {last}.",
             options.rounds, options.milliseconds
         ),
-        table: Table { columns: vec!["way", "50", "50 × 16", "1,000", "9,000"], rows: rows(&lines) },
+        table: Table { columns: vec!["variant", "50", "50 × 16", "1,000", "9,000"], rows: rows(&lines) },
         remarks: Vec::new(),
         json: json!({ "lines": lines }),
     })

@@ -112,14 +112,14 @@ pub(super) fn measure(root: &Path, dht: &Path, options: &Options) -> Result<Resu
         }
     }
     let columns: Columns<'_, Row> = &[
-        ("cell", &|row| row.cell.to_string()),
+        ("workload", &|row| row.cell.to_string()),
         ("server", &|row| row.kind.to_string()),
         ("durability", &|row| row.setting().to_owned()),
         ("writes/s", &|row| figure(median(row.samples.iter().map(|one| one.rate)), 0)),
         ("p50 us", &|row| figure(median(row.samples.iter().map(|one| one.latency_us[0])), 0)),
         ("p99 us", &|row| figure(median(row.samples.iter().map(|one| one.latency_us[1])), 0)),
-        ("to redis-server", &|row| row.to_redis(&rows)),
-        ("groups by changes", &|row| row.groups.clone()),
+        ("ratio to redis-server", &|row| row.to_redis(&rows)),
+        ("group commits by size", &|row| row.groups.clone()),
     ];
     Ok(Results {
         name: "dht-durable".to_owned(),

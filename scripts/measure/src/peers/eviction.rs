@@ -84,14 +84,14 @@ pub(super) fn measure(dht: &Path, options: &Options) -> Result<Results, String> 
     }
     let columns: Columns<'_, (Kind, Load)> = &[
         ("server", &|(kind, _)| kind.to_string()),
-        ("hit ratio, last half", &|(_, load)| format!("{:.4}", load.late_ratio())),
-        ("resident before", &|(_, load)| mebibytes(load.resident_before)),
-        ("resident at most", &|(_, load)| mebibytes(load.resident_max())),
-        ("resident at most, over the bound", &|(_, load)| over(load.resident_max(), bound)),
-        ("growth, over the bound", &|(_, load)| {
+        ("hit ratio, second half", &|(_, load)| format!("{:.4}", load.late_ratio())),
+        ("initial RSS", &|(_, load)| mebibytes(load.resident_before)),
+        ("peak RSS", &|(_, load)| mebibytes(load.resident_max())),
+        ("peak RSS above the limit", &|(_, load)| over(load.resident_max(), bound)),
+        ("RSS growth above the limit", &|(_, load)| {
             over(load.resident_max().saturating_sub(load.resident_before), bound)
         }),
-        ("used_memory at most", &|(_, load)| mebibytes(load.used_max())),
+        ("peak used_memory", &|(_, load)| mebibytes(load.used_max())),
         ("keys at the end", &|(_, load)| load.keys.to_string()),
         ("evictions", &|(_, load)| load.evicted.to_string()),
         ("errors", &|(_, load)| load.errors.to_string()),

@@ -51,7 +51,7 @@ pub(super) fn measure(root: &Path, args: &Options) -> Result<Results, String> {
     let rows = run_script(&mut command)?;
     Ok(Results {
         name: "faas".to_owned(),
-        title: "No-op functions: faas beside Celery with Redis".to_owned(),
+        title: "No-op functions: faas compared with Celery with Redis".to_owned(),
         method: format!(
             "{} tasks per measurement (3,000 for Celery); medians of {} alternating rounds. faas writes a log and runs \
              local workers. Celery's Redis has no persistence, and its workers prefetch 64 tasks. Client, service and \
@@ -77,8 +77,8 @@ fn table(rows: &Value, slots: &str) -> Table {
         ("system", &|case| case.1.to_owned()),
         ("batch, tasks/s", &|case| median_of(case, "batch")),
         ("one by one, tasks/s", &|case| median_of(case, "singly")),
-        ("lone p50, µs", &|case| median_of(case, "lone_p50_us")),
-        ("lone p99, µs", &|case| median_of(case, "lone_p99_us")),
+        ("single task p50, µs", &|case| median_of(case, "lone_p50_us")),
+        ("single task p99, µs", &|case| median_of(case, "lone_p99_us")),
     ];
     Table::of(&cases, columns)
 }

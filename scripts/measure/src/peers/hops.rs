@@ -114,7 +114,8 @@ impl Bench {
         let owners = Owners::ask(&mut client)?;
         if owners.addresses.len() < 2 {
             return Err(
-                "CLUSTER SLOTS names one owner for all, so there is no owner's port to compare".to_owned()
+                "CLUSTER SLOTS reports one owner for all slots, so there is no owner's port to compare"
+                    .to_owned(),
             );
         }
         let keys: Vec<String> = (KEYS..2 * KEYS).map(|number| format!("{number:06}")).collect();
@@ -178,7 +179,7 @@ impl Bench {
             let began = Instant::now();
             let mut done = 0;
             for thread in threads {
-                done += thread.join().map_err(|_| "a thread of the load failed".to_owned())??;
+                done += thread.join().map_err(|_| "a load thread failed".to_owned())??;
             }
             Ok::<_, String>((done, began.elapsed().as_secs_f64()))
         })?;
@@ -293,7 +294,7 @@ fn results(options: &Options, cores: usize, rounds: &[Round], single: &[SingleCo
         let cost = |port| median_of(rounds, port, pipeline, Round::cost);
         remarks.push(format!(
             "{connections} connections × {pipeline}: a request through the shared port costs the server {:.2} times what \
-             it costs through its owner's.",
+             it costs through the owner's port.",
             cost(Port::Shared) / cost(Port::Owner)
         ));
     }
@@ -308,7 +309,7 @@ fn results(options: &Options, cores: usize, rounds: &[Round], single: &[SingleCo
             .push(json!({"name": name, "p50_us": p50, "p99_us": p99, "hops_a_request": hops_per_request,
             "requests": latencies_us.len()}));
     }
-    let columns = "through|connections × in flight|crossed cores|server CPU-seconds per million requests|\
+    let columns = "port|connections × in flight|cross-core requests|server CPU-seconds per million requests|\
                    requests/s|p50 µs|p99 µs";
     Results {
         name: "dht-hops".to_owned(),

@@ -104,7 +104,7 @@ pub(super) fn measure(root: &Path, args: &Options) -> Result<Results, String> {
 const fn description(measure: Measure) -> (&'static str, &'static str) {
     match measure {
         Measure::Submits => (
-            "Acknowledged durable submits: scheduler beside beanstalkd and etcd",
+            "Acknowledged durable submissions: scheduler compared with beanstalkd and etcd",
             "Closed loops of {connections} connections, {seconds} s each. The systems alternate for {rounds} rounds, each \
              with fresh processes and an empty directory on the same disk; values are medians. The scheduler receives a \
              job that fits no worker, and acknowledges it once a majority of the nodes has it on disk. beanstalkd receives \
@@ -152,7 +152,7 @@ fn submits(output: &Value) -> (Table, Vec<String>) {
         ("connections", &|case| case.0.to_string()),
         ("system", &|case| case.1.clone()),
         ("submits/s", &|case| format!("{:.0}", median_of(case, "rate"))),
-        ("to beanstalkd", &|case| {
+        ("ratio to beanstalkd", &|case| {
             format!(
                 "{:.2}",
                 median_of(case, "rate") / median_of(&(case.0, "beanstalkd -f 0".to_owned()), "rate")
@@ -179,8 +179,8 @@ fn doubts(rows: &[&Value]) -> String {
 
 fn spans(output: &Value) -> Table {
     let columns: Columns<'_, Value> = &[
-        ("what", &|row| text(row, "what")),
-        ("times", &|row| row["ms"]["times"].to_string()),
+        ("measurement", &|row| text(row, "what")),
+        ("samples", &|row| row["ms"]["times"].to_string()),
         ("p50 ms", &|row| row["ms"]["p50"].to_string()),
         ("p90 ms", &|row| row["ms"]["p90"].to_string()),
         ("p99 ms", &|row| row["ms"]["p99"].to_string()),
@@ -201,11 +201,11 @@ fn many(output: &Value) -> Table {
             None => format!("{:.0} s", number(row, "seconds")),
             Some(leads) => {
                 let ready = number(row, "restart_ready_s");
-                format!("restart: ready after {ready:.2} s, a leader after {leads:.2} s")
+                format!("restart: ready after {ready:.2} s, leader elected after {leads:.2} s")
             }
         }),
         ("entries applied", &|row| format!("{:.0}", number(row, "applied"))),
-        ("ended jobs remembered", &|row| format!("{:.0}", number(row, "ended"))),
+        ("finished jobs retained", &|row| format!("{:.0}", number(row, "ended"))),
         ("ledger, MiB", &|row| format!("{:.0}", number(row, "ledger_bytes") / MEBIBYTE)),
         ("resident, MiB per node", &|row| mebibytes(row, "resident_bytes")),
         ("on disk, MiB per node", &|row| mebibytes(row, "disk_bytes")),
@@ -217,11 +217,11 @@ fn burst(output: &Value) -> (Table, Vec<String>) {
     let (accepted, all) = (number(output, "accepted_s"), number(output, "all_s"));
     let remarks = vec![
         format!("All were acknowledged after {accepted:.2} s and had finished after {all:.1} s."),
-        format!("A job that declares 64 MiB and takes a gigabyte was stopped: {}", output["hungry"]),
+        format!("A job that declares 64 MiB and allocates 1 GB was stopped: {}", output["hungry"]),
     ];
     let columns: Columns<'_, Value> = &[
         ("worker", &|row| text(row, "worker")),
-        ("processors", &|row| row["cpu"].to_string()),
+        ("CPUs", &|row| row["cpu"].to_string()),
         ("MiB", &|row| row["memory_mb"].to_string()),
         ("jobs", &|row| row["ran"].to_string()),
     ];

@@ -60,10 +60,10 @@ pub(super) fn measure(dht: &Path, options: &Options) -> Result<Results, String> 
         ("key + value bytes", &|one| {
             format!("{} + {} = {}", one.bytes.0, one.bytes.1, one.bytes.0 + one.bytes.1)
         }),
-        ("resident bytes a key", &|one| format!("{:.1}", one.per_key(one.resident))),
+        ("resident bytes per key", &|one| format!("{:.1}", one.per_key(one.resident))),
         ("used_memory bytes per key", &|one| format!("{:.1}", one.per_key(one.used))),
-        ("resident before", &|one| mebibytes(one.resident[0])),
-        ("resident after", &|one| mebibytes(one.resident[1])),
+        ("RSS before", &|one| mebibytes(one.resident[0])),
+        ("RSS after", &|one| mebibytes(one.resident[1])),
     ];
     Ok(Results {
         name: "dht-memory".to_owned(),
@@ -86,7 +86,7 @@ fn fill(server: &Server, pair: Pair, keys: u64) -> Result<Filled, String> {
     client.set_all((0..keys).map(pair))?;
     let counted = client.ask(&[b"DBSIZE"])?;
     if counted != Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)) {
-        return Err(format!("{} was given {keys} keys and counts {counted:?}", server.kind));
+        return Err(format!("{} was sent {keys} keys, but reports {counted:?}", server.kind));
     }
     let resident = [before, server.process.memory_settled()?];
     let used = [used_before, client.info("memory")?.number("used_memory")?];

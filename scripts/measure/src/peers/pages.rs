@@ -59,7 +59,7 @@ pub(super) fn measure(root: &Path, options: &Options) -> Result<Results, String>
     }
     Ok(Results {
         name: "http-peers".to_owned(),
-        title: "A kilobyte over HTTP, one core each".to_owned(),
+        title: "Serving 1 kB over HTTP, one core each".to_owned(),
         method: format!(
             "One wrk thread sends GETs for {BYTES} bytes over keep-alive connections for {seconds} s. The servers \
              alternate for {rounds} rounds, with a fresh process for each run. The table has the median and range of \
@@ -114,11 +114,11 @@ fn table(samples: &Samples<ServerKind>) -> Table {
         ("server", &|(of, _)| of.1.to_string()),
         ("responses per CPU-second", &|(of, _)| figure(cost(samples, of.0, of.1), 0)),
         ("lowest to highest", &|(_, all)| spread(all.iter().map(Sample::per_cpu_second))),
-        ("to nginx, return", &|(of, _)| {
+        ("ratio to nginx with `return`", &|(of, _)| {
             figure(cost(samples, of.0, of.1) / cost(samples, of.0, ServerKind::NginxMemory), 2)
         }),
         ("responses/s", &|(_, all)| median_of(all, |one| one.rate)),
-        ("server's share of its core", &|(_, all)| figure(median(all.iter().map(share)), 2)),
+        ("server CPU utilization", &|(_, all)| figure(median(all.iter().map(share)), 2)),
         ("p50, p99 µs", &|(_, all)| {
             [median_of(all, |one| one.latency_us[0]), median_of(all, |one| one.latency_us[1])].join(", ")
         }),

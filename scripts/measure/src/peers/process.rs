@@ -137,7 +137,7 @@ impl Process {
 
     fn read<T>(&self, file: &str, find: impl Fn(&str) -> Option<T>) -> Result<T, String> {
         let text = fs::read_to_string(format!("/proc/{}/{file}", self.pid())).unwrap_or_default();
-        find(&text).ok_or_else(|| format!("{} is gone", self.name))
+        find(&text).ok_or_else(|| format!("{} has exited", self.name))
     }
 }
 
@@ -176,7 +176,7 @@ pub(crate) fn run_and_read(
     mut take: impl FnMut(&str) -> Result<(), String>,
 ) -> Result<(), String> {
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
-    let mut child = child.map_err(|error| format!("{name} does not start: {error}"))?;
+    let mut child = child.map_err(|error| format!("cannot start {name}: {error}"))?;
     let lines = child.stdout.take().into_iter().flat_map(|stdout| BufReader::new(stdout).lines());
     lines.map_while(Result::ok).try_for_each(|line| take(&line))?;
     match child.wait() {
@@ -211,10 +211,10 @@ pub(crate) fn split_cores() -> Result<(String, String), String> {
     let pinned =
         Command::new("taskset").args(["-a", "-c", "-p", &last, &std::process::id().to_string()]).output();
     if !pinned.is_ok_and(|output| output.status.success()) {
-        return Err(format!("taskset cannot put the load on core {last}"));
+        return Err(format!("taskset cannot pin the load generator to core {last}"));
     }
     let core_note = if first == last {
-        format!("Server and load share core {first}, the only one here")
+        format!("Server and load share core {first}, the only one available")
     } else {
         format!("Server on core {first}, load on core {last}")
     };
@@ -235,7 +235,7 @@ pub(crate) fn free_port() -> Result<SocketAddr, String> {
 /// Fails with installation advice if `program` is not in `PATH`.
 pub(crate) fn require(program: &str, package: &str) -> Result<(), String> {
     let missing =
-        || format!("Missing here: {program}. Install the Debian package {package}, then run this again.");
+        || format!("Not installed: {program}. Install the Debian package {package}, then run this again.");
     in_path(program).map(drop).ok_or_else(missing)
 }
 

@@ -92,7 +92,7 @@ pub(super) fn measure(root: &Path, program: Option<&Path>, options: &Options) ->
     let samples = runs.measure(&kind, &mut remarks, |kind| setup.proxy(kind))?;
     Ok(Results {
         name: "balancer-peers".to_owned(),
-        title: "Proxying a kilobyte, one core each".to_owned(),
+        title: "Proxying 1 kB responses, one core each".to_owned(),
         method: setup.method(&core_note),
         table: table(&samples),
         remarks,
@@ -231,8 +231,8 @@ fn table(samples: &Samples<ProxyKind>) -> Table {
         ("proxy", &|(of, _)| of.1.to_string()),
         ("requests per CPU-second", &|(of, _)| figure(cost(samples, of.0, of.1), 0)),
         ("lowest to highest", &|(_, all)| spread(all.iter().map(Sample::per_cpu_second))),
-        ("to haproxy", &|(of, _)| ratio(of, cost(samples, of.0, ProxyKind::Haproxy))),
-        ("to the better relay", &|(of, _)| {
+        ("ratio to haproxy", &|(of, _)| ratio(of, cost(samples, of.0, ProxyKind::Haproxy))),
+        ("ratio to the faster relay", &|(of, _)| {
             let relays =
                 [ProxyKind::RelayUring, ProxyKind::RelayEpoll].map(|relay| cost(samples, of.0, relay));
             ratio(of, relays[0].max(relays[1]))

@@ -109,7 +109,7 @@ impl Client {
         let count = read.map_err(|error| format!("cannot read from the server: {error}"))?;
         let invalid = || "the server sent invalid RESP2".to_owned();
         if count == 0 {
-            return Err("a server closed a connection".to_owned());
+            return Err("the server closed the connection".to_owned());
         }
         let line = self.line.strip_suffix(b"\r\n").ok_or_else(invalid)?;
         let (kind, rest) = line.split_first().ok_or_else(invalid)?;

@@ -74,7 +74,7 @@ impl Runs<'_> {
         for &connections in self.connections {
             if connections + self.spare_descriptors > record::descriptors() {
                 remarks.push(format!(
-                    "{connections} connections are left out: too few descriptors (ulimit -n)."
+                    "Skipping {connections} connections: the open file limit is too low (ulimit -n)."
                 ));
                 continue;
             }

@@ -70,12 +70,12 @@ impl<'a> Cluster<'a> {
                 self.cut.push(node);
                 machine.cut(true).map(|()| "cut off")?
             }
-            NodeEvent::Join => machine.cut(false).map(|()| "joined again")?,
+            NodeEvent::Join => machine.cut(false).map(|()| "reconnected")?,
             NodeEvent::Restart => {
                 self.servers[node] = None;
                 self.servers[node] = Some(machine.start(&self.layout.command(node), "node.log")?);
                 self.await_ready(node)?;
-                "started again"
+                "restarted"
             }
         };
         Ok(format!("node {node} {done}"))

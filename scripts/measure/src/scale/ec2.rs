@@ -126,7 +126,7 @@ impl Ec2 {
                 if Instant::now() > until {
                     let (id, address, seconds) = (&found.id, &host.ssh, self.options.answers_within);
                     return Err(format!(
-                        "{id} at {address} does not answer ssh within {seconds} s; check that its security group allows ssh"
+                        "{id} at {address} was not reachable by ssh within {seconds} s; check that its security group allows ssh"
                     ));
                 }
                 std::thread::sleep(POLL_INTERVAL);
@@ -158,7 +158,7 @@ impl Provider for Ec2 {
         self.ending =
             Some(CleanupGuard::run(&ending::words(&plan.region, &self.run, &folder.display().to_string()))?);
         write_key(&folder, self.options.minutes_max)?;
-        println!("asking for {} machines", plan.machines);
+        println!("requesting {} machines", plan.machines);
         let started = aws::json(&self.request(&plan))?;
         let ids = started["Instances"]
             .as_array()

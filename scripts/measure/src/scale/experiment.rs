@@ -94,7 +94,7 @@ fn run_phase(clients: &mut [Client], verb: &str, count: u32) -> Result<Phase, St
 impl Client {
     fn start(mut command: Command, first: usize) -> Result<Self, String> {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut child = child.map_err(|error| format!("a client does not start: {error}"))?;
+        let mut child = child.map_err(|error| format!("cannot start a client: {error}"))?;
         let input = child.stdin.take().expect("the client's standard streams should be piped");
         let lines =
             BufReader::new(child.stdout.take().expect("the client's standard streams should be piped"));
@@ -103,7 +103,7 @@ impl Client {
 
     fn start_phase(&mut self, verb: &str, count: u32) -> Result<(), String> {
         let line = format!("benchmark {verb} {} {count}\n", self.first);
-        self.input.write_all(line.as_bytes()).map_err(|error| format!("a client is gone: {error}"))
+        self.input.write_all(line.as_bytes()).map_err(|error| format!("cannot write to a client: {error}"))
     }
 
     fn read_result(&mut self, verb: &str) -> Result<(u64, f64), String> {

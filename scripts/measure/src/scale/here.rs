@@ -119,7 +119,7 @@ impl Provider for Here {
         let allowed = allowed_cores();
         if usize::from(wanted.cores) > allowed.len() {
             return Err(format!(
-                "this machine has {} cores, and a node needs {}",
+                "this machine has {} cores, but a node needs {}",
                 allowed.len(),
                 wanted.cores
             ));

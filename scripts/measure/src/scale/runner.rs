@@ -120,7 +120,7 @@ impl<'a> Run<'a> {
     /// Starts the nodes, applies the load and the planned events, and collects the results.
     fn step(&self, number: usize, size: Size, password: &str) -> Result<Step, String> {
         println!(
-            "step {}: nodes {}, cores each {}, clients {}",
+            "step {}: nodes {}, cores per node {}, clients {}",
             number + 1,
             size.nodes,
             size.cores,
@@ -184,7 +184,7 @@ impl<'a> Run<'a> {
                 }
                 _ => None,
             };
-            let mut step = load.join().map_err(|_| "the load's thread failed".to_owned())??;
+            let mut step = load.join().map_err(|_| "the load thread failed".to_owned())??;
             let after = over.map_or_else(snapshots, Ok)?;
             step.events = events;
             let pairs = || before.iter().zip(&after);

@@ -174,16 +174,16 @@ impl Scenario {
         let misplaced = [
             (
                 matches!(self.load, Load::Client { .. }) && self.program != Program::Dht,
-                "`by = \"client\"` is for dht",
+                "`by = \"client\"` applies only to dht",
             ),
-            (self.task.is_some() && self.program != Program::Faas, "`task` is for faas"),
+            (self.task.is_some() && self.program != Program::Faas, "`task` applies only to faas"),
             (
                 !self.front_options.is_empty() && !self.program.has_front(),
-                "`front_options` are for balancer and faas",
+                "`front_options` apply only to balancer and faas",
             ),
         ];
         if let Some((_, what)) = misplaced.iter().find(|(is_misplaced, _)| *is_misplaced) {
-            return Err(format!("{what}, and the program is {}", self.program));
+            return Err(format!("{what}, but the program is {}", self.program));
         }
         if self.program == Program::Dht
             && matches!(self.load, Load::Loadgen { .. })
@@ -251,9 +251,9 @@ mod tests {
         assert!(loadgen("placement = \"ring\"").is_ok());
         assert!(loadgen("").is_err_and(|why| why.contains("placement = \"ring\"")));
         assert!(loadgen("program = 'faas'\ntask = '1'").is_ok());
-        assert!(loadgen("program = 'balancer'\ntask = '1'").is_err_and(|why| why.contains("is for faas")));
+        assert!(loadgen("program = 'balancer'\ntask = '1'").is_err_and(|why| why.contains("only to faas")));
         assert!(
-            parse("program = 'faas'\n[[step]]\nnodes = 1\n").is_err_and(|why| why.contains("is for dht"))
+            parse("program = 'faas'\n[[step]]\nnodes = 1\n").is_err_and(|why| why.contains("only to dht"))
         );
         let event = "[[step]]\nnodes = 1\n[[event]]\nsecond = 1\nwhat = \"kill\"\nnode = ";
         assert!(parse(&format!("{event}0\n")).is_ok());

@@ -175,7 +175,7 @@ impl Hosts {
         }
         let (of_servers, of_clients) = hosts.split_at((hosts.len() * wanted.servers() / count).max(1));
         if let Some(Host { name, cores, .. }) = of_servers.iter().find(|host| host.cores < wanted.cores) {
-            return Err(format!("{name} has {cores} cores, and a node needs {}", wanted.cores));
+            return Err(format!("{name} has {cores} cores, but a node needs {}", wanted.cores));
         }
         let groups = [(of_servers, wanted.servers()), (of_clients, wanted.clients)].into_iter();
         let assigned: Vec<_> = groups

@@ -22,10 +22,10 @@ pub(super) fn results(options: &Options, rounds: &[Round]) -> Results {
         ("put ms", &|round| format!("{:.4}", round.phases[0].average_ms)),
         ("get ms", &|round| format!("{:.4}", round.phases[1].average_ms)),
         ("del ms", &|round| format!("{:.4}", round.phases[2].average_ms)),
-        ("operations/s in all", &|round| format!("{:.0}", rate(round))),
+        ("total operations/s", &|round| format!("{:.0}", rate(round))),
         ("published: s per phase", &|_| "47 to 54".to_owned()),
-        ("ms", &|_| "0.5".to_owned()),
-        ("operations/s in all", &|round| published(round.clients).to_owned()),
+        ("published: ms", &|_| "0.5".to_owned()),
+        ("published: operations/s", &|round| published(round.clients).to_owned()),
     ];
     let phase_json = |(verb, phase): (&&str, &Phase)| {
         json!({"verb": verb, "operations": phase.operations, "seconds": phase.seconds,

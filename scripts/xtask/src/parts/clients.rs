@@ -157,7 +157,7 @@ fn missing(needed: &[(&str, &str)]) -> Result<(), String> {
     let missing: Vec<&str> = missing.map(|(_, package)| *package).collect();
     match missing.is_empty() {
         true => Ok(()),
-        false => Err(format!("missing here: {0}; apt-get install {0}", missing.join(" "))),
+        false => Err(format!("not installed: {0}; run apt-get install {0}", missing.join(" "))),
     }
 }
 

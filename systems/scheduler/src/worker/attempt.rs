@@ -326,13 +326,14 @@ mod tests {
         attempt.on_open(PipeKind::Output, OUT);
         attempt.on_open(PipeKind::Error, ERR);
         attempt.on_bytes(OUT, b"half");
-        attempt.on_child(at(2), &ChildEvent::Unstarted("used 143 MiB of the 128 MiB it may".into()));
+        attempt
+            .on_child(at(2), &ChildEvent::Unstarted("used 143 MiB, but its memory limit is 128 MiB".into()));
         attempt.on_close(OUT, DisconnectReason::Closed);
         attempt.on_close(ERR, DisconnectReason::Closed);
         attempt.try_finish(at(3));
         let result = result(&attempt);
         assert_eq!((result.exit, result.signal, result.stdout.as_str()), (137, Some(SIGKILL), "half"));
-        assert_eq!(result.why.as_deref(), Some("used 143 MiB of the 128 MiB it may (memory_mb)"));
+        assert_eq!(result.why.as_deref(), Some("used 143 MiB, but its memory limit is 128 MiB (memory_mb)"));
     }
 
     #[test]

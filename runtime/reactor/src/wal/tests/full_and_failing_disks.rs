@@ -259,11 +259,11 @@ fn foreign_files_are_rejected_with_a_reason() {
     assert!(directory.refusal(shard(), "tally", 2).contains("another process"));
     drop(log);
     assert!(directory.refusal(shard(), "dht", 2).contains("written by tally, not by dht"));
-    assert!(directory.refusal(shard(), "tally", 1).contains("start the newer one"));
+    assert!(directory.refusal(shard(), "tally", 1).contains("run a newer release"));
     let elsewhere = ShardInfo { node: NodeId(4), ..shard() };
     assert!(directory.refusal(elsewhere, "tally", 2).contains("belongs to node 3, not to node 4"));
     let wider = ShardInfo { cores: 4, ..shard() };
-    assert!(directory.refusal(wider, "tally", 2).contains("on 2 cores, this one has 4"));
+    assert!(directory.refusal(wider, "tally", 2).contains("with 2 cores, but this server has 4"));
     let path = directory.only_segment();
     fs::write(&path, b"#!/bin/sh\necho this is something else altogether, and longer than a header\n")
         .unwrap();
@@ -321,7 +321,7 @@ fn newer_version_starts_a_new_segment() {
     store(&mut log, 10..20);
     drop(log);
     assert_eq!(directory.segments().len(), 2);
-    assert!(directory.refusal(shard(), "tally", 2).contains("start the newer one"));
+    assert!(directory.refusal(shard(), "tally", 2).contains("run a newer release"));
     assert_eq!(directory.try_open(shard(), "tally", 3).unwrap().1, records(0..20));
 }
 

@@ -81,9 +81,7 @@ impl Outcomes {
             ("lowest to highest", &|(_, all)| spread(all.iter().map(Sample::per_cpu_second))),
             ("ratio to the baseline", &|(of, _)| figure(self.ratio(**of), 2)),
             ("requests/s", &|(_, all)| format!("{:.0}", median(all.iter().map(|one| one.rate)))),
-            ("server's share of its core", &|(_, all)| {
-                format!("{:.2}", median(all.iter().map(|one| one.share)))
-            }),
+            ("server CPU utilization", &|(_, all)| format!("{:.2}", median(all.iter().map(|one| one.share)))),
             ("p50, p99, p99.9 µs", &|(_, all)| {
                 latencies([0, 1, 2].map(|part| median(all.iter().map(|one| one.latency_us[part]))))
             }),

@@ -175,7 +175,10 @@ fn expect_replies(stream: &mut TcpStream, batch: &Batch, buffer: &mut Vec<u8>) -
     if *buffer == batch.replies {
         return Ok(());
     }
-    Err(format!("a server answered {:?}", String::from_utf8_lossy(&buffer[..buffer.len().min(80)])))
+    Err(format!(
+        "unexpected reply from the server: {:?}",
+        String::from_utf8_lossy(&buffer[..buffer.len().min(80)])
+    ))
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ impl Client {
                 }
             }
             Connection::Http(stream) => {
-                let response = load::ask(stream, request).map_err(|error| format!("no answer: {error}"))?;
+                let response = load::ask(stream, request).map_err(|error| format!("no response: {error}"))?;
                 if response.starts_with("HTTP/1.1 200 ") { Ok(()) } else { Err(format!("{response:?}")) }
             }
         }
@@ -94,7 +94,7 @@ pub(super) fn ask_all(
 
 /// Joins a load thread and returns its latencies.
 pub(super) fn joined(thread: ScopedJoinHandle<'_, Result<Vec<f64>, String>>) -> Result<Vec<f64>, String> {
-    thread.join().map_err(|_| "a thread of the load failed".to_owned())?
+    thread.join().map_err(|_| "a load thread failed".to_owned())?
 }
 
 /// Returns each client's send times. Every request gets a uniformly random time and client, which models independent

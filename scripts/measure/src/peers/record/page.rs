@@ -91,7 +91,9 @@ fn rows(run: &Run, readme: &str) -> Result<String, String> {
 /// Returns the value in `column` of the first row that contains all `cells`, or `None` if that row is in doubt. A line
 /// such as `redis-server:` above a table counts as a cell of each of its rows.
 fn figure(readme: &str, column: &str, cells: &str) -> Result<Option<String>, String> {
-    let missing = || format!("has no `{column}` of `{cells}`, which bench-results/shown.toml names");
+    let missing = || {
+        format!("has no column `{column}` in a row with `{cells}`, which bench-results/shown.toml requires")
+    };
     let mut columns = Vec::new();
     let mut above = "";
     for line in readme.lines() {

@@ -29,17 +29,19 @@ impl Plan {
         let cores = found["VCpuInfo"]["DefaultVCpus"].as_u64().and_then(|cores| u16::try_from(cores).ok());
         let cores = cores.ok_or_else(|| format!("{kind}: EC2 did not report its number of cores"))?;
         if cores < wanted.cores {
-            return Err(format!("{kind} has {cores} cores, and a node needs {}", wanted.cores));
+            return Err(format!("{kind} has {cores} cores, but a node needs {}", wanted.cores));
         }
         let (ours, theirs) = (std::env::consts::ARCH, &found["ProcessorInfo"]["SupportedArchitectures"]);
         let ec2_name = if ours == "aarch64" { "arm64" } else { ours };
         if !theirs.as_array().is_some_and(|all| all.iter().any(|one| one == ec2_name)) {
-            return Err(format!("{kind} runs programs for {theirs}, and those built here are for {ours}"));
+            return Err(format!(
+                "{kind} has the architecture {theirs}, but the programs are built for {ours}"
+            ));
         }
         let machines = wanted.roles().count();
         let (each, source) = match (listed_price(&region, kind), options.price) {
             (Ok(price), _) => (price, "the price list of `aws pricing`"),
-            (Err(_), Some(price)) => (price, "--price; `aws pricing` gives none"),
+            (Err(_), Some(price)) => (price, "--price, because `aws pricing` has no price"),
             (Err(why), None) => {
                 return Err(format!(
                     "`aws pricing` has no price for {kind}, so give its hourly price with --price ({why})"
@@ -83,7 +85,7 @@ fn listed_price(region: &str, kind: &str) -> Result<f64, String> {
         [("instanceType", kind), ("regionCode", region), ("operatingSystem", "Linux"), ("tenancy", "Shared")];
     let fields = fields.into_iter().chain([("preInstalledSw", "NA"), ("capacitystatus", "Used")]);
     call.extend(fields.map(|(field, value)| format!("Type=TERM_MATCH,Field={field},Value={value}")));
-    price_in(&aws::json(&call)?).ok_or_else(|| "it is not in the list".to_owned())
+    price_in(&aws::json(&call)?).ok_or_else(|| "the instance type is not in the price list".to_owned())
 }
 
 /// Extracts the price. Products are JSON strings, whose terms and dimensions have unpredictable keys.

@@ -21,7 +21,7 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
     let mut text = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}: scaling</title>\n\
-         <style>\n{KIT}{OWN}</style>\n<header class=\"bar\"><h1>{title}</h1><span class=\"what\">{} On: {}.</span></header>\n\
+         <style>\n{KIT}{OWN}</style>\n<header class=\"bar\"><h1>{title}</h1><span class=\"what\">{} Machines: {}.</span></header>\n\
          <main>\n",
         escaped(&findings.question),
         escaped(&findings.on)
@@ -132,7 +132,7 @@ fn rates(curves: &[Curve<'_>], is_classic: bool) -> Chart {
         let line = |what, kind, points| Line { name: name(curve, what), colour, kind, points };
         lines.push(line("measured", Kind::Measured, curve.points(true)));
         if !curve.points(false).is_empty() {
-            lines.push(line("does not count", Kind::Invalid, curve.points(false)));
+            lines.push(line("invalid", Kind::Invalid, curve.points(false)));
         }
         if let Some(fit) = curve.fit() {
             let (first, next) = (curve.points(true)[0].0, curve.last_n() * 2.0);
@@ -221,7 +221,7 @@ fn timeline(step: &Step) -> String {
     let notes = step.events.iter().zip(1..);
     let notes =
         notes.map(|(event, number)| format!("{number}: after {} s, {}", figure(event.second), event.what));
-    let line = Line { name: "in each second".to_owned(), colour: 0, kind: Kind::Timeline, points };
+    let line = Line { name: "per second".to_owned(), colour: 0, kind: Kind::Timeline, points };
     let last = events.iter().map(|(second, _)| *second).fold(step.timeline.len() as f64, f64::max);
     let marks = (0..=5).map(|part| (last * f64::from(part) / 5.0).round()).collect();
     let chart = Chart {

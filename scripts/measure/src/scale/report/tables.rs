@@ -30,15 +30,15 @@ pub(super) fn steps(findings: &Findings, curves: &[Curve<'_>]) -> Table {
         &findings.steps,
         &[
             ("nodes", &|step| step.nodes.to_string()),
-            ("cores each", &|step| step.cores.to_string()),
+            ("cores per node", &|step| step.cores.to_string()),
             ("clients", &|step| step.clients.to_string()),
             ("operations/s", &|step| figure(step.per_second)),
-            ("of ideal", &share),
+            ("scaling efficiency", &share),
             ("average ms", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
             ("p50 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p50_us))),
             ("p99 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p99_us))),
             ("errors", &|step| errors(step).to_string()),
-            ("verdict", &|step| if step.doubts.is_empty() { "counts" } else { "does not count" }.to_owned()),
+            ("verdict", &|step| if step.doubts.is_empty() { "valid" } else { "invalid" }.to_owned()),
         ],
     )
 }
@@ -104,7 +104,7 @@ pub(super) fn machines(findings: &Findings) -> Table {
             ("cores", &|machine| machine.cores.to_string()),
             ("processor", &|machine| machine.processor.clone()),
             ("kernel", &|machine| machine.kernel.clone()),
-            ("clock ahead ms", &clock),
+            ("clock offset ms", &clock),
         ],
     )
 }
@@ -178,7 +178,7 @@ pub(super) fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
         let last = curve.steps.iter().rfind(|step| step.doubts.is_empty())?;
         let share = percent(curve.share_of_ideal(last)?);
         let with = if curve.with.is_empty() { String::new() } else { format!(" with {}", curve.with) };
-        Some(format!("; {share} of ideal at {} {}{with}", curve.over.of(last), curve.over))
+        Some(format!("; {share} scaling efficiency at {} {}{with}", curve.over.of(last), curve.over))
     });
     let shares: String = shares.collect();
     format!("Peak of {} operations/s with {}{shares}.", figure(best.per_second), size(best))

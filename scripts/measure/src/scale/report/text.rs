@@ -14,7 +14,7 @@ pub(super) fn text(findings: &Findings, curves: &[Curve<'_>]) -> String {
         format!("{}: {}\n{}\n\n", findings.scenario, findings.question, tables::headline(findings, curves));
     text += &aligned(&tables::steps(findings, curves));
     for why in tables::doubts(findings) {
-        let _ = writeln!(text, "  does not count: {why}");
+        let _ = writeln!(text, "  invalid: {why}");
     }
     for curve in curves {
         text += &bars(curve);
@@ -60,7 +60,7 @@ fn bars(curve: &Curve<'_>) -> String {
         Some(format!("{:>5} {bar}{rest} {}\n", curve.over.of(step), tables::percent(share)))
     };
     let bars: String = curve.steps.iter().filter_map(bar).collect();
-    if bars.is_empty() { bars } else { format!("\nShare of ideal over {}{with}:\n{bars}", curve.over) }
+    if bars.is_empty() { bars } else { format!("\nScaling efficiency by {}{with}:\n{bars}", curve.over) }
 }
 
 /// Formats a table with right-aligned columns.
