@@ -87,7 +87,7 @@ def test_a_container_that_is_not_ours_stays():
     with beside("--replicas", "1") as balancer:
         balancer.settled(1)
         status, body = balancer.json("POST", "/add", {"n": 1, "hostnames": ["S5"]})
-        assert status == 400 and "there is a container S5 that is not of network ringwise" in body["message"], body
+        assert status == 400 and "the name S5 is taken by a container that does not belong to network ringwise" in body["message"], body
         assert engine.names() == ["S5", "Server-1"]
     assert engine.names() == ["S5"]
     engine.ask("DELETE", "/containers/S5")

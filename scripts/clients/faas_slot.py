@@ -176,7 +176,7 @@ def test_what_cannot_be_loaded_says_why():
         slot = zygote.slot()
         failed(slot.run(b"not a pickle"), FUNCTION, "cannot be loaded by Python")
         failed(slot.run(b""), FUNCTION)
-        failed(slot.run(pickle.dumps(7)), FUNCTION, "it is no function but int")
+        failed(slot.run(pickle.dumps(7)), FUNCTION, "it is not a function but int")
         failed(slot.run(b"\x80\x04cnowhere_at_all\nf\n."), FUNCTION, "nowhere_at_all", "--pythonpath")
         slot.send(ADD, b"\x80garbage")
         failed(slot.report(), ARGUMENTS)

@@ -107,7 +107,7 @@ def test_a_killed_node_is_a_sentence_and_one_that_is_back_works_again():
         lost = talk.fail("get 100000")
         assert "node 3 at" in lost and "was lost" in lost, lost
         unreached = talk.fail("get 100000")
-        assert "node 3 at" in unreached and "cannot be reached: nobody listens there" in unreached, unreached
+        assert "node 3 at" in unreached and "cannot be reached: the connection was refused" in unreached, unreached
         assert talk.ask("get 123456") == "123456"
         nodes[3].start_again()
         assert talk.ask("get 100000") == "NONE"

@@ -33,7 +33,7 @@ def jobs(scheduler):
     status, refused = scheduler.json("POST", "/api/v1/jobs", {"program": "print(7)"}, key="forty-two")
     assert status == 422 and "error" in refused, (status, refused)
     status, refused = scheduler.json("POST", "/api/v1/jobs", {"program": "print(7)"}, key="k" * 257)
-    assert (status, refused["error"]) == (400, "an Idempotency-Key has 1 to 256 bytes"), (status, refused)
+    assert (status, refused["error"]) == (400, "an Idempotency-Key must have 1 to 256 bytes"), (status, refused)
 
     # Each maps 8 MiB for its stack, of which it uses some pages.
     sixteen_threads = "import threading, time\nfor _ in range(16): threading.Thread(target=time.sleep, args=(0.5,)).start()\nprint(threading.active_count() - 1)"

@@ -26,15 +26,16 @@ ROUNDS = int(os.environ.get("RINGWISE_ROUNDS", "1"))
 
 # Where a node kills itself, and who that is.
 POINTS = [
-    ("before-acknowledging", "the node that was asked: proposed, not acknowledged", "the client tries again with the same key; one job"),
-    ("after-acknowledging", "the node that was asked: acknowledged in the same breath", "the job is there and runs"),
-    ("before-assigning", "the leader: committed, not assigned", "the next leader assigns it"),
-    ("before-sending", "the leader: assigned, not sent", "the next leader sends the same attempt"),
-    ("before-starting", "the worker: told to run, nothing started", "attempt + 1 elsewhere"),
-    ("after-starting", "the worker: the program runs, nobody was told", "attempt + 1 elsewhere"),
-    ("before-result", "the worker: the program has ended, nobody was told", "attempt + 1 elsewhere"),
-    ("after-result", "the worker: the result was sent, and may not be committed", "one of both results counts"),
-    ("before-client", "the leader: the result is committed, the client has none", "any node gives the result"),
+    ("before-acknowledging", "The receiving node crashes after proposing a job, before acknowledging it",
+     "the client tries again with the same key; one job is created"),
+    ("after-acknowledging", "The receiving node crashes right after acknowledging a job", "the job is kept and runs"),
+    ("before-assigning", "The leader crashes after committing a job, before assigning it", "the next leader assigns it to a worker"),
+    ("before-sending", "The leader crashes after assigning a job, before sending it", "the next leader sends the same attempt"),
+    ("before-starting", "The worker crashes after receiving a job, before starting it", "another worker retries the job"),
+    ("after-starting", "The worker crashes after starting a job, before reporting the start", "another worker retries the job"),
+    ("before-result", "The worker crashes after a job ends, before sending the result", "another worker retries the job"),
+    ("after-result", "The worker crashes after sending a result that may not be committed yet", "only one attempt's result counts"),
+    ("before-client", "The leader crashes after committing a result, before the client has it", "any node returns the result"),
 ]
 
 # Prints its attempt, so that the result shows which one it is of.
@@ -217,16 +218,22 @@ def job_that_kills_its_keeper(scheduler, name):
 
 # The rows of the contract: who dies, when; and what happens.
 ROWS = [
-    (leader_before_acknowledging, "leader, before it has acknowledged", "the client tries again with the same key at any node; one job"),
-    (leader_after_acknowledging, "leader, after acknowledging, before assigning", "the next leader assigns it"),
-    (worker_with_a_job, "worker, holding a job", "its lease ends within 2 s, attempt + 1 elsewhere"),
-    (worker_that_was_slow, "worker that was only slow", "its late result is refused by attempt number and kept as late"),
-    (leader_after_the_result, "leader, after the result, before the client has it", "the result is asked for at any node"),
-    (leader_and_worker_at_once, "a leader and a worker at once", "the majority goes on"),
-    (minority, "three of five do not answer", "the minority refuses with a reason"),
-    (power, "every node at once (power)", "on restart everything acknowledged is there"),
-    (job_that_kills_its_worker, "a job that kills its worker each time", "attempt cap, back-off, dead-letter list with reasons, retry"),
-    (job_that_kills_its_keeper, "the keeper of a worker's programs", "the worker with it; attempt + 1 elsewhere"),
+    (leader_before_acknowledging, "Crash of the leader, before it has acknowledged a job",
+     "the client tries again with the same key at any node; one job is created"),
+    (leader_after_acknowledging, "Crash of the leader, after acknowledging, before assigning a job",
+     "the next leader assigns it to a worker"),
+    (worker_with_a_job, "Crash of a worker, holding a job",
+     "another worker retries the job (its lease ends within 2 s, attempt + 1 elsewhere)"),
+    (worker_that_was_slow, "A worker that was only slow is presumed dead", "its late result is refused by attempt number and kept as late"),
+    (leader_after_the_result, "Crash of the leader, after the result, before the client has it",
+     "the result is asked for at any node, which returns it"),
+    (leader_and_worker_at_once, "Crash of a leader and a worker at once", "the majority goes on running jobs"),
+    (minority, "Three of five nodes stop responding", "requests fail, because the minority refuses with a reason"),
+    (power, "Crash of every node at once (power)", "on restart everything acknowledged is there"),
+    (job_that_kills_its_worker, "A job that kills its worker each time",
+     "the job ends as dead (attempt cap, back-off, dead-letter list with reasons, retry)"),
+    (job_that_kills_its_keeper, "The process that supervises a worker's jobs crashes",
+     "the worker stops too, and another worker retries the job"),
 ]
 
 

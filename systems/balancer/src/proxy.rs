@@ -127,7 +127,7 @@ impl Proxy {
         let clients = self.clients.iter().filter(|(_, client)| client.port == ClientPort::Traffic).count();
         let gauges = [
             ("balancer_clients", "open connections on the traffic port", clients),
-            ("balancer_waiting", "requests that wait for a replica", waiting),
+            ("balancer_waiting", "requests queued until a replica is available", waiting),
             ("balancer_upstreams", "open connections to replicas", self.upstreams.len()),
             ("balancer_in_flight", "requests in flight to replicas", self.view.in_flight() as usize),
             (
@@ -136,7 +136,7 @@ impl Proxy {
                 self.view.changes() as usize,
             ),
         ];
-        into.counter("balancer_changes_total", "changes to the table of replicas", self.view.changes());
+        into.counter("balancer_changes_total", "updates applied to the replica table", self.view.changes());
         self.metrics.write(&gauges, replicas, into);
     }
 

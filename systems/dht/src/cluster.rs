@@ -119,7 +119,7 @@ impl Cluster {
             // As in Redis, an IPv6 address is written without brackets.
             Some(resp) => format!("MOVED {slot} {}:{}", resp.ip(), resp.port()).into(),
             None => format!(
-                "ERR slot {slot} is on node {}, whose RESP port is not in the list of nodes; it speaks framed text at {}",
+                "ERR slot {slot} is on node {}, whose RESP port is not in the list of nodes; that node serves framed text at {}",
                 node.0, to.frame
             )
             .into(),

@@ -202,7 +202,7 @@ impl Stats {
             words.extend(last.map(|command| COMMANDS[command].name.as_bytes().to_vec()));
         }
         if count > 1 {
-            words.push(format!("(one of {count} done together in this time)").into_bytes());
+            words.push(format!("(the duration covers a batch of {count} commands)").into_bytes());
         }
         let (from, name) = match self.slow_request.source {
             Some(Source::Core(core)) => (format!("core{}", core.0), Vec::new()),

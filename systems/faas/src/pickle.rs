@@ -35,9 +35,9 @@ impl core::fmt::Display for PickleError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Self::Empty => f.write_str("it is empty"),
-            Self::NoProtocol => f.write_str("it is not a pickle: it does not begin with a protocol"),
+            Self::NoProtocol => f.write_str("it is not a pickle: it does not begin with a protocol version"),
             Self::UnknownProtocol(number) => {
-                write!(f, "it is a pickle of protocol {number}; 2 to 5 are known")
+                write!(f, "it is a pickle of protocol {number}; only 2 to 5 are supported")
             }
             Self::UnknownOpcode(code, at) => {
                 write!(f, "it is not a pickle: byte {at} ({code:#04x}) is not an opcode")

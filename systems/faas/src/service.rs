@@ -177,10 +177,18 @@ impl Service for Faas {
         let store = &self.dispatcher.store;
         let (tasks, queued, counts) = (&store.tasks, store.tasks.queued(), store.tasks.counts());
         into.counter("faas_tasks_accepted_total", "tasks accepted", counts.accepted);
-        into.counter("faas_tasks_ended_total{how=\"completed\"}", "tasks that ended", counts.completed);
-        into.counter("faas_tasks_ended_total{how=\"failed\"}", "tasks that ended", counts.failed);
-        into.counter("faas_tasks_ended_total{how=\"cancelled\"}", "tasks that ended", counts.cancelled);
-        into.counter("faas_tasks_ended_total{how=\"dead\"}", "tasks that ended", counts.dead);
+        into.counter(
+            "faas_tasks_ended_total{how=\"completed\"}",
+            "ended tasks, by outcome",
+            counts.completed,
+        );
+        into.counter("faas_tasks_ended_total{how=\"failed\"}", "ended tasks, by outcome", counts.failed);
+        into.counter(
+            "faas_tasks_ended_total{how=\"cancelled\"}",
+            "ended tasks, by outcome",
+            counts.cancelled,
+        );
+        into.counter("faas_tasks_ended_total{how=\"dead\"}", "ended tasks, by outcome", counts.dead);
         into.counter("faas_attempts_lost_total", "attempts whose worker or slot was lost", counts.lost);
         into.counter(
             "faas_retries_total",
@@ -192,31 +200,39 @@ impl Service for Faas {
             "results that arrived after their attempt had ended",
             counts.late,
         );
-        into.counter("faas_tasks_forgotten_total", "results that were too old or too many", counts.expired);
-        into.counter("faas_logged_bytes_total", "bytes logged", store.log.appended_bytes);
-        into.gauge("faas_tasks_ready", "tasks that wait for a slot", queued.ready as i64);
+        into.counter(
+            "faas_tasks_forgotten_total",
+            "results evicted because they expired or a limit was reached",
+            counts.expired,
+        );
+        into.counter("faas_logged_bytes_total", "bytes appended to the log", store.log.appended_bytes);
+        into.gauge("faas_tasks_ready", "tasks waiting for a slot", queued.ready as i64);
         into.gauge(
             "faas_tasks_delayed",
-            "tasks that wait for their start time or a retry",
+            "tasks waiting for their start time or a retry",
             queued.delayed as i64,
         );
-        into.gauge("faas_tasks_running", "tasks that a worker has", queued.leased as i64);
-        into.gauge("faas_tasks", "tasks, including ended ones", tasks.len() as i64);
+        into.gauge("faas_tasks_running", "tasks assigned to a worker", queued.leased as i64);
+        into.gauge("faas_tasks", "stored tasks, including ended ones", tasks.len() as i64);
         let bytes = tasks.bytes();
         into.gauge("faas_bytes", "bytes of payloads and results", (bytes.open + bytes.ended) as i64);
-        into.gauge("faas_task_bytes", "bytes of tasks that wait or run", bytes.open as i64);
-        into.gauge("faas_result_bytes", "bytes of tasks that have ended", bytes.ended as i64);
-        into.gauge("faas_waiting", "clients that wait for a result", self.api.waiting() as i64);
-        into.gauge("faas_promises", "answers that wait for the disk", store.log.waiting() as i64);
+        into.gauge("faas_task_bytes", "bytes used by queued and running tasks", bytes.open as i64);
+        into.gauge("faas_result_bytes", "bytes used by ended tasks and their results", bytes.ended as i64);
+        into.gauge("faas_waiting", "clients waiting for a result", self.api.waiting() as i64);
+        into.gauge(
+            "faas_promises",
+            "responses waiting for the log to be flushed to disk",
+            store.log.waiting() as i64,
+        );
         into.gauge("faas_workers", "workers connected", self.dispatcher.workers().count() as i64);
         let slots = self.dispatcher.workers().map(|(_, info)| i64::from(info.slots)).sum();
-        into.gauge("faas_slots", "slots of workers", slots);
+        into.gauge("faas_slots", "total slots of connected workers", slots);
         if self.core == CoreId(0) {
             into.gauge("faas_functions", "functions registered", store.functions.len() as i64);
             into.gauge("faas_data_bytes", "bytes of large arguments and results", store.data.bytes() as i64);
             into.gauge(
                 "faas_data_memory_bytes",
-                "bytes of large data that is not in files",
+                "bytes of large arguments and results held in memory",
                 store.data.memory_bytes() as i64,
             );
         }

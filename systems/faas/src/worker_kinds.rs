@@ -102,7 +102,7 @@ impl WorkerKinds {
                 )
             }
             None => {
-                "the task has large arguments, which workers of an earlier version do not take: upgrade them"
+                "the task has large arguments, which workers of an earlier version do not support: upgrade the workers"
                     .to_owned()
             }
         };

@@ -213,12 +213,12 @@ impl Api {
                 Some(why) => self.server.refuse(id, 503, &why, cx),
                 None => self.server.respond(id, Response::text(200, "ok\n"), cx),
             },
-            Endpoint::Unknown => self.server.refuse(id, 404, "there is nothing here", cx),
+            Endpoint::Unknown => self.server.refuse(id, 404, "there is no such route", cx),
             Endpoint::Stop => {
                 // HEAD, which is allowed wherever GET is, must change nothing.
                 let allow = [("Allow", "GET, POST, OPTIONS")];
                 let mut text = Vec::new();
-                let media = refusal(405, "a node is stopped by GET or POST", &mut text);
+                let media = refusal(405, "use GET or POST to stop a node", &mut text);
                 self.server.respond(id, Response::new(405, media, &text).with(&allow), cx);
             }
         }
@@ -246,7 +246,7 @@ fn summary(overview: &serde_json::Value) -> String {
     );
     match (overview["minority"].as_str(), overview["leader"].as_str()) {
         (Some(why), _) => format!("{why}; {jobs}"),
-        (None, Some(leader)) => format!("{leader} leads; {jobs}"),
-        (None, None) => format!("no leader at present; {jobs}"),
+        (None, Some(leader)) => format!("{leader} leads; jobs: {jobs}"),
+        (None, None) => format!("no leader at present; jobs: {jobs}"),
     }
 }

@@ -243,7 +243,7 @@ impl Leader {
             *since = first;
         }
         (worker.heartbeat_at.since(since.at) >= 2 * REPEAT_AFTER)
-            .then(|| format!("worker {number} does not have it any more"))
+            .then(|| format!("worker {number} no longer has the job"))
     }
 
     fn assign_waiting(

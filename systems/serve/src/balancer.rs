@@ -34,8 +34,8 @@ const CONNECT_CHECK: &str = "a replica that accepts connections counts as health
     --health-path";
 
 /// Logged because these paths hide any pages of the application that have the same path.
-const OWN_PATHS: &str =
-    "/rep, /add and /rm are the balancer's own; --control-on-traffic-port off leaves them to the application";
+const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
+                         --control-on-traffic-port off";
 
 /// Runs the program and exits.
 pub fn main() -> ! {

@@ -405,7 +405,7 @@ mod tests {
         check("\ndata = false\n", "(line 2): data takes a string");
         check("\nport = \n", "(line 2): TOML parse error");
         check("port = 7\nold-port = 8\n", "(line 2): port is set twice, under two of its names");
-        check("\nappendonly = 3\n", "(line 2): appendonly is yes or no");
+        check("\nappendonly = 3\n", "(line 2): appendonly must be yes or no");
         check("port 7\nloglevel loud\n", "(line 2): invalid value 'loud'");
         // A file is checked against the subcommand that is run, so another subcommand's options are unknown.
         let path = file("other", "port = 7\n");

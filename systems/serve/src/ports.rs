@@ -107,7 +107,7 @@ impl Ports {
     ) -> Result<Vec<SocketAddr>, ExitError> {
         let port =
             |core: usize| if base == 0 { Some(0) } else { u16::try_from(usize::from(base) + core).ok() };
-        let none = || ExitError::misuse(format!("--core-port {base} leaves no ports for {count} cores"));
+        let none = || ExitError::misuse(format!("--core-port {base} leaves too few ports for {count} cores"));
         let bind =
             |core: usize| self.bind("--listen", name, (listen, port(core).ok_or_else(none)?).into(), guard);
         (0..count).map(bind).collect()

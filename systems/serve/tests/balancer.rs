@@ -46,7 +46,7 @@ fn startup_errors_have_a_message_and_a_status() {
     for (options, words) in [
         (
             "--replica-address localhost:1 --replica-command x",
-            "--replica-command is for replicas that the balancer starts, and --replica-address for replicas that \
+            "--replica-command is for replicas that the balancer starts, but --replica-address is for replicas that \
              somebody else runs",
         ),
         ("--replica-address localhost", "not HOST:PORT"),
@@ -63,8 +63,8 @@ fn startup_errors_have_a_message_and_a_status() {
         ("--resolve-interval 0", "at least 10ms"),
         ("--start-timeout 0", "at least 10ms"),
         ("--eject-time 0", "at least 10ms"),
-        ("--replicas 1025", "room for 1024 replicas"),
-        ("--replica-ports 20000-20001", "ports for 2 replicas, and --replicas asks for 3"),
+        ("--replicas 1025", "room for only 1024 replicas"),
+        ("--replica-ports 20000-20001", "ports for only 2 replicas, but --replicas asks for 3"),
         ("--key header:a:b", "header:NAME"),
         // The option's former name still works.
         ("--heartbeat-interval soon", "--health-interval"),
@@ -122,16 +122,16 @@ fn examples_are_valid_and_match_the_manual() {
     let expected = [
         (
             "behind-tls-proxy",
-            "3 replicas by `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000",
+            "3 replicas running `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000",
         ),
         ("containers", "3 replicas in containers of my-application, clients at 127.0.0.1:5000"),
-        ("express", "3 replicas by `node server.js`, clients at 127.0.0.1:5000"),
-        ("flask", "3 replicas by `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000"),
+        ("express", "3 replicas running `node server.js`, clients at 127.0.0.1:5000"),
+        ("flask", "3 replicas running `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000"),
         ("nginx", "2 replicas at 127.0.0.1:8081, 127.0.0.1:8082, clients at 127.0.0.1:5000"),
-        ("own-replicas", "5 replicas that say hello, clients at 127.0.0.1:5000"),
+        ("own-replicas", "5 replicas running the built-in demo, clients at 127.0.0.1:5000"),
         (
             "static-site",
-            "3 replicas by `python3 -m http.server {port} --bind {host} --directory site`, clients at 127.0.0.1:5000",
+            "3 replicas running `python3 -m http.server {port} --bind {host} --directory site`, clients at 127.0.0.1:5000",
         ),
     ];
     assert_eq!(std::fs::read_dir(&examples).expect("the path exists").count(), expected.len());
@@ -139,7 +139,7 @@ fn examples_are_valid_and_match_the_manual() {
         let file = examples.join(name).with_extension("toml");
         let output = check_file(&file, programs.path());
         let found = String::from_utf8_lossy(&output.stdout);
-        assert_eq!(found, format!("{summary}, operators at 127.0.0.1:5001\n"), "{name}: {output:?}");
+        assert_eq!(found, format!("{summary}, admin page at 127.0.0.1:5001\n"), "{name}: {output:?}");
         assert_eq!(output.status.code(), Some(0), "{name}");
         let text = std::fs::read_to_string(&file).expect("the text is UTF-8");
         assert!(MANUAL.contains(&format!("```toml\n{text}```")), "docs/balancer.md lacks {name}.toml");
@@ -158,11 +158,11 @@ fn check_reads_a_file_as_serve_does() {
         assert_eq!(output.status.code(), Some(status), "{found}");
         assert!(found.contains(words), "{found:?} lacks {words:?}");
     };
-    check(b"", 0, "3 replicas that say hello");
+    check(b"", 0, "3 replicas running the built-in demo");
     check(
         b"\xef\xbb\xbf# f\xfcr alle\r\nReplica_Command = \"there {port}\"\r\nreplicas = 1\r\n",
         0,
-        "1 replica by `there",
+        "1 replica running `there",
     );
     check(b"heartbeat-interval = \"2s\"\n", 0, "3 replicas");
     check(
@@ -170,7 +170,11 @@ fn check_reads_a_file_as_serve_does() {
         0,
         "--replica-command is for replicas that the balancer starts, and is ignored with --driver static",
     );
-    check(b"driver = \"process\"\nreplica-address = \"127.0.0.1:1\"\n", 0, "3 replicas that say hello");
+    check(
+        b"driver = \"process\"\nreplica-address = \"127.0.0.1:1\"\n",
+        0,
+        "3 replicas running the built-in demo",
+    );
     check(b"heartbeat-interval = \"soon\"\n", 2, "--health-interval");
     check(b"# a\nprot = 1\n", 2, "there is no option \"prot\" (line 2); did you mean port?");
     check(

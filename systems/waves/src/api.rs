@@ -149,7 +149,7 @@ impl Api {
                 HttpEvent::Message(conn, SocketMessage::Text(text)) => self.on_text(conn, &text, network, cx),
                 HttpEvent::Message(_, SocketMessage::Binary(data)) => self.on_binary(&data),
                 HttpEvent::BodyPart(..) | HttpEvent::BodyEnd(_) => {
-                    unreachable!("no route has bodies in parts")
+                    unreachable!("no route has streamed bodies")
                 }
             }
         }

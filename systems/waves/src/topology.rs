@@ -78,7 +78,7 @@ impl core::fmt::Display for NetworkError {
                 write!(f, "the link from {a} to {b} does not join two units of the network")
             }
             Self::DuplicatePort(port) => write!(f, "two units have port {port}"),
-            Self::BadCpu(name) => write!(f, "unit {name:?} must have between 1 and {CPU_MAX} processors"),
+            Self::BadCpu(name) => write!(f, "unit {name:?} must have between 1 and {CPU_MAX} CPUs"),
             Self::BadName(name) => write!(f, "a unit's name must have 1 to {NAME_MAX} bytes: {name:?}"),
         }
     }

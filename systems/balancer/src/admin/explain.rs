@@ -40,13 +40,13 @@ pub(super) fn explain(config: &Config, view: &mut CoreView, text: &str, rng: &mu
         bound: view.bound(*index),
     };
     let why = match choice.map(|choice| choice.reason) {
-        Some(ChoiceReason::Owner) => "it owns the key and is under its bound".to_owned(),
+        Some(ChoiceReason::Owner) => "it owns the key and is below its load limit".to_owned(),
         Some(ChoiceReason::Jumped(jumps)) => {
-            format!("the owner is at its bound; the key jumped {jumps} times")
+            format!("the key's owner is at its load limit, so the key was rehashed {jumps} times")
         }
-        Some(ChoiceReason::TwoChoices) => "it is the less loaded of two drawn at random".to_owned(),
+        Some(ChoiceReason::TwoChoices) => "it is the less loaded of two randomly chosen replicas".to_owned(),
         Some(ChoiceReason::LeastLoaded) => {
-            "no candidate is under its bound; it is the least loaded".to_owned()
+            "all candidates are at their load limit, and it is the least loaded replica".to_owned()
         }
         None => "no replica can take a request now".to_owned(),
     };

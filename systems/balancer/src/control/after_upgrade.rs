@@ -64,7 +64,7 @@ impl Forwarding {
     pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some((requester, _)) = self.by_conn.remove(&conn) else { return };
         cx.abort(conn);
-        requester.respond(502, error_body("The process that took over did not answer"), cx);
+        requester.respond(502, error_body("The new balancer process did not respond after the upgrade"), cx);
     }
 }
 

@@ -19,8 +19,7 @@ pub fn add_addresses(
 ) -> Result<Vec<Address>, ControlError> {
     let count = check_new_names(selection, present, slots_left)?;
     if selection.hostnames.len() < count {
-        let how =
-            "Replicas are added here by their addresses, such as {\"n\":1,\"hostnames\":[\"web3:8080\"]}";
+        let how = "With --driver static, add replicas by their addresses, such as {\"n\":1,\"hostnames\":[\"web3:8080\"]}";
         return Err(ControlError(how.to_owned()));
     }
     selection.hostnames.iter().map(|text| parse_replica_address(text).map_err(ControlError)).collect()

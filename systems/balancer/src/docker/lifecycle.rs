@@ -127,7 +127,7 @@ impl Engine {
             Some(id) if is_ours => self.delete(Step::RemoveConflict(container.clone()), id, cx),
             Some(_) => {
                 let why = format!(
-                    "has no container: there is a container {} that is not of network {}",
+                    "has no container: the name {} is taken by a container that does not belong to network {}",
                     container.name, self.config.network
                 );
                 self.report_failed_start(container.replica, &why);
@@ -193,7 +193,7 @@ fn exit_reason(status: Option<&str>) -> String {
 
 fn with_last_log_line(how: &str, log: &[u8]) -> String {
     match last_log_line(log) {
-        Some(line) => format!("{how} and said: {line}"),
+        Some(line) => format!("{how}; its last output was: {line}"),
         None => how.to_owned(),
     }
 }

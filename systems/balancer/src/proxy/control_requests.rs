@@ -30,13 +30,18 @@ impl Proxy {
             None => !matches!(head.method, Method::Get | Method::Head),
         };
         if is_change && is_of_another_site(head, &[]) {
-            return self.reject(conn, 403, "Pages of other sites may not change anything", cx);
+            return self.reject(conn, 403, "Cross-site requests may not change the balancer", cx);
         }
         if is_change && !is_authorized {
             // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
             let accepts_token = client.port == ClientPort::Admin && !self.config.tokens.is_empty();
             let status = if accepts_token { 401 } else { 403 };
-            return self.reject(conn, status, "Only from this machine, or with a token", cx);
+            return self.reject(
+                conn,
+                status,
+                "This request must come from the balancer's machine or carry a valid token",
+                cx,
+            );
         }
         client.own_request = Some(match action {
             Some(action) => {

@@ -123,7 +123,7 @@ impl Proxy {
         }
         self.metrics.requests += 1;
         if matches!(head.form(), Target::Authority(_)) {
-            return self.reject(conn, 405, "CONNECT is not served here", cx);
+            return self.reject(conn, 405, "The CONNECT method is not supported", cx);
         }
         client.key = match &self.config.key {
             KeyFrom::RequestId => Key::random(&mut self.rng),
@@ -139,7 +139,7 @@ impl Proxy {
         };
         let (trusted, added) = (&self.config.trusted_proxies, self.config.forwarded_headers);
         if headers::write_request(&mut client.buffer, head, &client.address, trusted, added).is_err() {
-            return self.reject(conn, 400, "the request cannot be passed on", cx);
+            return self.reject(conn, 400, "the request cannot be forwarded", cx);
         }
         self.retry_budget.earn();
         self.place(conn, cx);
@@ -267,7 +267,7 @@ impl Proxy {
             Phase::Queued | Phase::Sent | Phase::Responding | Phase::ReceivingOwn
                 if !client.body.is_done() && !client.is_paused =>
             {
-                self.reject(conn, 400, "The connection ended within a request", cx);
+                self.reject(conn, 400, "The connection was closed in the middle of a request", cx);
             }
             Phase::Queued | Phase::Sent | Phase::Responding => self.expect_hang_up(conn, cx),
             Phase::ReceivingOwn | Phase::AwaitingOwn => {}

@@ -134,7 +134,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) -> bool {
         input.consume(input.bytes().len());
-        let message = format!("The replica's answer cannot be passed on: {fault}");
+        let message = format!("The replica's response cannot be forwarded: {fault}");
         self.fail_upstream(conn, &message, cx);
         false
     }

@@ -80,12 +80,12 @@ impl Proxy {
         self.metrics.timeouts += u64::from(client.is_traffic);
         match client.phase {
             Phase::Idle if client.reader.has_begun() => {
-                self.reject_unparsed(conn, 408, "The request's head took too long", cx);
+                self.reject_unparsed(conn, 408, "Timed out waiting for the request head", cx);
             }
             Phase::Idle => self.close_client(conn, cx),
-            Phase::ReceivingOwn => self.reject(conn, 408, "The request's body took too long", cx),
+            Phase::ReceivingOwn => self.reject(conn, 408, "Timed out waiting for the request body", cx),
             Phase::Sent if !client.body.is_done() => {
-                self.reject(conn, 408, "The request's body took too long", cx);
+                self.reject(conn, 408, "Timed out waiting for the request body", cx);
             }
             Phase::Sent => self.send_error_response(conn, 504, "The replica did not answer in time", cx),
             Phase::Queued => self.send_error_response(conn, 503, "No replica is free", cx),

@@ -85,7 +85,7 @@ impl Proxy {
                 self.finish_response(conn, client, cx);
             }
             Some(Err(_)) | None => {
-                let message = "The replica ended the connection without an answer";
+                let message = "The replica closed the connection without a response";
                 self.fail_upstream(conn, message, cx);
             }
         }
@@ -97,7 +97,7 @@ impl Proxy {
             return self.end_upstream(conn, cx);
         }
         if upstream.is_connected {
-            let message = "The replica ended the connection without an answer";
+            let message = "The replica closed the connection without a response";
             return self.fail_upstream(conn, message, cx);
         }
         let instance = upstream.replica;

@@ -76,7 +76,7 @@ impl ReplicaRegistry {
         let has_other_count =
             !self.is_static() && wanted != self.rollout.initial_replicas && wanted != listed;
         let count = has_other_count.then(|| {
-            format!("replicas sets only the initial number: {wanted} is asked for, and {listed} exist; use /add and /rm")
+            format!("replicas = {wanted} applies only at startup, and {listed} exist now; use /add and /rm to change the number")
         });
         let options = match self.config.driver {
             Driver::Docker(_) => "Docker options or stop-signal",
@@ -86,7 +86,7 @@ impl ReplicaRegistry {
         let rollout = (outdated > 0).then(|| {
             format!(
                 "{outdated} of {listed} replicas still run with the previous {options}; they are restarted one at a time, \
-                 each when the one before is healthy"
+                 each after the previous one is healthy"
             )
         });
         count.into_iter().chain(rollout)

@@ -91,7 +91,7 @@ impl ReplicaRegistry {
             (Driver::Process { command, .. }, CheckFailure::DidNot(_))
                 if !command.iter().any(|word| word.contains("{port}") || word.contains("PORT")) =>
             {
-                format!("{why}; its command has no {{port}}: it should listen at the port in $PORT")
+                format!("{why}; its command has no {{port}}, so it must listen on the port in $PORT")
             }
             _ => why,
         }

@@ -108,7 +108,7 @@ impl ReplicaRegistry {
         }
         match found {
             Ok(found) if !found.is_empty() => self.follow_name(index, found, now),
-            Ok(_) => self.on_lookup_failed(index, "it has none", now),
+            Ok(_) => self.on_lookup_failed(index, "the lookup returned no addresses", now),
             Err(why) => self.on_lookup_failed(index, &why, now),
         }
         self.tick(now);
@@ -165,13 +165,15 @@ impl ReplicaRegistry {
         let is_waiting = |replica: &Replica| replica.is_at(&name.written) && replica.address.is_none();
         match self.replicas.iter().position(is_waiting) {
             Some(waiting) if matches!(self.replicas[waiting].state, ReplicaState::Starting { .. }) => {
-                let why = format!("has no address, {} could not be looked up: {why}", name.host);
+                let why = format!("has no address, because {} could not be looked up: {why}", name.host);
                 self.on_start_failed(waiting, &why, now);
             }
             Some(_) => {}
             None if is_first => {
-                let message =
-                    format!("{} could not be looked up, and keeps the addresses it had: {why}", name.host);
+                let message = format!(
+                    "{} could not be looked up, so its previous addresses stay in use: {why}",
+                    name.host
+                );
                 self.actions.push(Action::Warn(message));
             }
             None => {}

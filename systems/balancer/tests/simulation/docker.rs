@@ -190,7 +190,10 @@ fn unlabelled_container_with_the_same_name_is_not_removed() {
     assert!(response.contains(r#"["S4"]"#), "{response}");
     engine.borrow_mut().containers.insert("ffff".into(), ("S5".into(), true));
     let response = fetch(&mut sim, &change("POST", "/add", r#"{"n":1,"hostnames":["S5"]}"#));
-    assert!(response.contains("there is a container S5 that is not of network net"), "{response}");
+    assert!(
+        response.contains("the name S5 is taken by a container that does not belong to network net"),
+        "{response}"
+    );
     assert_eq!(names(&engine), ["S4", "S5"]);
 }
 

@@ -211,7 +211,7 @@ fn failed_starts_are_logged_with_a_reason_and_a_rate_limit() {
         "{first}"
     );
     assert!(first.ends_with(
-        "within 10 s (--start-timeout); its command has no {port}: it should listen at the port in $PORT"
+        "within 10 s (--start-timeout); its command has no {port}, so it must listen on the port in $PORT"
     ));
     assert!(all.starts_with("no replica is healthy: Server-1 did not accept"), "{all}");
 

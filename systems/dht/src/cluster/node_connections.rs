@@ -94,7 +94,7 @@ impl NodeConnections {
         if self.nodes.is_empty() {
             Err("this node is not part of a list of nodes")
         } else if theirs != self.fingerprint {
-            Err("this node has another list of nodes")
+            Err("this node has a different list of nodes")
         } else {
             Ok(())
         }
@@ -165,7 +165,7 @@ impl NodeConnections {
                         input.consume(frame::HEADER);
                         return Some(Ok((reply_to, Piece::Blob(input.take(value.len())))));
                     }
-                    None => "sent a reply that nobody asked for".to_owned(),
+                    None => "sent an unexpected reply".to_owned(),
                 },
                 Outcome::Done { value: b"SUCCESS", used } => {
                     input.consume(used);
@@ -173,7 +173,8 @@ impl NodeConnections {
                     continue;
                 }
                 Outcome::Done { value, .. } => {
-                    let reason = value.strip_prefix(b"FAILURE ").unwrap_or(b"it shares no list of nodes");
+                    let reason =
+                        value.strip_prefix(b"FAILURE ").unwrap_or(b"it did not accept the list of nodes");
                     format!("refuses: {}", String::from_utf8_lossy(reason))
                 }
                 Outcome::Partial { need } => {

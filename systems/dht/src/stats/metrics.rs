@@ -8,27 +8,27 @@ use machine::Metrics;
 pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
     for entry in table::top_level() {
         let name = format!("ringwise_dht_commands_total{{command=\"{}\"}}", entry.name);
-        into.counter(name, "requests read, by command", stats.by_command[usize::from(entry.id)]);
+        into.counter(name, "requests received, by command", stats.by_command[usize::from(entry.id)]);
     }
     let errors = stats.errors.iter().map(|(_, count)| count).sum();
     let (overfull, to_core, failures) =
         (stats.overfull_closed, stats.forwarded_to_core, stats.forward_failures);
     into.counter("ringwise_dht_unknown_total", "requests for unknown commands", stats.unknown_commands);
-    into.counter("ringwise_dht_hits_total", "look-ups that found a value", stats.hits);
-    into.counter("ringwise_dht_misses_total", "look-ups that found no value", stats.misses);
+    into.counter("ringwise_dht_hits_total", "key lookups that found a value", stats.hits);
+    into.counter("ringwise_dht_misses_total", "key lookups that found no value", stats.misses);
     into.counter("ringwise_dht_expired_total", "keys that expired", stats.expired);
     into.counter("ringwise_dht_evicted_total", "keys evicted to free memory", stats.evicted);
     into.counter("ringwise_dht_idle_total", "clients disconnected because they were idle", stats.idle_closed);
     into.counter(
         "ringwise_dht_overfull_total",
-        "clients disconnected with too many unread replies",
+        "clients disconnected because they had too many unread replies",
         overfull,
     );
     into.counter("ringwise_dht_errors_total", "error replies sent", errors);
-    into.counter("ringwise_dht_forwarded_to_core_total", "commands that another core executed", to_core);
+    into.counter("ringwise_dht_forwarded_to_core_total", "commands forwarded to another core", to_core);
     into.counter(
         "ringwise_dht_hops_total",
-        "ringwise_dht_forwarded_to_core_total under its earlier name",
+        "the former name of ringwise_dht_forwarded_to_core_total",
         to_core,
     );
     into.counter("ringwise_dht_forwarded_total", "requests forwarded to other nodes", stats.forwarded);
@@ -39,14 +39,18 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
     );
     into.counter(
         "ringwise_dht_rejected_total",
-        "clients rejected because there were too many",
+        "connections rejected because the client limit was reached",
         stats.rejected,
     );
-    into.gauge("ringwise_dht_keys", "keys owned", stats.keys as i64);
+    into.gauge("ringwise_dht_keys", "keys stored", stats.keys as i64);
     into.gauge("ringwise_dht_bytes", "bytes used by keys and values", stats.bytes as i64);
     into.gauge("ringwise_dht_connections", "clients connected", stats.connections as i64);
     into.gauge("ringwise_dht_log_bytes", "bytes of log that a restart would replay", stats.log_bytes as i64);
     into.counter("ringwise_dht_snapshots_total", "snapshots written", stats.snapshots);
-    into.gauge("ringwise_dht_snapshot_bytes", "bytes of the last snapshot", stats.snapshot_bytes as i64);
-    into.gauge("ringwise_dht_slots", "slots owned", stats.slots as i64);
+    into.gauge(
+        "ringwise_dht_snapshot_bytes",
+        "size of the last snapshot in bytes",
+        stats.snapshot_bytes as i64,
+    );
+    into.gauge("ringwise_dht_slots", "hash slots owned", stats.slots as i64);
 }

@@ -370,7 +370,7 @@ fn a_node_with_another_list_of_nodes_is_refused() {
     let requests = [other, framed(&format!("put {key} v"))].concat();
     assert_eq!(
         ask(&mut simulation, client, requests),
-        String::from_utf8_lossy(&framed("FAILURE this node has another list of nodes"))
+        String::from_utf8_lossy(&framed("FAILURE this node has a different list of nodes"))
     );
     assert!(simulation.is_closed(client), "the connection should have been closed");
     let client = simulation.connect(NodeId(0), 1);

@@ -27,8 +27,9 @@ fn slowlog_has_the_arguments_and_the_client() {
     );
     let shown = ask(&mut simulation, client, "SLOWLOG GET 3", "me\r\n");
     assert!(shown.starts_with("*3\r\n*6\r\n"), "{shown}");
-    let both = "*4\r\n$3\r\nSET\r\n$3\r\none\r\n$1\r\n1\r\n$34\r\n(one of 2 done together in this time)\r\n";
-    assert!(shown.contains(both) || shown.contains("$37\r\n(one of 2"), "{shown}");
+    let both =
+        "*4\r\n$3\r\nSET\r\n$3\r\none\r\n$1\r\n1\r\n$43\r\n(the duration covers a batch of 2 commands)\r\n";
+    assert!(shown.contains(both) || shown.contains("$43\r\n(the duration covers a batch of 2"), "{shown}");
     assert!(shown.contains("*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$5\r\nvalue\r\n"), "{shown}");
     assert!(shown.contains("$2\r\nme\r\n"), "{shown}");
     check(

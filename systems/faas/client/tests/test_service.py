@@ -21,7 +21,7 @@ def test_the_environment_names_the_service(monkeypatch):
     monkeypatch.setenv("RINGWISE_URL", "http://127.0.0.1:2/")
     assert ringwise.Client().url == "http://127.0.0.1:2"
     assert ringwise.Client("127.0.0.1:3").url == "http://127.0.0.1:3"
-    with pytest.raises(ValueError, match="looks like http://127"):
+    with pytest.raises(ValueError, match="such as http://127"):
         ringwise.Client("ftp://there")
 
 

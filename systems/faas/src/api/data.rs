@@ -57,7 +57,7 @@ impl Api {
         if others + self.uploads.bytes() + announced > self.config.limits.data_bytes_max {
             let limit = self.config.limits.data_bytes_max;
             let sentence = format!(
-                "the data of tasks and results fills --data-bytes-max ({limit} bytes); try again later"
+                "large arguments and results have reached --data-bytes-max ({limit} bytes); try again later"
             );
             return Err(refusal(429, &sentence));
         }
@@ -160,5 +160,6 @@ fn stored(id: DataId) -> Vec<u8> {
 
 fn data_id(request: &Request<'_, Endpoint>) -> Result<DataId, Response> {
     let text = request.parameters.get("id");
-    DataId::parse(&text).ok_or_else(|| refusal(422, "data is named by its SHA-256: 64 hexadecimal digits"))
+    DataId::parse(&text)
+        .ok_or_else(|| refusal(422, "a data ID must be the SHA-256 of the data, as 64 hexadecimal digits"))
 }

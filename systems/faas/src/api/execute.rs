@@ -77,15 +77,17 @@ impl Api {
         }
         let limits = &self.config.limits;
         if bytes > limits.bytes_max {
-            let sentence =
-                format!("{bytes} bytes are over --bytes-max, of which each core has {}", limits.bytes_max);
+            let sentence = format!(
+                "the request needs {bytes} bytes, but --bytes-max allows only {} for each core",
+                limits.bytes_max
+            );
             return Err(refusal(413, &sentence));
         }
         let (what, option, share) = match store.tasks.is_full(count, bytes, limits) {
             None => return Ok(()),
-            Some(Full::Tasks) => ("too many tasks wait", "--tasks-max", limits.tasks_max),
+            Some(Full::Tasks) => ("too many tasks are waiting", "--tasks-max", limits.tasks_max),
             Some(Full::Bytes) => {
-                ("the arguments of tasks that wait take too much memory", "--bytes-max", limits.bytes_max)
+                ("the arguments of waiting tasks take too much memory", "--bytes-max", limits.bytes_max)
             }
         };
         let sentence = format!(
@@ -177,7 +179,7 @@ impl Api {
 /// Checks the length of an idempotency key.
 pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
     let is_valid = (1..=KEY_MAX).contains(&key.len());
-    if is_valid { Ok(()) } else { Err(refusal(400, "an Idempotency-Key has 1 to 255 bytes")) }
+    if is_valid { Ok(()) } else { Err(refusal(400, "an Idempotency-Key must have 1 to 255 bytes")) }
 }
 
 /// Checks that all data that the calls refer to is stored.
@@ -191,5 +193,5 @@ pub(super) fn check_length(payload: &[u8]) -> Result<(), Response> {
     if payload.len() <= PAYLOAD_MAX {
         return Ok(());
     }
-    Err(refusal(413, &format!("a payload has at most {PAYLOAD_MAX} bytes")))
+    Err(refusal(413, &format!("a payload may have at most {PAYLOAD_MAX} bytes")))
 }

@@ -65,7 +65,7 @@ impl Api {
             TaskRequest::Cancel if dispatcher.cancel_task(id, cx) => {
                 return dispatcher.store.log.after_all(changed("FAILED"));
             }
-            TaskRequest::Cancel => refusal(409, "the task has ended already"),
+            TaskRequest::Cancel => refusal(409, "the task has already ended"),
             TaskRequest::Retry if dispatcher.store.retry(id, changed("QUEUED"), cx) => return,
             TaskRequest::Retry => refusal(409, "only a task whose attempts were used up can be retried"),
         };

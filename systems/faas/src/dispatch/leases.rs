@@ -99,7 +99,7 @@ impl Dispatcher {
     /// Handles a closed connection, which is either a worker's connection or a local worker's pipe.
     pub(crate) fn on_close(&mut self, conn: ConnId, cx: &mut impl Cx) {
         if !self.local_worker.on_pipe_closed(conn) {
-            self.lose_worker(conn, "the worker is gone", cx);
+            self.lose_worker(conn, "the worker disconnected", cx);
         }
     }
 

@@ -99,7 +99,7 @@ impl Dispatcher {
         worker.failures += 1;
         worker.start_at = Some(cx.now() + pause);
         let ended = format!("the worker of core {} {how}", cx.core().0);
-        (self.config.log_line)(&format!("{ended}; it is started again"));
+        (self.config.log_line)(&format!("{ended}; restarting it"));
         worker.ended = Some(ended);
     }
 

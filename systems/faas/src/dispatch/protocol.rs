@@ -195,7 +195,7 @@ fn items<'a, T: Item<'a>>(body: BodyReader<'a>) -> Result<Items<'a, T>, InvalidB
         T::read(&mut rest)?;
         count += 1;
         if count > ITEMS_MAX {
-            return Err("it carries too many");
+            return Err("it has too many items");
         }
     }
     Ok(Items(body, PhantomData))
@@ -214,7 +214,7 @@ pub struct Heartbeat {
 
 /// Reads an opening and returns the peer's version. A version newer than [`VERSION`] is an error.
 pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
-    let no_opening = || Outcome::Fault("the other end is not faas: check the address".to_owned());
+    let no_opening = || Outcome::Fault("the peer is not faas: check the address".to_owned());
     let seen = bytes.len().min(MAGIC.len());
     if bytes[..seen] != MAGIC[..seen] {
         return no_opening();
@@ -225,7 +225,7 @@ pub fn read_opening(bytes: &[u8]) -> Outcome<u16, String> {
     match u16::from_le_bytes([v0, v1]) {
         version if version == 0 || [r0, r1] != [0; 2] => no_opening(),
         theirs if theirs > VERSION => Outcome::Fault(format!(
-            "the other end speaks version {theirs} and this one {VERSION}: upgrade this one"
+            "the peer uses protocol version {theirs}, but this program supports only up to {VERSION}: upgrade this program"
         )),
         value => Outcome::Done { value, used: OPENING },
     }

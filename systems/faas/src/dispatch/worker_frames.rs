@@ -39,7 +39,7 @@ impl Dispatcher {
                 Read::Partial { need } if is_registered || need <= REGISTRATION_MAX => {
                     return input.require(need);
                 }
-                Read::Partial { .. } => format!("a registration has at most {REGISTRATION_MAX} bytes"),
+                Read::Partial { .. } => format!("a registration may have at most {REGISTRATION_MAX} bytes"),
                 Read::Fault(why) => why,
             };
             return self.refuse(conn, &why, cx);
@@ -62,8 +62,8 @@ impl Dispatcher {
             Frame::Registration(registration) if !is_registered => {
                 return self.register(conn, &registration, cx);
             }
-            Frame::Registration(_) => return Err("a worker registers once".to_owned()),
-            _ if !is_registered => return Err("a worker's first frame is its registration".to_owned()),
+            Frame::Registration(_) => return Err("a worker may register only once".to_owned()),
+            _ if !is_registered => return Err("a worker's first frame must be its registration".to_owned()),
             Frame::RequestTask { more } => {
                 worker.requested = worker.requested.saturating_add(more);
                 worker.is_unavailable = false;
@@ -124,7 +124,7 @@ impl Dispatcher {
         }
         let is_open = config.allows_other_users || !config.tokens.is_empty();
         if !is_open && cx.user(conn) == User::Other {
-            return Err("it belongs to another user, which requires a token: see --auth-file".to_owned());
+            return Err("the worker belongs to another user, so it needs a token: see --auth-file".to_owned());
         }
         let Some(worker) = self.workers.get_mut(&conn) else { return Ok(()) };
         worker.info = Some(WorkerInfo::from(registration));

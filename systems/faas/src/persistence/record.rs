@@ -160,7 +160,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
             Record::Task { id, function, timeout_ms, accepted, key, payload: rest.0 }
         }
         3 => {
-            let outcome = Outcome::from_byte(rest.byte()?).ok_or("an unknown outcome")?;
+            let outcome = Outcome::from_byte(rest.byte()?).ok_or("unknown task outcome")?;
             let (at, sent, queued_us, run_us) = (rest.u64()?, rest.u64()?, rest.u64()?, rest.u64()?);
             let times = Times { sent, queued_us, run_us, returned: at, ..Times::default() };
             Record::Ended { id, outcome, at, times, attempts: rest.u32()?, value: rest.0 }

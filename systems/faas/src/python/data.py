@@ -36,7 +36,7 @@ class Reader(pickle.Unpickler):
     def persistent_load(self, id: Any) -> bytes:
         kind, number = id
         if kind != KIND or not 0 <= number < len(self.paths):
-            raise pickle.UnpicklingError("a piece of data that was not sent")
+            raise pickle.UnpicklingError("the pickle refers to data that was not sent")
         with open(self.paths[-1 - number], "rb") as file:
             return file.read()
 

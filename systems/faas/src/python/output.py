@@ -32,7 +32,7 @@ class Print(io.FileIO):
         if self.left >= 0:
             self.left -= size
             if self.left < 0:
-                raise OSError(errno.EFBIG, "a task may not print that much")
+                raise OSError(errno.EFBIG, "the task exceeded its output limit")
             return super().write(data)  # type: ignore[arg-type]
         return size
 

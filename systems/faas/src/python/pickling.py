@@ -154,7 +154,7 @@ def load_function(code: Any) -> tuple[Callable[..., Any], Any]:
     except BaseException as error:
         raise Unloadable(why_unloadable(error)) from None
     if not callable(function):
-        raise Unloadable(f"it is no function but {type(function).__name__}")
+        raise Unloadable(f"it is not a function but {type(function).__name__}")
     return function, cloudpickle if b"cloudpickle" in text else dill
 
 
@@ -192,10 +192,10 @@ def install_hint(error: BaseException) -> str:
         return ""
     place = name.partition(".")[0]
     if place in ("dill", "cloudpickle"):
-        return f": {sys.executable} needs what pickled it: pip install {place}"
+        return f": {sys.executable} needs the library that pickled it: pip install {place}"
     if place != name and place in sys.modules:
-        return f": the worker's {place} has another version than the client's; install the same in {sys.executable}"
-    return f": install it in the worker's Python, {sys.executable}, or name its folder by --pythonpath"
+        return f": the worker's {place} differs from the client's; install the same version in {sys.executable}"
+    return f": install it in the worker's Python, {sys.executable}, or add its directory to --pythonpath"
 
 
 class Remade:

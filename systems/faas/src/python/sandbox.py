@@ -41,7 +41,7 @@ class Sandbox:
         if "own-user" in self.restrictions and self.config["processes"]:
             self.restrictions.add("processes")
         elif self.config["processes"]:
-            self.remarks.append("processes: needs own-user")
+            self.remarks.append("processes: the limit requires the own-user restriction")
         if "user-namespace" in self.restrictions:
             self.restrictions.discard("user-namespace")
             processes.own_user_namespace()
@@ -49,22 +49,22 @@ class Sandbox:
             hide(self.config["hidden"])
         if self.config["network"]:
             self.restrictions.discard("no-network")
-            self.remarks.append("no-network: granted")
+            self.remarks.append("no-network: turned off, because network access was granted")
         elif "no-network" in self.restrictions:
             call("unshare", CLONE_NEWNET)
         if self.config["unrestricted"]:
             return None
         if closed and not landlock_version():
             return (
-                f"others may not read {closed}, and this kernel has no Landlock: open it, or add --allow-unrestricted"
+                f"{closed} is not world-readable, and the kernel lacks Landlock: fix that, or add --allow-unrestricted"
             )
         if self.config["token"] and "no-secrets" not in self.restrictions:
-            why = f"functions could read the tokens ({found['no-secrets']}): close their file to others (chmod 600)"
-            return why + " and start it as root, or add --allow-unrestricted"
+            why = f"functions could read the tokens ({found['no-secrets']}): make the token file private (chmod 600)"
+            return why + " and start the worker as root, or add --allow-unrestricted"
         return None
 
     def open_closed(self, closed: str, can_hide: bool) -> str | None:
-        message = f"own-user: it reads only Python, the system and --mount, because others may not read {closed}"
+        message = f"own-user: {closed} is not world-readable, so functions read only Python, system and --mount paths"
         self.remarks.append(message)
         self.open_places = ["/"] if self.config["unrestricted"] else common_places() + self.mounts
         for place in self.config["hidden"]:
@@ -72,7 +72,7 @@ class Sandbox:
                 if not can_hide and os.path.commonpath((mount, place)) == mount:
                     return f"--mount {mount}: functions could read {place}, which cannot be hidden here"
         why = run_in_child(self.try_closed)
-        cannot = f"others may not read {closed}, and functions cannot be let ({why}): open it"
+        cannot = f"functions cannot be given access to {closed} ({why}): make it world-readable"
         return cannot if why else None
 
     def try_restrictions(self) -> dict[str, Any]:

@@ -222,10 +222,10 @@ impl SlotPool {
         let ready = self.slots.iter().filter(|slot| slot.stage == Stage::Ready).count();
         into.counter("worker_completed_total", "tasks that succeeded", counts.completed);
         into.counter("worker_failed_total", "tasks that failed", counts.failed);
-        into.counter("worker_returned_total", "tasks that went back to the service", counts.returned);
-        into.counter("worker_launched_total", "processes that were forked for slots", counts.launched);
-        into.counter("worker_killed_total", "processes of slots that were ended", counts.killed);
-        into.gauge("worker_ready", "slots that take tasks", ready as i64);
-        into.gauge("worker_held", "tasks here", self.held() as i64);
+        into.counter("worker_returned_total", "tasks returned to the service", counts.returned);
+        into.counter("worker_launched_total", "slot processes forked", counts.launched);
+        into.counter("worker_killed_total", "slot processes killed", counts.killed);
+        into.gauge("worker_ready", "slots ready to run tasks", ready as i64);
+        into.gauge("worker_held", "tasks queued or running on this worker", self.held() as i64);
     }
 }

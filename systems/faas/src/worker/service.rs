@@ -86,7 +86,7 @@ impl Service for Worker {
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
         if self.pool.service.conn() == Some(conn) {
-            self.lose_service("the service hung up or cannot be reached", cx);
+            self.lose_service("the service closed the connection or cannot be reached", cx);
         } else {
             self.pool.on_close(conn, cx);
         }
@@ -118,7 +118,7 @@ impl Service for Worker {
     fn metrics(&self, into: &mut Metrics) {
         self.pool.metrics(into);
         let unacked = self.pool.service.unacked_reports();
-        into.gauge("worker_kept", "reports that were not acknowledged", unacked as i64);
+        into.gauge("worker_kept", "task reports that the service has not acknowledged yet", unacked as i64);
         into.gauge(
             "worker_data_bytes",
             "bytes of large arguments kept as files",
@@ -158,7 +158,7 @@ impl Worker {
         } else if self.pool.service.session().is_none() && is_due {
             self.lose_service("the service does not answer", cx);
         } else if !self.pool.service.keep_alive(heartbeat, cx) {
-            self.lose_service("the service is silent", cx);
+            self.lose_service("the service has stopped responding", cx);
         } else if self.pool.config.mode == WorkerMode::Pull && !is_shutting_down {
             let room = self.pool.capacity(WINDOW.into()).saturating_sub(self.pool.held());
             self.pool.service.request_tasks(room, cx);
@@ -245,7 +245,7 @@ impl Worker {
                 }
             }
             Frame::Registration(_) | Frame::RequestTask { .. } | Frame::ResultReady { .. } => {
-                self.lose_service("the other end is a worker, not the service", cx);
+                self.lose_service("the peer is a worker, not the service", cx);
             }
         }
     }

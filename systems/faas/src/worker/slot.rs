@@ -285,7 +285,7 @@ fn crash_message(signal: i32, limits: &SlotLimits) -> String {
         mib => format!("native code that exceeds --slot-memory-mib {mib}, or "),
     };
     format!(
-        "the function crashed its process: {} ({memory}a function pickled by value by another Python can do that)",
+        "the function crashed its process: {} (possible cause: {memory}a function pickled by value by another Python version)",
         signal_name(signal)
     )
 }

@@ -129,7 +129,7 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
         std::str::from_utf8(body.take(message.into())?).unwrap_or("(the message is not valid UTF-8)");
     let (output, traceback) = (body.take(output as usize)?, body.take(traceback as usize)?);
     if body.0.len() > PAYLOAD_MAX || data.len() > DATA_MAX {
-        return Err("a value that is too long");
+        return Err("the result is too large");
     }
     Ok(SlotReport {
         task,

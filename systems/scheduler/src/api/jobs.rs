@@ -26,7 +26,7 @@ impl Api {
             None => node.new_key(),
             Some(Ok(key)) if !key.is_empty() && key.len() <= KEY_MAX => key.to_owned(),
             Some(_) => {
-                let why = format!("an Idempotency-Key has 1 to {KEY_MAX} bytes");
+                let why = format!("an Idempotency-Key must have 1 to {KEY_MAX} bytes");
                 return self.server.refuse(request.id, 400, &why, cx);
             }
         };
@@ -69,7 +69,7 @@ impl Api {
             name.as_ref().and_then(|name| JobState::ALL.into_iter().find(|state| state.name() == *name));
         if let (Some(name), None) = (&name, state) {
             let known = JobState::ALL.map(JobState::name).join(", ");
-            return self.server.refuse(request.id, 400, &format!("state={name} is none of {known}"), cx);
+            return self.server.refuse(request.id, 400, &format!("state={name} is not one of {known}"), cx);
         }
         if let Some(why) = node.incomplete_reason(cx.now()) {
             return self.server.refuse(request.id, 503, &why, cx);

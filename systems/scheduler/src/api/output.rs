@@ -26,12 +26,13 @@ impl Api {
         };
         let query = request.query();
         let (Ok(stdout), Ok(stderr)) = (query.parse::<u64>("stdout"), query.parse::<u64>("stderr")) else {
-            let why = "stdout and stderr are positions: the number of bytes of each that you already have";
+            let why =
+                "stdout and stderr must be byte offsets: the number of bytes of each that you already have";
             return self.server.refuse(request.id, 400, why, cx);
         };
         let positions = [stdout.unwrap_or(0), stderr.unwrap_or(0)];
         let Ok(attempt) = query.parse::<u32>("attempt") else {
-            return self.server.refuse(request.id, 400, "attempt is a number, from 1", cx);
+            return self.server.refuse(request.id, 400, "attempt must be a number, starting at 1", cx);
         };
         let attempt = attempt.unwrap_or(job.attempt);
         let Some([stdout, stderr]) = parts(job, attempt, node, positions, cx.now()) else {
@@ -44,7 +45,7 @@ impl Api {
             Some("stderr") => {
                 return self.server.respond(request.id, Response::new(200, BYTES, &stderr.bytes), cx);
             }
-            Some(_) => return self.server.refuse(request.id, 400, "stream is stdout or stderr", cx),
+            Some(_) => return self.server.refuse(request.id, 400, "stream must be stdout or stderr", cx),
             None => {}
         }
         let has_ended = attempt < job.attempt || !job.state.is_with_worker();
@@ -79,7 +80,7 @@ impl Api {
     ) {
         let worker = job.worker.and_then(|number| node.config.member(NodeId(number)));
         let Some(worker) = worker else {
-            return self.server.refuse(request.id, 503, "the worker of this job is unknown here", cx);
+            return self.server.refuse(request.id, 503, "this node does not know the job's worker", cx);
         };
         let query = request.head.query().map(|query| format!("?{query}")).unwrap_or_default();
         let location = format!("http://{}{}{query}", worker.http, request.head.path());

@@ -13,7 +13,7 @@ pub(super) fn refusal(to: Endpoint, query: Query<'_>, body: &[u8]) -> Option<Str
     let (known, instead): (&[&str], &str) = match to {
         Endpoint::List => (&["state", "limit", "whole"], ""),
         Endpoint::Output => (&["stdout", "stderr", "stream", "attempt"], ""),
-        Endpoint::Submit => (&[], ": the options of a job are fields of its JSON"),
+        Endpoint::Submit => (&[], ": put the options of a job in its JSON body"),
         Endpoint::Cancel | Endpoint::Retry => (&[], ": a job keeps the options it was submitted with"),
         Endpoint::Job | Endpoint::Result | Endpoint::Nodes => (&[], ""),
         Endpoint::Page

@@ -78,7 +78,7 @@ pub(super) fn parse(json: &[u8]) -> Result<JobSpec, String> {
     let mut spec = JobSpec::parse(json)?;
     let options = options(&fields)?;
     if spec.at_most_once && options.iter().any(|(name, _)| name == "=retries") {
-        return Err("a job is \"at_most_once\" or has \"retries\", not both".into());
+        return Err("a job may have \"at_most_once\" or \"retries\", but not both".into());
     }
     spec.env.extend(options);
     Ok(spec)
@@ -89,10 +89,10 @@ fn check_field(name: &str, value: &Value) -> Result<(), String> {
         Some((_, kind)) if kind.allows(value) => Ok(()),
         Some((_, kind)) => Err(format!("{name:?} has to be {}", kind.description())),
         None => Err(match nearest(name) {
-            Some(known) => format!("there is no {name:?}: did you mean {known:?}?"),
+            Some(known) => format!("there is no field {name:?}: did you mean {known:?}?"),
             None => {
                 let known: Vec<&str> = FIELDS.iter().map(|(known, _)| *known).collect();
-                format!("there is no {name:?}; a job has {}", known.join(", "))
+                format!("there is no field {name:?}; a job has {}", known.join(", "))
             }
         }),
     }
@@ -123,7 +123,7 @@ fn options(fields: &Map<String, Value>) -> Result<Vec<(String, String)>, String>
     let mut add = |name: &str, value: String| options.push((name.to_owned(), value));
     if let Some(name) = fields.get("name").and_then(Value::as_str) {
         if name.is_empty() || name.len() > NAME_MAX || name.chars().any(char::is_control) {
-            return Err(format!("a \"name\" has 1 to {NAME_MAX} bytes, and no line ends"));
+            return Err(format!("\"name\" must have 1 to {NAME_MAX} bytes and no line breaks"));
         }
         add("=name", name.to_owned());
     }
@@ -139,7 +139,7 @@ fn options(fields: &Map<String, Value>) -> Result<Vec<(String, String)>, String>
         add("=retries", retries.to_string());
         add("=retry_delay_ms", (delay_s.unwrap_or(RETRY_DELAY_S) * 1000.0).ceil().to_string());
     } else if delay_s.is_some() {
-        return Err("\"retry_delay_s\" needs \"retries\": how often to try again".into());
+        return Err("\"retry_delay_s\" needs \"retries\", the number of times to retry".into());
     }
     Ok(options)
 }
@@ -172,7 +172,7 @@ mod tests {
         check(r#""retries":-1"#, "from 0 to 20");
         check(r#""retry_delay_s":1"#, "needs \"retries\"");
         check(r#""retries":1,"at_most_once":true"#, "not both");
-        check(r#""name":"a\nb""#, "no line ends");
+        check(r#""name":"a\nb""#, "no line breaks");
         assert!(parse(b"[]").is_err() && parse(b"{").is_err() && parse(b"{}").is_err());
     }
 

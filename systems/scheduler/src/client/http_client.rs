@@ -129,7 +129,7 @@ impl<P> HttpClient<P> {
             request,
         };
         if self.len() >= REQUESTS_MAX {
-            return self.give_up(exchange, "too many requests are under way");
+            return self.give_up(exchange, "too many requests are in flight");
         }
         self.dial(exchange, cx);
     }

@@ -95,7 +95,7 @@ impl JobSpec {
     /// Returns a message for the submitter if the job is invalid.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         if !json.trim_ascii_start().starts_with(b"{") {
-            return Err("invalid job: a job is a JSON object".into());
+            return Err("invalid job: a job must be a JSON object".into());
         }
         let job: JobJson = serde_json::from_slice(json).map_err(|error| format!("invalid job: {error}"))?;
         Self::validate(job)
@@ -132,7 +132,7 @@ impl JobSpec {
         };
         let texts = job.args.iter().chain(job.env.values()).chain(interpreter.iter());
         if texts.chain([&program]).any(|text| text.contains('\0')) {
-            return Err("a program, its arguments and its environment cannot hold a NUL".into());
+            return Err("a program, its arguments and its environment cannot contain a NUL byte".into());
         }
         if let Some(name) = job.env.keys().find(|name| name.is_empty() || name.contains(['=', '\0'])) {
             return Err(format!("{name:?} is not a valid name for an environment variable"));

@@ -110,7 +110,7 @@ pub(crate) fn choose(spec: &JobSpec, workers: &[Candidate], rng: &mut Rng) -> Op
     chosen.describe(&mut why);
     let _ = write!(why, "; {} of {} workers have room", able.len(), workers.len());
     if other.worker != chosen.worker {
-        why.push_str("; the other drawn: ");
+        why.push_str("; the other random candidate: ");
         other.describe(&mut why);
     }
     Some((chosen.worker, why))
@@ -123,7 +123,7 @@ pub(crate) fn waiting_reason(spec: &JobSpec, workers: &[Candidate], ahead: usize
     let (Some(cpu_milli), Some(largest_mb)) =
         (most_cpu_milli, workers.iter().map(|each| each.resources.memory_mb).max())
     else {
-        return "waits for a worker: none is alive that takes jobs; start one".into();
+        return "waits for a worker: no live worker accepts jobs; start one".into();
     };
     if largest_mb < memory_mb {
         return format!(
@@ -132,12 +132,12 @@ pub(crate) fn waiting_reason(spec: &JobSpec, workers: &[Candidate], ahead: usize
     }
     if cpu_milli < spec.cpu_milli {
         let most = cpu_milli as f64 / 1000.0;
-        return format!("waits for a worker with {cpus} processors: the largest has {most} (--cpu)");
+        return format!("waits for a worker with {cpus} CPUs: the largest has {most} (--cpu)");
     }
     let has_cpu = |each: &Candidate| each.assigned_cpu_milli + spec.cpu_milli <= each.resources.cpu_milli;
     let has_memory = |each: &Candidate| each.assigned_memory_mb + memory_mb <= each.resources.memory_mb;
     let ahead = match ahead {
-        0 => "it is the next".to_owned(),
+        0 => "it is next in the queue".to_owned(),
         1 => "1 job is ahead".to_owned(),
         count => format!("{count} jobs are ahead"),
     };
@@ -145,10 +145,10 @@ pub(crate) fn waiting_reason(spec: &JobSpec, workers: &[Candidate], ahead: usize
         return format!("waits for its turn: {ahead}");
     }
     let what = match (workers.iter().any(has_cpu), workers.iter().any(has_memory)) {
-        (false, _) if spec.cpu_milli <= 1000 => "a free processor".to_owned(),
-        (false, _) => format!("{cpus} free processors"),
+        (false, _) if spec.cpu_milli <= 1000 => "a free CPU".to_owned(),
+        (false, _) => format!("{cpus} free CPUs"),
         (true, false) => format!("{memory_mb} MiB of free memory"),
-        (true, true) => format!("a worker with {cpus} processors and {memory_mb} MiB free at once"),
+        (true, true) => format!("a worker with {cpus} CPUs and {memory_mb} MiB free at once"),
     };
     format!("waits for {what}: {ahead}")
 }
@@ -202,11 +202,11 @@ mod tests {
             "waits for a worker with 4000 MiB free: the largest has 2048 (--memory-mb)",
         );
         let wide = r#"{"program":"","cpu":8}"#;
-        check(wide, &[small], 0, "waits for a worker with 8 processors: the largest has 2 (--cpu)");
+        check(wide, &[small], 0, "waits for a worker with 8 CPUs: the largest has 2 (--cpu)");
         let usual = r#"{"program":""}"#;
-        check(usual, &[full], 12, "waits for a free processor: 12 jobs are ahead");
-        check(usual, &[small], 0, "waits for its turn: it is the next");
-        check(usual, &[], 0, "waits for a worker: none is alive that takes jobs; start one");
+        check(usual, &[full], 12, "waits for a free CPU: 12 jobs are ahead");
+        check(usual, &[small], 0, "waits for its turn: it is next in the queue");
+        check(usual, &[], 0, "waits for a worker: no live worker accepts jobs; start one");
         let half = r#"{"program":"","cpu":0.5,"memory_mb":2000}"#;
         let crowded = Candidate { assigned_cpu_milli: 0, ..full };
         check(half, &[crowded], 1, "waits for 2000 MiB of free memory: 1 job is ahead");

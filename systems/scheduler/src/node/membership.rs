@@ -88,7 +88,7 @@ impl Node {
         for node in newly_foreign {
             let name = self.config.node_name(node);
             self.log(&format!(
-                "Ignoring {name}, which has other IDs in --cluster or the data of another cluster"
+                "Ignoring {name}, which has different IDs in --cluster or the data of another cluster"
             ));
         }
     }

@@ -51,7 +51,7 @@ pub(super) struct PendingRead {
 impl Node {
     pub(crate) fn request_change(&mut self, now: Instant, request: RequestId, change: Change) {
         let is_full = self.proposals.pending.len() >= PENDING_MAX;
-        let full = || "too many requests wait for a majority: send it again later".to_owned();
+        let full = || "too many requests are waiting for a majority of nodes: retry later".to_owned();
         match is_full.then(full).or_else(|| self.minority_reason(now)) {
             Some(why) => self.outcomes.push((request, RequestOutcome::Unavailable(why))),
             None => self.proposals.add(now, change, Some(request)),
@@ -90,7 +90,7 @@ impl Node {
             (false, false) => None,
         };
         if let Some(problem) = disk {
-            return Some(format!("the disk of {} {problem}: ask another node", self.me.name));
+            return Some(format!("the disk of {} {problem}: send the request to another node", self.me.name));
         }
         let since = self.leaderless_since.filter(|since| now.since(*since) >= LEADERLESS_MAX)?;
         if let Some(reason) = self.joining_reason(now) {
@@ -116,7 +116,7 @@ impl Node {
         let (why, timeout) = match self.minority_reason(now) {
             Some(why) => (why, Duration::ZERO),
             None => (
-                "no majority has taken it in time; it may be taken later: send it again with the same Idempotency-Key"
+                "a majority of nodes did not commit the request in time, but may still do so: retry with the same Idempotency-Key"
                     .to_owned(),
                 REQUEST_TIMEOUT,
             ),

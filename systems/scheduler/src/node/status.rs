@@ -49,22 +49,38 @@ impl Node {
         into.gauge("scheduler_jobs{state=\"waiting\"}", "jobs by state", jobs.waiting as i64);
         into.gauge("scheduler_jobs{state=\"held\"}", "jobs by state", jobs.with_workers as i64);
         into.gauge("scheduler_jobs{state=\"ended\"}", "jobs by state", jobs.ended as i64);
-        into.gauge("scheduler_ledger_bytes", "bytes of all jobs, roughly", self.store.bytes() as i64);
-        into.counter("scheduler_late_total", "results of attempts that were given up", self.store.late());
+        into.gauge(
+            "scheduler_ledger_bytes",
+            "approximate size of all stored jobs in bytes",
+            self.store.bytes() as i64,
+        );
+        into.counter(
+            "scheduler_late_total",
+            "late results, from attempts that had been abandoned",
+            self.store.late(),
+        );
         into.counter("scheduler_acknowledged_total", "jobs acknowledged by this node", self.acknowledged);
-        into.gauge("scheduler_applied_index", "the last entry applied", self.store.applied() as i64);
+        into.gauge(
+            "scheduler_applied_index",
+            "index of the last applied Raft log entry",
+            self.store.applied() as i64,
+        );
         into.gauge(
             "scheduler_term",
-            "the term of Raft, which grows with each election",
+            "current Raft term, which increases with each election",
             self.raft.term() as i64,
         );
         let leads = self.raft.leader() == Some(self.me.node) && !self.is_stopped;
-        into.gauge("scheduler_leads", "whether this node leads", i64::from(leads));
+        into.gauge("scheduler_leads", "1 if this node is the leader, otherwise 0", i64::from(leads));
         let worker = self.worker.as_ref();
-        into.gauge("scheduler_running", "programs that run here", worker.map_or(0, Worker::running) as i64);
+        into.gauge(
+            "scheduler_running",
+            "jobs running on this node",
+            worker.map_or(0, Worker::running) as i64,
+        );
         let started = worker.map_or(0, |worker| worker.started);
-        into.counter("scheduler_started_total", "programs started here", started);
-        let help = "programs stopped here because the lease expired";
+        into.counter("scheduler_started_total", "job attempts started on this node", started);
+        let help = "job attempts stopped on this node because its lease expired";
         into.counter("scheduler_fenced_total", help, worker.map_or(0, |worker| worker.fenced));
     }
 }

@@ -28,14 +28,14 @@ impl WaitingReasons<'_> {
             return None;
         }
         if let Some(why) = node.minority_reason(self.now) {
-            return Some(format!("no majority of nodes answers: {why}; start the others again"));
+            return Some(format!("no majority of nodes answers: {why}; restart the other nodes"));
         }
         if node.raft.leader().is_none() {
             return Some("waits for the nodes to elect a leader".into());
         }
         let left_ms = job.not_before_ms.saturating_sub(node.wall_ms);
         if left_ms > 0 {
-            return Some(format!("waits {} s until it is tried again", left_ms.div_ceil(1000)));
+            return Some(format!("waits {} s before the next attempt", left_ms.div_ceil(1000)));
         }
         let (workers, ahead) = self.shared.get_or_init(|| {
             let due = node.store.waiting().filter(|job| job.not_before_ms <= node.wall_ms);

@@ -98,11 +98,11 @@ pub(super) fn memory_limit(nodes: &[Value]) -> String {
     match limits.into_iter().collect::<Vec<_>>()[..] {
         [] => String::new(),
         ["watched"] => {
-            "Memory limits: watched; a job that exceeds its limit is ended (cgroup v2 is not delegated here)."
+            "Memory limits: enforced by polling, because cgroup v2 is not delegated. A job that exceeds its limit is killed."
                 .to_owned()
         }
         [one] => format!("Memory limits: {one}."),
-        [..] => "Memory limits: cgroup v2 on some nodes, watched on others.".to_owned(),
+        [..] => "Memory limits: cgroup v2 on some nodes, polling on others.".to_owned(),
     }
 }
 
@@ -239,7 +239,7 @@ mod tests {
         let node = |role: &str, limit: &str| json!({"role": role, "memory_limit": limit});
         let nodes = [node("leader", "cgroup v2"), node("log", "watched"), node("worker", "cgroup v2")];
         assert_eq!(memory_limit(&nodes), "Memory limits: cgroup v2.");
-        assert!(memory_limit(&[node("worker", "watched")]).contains("is ended"));
+        assert!(memory_limit(&[node("worker", "watched")]).contains("is killed"));
         assert!(
             memory_limit(&[node("worker", "watched"), node("leader", "cgroup v2")]).contains("some nodes")
         );

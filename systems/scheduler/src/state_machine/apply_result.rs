@@ -40,7 +40,7 @@ impl fmt::Display for Rejection {
         match self {
             Self::KeyInUse => f.write_str("this Idempotency-Key was used for another job"),
             Self::NotFound => {
-                f.write_str("there is no such job, or it ended so long ago that it is forgotten")
+                f.write_str("there is no such job, or it ended so long ago that it was removed")
             }
             Self::AlreadyEnded(state) => write!(f, "the job has ended: it is {}", state.name()),
             Self::NotRetryable(state) => write!(

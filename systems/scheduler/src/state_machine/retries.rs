@@ -47,7 +47,11 @@ impl Job {
         self.workers_lost += u32::from(why != NODE_STOPPED);
         self.log(at, "expired", why);
         if self.spec.at_most_once {
-            return self.finish(at, JobState::Lost, "it may be started once only, and may have been");
+            return self.finish(
+                at,
+                JobState::Lost,
+                "it may be started at most once, and may already have started",
+            );
         }
         if self.workers_lost >= ATTEMPTS_MAX {
             let lost = self.workers_lost;
@@ -101,7 +105,7 @@ impl Job {
         self.not_before_ms = at.at_ms + delay_ms;
         let mut why = format!("{why}; it is tried again after {} s", delay_ms as f64 / 1000.0);
         if let Some(line) = result.stderr.lines().rfind(|line| !line.trim().is_empty()) {
-            why.push_str("; it wrote last: ");
+            why.push_str("; last line of stderr: ");
             why.extend(line.chars().take(LINE_CHARS_MAX));
         }
         self.log(at, JobState::Failed.name(), why);

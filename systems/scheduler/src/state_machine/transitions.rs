@@ -37,7 +37,7 @@ impl Job {
             late: Vec::new(),
             history: Vec::new(),
         };
-        job.log(at, "accepted", "a majority has it on disk");
+        job.log(at, "accepted", "a majority of nodes has stored it on disk");
         job
     }
 
@@ -106,7 +106,7 @@ impl Job {
         if self.late_results().count() < LATE_MAX {
             self.late.push(LateResult { attempt, worker, result: result.clone() });
         }
-        let why = format!("a result of attempt {attempt}, which was given up: it does not count");
+        let why = format!("the result of attempt {attempt} is ignored, because that attempt was abandoned");
         self.log_of((attempt, Some(worker)), at, "late", why);
         ApplyResult::LateResult(self.id)
     }

@@ -244,7 +244,7 @@ impl Attempt {
             }
             _ if self.stop_reason == Some(StopReason::Cancelled) => CANCELLED.into(),
             SIGXCPU => "it used more CPU time than it declared".into(),
-            _ => format!("signal {signal} ended it"),
+            _ => format!("it was killed by signal {signal}"),
         }
     }
 }

@@ -171,7 +171,7 @@ impl Queue {
         let mut state = lock(&self.state);
         if state.bytes + chunk.len() > WAITING_BYTES_MAX {
             drop(state);
-            return self.lose(lines, "it is written more slowly than lines arrive".to_owned());
+            return self.lose(lines, "lines arrive faster than they can be written".to_owned());
         }
         state.bytes += chunk.len();
         state.chunks.push_back(chunk);
@@ -346,7 +346,7 @@ mod tests {
         for _ in 0..3 {
             queue.push(&chunk);
         }
-        let warning = "the access log - lost 2000 lines: it is written more slowly than lines arrive";
+        let warning = "the access log - lost 2000 lines: lines arrive faster than they can be written";
         assert_eq!(queue.warning().as_deref(), Some(warning));
         queue.end();
         // `assert_eq!` would print megabytes on failure.

@@ -101,13 +101,14 @@ fn find_folder(log: &str) -> Result<(), ExitError> {
     Err(ExitError::misuse(format!("--access-log {log}: {why}")))
 }
 
-/// Returns a line such as "3 replicas by `gunicorn ...`, clients at 127.0.0.1:8000, operators at 127.0.0.1:5001".
+/// Returns a line such as "3 replicas running `gunicorn ...`, clients at 127.0.0.1:8000, admin page at 127.0.0.1:5001".
 fn summary(args: &Serve, config: &Config) -> String {
     let counted = |count: usize| format!("{count} replica{}", if count == 1 { "" } else { "s" });
     let replicas = match (&config.driver, &args.replica.replica_command) {
-        (Driver::Process { .. }, Some(command)) => format!("{} by `{command}`", counted(config.replicas)),
-        (Driver::Process { .. }, None) if config.replicas == 1 => "1 replica that says hello".to_owned(),
-        (Driver::Process { .. }, None) => format!("{} that say hello", counted(config.replicas)),
+        (Driver::Process { .. }, Some(command)) => {
+            format!("{} running `{command}`", counted(config.replicas))
+        }
+        (Driver::Process { .. }, None) => format!("{} running the built-in demo", counted(config.replicas)),
         (Driver::Docker(docker), _) => {
             format!("{} in containers of {}", counted(config.replicas), docker.image)
         }
@@ -118,5 +119,5 @@ fn summary(args: &Serve, config: &Config) -> String {
     };
     let clients = SocketAddr::new(args.common.listen, args.port);
     let admin = SocketAddr::new(args.admin_listen, args.admin_port);
-    format!("{replicas}, clients at {clients}, operators at {admin}")
+    format!("{replicas}, clients at {clients}, admin page at {admin}")
 }

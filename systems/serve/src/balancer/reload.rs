@@ -36,7 +36,7 @@ impl Reloader {
     /// Reads the configuration and returns the settings that can take effect.
     pub(super) fn reload(&mut self) -> Result<Settings, ExitError> {
         let Action::Serve(mut args) = options::again::<Cli>()?.what else {
-            return Err(ExitError::misuse("this program was not started to serve"));
+            return Err(ExitError::misuse("only `balancer serve` can reload its configuration"));
         };
         let first = &mut self.first;
         let drivers = [first.driver_name()?, args.driver_name()?];
@@ -57,7 +57,7 @@ impl Reloader {
             // With the same options, a container's description can differ only in the text of the seccomp profile.
             if drivers[0] == DriverName::Docker && config.driver != self.driver {
                 held_back.push(
-                    "the content of docker-seccomp stays as it was until the next start or SIGUSR2".into(),
+                    "the changed docker-seccomp profile takes effect only after a restart or SIGUSR2".into(),
                 );
             }
             config.driver = self.driver.clone();
@@ -112,13 +112,13 @@ impl Serve {
         ];
         let shown = values.map(|(name, was, is)| (name, format!("{was:?}"), format!("{is:?}")));
         let held = shown.into_iter().filter(|(_, was, is)| was != is).map(|(name, was, is)| {
-            format!("{name} stays {was} until the next start or SIGUSR2; {is} is asked for").into()
+            format!("{name} stays {was}; changing it to {is} requires a restart or SIGUSR2").into()
         });
         let limit = first.shutdown_timeout();
         let shutdown = (drivers[0] == drivers[1] && self.shutdown_timeout() > limit).then(|| {
             format!(
-                "drain-timeout and stop-timeout apply to single replicas, but a shutdown takes at most {limit:?} until the \
-                 next start or SIGUSR2"
+                "the new drain-timeout and stop-timeout apply to individual replicas, but a full shutdown stays limited to \
+                 {limit:?} until a restart or SIGUSR2"
             )
             .into()
         });

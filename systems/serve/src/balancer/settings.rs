@@ -48,7 +48,7 @@ impl DriverName {
     const fn description(self) -> (&'static str, &'static str) {
         match self {
             Self::Process => ("--driver process", "the balancer starts"),
-            Self::Docker => ("--driver docker", "a Docker Engine runs"),
+            Self::Docker => ("--driver docker", "run in Docker"),
             Self::Static => ("--driver static", "somebody else runs"),
         }
     }
@@ -77,7 +77,7 @@ impl Serve {
         match given.find(|(_, other)| *other != driver) {
             None => Ok(driver),
             Some((option, other)) => Err(ExitError::misuse(format!(
-                "{option} is for replicas that {}, and {first} for replicas that {}: leave one of them out",
+                "{option} is for replicas that {}, but {first} is for replicas that {}: remove one of these options",
                 other.description().1,
                 driver.description().1
             ))),
@@ -226,16 +226,16 @@ impl Serve {
         let has_slots = matches!(self.algorithm(), Algorithm::Slots512(_));
         let (what, max) = match driver {
             _ if has_slots && count > hash_ring::REPLICAS_MAX => {
-                ("--ring slots512 has slots", hash_ring::REPLICAS_MAX)
+                ("--ring slots512 has enough slots", hash_ring::REPLICAS_MAX)
             }
             Driver::Process { ports: (first, last), .. } if count <= REPLICAS_MAX => {
-                ("--replica-ports has ports", usize::from(last - first) + 1)
+                ("--replica-ports has enough ports", usize::from(last - first) + 1)
             }
             _ => ("the balancer has room", REPLICAS_MAX),
         };
         if count > max {
             return Err(ExitError::misuse(format!(
-                "{what} for {max} replicas, and {option} asks for {count}"
+                "{what} for only {max} replicas, but {option} asks for {count}"
             )));
         }
         Ok(())
@@ -264,7 +264,8 @@ impl Serve {
     fn config(&self, traffic: SocketAddr, admin: SocketAddr, cores: usize) -> Result<Config, ExitError> {
         if (self.replica_max as usize) < cores {
             return Err(ExitError::misuse(format!(
-                "--replica-max {} leaves some of {cores} cores unable to send a request: give at least {cores}, or fewer --cores",
+                "--replica-max {} is divided among {cores} cores, so some could send no request: set it to at least {cores}, \
+                 or use fewer --cores",
                 self.replica_max
             )));
         }

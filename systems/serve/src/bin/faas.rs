@@ -10,7 +10,7 @@ use serve::{faas, options};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Parser)]
-#[command(name = "faas", version = options::VERSION, about = "Functions: register one, run it on a worker, fetch its result")]
+#[command(name = "faas", version = options::VERSION, about = "Register a function, run it on a worker, fetch its result")]
 struct Cli {
     #[command(subcommand)]
     what: Action,

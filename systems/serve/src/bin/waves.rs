@@ -186,7 +186,7 @@ fn compare(args: &Compare) -> Result<(), ExitError> {
     let GraphOptions { family, units, seed, cpu: _ } = args.graph;
     let plan = compare::Scenario { family: family.1, units, tasks: args.tasks, rounds: args.rounds, seed };
     let results = compare::run(&plan, &compare::all_balancers());
-    let title = format!("{} of {units} units, {} tasks per processor, seed {seed}", family.0, args.tasks);
+    let title = format!("{} of {units} units, {} tasks per CPU, seed {seed}", family.0, args.tasks);
     let bound = matching_bound::measure(&plan);
     logs::print(&format!("{title}\n{}\n{bound}\n", compare::table(&results)));
     let Some(file) = &args.svg else { return Ok(()) };
@@ -372,7 +372,7 @@ fn up_multiprocess(
                 if std::time::Instant::now() > deadline {
                     let missing = units.iter().filter(|at| !is_up(at)).count();
                     let line =
-                        format!("{missing} of {} units do not listen; see the errors above", units.len());
+                        format!("{missing} of {} units are not listening; see the errors above", units.len());
                     logs::say(logs::Level::Warn, &line);
                     break;
                 }

@@ -45,7 +45,7 @@ pub fn own_id(nodes: &[Node], at: SocketAddr) -> Result<u16, ExitError> {
     let found = nodes.iter().position(|node| node.frame == at);
     found.and_then(|id| u16::try_from(id).ok()).ok_or_else(|| {
         ExitError::misuse(format!(
-            "no node of the list has {at}, where this one would serve framed text (--listen and --frame-port); \
+            "no node in the list has this server's address for framed text, {at} (--listen and --frame-port); \
              select this node with --id N"
         ))
     })

@@ -96,12 +96,12 @@ impl This {
         match (self.placement, chosen.len()) {
             (Rule::Md5Mod, _) => Ok(chosen),
             (Rule::Ring, 0) if allowed.len() < count => Err(ExitError::misuse(format!(
-                "the list says that node {id} runs on {count} cores, and {} are allowed here",
+                "--nodes gives node {id} {count} cores, but this process may use only {}",
                 allowed.len()
             ))),
             (Rule::Ring, 0) => Ok(allowed[..count].to_vec()),
             (Rule::Ring, given) if given != count => Err(ExitError::misuse(format!(
-                "the list says that node {id} runs on {count} cores (\"cores\"), and --cores names {given}"
+                "--nodes gives node {id} {count} cores (\"cores\"), but --cores names {given}"
             ))),
             (Rule::Ring, _) => Ok(chosen),
         }
@@ -115,7 +115,7 @@ impl This {
         let listed = self.node().resp.map(|at| at.port());
         match (given_port, listed) {
             (Some(given_port), Some(listed)) if given_port != listed => Err(ExitError::misuse(format!(
-                "the list says that node {} serves RESP at port {listed}, and --port says {given_port}",
+                "--nodes gives node {} the RESP port {listed}, but --port is {given_port}",
                 self.id.0
             ))),
             (given_port, listed) => Ok(given_port.or(listed)),
@@ -147,7 +147,7 @@ mod tests {
         check(Rule::Md5Mod, 1, &[0, 1, 2], Ok(&[0, 1, 2]));
         check(Rule::Ring, 1, &[], Ok(&[4]));
         check(Rule::Ring, 2, &[1, 0], Ok(&[1, 0]));
-        check(Rule::Ring, 3, &[], Err("2 are allowed"));
+        check(Rule::Ring, 3, &[], Err("may use only 2"));
         check(Rule::Ring, 1, &[0, 1], Err("--cores names 2"));
     }
 

@@ -165,7 +165,9 @@ fn store(text: &str) -> Result<Store, String> {
         None if text == "memory" => Ok(Store::Memory),
         None if text == "log" => Ok(Store::Log(None)),
         Some(("log", dir)) if !dir.is_empty() => Ok(Store::Log(Some(dir.into()))),
-        Some(("redis", _)) => Err("this build has no store in Redis; use memory, log or log:DIR".to_owned()),
+        Some(("redis", _)) => {
+            Err("this build cannot use Redis as a store; use memory, log or log:DIR".to_owned())
+        }
         _ => Err("expected memory, log or log:DIR".to_owned()),
     }
 }

@@ -165,7 +165,7 @@ impl Persistence {
         let durability = match get("appendfsync").as_deref() {
             Some("always") => Some("sync"),
             Some("everysec" | "no") => Some("batch"),
-            Some(_) => return Err("appendfsync is always, everysec or no".to_owned()),
+            Some(_) => return Err("appendfsync must be always, everysec or no".to_owned()),
             None => None,
         };
         let save = get("save");
@@ -261,7 +261,7 @@ fn is_yes(name: &str, word: &str) -> Result<bool, String> {
     match word {
         "yes" | "true" => Ok(true),
         "no" | "false" => Ok(false),
-        _ => Err(format!("{name} is yes or no")),
+        _ => Err(format!("{name} must be yes or no")),
     }
 }
 

@@ -84,7 +84,7 @@ impl Server {
     ) -> Result<(u16, BufReader<TcpStream>), ExitError> {
         let wrong = |error: std::io::Error| {
             ExitError::machine(format!(
-                "{at}: {error}; is a scheduler there? Try: scheduler up, or --server ADDR:PORT"
+                "{at}: {error}; is a scheduler running at that address? Try: scheduler up, or --server ADDR:PORT"
             ))
         };
         let stream =
@@ -144,7 +144,7 @@ fn read_json(at: &str, status: u16, mut answer: BufReader<TcpStream>) -> Result<
 /// Returns a job's API path. An empty ID is refused, because its path would address all jobs.
 fn job_path(id: &str) -> Result<String, ExitError> {
     if id.is_empty() {
-        return Err(ExitError::misuse("the id of a job is missing: scheduler list shows all of them"));
+        return Err(ExitError::misuse("a job ID is required; `scheduler list` shows the IDs"));
     }
     Ok(format!("/api/v1/jobs/{}", escaped(id)))
 }

@@ -64,7 +64,7 @@ static CRASH_TOKEN: OnceLock<PathBuf> = OnceLock::new();
 fn crash_once(point: CrashPoint) {
     let is_first = CRASH_TOKEN.get().is_none_or(|token| std::fs::File::create_new(token).is_ok());
     if is_first {
-        let _ = writeln!(std::io::stderr(), "this process kills itself: {}", point.name());
+        let _ = writeln!(std::io::stderr(), "this node kills itself at the --crash point {}", point.name());
         std::process::abort();
     }
 }

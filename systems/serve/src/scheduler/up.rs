@@ -108,7 +108,7 @@ impl Ports {
                 return Ok(at);
             }
         }
-        Err(ExitError::taken(format!("no free port from {FREE_FIRST} on")))
+        Err(ExitError::taken(format!("no free port at or above {FREE_FIRST}")))
     }
 
     /// Checks that `port` is unused, or picks a free port for `None`.
@@ -173,7 +173,8 @@ impl DataDirectory {
         match std::fs::read_to_string(&path) {
             Ok(found) if found.trim() == wanted => Ok(()),
             Ok(found) => Err(ExitError::unreadable(format!(
-                "{} keeps a cluster of {}, and this one has {wanted}: give another --data DIR, or the same number of --workers",
+                "{} holds the data of a cluster of {}, but this cluster has {wanted}: use another --data DIR, \
+                 or the same number of --workers",
                 self.dir.display(),
                 found.trim()
             ))),

@@ -65,7 +65,7 @@ impl Api {
             return Destination::Program(receiver);
         }
         Destination::Refused(format!(
-            "{text} is not dialled: `waves up --receiver-hosts` names the hosts that are"
+            "results may not be sent to {text}: allow its host with `waves up --receiver-hosts`"
         ))
     }
 

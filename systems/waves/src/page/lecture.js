@@ -90,7 +90,7 @@ const lecture = (page) => {
     if ($("unit").hidden) return;
     say("unit-name", page.name(id));
     const unit = state.units.get(id);
-    const all = (units) => [...units].sort((a, b) => a - b).map(page.name).join(", ") || "nobody";
+    const all = (units) => [...units].sort((a, b) => a - b).map(page.name).join(", ") || "none";
     const is_echo = wave.algorithm === "Echo";
     const rows = !unit ? [["State", "has not heard of the wave"]] : [
       [is_echo ? "Parent" : "First heard from", unit.parent === null ? "none: it started the wave" : page.name(unit.parent)],

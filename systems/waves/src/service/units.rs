@@ -143,9 +143,13 @@ impl LocalUnits {
         into.gauge("waves_tasks", "running and waiting tasks on this core", self.tasks.present() as i64);
         into.gauge("waves_tasks_moving", "tasks in transit between units", self.tasks.moving() as i64);
         into.counter("waves_tasks_created_total", "tasks created", counts.created);
-        into.counter("waves_tasks_finished_total", "tasks that were finished", counts.finished);
-        into.counter("waves_tasks_lost_total", "tasks whose unit died", counts.lost);
-        into.counter("waves_tasks_moved_total", "tasks that went to another unit", counts.moved_out);
-        into.counter("waves_tasks_bounced_total", "tasks that were refused and came back", counts.bounced);
+        into.counter("waves_tasks_finished_total", "tasks completed", counts.finished);
+        into.counter("waves_tasks_lost_total", "tasks lost because their unit died", counts.lost);
+        into.counter("waves_tasks_moved_total", "tasks moved to another unit", counts.moved_out);
+        into.counter(
+            "waves_tasks_bounced_total",
+            "tasks returned because the receiving unit refused them",
+            counts.bounced,
+        );
     }
 }

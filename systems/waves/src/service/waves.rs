@@ -94,7 +94,7 @@ impl LocalWaves {
     }
 
     pub(super) fn metrics(&self, into: &mut Metrics) {
-        into.gauge("waves_under_way", "waves under way", self.running.len() as i64);
+        into.gauge("waves_under_way", "waves in progress", self.running.len() as i64);
         into.counter("waves_letters_total", "messages received by units on this core", self.received);
         let help = "messages dropped because of a dead unit, a cut link or a finished wave";
         into.counter("waves_dropped_total", help, self.running.dropped());

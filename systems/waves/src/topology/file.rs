@@ -318,7 +318,7 @@ mod tests {
             "line 3: the link from 0 to 0 does not join two units of the network",
         );
         let child = "{\"name\":\"a\",\"children\":[{\"name\":\"b\"},\n{\"name\":\"c\",\"cpu\":0}]}";
-        check(child, "line 2: unit \"c\" must have between 1 and 4096 processors");
+        check(child, "line 2: unit \"c\" must have between 1 and 4096 CPUs");
         assert!(read("{\n\"nodes\": [}").unwrap_err().to_string().contains("line 2"));
     }
 

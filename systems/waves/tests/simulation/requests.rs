@@ -271,7 +271,7 @@ fn tree_is_delivered_to_the_receiver_address() {
     // A remote client cannot have results delivered to this machine.
     let remote = sim.connect(NODE, SocketAddr::new(Simulation::<Waves>::ip(NODE), 7999));
     let refused = fetch(&mut sim, remote, "GET", "/echo_ws?receiver=ws://localhost:8003/ws");
-    assert!(refused.contains("not dialled") && sim.served().is_empty(), "{refused}");
+    assert!(refused.contains("may not be sent to") && sim.served().is_empty(), "{refused}");
     let started = fetch(&mut sim, client, "GET", "/echo_ws?receiver=ws://localhost:8003/ws");
     assert_eq!(parsed(&started)["status"], "success");
     sim.run_for(Duration::from_secs(1));

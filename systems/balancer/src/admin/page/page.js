@@ -197,7 +197,7 @@ function show(data) {
   kit.say("rate-more", `${kit.whole(data.requests)} since the start`);
   kit.say("p50", latency(data.p50_us));
   kit.say("p99", latency(data.p99_us));
-  kit.say("p99-more", `since the start ${latency(data.p99_ever_us)}`);
+  kit.say("p99-more", `${latency(data.p99_ever_us)} since the start`);
   kit.say("clients", kit.whole(data.clients));
   kit.say("clients-more", `${kit.whole(data.waiting)} waiting for a replica`);
   kit.say("failed", kit.whole(data.failed));

@@ -38,7 +38,7 @@ class Service:
     def __init__(self, url: str, token: str | None) -> None:
         parts = urllib.parse.urlsplit(url if "://" in url else f"http://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is not a service URL: one looks like http://127.0.0.1:8000")
+            raise ValueError(f"{url!r} is not a service URL such as http://127.0.0.1:8000")
         self.is_encrypted = parts.scheme == "https"
         self.host, self.port = parts.hostname, parts.port
         self.prefix = parts.path.rstrip("/")
@@ -152,7 +152,7 @@ class Connection:
             if "Authorization" in self.service.headers:
                 raise TokenError(f"the service at {self.service.url} does not accept this token")
             raise TokenError(
-                f"the service at {self.service.url} wants a token: Client(token=...), or RINGWISE_TOKEN in the environment"
+                f"the service at {self.service.url} requires a token: pass Client(token=...) or set RINGWISE_TOKEN"
             )
 
     def _no_service(self, error: Exception) -> NoServiceError:

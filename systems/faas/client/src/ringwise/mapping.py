@@ -35,14 +35,14 @@ def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
 def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize: int | None) -> int:
     """Checks the arguments of `map`, and returns how many tasks it submits before it returns."""
     if chunksize < 1:
-        raise ValueError("chunksize is at least 1")
+        raise ValueError("chunksize must be at least 1")
     if buffersize is None:
         is_finite = any(isinstance(iterable, Sized) for iterable in iterables)
         return sys.maxsize if is_finite else max(AHEAD_MAX // chunksize, CHUNKS_AHEAD_MIN)
     if not isinstance(buffersize, int):
-        raise TypeError("buffersize is an integer or None")
+        raise TypeError("buffersize must be an integer or None")
     if buffersize < 1:
-        raise ValueError("buffersize is at least 1, or None")
+        raise ValueError("buffersize must be at least 1, or None")
     return buffersize
 
 

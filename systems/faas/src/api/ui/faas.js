@@ -4,6 +4,8 @@
 const LISTED_MAX = 100;
 const LISTS_EVERY_MS = 2000;
 
+const counted = (count, noun) => `${kit.whole(count)} ${noun}${count === 1 ? "" : "s"}`;
+
 const rate = kit.rates();
 const plot = kit.lines(document.getElementById("plot"), { label: "tasks accepted and ended per second" });
 
@@ -75,7 +77,7 @@ function heard(event) {
   kit.say("failed", kit.whole(failed + cancelled + dead));
   kit.say("failed-more", `${kit.whole(dead)} out of attempts, ${kit.whole(cancelled)} cancelled`);
   kit.say("workers-count", kit.whole(sum("faas_workers")));
-  kit.say("workers-more", `${kit.whole(sum("faas_slots"))} slots`);
+  kit.say("workers-more", counted(sum("faas_slots"), "slot"));
   kit.say("held", kit.bytes(sum("faas_task_bytes")));
   kit.say("held-more", `and ${kit.bytes(sum("faas_result_bytes"))} of results`);
 }
@@ -100,8 +102,8 @@ async function lists() {
     functions.tell(what.functions);
     tasks.tell(which.tasks);
     const more = which.count > which.tasks.length ? `, ${which.tasks.length} shown` : "";
-    kit.say("tasks-count", `${kit.whole(which.count)} tasks${more}`);
-    kit.say("what", `${root.mode} mode on ${root.cores} cores, version ${root.version}`);
+    kit.say("tasks-count", `${counted(which.count, "task")}${more}`);
+    kit.say("what", `${root.mode} mode on ${counted(root.cores, "core")}, version ${root.version}`);
     const remarks = [...new Set(who.workers.map((worker) => worker.remarks).filter(Boolean))];
     kit.say("jails", who.workers.length ? remarks.join(" ") || "all sandbox restrictions are active" : "no worker is connected");
     trouble(who.missing ? new Error(who.missing.join("\n")) : null);

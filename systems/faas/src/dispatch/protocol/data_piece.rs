@@ -27,7 +27,7 @@ impl<'a> DataPiece<'a> {
         let end = piece.offset.checked_add(piece.bytes.len() as u64);
         let is_within = end.is_some_and(|end| end <= piece.length);
         if !is_within || (piece.bytes.is_empty() && piece.length > 0) || piece.bytes.len() > PART_MAX {
-            return Err("a piece of data has a wrong length");
+            return Err("a piece of data has an invalid length");
         }
         Ok(piece)
     }

@@ -49,7 +49,7 @@ impl<'v> FrameWriter<'v> {
 
     /// Appends a byte string. The caller must have limited it to [`BODY_MAX`](super::BODY_MAX) bytes.
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.u32(u32::try_from(bytes.len()).expect("what a frame carries is bounded")).put(bytes)
+        self.u32(u32::try_from(bytes.len()).expect("the size of a frame's contents is bounded")).put(bytes)
     }
 
     /// Appends a list of hashes. The caller must have limited it to 65,535 entries.
@@ -69,7 +69,7 @@ impl<'v> FrameWriter<'v> {
 
     /// Ends a frame whose last `more` bytes the caller sends separately.
     pub(super) fn end_before(&mut self, more: usize) {
-        let length = u32::try_from(self.length() + more).expect("what a frame carries is bounded");
+        let length = u32::try_from(self.length() + more).expect("the size of a frame's contents is bounded");
         self.into[self.start..self.start + 4].copy_from_slice(&length.to_le_bytes());
     }
 }

@@ -158,7 +158,7 @@ impl FrameParts {
             Outcome::Fault(why) => return Err(why),
         };
         if length < self.0.len() {
-            return Err("a part goes on after the end of its frame".to_owned());
+            return Err("a PART frame extends past the end of the frame being reassembled".to_owned());
         }
         Ok(Some(core::mem::take(&mut self.0)))
     }

@@ -53,10 +53,10 @@ impl<'a> Registration<'a> {
             mode: match body.byte()? {
                 1 => WorkerMode::Pull,
                 2 => WorkerMode::Push,
-                _ => return Err("a mode that is neither pull nor push"),
+                _ => return Err("the worker's mode is neither pull nor push"),
             },
             slots: match body.u16()? {
-                0 => return Err("a worker without a slot"),
+                0 => return Err("the worker has no slots"),
                 slots => slots,
             },
             window: body.u16()?,

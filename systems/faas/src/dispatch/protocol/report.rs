@@ -127,7 +127,7 @@ impl<'a> Item<'a> for Report<'a> {
             traceback = std::str::from_utf8(body.bytes()?).map_err(|_| "a traceback is not UTF-8")?;
             data = body.hashes()?;
             if traceback.is_empty() && data.is_empty() {
-                return Err("a report announces more and has none");
+                return Err("a report is flagged as having a traceback or data, but has neither");
             }
         }
         Ok(Self { task, attempt, queued_us, run_us, end, printed, traceback, data })

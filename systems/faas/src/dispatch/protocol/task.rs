@@ -46,7 +46,7 @@ impl<'a> Item<'a> for Task<'a> {
         let payload = body.bytes()?;
         let data = if flags & HAS_DATA != 0 { body.hashes()? } else { &[] };
         if flags & HAS_DATA != 0 && data.is_empty() {
-            return Err("a task announces data and names none");
+            return Err("a task is flagged as having data, but lists no data IDs");
         }
         let reads_data = flags & READS_DATA != 0;
         Ok(Self { id, attempt, function, timeout, code, payload, data, reads_data })

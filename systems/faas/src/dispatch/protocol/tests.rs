@@ -200,13 +200,13 @@ fn invalid_frames_are_refused_with_a_reason() {
     check(&[0, 0, 0, 0, 4, 1, 0, 0], "malformed header");
     check(&[255, 255, 255, 255, 3, 0, 0, 0], "over the limit");
     check(&[0, 0, 5, 0, 9, 0, 0, 0], "over the limit");
-    check(&frame_of_data(&DataPiece { offset: u64::MAX, ..PIECE }), "wrong length");
+    check(&frame_of_data(&DataPiece { offset: u64::MAX, ..PIECE }), "invalid length");
     let many = vec![Task { code: None, payload: b"", ..tasks()[0] }; ITEMS_MAX + 1];
     check(&frame_of_tasks(&many), "too many");
     let many = vec![Report { end: AttemptEnd::Completed(b""), printed: b"", ..reports()[0] }; ITEMS_MAX + 1];
     check(&frame_of_reports(&many), "too many");
     let idle = Registration { slots: 0, ..registration() };
-    check(&written(|into| write_registration(into, &idle)), "without a slot");
+    check(&written(|into| write_registration(into, &idle)), "has no slots");
     let without_hash = |mut frame: Vec<u8>| {
         let end = frame.len() - 32;
         frame.truncate(end);
@@ -215,9 +215,9 @@ fn invalid_frames_are_refused_with_a_reason() {
         frame
     };
     let task = Task { data: &[[7; 32]], ..tasks()[0] };
-    check(&without_hash(frame_of_tasks(&[task])), "names none");
+    check(&without_hash(frame_of_tasks(&[task])), "lists no data IDs");
     let report = Report { traceback: "", data: &[[7; 32]], ..reports()[0] };
-    check(&without_hash(frame_of_reports(&[report])), "has none");
+    check(&without_hash(frame_of_reports(&[report])), "has neither");
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn only_an_opening_of_this_protocol_is_accepted() {
     };
     check(b"GET / HTTP/1.1", "is not faas");
     check(b"G", "is not faas");
-    check(b"RWFW\x02\x00\x00\x00", "speaks version 2");
+    check(b"RWFW\x02\x00\x00\x00", "uses protocol version 2");
     check(b"RWFW\x01\x00\x01\x00", "is not faas");
 }
 

@@ -68,7 +68,7 @@ impl SlotPool {
             return;
         }
         (self.config.log_line)(&format!(
-            "the Python process of the slots has exited ({why}); it is started again"
+            "the Python process that forks slots has exited ({why}); restarting it"
         ));
         for slot in &mut self.slots {
             match slot.stage {

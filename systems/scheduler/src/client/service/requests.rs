@@ -27,7 +27,7 @@ pub(super) enum Endpoint {
 /// The event stream that updates open pages.
 pub(super) const UPDATES: u16 = 1;
 
-const NOTHING_HERE: &str = "there is nothing here";
+const NOTHING_HERE: &str = "there is no such route";
 
 pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
     let api =
@@ -67,7 +67,7 @@ impl ClientPage {
                 } else if has("generate_payload") {
                     self.create_payload();
                 } else {
-                    let why = "the form has two buttons: generate_payload and send_payload";
+                    let why = "the form must contain generate_payload or send_payload";
                     return self.server.refuse(id, 400, why, cx);
                 }
                 self.return_to_page(id, cx);

@@ -90,7 +90,7 @@ impl fmt::Display for Report {
             per(*count as f64, seconds)
         )?;
         for (number, what) in
-            [(none, "answered NONE"), (other, "answered another value"), (failures, "failed")]
+            [(none, "answered NONE"), (other, "returned an unexpected value"), (failures, "failed")]
         {
             if *number > 0 {
                 write!(f, ", {number} {what}")?;
@@ -118,8 +118,8 @@ mod tests {
             Report { verb: Verb::Get, elapsed: Duration::from_millis(2), replies, was_aborted: false };
         assert_eq!(
             report.to_string(),
-            "get: 4 operations in 0.002 s, 0.5000 ms on average, 2000 operations/s, 1 answered NONE, 1 answered \
-             another value, 1 failed, the first with \"FAILURE node 3 cannot be reached\""
+            "get: 4 operations in 0.002 s, 0.5000 ms on average, 2000 operations/s, 1 answered NONE, 1 returned \
+             an unexpected value, 1 failed, the first with \"FAILURE node 3 cannot be reached\""
         );
         let nothing = Report {
             verb: Verb::Put,

@@ -112,7 +112,7 @@ fn benchmark(rest: &[u8]) -> Result<Command<'_>, String> {
         return Err(USAGE.to_owned());
     };
     if count == 0 || first.checked_add(count).is_none_or(|end| end > KEYS_END) {
-        return Err(format!("a benchmark has at least one key and none over {}", KEYS_END - 1));
+        return Err(format!("a benchmark needs at least one key, and no key may exceed {}", KEYS_END - 1));
     }
     Ok(Command::Benchmark { verb, first, count })
 }
@@ -169,7 +169,7 @@ mod tests {
         check("benchmark jump 1 1", Err("FIRST COUNT"));
         check("benchmark put one 1", Err("FIRST COUNT"));
         check("benchmark put 1 0", Err("at least one key"));
-        check("benchmark put 999999 2", Err("none over 999999"));
-        check("benchmark put 4294967295 4294967295", Err("none over 999999"));
+        check("benchmark put 999999 2", Err("no key may exceed 999999"));
+        check("benchmark put 4294967295 4294967295", Err("no key may exceed 999999"));
     }
 }

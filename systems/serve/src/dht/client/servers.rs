@@ -109,9 +109,9 @@ impl Servers {
 
     fn reason(&self, error: &io::Error) -> String {
         match error.kind() {
-            ErrorKind::ConnectionRefused => "nobody listens there".to_owned(),
-            ErrorKind::UnexpectedEof => "it was closed at the other end".to_owned(),
-            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => "it was reset at the other end".to_owned(),
+            ErrorKind::ConnectionRefused => "the connection was refused".to_owned(),
+            ErrorKind::UnexpectedEof => "the server closed it".to_owned(),
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => "the server reset it".to_owned(),
             ErrorKind::TimedOut | ErrorKind::WouldBlock => format!("no answer within {:?}", self.timeout),
             _ => error.to_string(),
         }

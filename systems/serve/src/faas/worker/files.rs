@@ -44,7 +44,7 @@ impl Files for WorkerFiles {
 
 /// Reads and removes a file in a subdirectory of a slot's directory.
 fn take(path: &Path) -> io::Result<Vec<u8>> {
-    let no_file = || io::Error::other("it is not a regular file of the slot");
+    let no_file = || io::Error::other("it is not a regular file in the slot's directory");
     let (folder, name) = path.parent().zip(path.file_name()).ok_or_else(no_file)?;
     let (slot, folder_name) = folder.parent().zip(folder.file_name()).ok_or_else(no_file)?;
     // A slot can replace entries in its directory, but not the directory itself.
@@ -69,7 +69,7 @@ fn open_exactly(path: &Path, real_path: &Path) -> io::Result<File> {
     if std::fs::read_link(fd_path(&file))? == real_path {
         Ok(file)
     } else {
-        Err(io::Error::other("it is a link to something else"))
+        Err(io::Error::other("its path contains a link"))
     }
 }
 

@@ -26,7 +26,7 @@ pub(in crate::scheduler) fn of_node(args: &NodeOptions, data: &Path) -> Result<I
     hidden.extend(args.key_file.iter().chain(&args.hide).cloned());
     Isolation::new(&hidden).and_then(Isolation::tried).map_err(|error| {
         ExitError::machine(user_namespaces::explained(format!(
-            "jobs could read the tokens ({error}): make their file private (chmod 600) and start this as root, or \
+            "jobs could read the tokens ({error}): make the token file private (chmod 600) and start the node as root, or \
              add --allow-unrestricted"
         )))
     })
@@ -35,7 +35,7 @@ pub(in crate::scheduler) fn of_node(args: &NodeOptions, data: &Path) -> Result<I
 /// Logs a warning if jobs run as root.
 pub(in crate::scheduler) fn warn_of_root() {
     if is_root() {
-        logs::say(Level::Warn, "jobs run as root; with --auth-file each has a user of its own");
+        logs::say(Level::Warn, "jobs run as root; with --auth-file, each job runs as a separate user");
     }
 }
 
@@ -49,7 +49,9 @@ pub(in crate::scheduler) fn finding() -> Finding {
     // If each job runs as its own user, file permissions suffice and nothing has to be hidden.
     let hidden = if is_root() { Vec::new() } else { vec![std::env::temp_dir()] };
     let found = match Isolation::new(&hidden).and_then(Isolation::tried) {
-        Ok(_) if is_root() => "they run as root; with --auth-file each has a user of its own".to_owned(),
+        Ok(_) if is_root() => {
+            "they run as root; with --auth-file, each job runs as a separate user".to_owned()
+        }
         Ok(_) => "they run as you; with --auth-file they cannot read the tokens or the data".to_owned(),
         Err(error) => user_namespaces::explained(format!(
             "they run as you, and --auth-file requires --allow-unrestricted: {error}"
