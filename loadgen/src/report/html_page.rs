@@ -24,7 +24,7 @@ fn page(folder: &Path) -> Result<String, String> {
     let title;
     if let Ok(text) = fs::read_to_string(folder.join("sweep.json")) {
         let curve: Curve = serde_json::from_str(&text).map_err(|error| format!("sweep.json: {error}"))?;
-        title = format!("Sweep over {}", curve.over);
+        title = format!("Response times in a sweep over {}", curve.over);
         sweep(&curve, &mut body);
     } else {
         let run: Value =
@@ -97,7 +97,8 @@ fn summary(run: &Value, body: &mut String) {
         let times = times.formatted_all().map(|time| format!("<td>{time}</td>")).concat();
         let _ = writeln!(body, "<tr><td><b>{name}</b><br><small>{meaning}</small></td>{times}</tr>");
     }
-    *body += "</table></div>\n";
+    *body += "</table></div>\n<p class=\"names\">Own delay is how much lower each response figure would be without the \
+              generator's delays. It is a difference between percentiles, so it need not rise from p50 to max.</p>\n";
     let _ = writeln!(body, "<h2>Command</h2>\n<pre>{}</pre>", escaped(&unquoted(&run["command"])));
     let (seed, hash) = (unquoted(&run["seed"]), unquoted(&run["operations_hash"]));
     let _ = writeln!(body, "<p>seed {}, operations hash {}</p>", escaped(&seed), escaped(&hash));
@@ -110,7 +111,11 @@ fn errors(errors: &Value) -> String {
 }
 
 fn micros(value: f64) -> String {
-    if value < 1.0 { value.to_string() } else { format_micros(value as u64).replace(".00", "") }
+    if value < 1.0 {
+        value.to_string()
+    } else {
+        format_micros(value as u64).replace(".00 ", " ").replace(".0 ", " ")
+    }
 }
 
 /// Formats the percentile for `inverse`, which is 1 / (1 - quantile).
@@ -174,9 +179,8 @@ fn events(folder: &Path) -> Vec<Mark> {
 
 fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
     let seconds = seconds(&read(folder, "timeline.csv")?);
-    let warm =
-        seconds.iter().filter(|second| second.warm_up).map(|second| second.at + 1.0).fold(0.0, f64::max);
-    let marks = || std::iter::once(Mark::Shade(0.0, warm)).chain(events(folder)).collect::<Vec<_>>();
+    let warm_up_end = seconds.iter().rfind(|second| second.warm_up).map(|second| second.at + 1.0);
+    let marks = || warm_up_end.map(Mark::WarmUp).into_iter().chain(events(folder)).collect::<Vec<_>>();
     let line = |colour: usize, name: &str, take: &dyn Fn(&Second) -> f64| Line {
         name: name.to_owned(),
         points: seconds.iter().map(|second| (second.at + 0.5, take(second))).collect(),
@@ -247,6 +251,9 @@ fn environment(run: &Value, body: &mut String) {
                 let parts = parts.iter().map(|(name, value)| format!("{name}: {}", unquoted(value)));
                 parts.collect::<Vec<_>>().join("; ")
             }
+            Value::Number(seconds) if name.starts_with("steal") => {
+                format!("{seconds} s since boot, summed over all CPUs")
+            }
             value => unquoted(value),
         };
         let name = name.replace('_', " ");
@@ -271,9 +278,16 @@ mod tests {
         fs::write(folder.join("events.csv"), "1.5,node 2 killed\n").unwrap();
         write_page(&folder).unwrap();
         let page = fs::read_to_string(folder.join("report.html")).unwrap();
-        for part in
-            ["VALID", "node 2 killed", "loadgen run '&lt;b&gt;'", "viewport", "205 µs", "<svg", "governor"]
-        {
+        for part in [
+            "VALID",
+            "node 2 killed",
+            "loadgen run '&lt;b&gt;'",
+            "viewport",
+            "205 µs",
+            "<svg",
+            "governor",
+            " s since boot",
+        ] {
             assert!(page.contains(part), "{part}");
         }
         for network in ["http://", "https://", "<script", "<link", "@import", "url("] {

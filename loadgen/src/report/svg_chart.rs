@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 const WIDTH: f64 = 440.0;
 const HEIGHT: f64 = 300.0;
 const LEFT: f64 = 58.0;
-const RIGHT: f64 = 12.0;
+/// Leaves room for half of the last label on the x axis.
+const RIGHT: f64 = 32.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 44.0;
 const TICKS_MAX: usize = 6;
@@ -81,7 +82,8 @@ pub(super) struct Line {
 pub(super) enum Mark {
     /// A vertical line with a label.
     Event(f64, String),
-    Shade(f64, f64),
+    /// A grey band from the start of the x axis to the end of the warm-up.
+    WarmUp(f64),
     /// A point with its x, y, validity and colour. It is filled if valid, and hollow otherwise.
     Point(f64, f64, bool, usize),
 }
@@ -100,14 +102,17 @@ impl Chart {
         let mut text =
             format!("<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{y} over {x}\">\n");
         let (shades, marks): (Vec<_>, Vec<_>) =
-            self.marks.iter().partition(|mark| matches!(mark, Mark::Shade(..)));
-        shades.into_iter().for_each(|mark| self.mark(mark, &mut text));
+            self.marks.iter().partition(|mark| matches!(mark, Mark::WarmUp(_)));
+        shades.iter().for_each(|mark| self.mark(mark, &mut text));
         self.axes(&mut text);
         self.lines.iter().for_each(|line| self.line(line, &mut text));
         marks.into_iter().for_each(|mark| self.mark(mark, &mut text));
         text += "</svg>\n<p class=\"names\">";
         for line in &self.lines {
             let _ = write!(text, "<span class=\"c{}\">■</span>&nbsp;{} ", line.colour, escaped(&line.name));
+        }
+        if !shades.is_empty() {
+            text += "<span class=\"shade\">■</span>&nbsp;warm-up (not in the results)";
         }
         text + "</p>\n"
     }
@@ -130,11 +135,9 @@ impl Chart {
         }
         for value in self.x.ticks() {
             let (x, y) = (self.x(value), floor + 15.0);
-            // A centred label at the right edge would be clipped.
-            let anchor = if x > right - 20.0 { "end" } else { "middle" };
             let label = escaped(&(self.x.label)(value));
             *text += &format!(r#"<line class="grid" x1="{x:.1}" x2="{x:.1}" y1="{TOP}" y2="{floor}"/>"#);
-            *text += &format!("\n<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{label}</text>\n");
+            *text += &format!("\n<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"middle\">{label}</text>\n");
         }
         let (x, y, title) = ((LEFT + right) / 2.0, HEIGHT - 8.0, escaped(&self.x.title));
         *text += &format!(r#"<text class="title" x="{x}" y="{y}" text-anchor="middle">{title}</text>"#);
@@ -158,10 +161,9 @@ impl Chart {
                      <text class=\"event\" x=\"{text_x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{label}</text>"
                 )
             }
-            Mark::Shade(from, to) => {
-                let (x, height) = (self.x(*from), floor - TOP);
-                let width = (self.x(*to) - x).max(0.0);
-                format!(r#"<rect class="shade" x="{x:.1}" y="{TOP}" width="{width:.1}" height="{height}"/>"#)
+            Mark::WarmUp(end) => {
+                let (width, height) = (self.x(*end) - LEFT, floor - TOP);
+                format!(r#"<rect class="shade" x="{LEFT}" y="{TOP}" width="{width:.1}" height="{height}"/>"#)
             }
             Mark::Point(x, y, valid, colour) => {
                 let (x, y, kind) = (self.x(*x), self.y(*y), if *valid { "full" } else { "hollow" });
@@ -213,7 +215,7 @@ mod tests {
             marks: vec![
                 Mark::Event(1.0, "a&b".to_owned()),
                 Mark::Point(1.0, 1.0, false, 0),
-                Mark::Shade(0.0, 1.0),
+                Mark::WarmUp(1.0),
             ],
         };
         let text = chart.draw();

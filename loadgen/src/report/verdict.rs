@@ -2,7 +2,7 @@
 //!
 //! A generator that cannot keep up measures itself, and a stalled generator measures its machine, yet both produce
 //! plausible numbers. Because the generator's own delay is known for each request, delays invalidate a run only if they
-//! changed a reported figure. The reason then names the figure and the size of the error.
+//! changed a reported figure. The reason then gives the figure with and without that delay.
 
 use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
@@ -120,9 +120,10 @@ impl Verdict {
 /// Describes each figure that the generator or its machine distorted.
 fn changed_figures(load: &Load, stats: &Statistics, stalled: f64) -> Vec<String> {
     let times = &stats.latencies;
-    let too_high = |name: &str, figure: u64, by: u64, allowed: u64| {
+    let describe = |name: &str, figure: u64, by: u64, allowed: u64| {
         let is_changed = by > allowed && by as f64 > figure as f64 * CHANGE_MAX;
-        is_changed.then(|| format!("{name} is {} too high, at {}", format_micros(by), format_micros(figure)))
+        let [measured, undelayed] = [figure, figure.saturating_sub(by)].map(format_micros);
+        is_changed.then(|| format!("{name} is {measured} instead of {undelayed}"))
     };
     let at = |times: &Histogram<u64>, quantile| times.value_at_quantile(quantile);
     let mut changed = Vec::new();
@@ -130,16 +131,16 @@ fn changed_figures(load: &Load, stats: &Statistics, stalled: f64) -> Vec<String>
         let figure = at(&times.response, quantile);
         let by = figure.saturating_sub(at(&times.undelayed, quantile));
         if times.response.len() as f64 * (1.0 - quantile) >= SLOWER_MIN {
-            changed.extend(too_high(name, figure, by, allowed));
+            changed.extend(describe(name, figure, by, allowed));
         }
     }
     if changed.is_empty() {
         // If requests wait for a connection, their long response times hide the read delay, so check the service time.
         let (service, by) = (at(&times.service, 0.5), at(&times.read_delay, 0.5));
-        changed.extend(too_high("p50 of the service time", service, by, FIGURES[0].2));
+        changed.extend(describe("p50 of the service time", service, by, FIGURES[0].2));
     }
     if load.rate.is_none() && stalled > CHANGE_MAX {
-        changed.push("the rate is too low by the same fraction".to_owned());
+        changed.push(format!("the rate is too low by {:.1} %", stalled * 100.0));
     }
     changed
 }
@@ -221,21 +222,21 @@ mod tests {
         check(|_| {}, "");
         check(|run| run.times = times(250, 200, 0), "");
         let late = "generator-limited: requests were sent or replies read late, so ";
-        check(|run| run.times = times(250, 201, 0), &format!("{late}p50 is 201 µs too high, at 250 µs"));
-        check(|run| run.times = times(250, 100, 101), &format!("{late}p50 is 201 µs too high, at 351 µs"));
+        check(|run| run.times = times(250, 201, 0), &format!("{late}p50 is 250 µs instead of 49 µs"));
+        check(|run| run.times = times(250, 100, 101), &format!("{late}p50 is 351 µs instead of 150 µs"));
         check(|run| run.times = times(20_000, 1_000, 900), "");
-        check(|run| run.times = times(20_000, 2_100, 0), &format!("{late}p50 is 2.1"));
+        check(|run| run.times = times(20_000, 2_100, 0), &format!("{late}p50 is 20.0 ms instead of 17.9 ms"));
         // A single late request does not invalidate the run.
         check(|run| run.stats.latencies.record(times(100, 0, 50_000)), "");
         check(
             |run| (0..40).for_each(|_| run.stats.latencies.record(times(100, 0, 50_000))),
-            &format!("{late}p99 is 50.0 ms too high, at 50.1 ms"),
+            &format!("{late}p99 is 50.1 ms instead of 100 µs"),
         );
         // Long waits for a connection must not hide that replies are read late.
         let waited = |run: &mut Run| {
             run.times = RequestTimes { response: 5_000_000, send_delay: 4_999_000, ..times(1_000, 300, 0) };
         };
-        check(waited, &format!("{late}p50 of the service time is 300 µs too high, at 1.00 ms"));
+        check(waited, &format!("{late}p50 of the service time is 1.00 ms instead of 700 µs"));
     }
 
     #[test]
@@ -246,7 +247,7 @@ mod tests {
                 run.stats.stalled = Duration::from_secs(2);
                 run.times = times(100, 0, 30_000);
             },
-            "machine stalled: loadgen was off the CPU for 20.0 % of the run, so p50 is 30.0 ms too high, at 30.1 ms, p90",
+            "machine stalled: loadgen was off the CPU for 20.0 % of the run, so p50 is 30.1 ms instead of 100 µs, p90",
         );
         let stalled = |run: &mut Run, millis| {
             closed_loop(run, 0.5, 0);
@@ -255,7 +256,7 @@ mod tests {
         check(|run| stalled(run, 999), "");
         check(
             |run| stalled(run, 99_000),
-            "machine stalled: loadgen was off the CPU for 100.0 % of the run, so the rate is too low",
+            "machine stalled: loadgen was off the CPU for 100.0 % of the run, so the rate is too low by 100.0 %",
         );
     }
 
