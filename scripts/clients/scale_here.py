@@ -116,7 +116,7 @@ def test_a_run_leaves_a_report_and_nothing_else():
         steps = json.loads(pathlib.Path(folder, "findings.json").read_text())["steps"]
         assert [step["nodes"] for step in steps] == [1, 2]
         assert all(step["per_second"] > 0 and len(step["events"]) == 2 for step in steps), steps
-        assert "2 nodes of 1 core, 1 client" in text, text
+        assert "2 nodes, 1 core per node and 1 client" in text, text
         check_report(pathlib.Path(folder, "report.html"))
 
 

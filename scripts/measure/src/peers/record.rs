@@ -153,6 +153,13 @@ impl Environment {
         }))
     }
 
+    /// Restores the absolute paths in the command, for a report that is not recorded in the repository.
+    pub(crate) fn with_paths(mut self, script: &str) -> Self {
+        let arguments: Vec<String> = std::env::args().skip(2).collect();
+        self.0["command"] = format!("{script} {}", arguments.join(" ")).into();
+        self
+    }
+
     /// Prepends the command of the saved run that this run extends.
     pub(super) fn after(mut self, kept: Option<&Value>) -> Self {
         if let Some(before) = kept.and_then(|kept| kept["environment"]["command"].as_str()) {

@@ -105,6 +105,18 @@ mod tests {
     }
 
     #[test]
+    fn page_separates_invalid_steps_and_omits_what_was_not_measured() {
+        let mut findings = findings();
+        findings.steps[1..].iter_mut().for_each(|step| step.doubts.push("machine stalled".into()));
+        findings.steps[3].time[0].groups.clear();
+        let page = page::page(&findings, &Over::main(&findings.steps), &[]);
+        assert!(page.contains("Peak of 1,000 operations/s with 1 node, 1 core per node and 1 client."));
+        assert_eq!(page.matches("<title>invalid p99").count(), 3);
+        assert_eq!(page.matches("<title>p99").count(), 1);
+        assert!(!page.contains("other bars"));
+    }
+
+    #[test]
     fn stack_files_outside_the_run_are_refused() {
         let mut findings = findings();
         findings.steps[0].files = vec!["../other.folded".into()];

@@ -104,11 +104,12 @@ impl<'a> Run<'a> {
         });
         let _ = fs::remove_file(file);
         let (machines, steps) = steps?;
+        let script = "scripts/scale";
         let findings = Findings {
             scenario: self.scenario.name.clone(),
             question: self.scenario.question.clone(),
             on: self.on.to_owned(),
-            environment: Environment::gather(self.root, load_before, "scripts/scale").line(),
+            environment: Environment::gather(self.root, load_before, script).with_paths(script).line(),
             machines,
             steps,
         };

@@ -126,7 +126,7 @@ impl Chart {
         for line in &self.lines {
             text += &line.draw(x, y);
         }
-        let names: String = self.lines.iter().map(Line::key).collect();
+        let names: String = self.lines.iter().filter(|line| !line.points.is_empty()).map(Line::key).collect();
         format!("{text}</svg>\n<figcaption class=\"key\"><b>{unit}</b>{names}</figcaption></figure>\n")
     }
 }

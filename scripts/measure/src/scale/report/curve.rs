@@ -99,10 +99,12 @@ impl Curve<'_> {
         Some(rate * n / first)
     }
 
-    /// Returns a step's throughput as a fraction of the ideal, or `None` if the step is invalid.
+    /// Returns a step's throughput as a fraction of the ideal, or `None` if the step is invalid or if the valid steps all
+    /// have the same size.
     pub(super) fn share_of_ideal(&self, step: &Step) -> Option<f64> {
         let ideal = self.ideal(self.over.of(step))?;
-        (ideal > 0.0 && step.doubts.is_empty()).then(|| step.per_second / ideal)
+        let has_two_sizes = self.points(true).windows(2).any(|pair| pair[0].0 < pair[1].0);
+        (has_two_sizes && ideal > 0.0 && step.doubts.is_empty()).then(|| step.per_second / ideal)
     }
 
     pub(super) fn fit(&self) -> Option<Fit> {

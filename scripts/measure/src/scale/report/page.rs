@@ -18,13 +18,18 @@ pub(super) type Flame = (String, String);
 
 pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) -> String {
     let title = escaped(&findings.scenario);
+    let location = match findings.on.as_str() {
+        "here" => "in network namespaces on one machine".to_owned(),
+        "ec2" => "on EC2 instances".to_owned(),
+        file => format!("on the hosts in {file}"),
+    };
     let mut text = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}: scaling</title>\n\
-         <style>\n{KIT}{OWN}</style>\n<header class=\"bar\"><h1>{title}</h1><span class=\"what\">{} Machines: {}.</span></header>\n\
+         <style>\n{KIT}{OWN}</style>\n<header class=\"bar\"><h1>{title}</h1><span class=\"what\">{} Measured {}.</span></header>\n\
          <main>\n",
         escaped(&findings.question),
-        escaped(&findings.on)
+        escaped(&location)
     );
     text += &panel(
         "Result",
@@ -57,7 +62,9 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
         .flat_map(|machine| machine.advice.iter().map(|advice| format!("{}: {advice}", machine.name)));
     let machines = table(&tables::machines(findings)) + &paragraphs("note", &advice.collect::<Vec<_>>());
     text += &panel("Machines", &machines);
-    text += &panel("How to run it again", &format!("<code>{}</code>", escaped(&findings.environment)));
+    // The line is Markdown, with the command in backticks.
+    let environment = escaped(&findings.environment).replacen('`', "<code>", 1).replacen('`', "</code>", 1);
+    text += &panel("How to run it again", &format!("<p>{environment}</p>"));
     text + "</main>\n</html>\n"
 }
 
@@ -131,9 +138,7 @@ fn rates(curves: &[Curve<'_>], is_classic: bool) -> Chart {
     for (colour, curve) in curves.iter().enumerate() {
         let line = |what, kind, points| Line { name: name(curve, what), colour, kind, points };
         lines.push(line("measured", Kind::Measured, curve.points(true)));
-        if !curve.points(false).is_empty() {
-            lines.push(line("invalid", Kind::Invalid, curve.points(false)));
-        }
+        lines.push(line("invalid", Kind::Invalid, curve.points(false)));
         if let Some(fit) = curve.fit() {
             let (first, next) = (curve.points(true)[0].0, curve.last_n() * 2.0);
             let n = |at: u32| first + (next - first) * f64::from(at) / f64::from(POINTS);
@@ -161,21 +166,21 @@ fn latencies(curves: &[Curve<'_>]) -> Chart {
     // With several curves, draw only p99 for each. Use the average only if there are no percentiles.
     let has_p99 = |step: &&Step| tables::slowest_ms(step, |kind| kind.p99_us).is_some();
     let has_p99 = curves.iter().any(|curve| curve.steps.iter().any(has_p99));
-    for curve in curves {
-        let points = |latency| {
-            let steps = curve.steps.iter();
-            steps
-                .filter_map(move |step| Some((curve.over.of(step), tables::slowest_ms(step, latency)?)))
-                .collect()
+    let statistics: &[(&str, tables::Latency)] = match (has_p99, curves.len()) {
+        (false, _) => &[("average", |kind| kind.average_us)],
+        (true, 1) => &[("p50", |kind| kind.p50_us), ("p99", |kind| kind.p99_us)],
+        (true, _) => &[("p99", |kind| kind.p99_us)],
+    };
+    let series = curves.iter().flat_map(|curve| statistics.iter().map(move |statistic| (curve, *statistic)));
+    for (colour, (curve, (what, latency))) in series.enumerate() {
+        let points = |valid: bool| {
+            let steps = curve.steps.iter().filter(|step| step.doubts.is_empty() == valid);
+            steps.filter_map(|step| Some((curve.over.of(step), tables::slowest_ms(step, latency)?))).collect()
         };
-        let each: Vec<(&str, Vec<(f64, f64)>)> = match (has_p99, curves.len()) {
-            (false, _) => vec![("average", points(|kind| kind.average_us))],
-            (true, 1) => vec![("p50", points(|kind| kind.p50_us)), ("p99", points(|kind| kind.p99_us))],
-            (true, _) => vec![("p99", points(|kind| kind.p99_us))],
-        };
-        for (what, points) in each {
-            lines.push(Line { name: name(curve, what), colour: lines.len(), kind: Kind::Measured, points });
-        }
+        let line = |what, kind, points| Line { name: name(curve, what), colour, kind, points };
+        let invalid = format!("invalid {what}");
+        lines
+            .extend([line(what, Kind::Measured, points(true)), line(&invalid, Kind::Invalid, points(false))]);
     }
     let x_label = tables::over(curves).to_string();
     Chart { x_label, y_label: "ms", is_log: true, marks: marks(curves), lines, events: Vec::new() }
@@ -203,9 +208,10 @@ fn time(step: &Step) -> String {
             writeln!(text, "<div><h3>{}</h3><div class=\"bars\">{bars}</div></div>", escaped(&time.machine));
     }
     let title = format!("CPU usage in the last step: {}", tables::size(step));
-    let note =
-        "Busy is the utilization of the machine's cores. The other bars are shares of the profile's samples."
-            .to_owned();
+    let mut note = "Busy is the utilization of the machine's cores.".to_owned();
+    if step.time.iter().any(|time| !time.groups.is_empty()) {
+        note += " The other bars are shares of the profile's samples.";
+    }
     panel(&title, &(text + "</div>\n" + &paragraphs("note", &[note])))
 }
 
@@ -221,7 +227,7 @@ fn timeline(step: &Step) -> String {
     let notes = step.events.iter().zip(1..);
     let notes =
         notes.map(|(event, number)| format!("{number}: after {} s, {}", figure(event.second), event.what));
-    let line = Line { name: "per second".to_owned(), colour: 0, kind: Kind::Timeline, points };
+    let line = Line { name: "measured".to_owned(), colour: 0, kind: Kind::Timeline, points };
     let last = events.iter().map(|(second, _)| *second).fold(step.timeline.len() as f64, f64::max);
     let marks = (0..=5).map(|part| (last * f64::from(part) / 5.0).round()).collect();
     let chart = Chart {

@@ -6,8 +6,11 @@ use super::curve::{Curve, Over, counted};
 use super::published;
 use crate::peers::record::Table;
 
+/// Selects a latency statistic of an operation, in µs.
+pub(super) type Latency = fn(&Operation) -> Option<f64>;
+
 /// Returns the highest value of a latency statistic among a step's kinds of operation, in ms.
-pub(super) fn slowest_ms(step: &Step, latency: fn(&Operation) -> Option<f64>) -> Option<f64> {
+pub(super) fn slowest_ms(step: &Step, latency: Latency) -> Option<f64> {
     step.operations.iter().filter_map(latency).reduce(f64::max).map(|us| us / 1000.0)
 }
 
@@ -38,7 +41,7 @@ pub(super) fn steps(findings: &Findings, curves: &[Curve<'_>]) -> Table {
             ("p50 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p50_us))),
             ("p99 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p99_us))),
             ("errors", &|step| errors(step).to_string()),
-            ("verdict", &|step| if step.doubts.is_empty() { "valid" } else { "invalid" }.to_owned()),
+            ("verdict", &|step| if step.doubts.is_empty() { "VALID" } else { "INVALID" }.to_owned()),
         ],
     )
 }
@@ -109,10 +112,10 @@ pub(super) fn machines(findings: &Findings) -> Table {
     )
 }
 
-/// Describes the size of a step, such as `2 nodes of 1 core, 4 clients`.
+/// Describes the size of a step, such as `2 nodes, 1 core per node and 4 clients`.
 pub(super) fn size(step: &Step) -> String {
     let (nodes, cores) = (counted(step.nodes, "node"), counted(usize::from(step.cores), "core"));
-    format!("{nodes} of {cores}, {}", counted(step.clients, "client"))
+    format!("{nodes}, {cores} per node and {}", counted(step.clients, "client"))
 }
 
 /// Lists the reasons why steps are invalid.

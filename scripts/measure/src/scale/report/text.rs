@@ -14,7 +14,7 @@ pub(super) fn text(findings: &Findings, curves: &[Curve<'_>]) -> String {
         format!("{}: {}\n{}\n\n", findings.scenario, findings.question, tables::headline(findings, curves));
     text += &aligned(&tables::steps(findings, curves));
     for why in tables::doubts(findings) {
-        let _ = writeln!(text, "  invalid: {why}");
+        let _ = writeln!(text, "  {why}");
     }
     for curve in curves {
         text += &bars(curve);
