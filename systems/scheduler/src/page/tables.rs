@@ -37,13 +37,17 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
     for job in all {
         let id = escape(text(job, "id"));
         let state = escape(text(job, "state"));
-        // Only the client page can show live output, because it forwards requests to the node that has it.
-        let live = if has_buttons && state == "running" { "<pre class=\"live\"></pre>" } else { "" };
+        let progress = match state.as_str() {
+            "sending" | "accepted" | "assigned" => "<small>once a worker starts it</small>",
+            // Only the client page can show live output, because it forwards requests to the node that has it.
+            "running" if has_buttons => "<pre class=\"live\"></pre>",
+            _ => "",
+        };
         let _ = write!(
             html,
             "<tr data-id=\"{id}\"><td class=\"job\">{}<a class=\"hash\" href=\"/api/v1/jobs/{id}\">{id}</a>{}</td>\
              <td class=\"standing\"><span class=\"state {state}\">{state}</span>{}{}</td>\
-             <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{live}{}</td></tr>",
+             <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{progress}{}</td></tr>",
             job["name"].as_str().map(|name| format!("<b>{}</b>", escape(name))).unwrap_or_default(),
             times(job),
             placement(job),
@@ -267,6 +271,8 @@ mod tests {
         }
         for state in ["accepted", "assigned", "running"] {
             check(json!({"state": state}), "executing");
+            let row = job_rows(&[json!({"state": state})], true);
+            assert_eq!(row.contains("once a worker starts it"), state != "running", "{row}");
         }
         check(json!({"state": "finished", "result": {"stdout": "42\n"}}), "42");
         check(json!({"state": "failed", "result": {"exit": 3, "stderr": "no"}}), "failed: exit status 3\nno");
