@@ -8,7 +8,8 @@ use raft::StateRole;
 impl Group {
     /// Returns whether the message should be processed, or an error if it is inconsistent with this node's log.
     pub(crate) fn is_wanted(&mut self, message: &Message) -> Result<bool, ParseError> {
-        // Messages for a previous incarnation assume entries and votes that the current incarnation does not have.
+        // A node gets a new member ID when it restarts with an empty disk. Ignore messages that are addressed to its
+        // old ID, because they assume entries and votes that were lost with the old disk.
         let route = message.route;
         if route.to != self.id || !self.cluster_id().is_some_and(|ours| ours.matches(route.cluster)) {
             return Ok(false);

@@ -27,7 +27,8 @@ pub struct Config {
     /// [`Busy`](crate::Refused::Busy). This bounds the memory of a leader that has lost its majority.
     pub uncommitted_max: usize,
     /// The number of applied entries that are kept in memory for lagging followers. A follower that is further behind
-    /// gets a snapshot of the whole state, so this should cover the entries that a node misses during a restart.
+    /// gets a snapshot of the whole state. To avoid that after every restart, set this above the number of entries that
+    /// a node misses while it restarts.
     pub tail: u64,
     /// The maximum number of snapshot bytes in one message. At most two such messages are in flight to each node.
     pub part_max: usize,

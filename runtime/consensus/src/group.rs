@@ -1,6 +1,7 @@
 //! The public interface of a Raft group on one node: its inputs, queries and effects.
 //!
-//! [`step`] enforces the central ordering rule: a vote or an acknowledgement is sent only after it is durable.
+//! [`step`] enforces the central ordering rule: a node sends a vote or an acknowledgement only after it has made the
+//! vote or the entries durable.
 
 mod membership;
 pub(crate) mod reads;
@@ -103,8 +104,8 @@ pub enum Effect {
         /// The current term.
         term: u64,
     },
-    /// This node is the leader and has applied every entry that was committed before its election. Make decisions from
-    /// the local state only after this effect, because before it the state may lack writes that an earlier leader
+    /// This node is the leader and has applied every entry that was committed before its election. Wait for this effect
+    /// before making decisions from the local state. Until then, the state may lack writes that an earlier leader
     /// acknowledged.
     Leads {
         /// The term of this leadership.
@@ -121,7 +122,8 @@ pub enum Effect {
 pub struct Group {
     pub(crate) me: NodeId,
     pub(crate) id: MemberId,
-    /// `None` in a group without an identity.
+    /// The stored identity and the state of member replacement. It is `None` in a group that was made by
+    /// [`Group::new`].
     pub(crate) membership: Option<Membership>,
     pub(crate) config: Config,
     pub(crate) seed: Seed,
@@ -239,7 +241,8 @@ impl Group {
             election_tick: election,
             heartbeat_tick: TICKS_PER_HEARTBEAT as usize,
             min_election_tick: election,
-            // The library checks our random timeout against this bound. A reluctant node uses a little over 6 timeouts.
+            // The library requires our random timeout to be below this bound. The longest one is that of a reluctant
+            // node, which is a little over 6 times `election`.
             max_election_tick: 8 * election,
             applied,
             max_size_per_msg: self.config.message_max as u64,
@@ -319,7 +322,8 @@ impl Group {
 
     fn propose_change(&mut self, change: MemberChange) -> Result<(), Refused> {
         let node = self.raft();
-        // Until a leader has committed in its own term, an earlier leader's uncommitted change could still win an election.
+        // Wait until this leader has committed an entry in its own term. Until then, a node that holds an earlier
+        // leader's uncommitted change could still win an election, and the two changes could conflict.
         if node.raft.has_pending_conf() || !node.raft.commit_to_current_term() {
             return Err(Refused::Busy);
         }
@@ -358,8 +362,8 @@ impl Group {
                 if is_timeout_now && self.is_restoring() {
                     return Ok(());
                 }
-                // The library rejects messages that do not concern it, such as responses from non-members. That needs
-                // no handling.
+                // The library rejects messages that do not concern it, such as responses from non-members. Such an
+                // error can be ignored.
                 let _ = self.raft().step(message);
             }
         }
@@ -371,7 +375,8 @@ impl Group {
         Route { cluster: self.cluster_id().unwrap_or_default(), from: self.id, to }
     }
 
-    /// Returns the member ID under which `node` is a voter or a learner. A node never has more than one in the group.
+    /// Returns the member ID under which `node` is a voter or a learner. The group never contains two member IDs of the
+    /// same node.
     fn member_of(&self, node: NodeId) -> Option<MemberId> {
         self.running_node()?
             .raft
@@ -387,8 +392,8 @@ impl Group {
 
     /// Stretches heartbeat intervals and election timeouts by a factor, so that an idle group causes fewer wakeups.
     ///
-    /// With a factor below four, nodes need not change it simultaneously, because a slow leader's heartbeats still
-    /// arrive within a fast follower's election timeout.
+    /// With a factor below four, the nodes need not all change the factor at the same time. The heartbeats of a leader
+    /// that has slowed down still arrive within the election timeout of a follower that has not.
     pub fn set_slowdown(&mut self, now: Instant, times: u32) {
         if times != self.time.slowdown {
             self.catch_up(now);
@@ -402,8 +407,9 @@ impl Group {
 
     /// Reports that the link to `node` is down and that messages in flight are lost.
     ///
-    /// If that node was the leader, it has probably crashed, because the kernel closes a dead process's connections
-    /// immediately. This node therefore shortens its wait for an election, and starts granting votes to others.
+    /// The kernel closes a dead process's connections immediately, so a failed link often means that `node` has
+    /// crashed. If `node` was the leader, the local node therefore shortens its wait for an election, and starts
+    /// granting votes to other nodes.
     pub fn on_unreachable(&mut self, now: Instant, node: NodeId) {
         self.catch_up(now);
         if let Some(membership) = &mut self.membership {
@@ -425,7 +431,8 @@ impl Group {
         self.catch_up(now);
     }
 
-    /// Returns when to call [`on_timer`](Self::on_timer) if nothing else happens. Call it after taking the effects.
+    /// Returns the time at which [`on_timer`](Self::on_timer) must be called if nothing else happens. Call `next_wake`
+    /// after taking the effects.
     #[must_use]
     pub fn next_wake(&self) -> Instant {
         let running = self.running_node().filter(|_| self.identity_error().is_none());
@@ -467,7 +474,7 @@ impl Group {
         if let Some(membership) = &mut self.membership {
             membership.wants_first_election = true;
         }
-        // The library checks neither condition, and would panic.
+        // The library does not check these two conditions, and would panic if either were false.
         if self.is_voter(self.id) && !self.is_restoring() {
             let _ = self.raft().campaign();
         }
@@ -495,8 +502,8 @@ impl Group {
 
     /// Returns the pending effects, which must be handled immediately and in order. This is cheap if there are none.
     ///
-    /// Records are not returned as effects. They are passed to `log`, which must append each to the core's log and
-    /// return the position after it.
+    /// Records are not returned as effects. They are passed to the `log` callback, which must append each record to the
+    /// core's log and return the position after that record.
     ///
     /// While the disk is full (`StorageEvent::DiskFull`), nothing can be logged. Do not call this method then, and pass
     /// no input except [`on_logged`](Self::on_logged). The other nodes continue without this one. After a disk failure,
@@ -511,7 +518,7 @@ impl Group {
         self.effects.drain(..).collect()
     }
 
-    /// Returns the index of the last entry that the returned effects cover.
+    /// Returns the index of the last entry that has been applied through [`effects`](Self::effects).
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.reported.applied

@@ -1,7 +1,8 @@
 //! The identity that a node stores with its log: its member ID and its cluster.
 //!
 //! Raft is only safe if all nodes agree on the members, and if no member forgets its votes and entries. A list of nodes on a
-//! command line guarantees neither, so both facts are stored with the data and checked on every startup.
+//! command line guarantees neither, so the node's member ID and its cluster are stored with the data and checked on
+//! every startup.
 
 use crate::members::{MemberId, node_id};
 use machine::{NodeId, Seed};
@@ -18,11 +19,11 @@ pub(crate) struct Identity {
 /// The identity of a cluster. Replacing a member does not change it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cluster {
-    /// The voters before the first entry of the log, ordered by node.
+    /// The cluster's initial voters, ordered by node number.
     pub(crate) founders: Vec<MemberId>,
-    /// A random number that the first founder generates. It distinguishes clusters that were created from data without
-    /// an identity, because all their founders have incarnation 0. In such a cluster, the other nodes store 0 until
-    /// they receive the number.
+    /// A random number that the first founder generates. The token is needed for clusters whose data was written
+    /// without an identity. Their founders all have incarnation 0, so two such clusters can have the same `founders`.
+    /// In such a cluster, the other nodes store 0 here until they receive the token.
     pub(crate) token: u64,
 }
 
@@ -60,7 +61,8 @@ impl ClusterId {
 pub enum Standing {
     /// The node has an empty disk and does not know of a cluster to join.
     Founding,
-    /// The cluster exists, but the node's current incarnation is not a voter yet.
+    /// The cluster exists, but the node is not a voter yet, for example because it is catching up after losing its
+    /// disk.
     Joining,
     /// The node votes.
     Voter,

@@ -1,8 +1,9 @@
-//! A replicated log. Entries that a majority of nodes has stored survive failures, in the same order on every node.
+//! A replicated log. An entry survives failures once a majority of the nodes has stored it, and every node sees the
+//! entries in the same order.
 //!
-//! A [`Group`] is one node's instance of the log. It is owned by one core and does no I/O: the caller passes in events
-//! and carries out the returned effects. It wraps TiKV's `raft` crate (see `runtime/decisions/consensus.md`) and adds
-//! the parts that the library leaves to its users: persisting state before sending messages, linearizable reads,
+//! A [`Group`] is one node's instance of the log. A group is owned by one core and does no I/O: the caller passes in
+//! events and carries out the returned effects. It wraps TiKV's `raft` crate (see `runtime/decisions/consensus.md`) and
+//! adds the parts that the library leaves to its users: persisting state before sending messages, linearizable reads,
 //! snapshot transfer in parts, membership changes and timers.
 //!
 //! # How to drive it
@@ -41,9 +42,9 @@
 //! for [`Group::next_wake`]. To batch the proposals of one turn, call `effects` once for all of them, for example from
 //! a timer that is set to the current time.
 //!
-//! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. Services whose members come
-//! from an operator use [`Group::with_identity`], which refuses a changed node list and foreign data, and replaces lost
-//! disks.
+//! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. If an operator
+//! configures the members, use [`Group::with_identity`] instead. Such a group refuses a changed node list and data from
+//! another cluster, and lets a node that has lost its disk rejoin.
 //!
 //! This crate does not use sockets, clocks or files, and does not interpret the entries.
 

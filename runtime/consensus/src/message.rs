@@ -29,8 +29,8 @@ pub struct Message {
     pub(crate) body: Body,
 }
 
-/// The cluster of a message, and the member IDs of its sender and receiver. They are needed because a link
-/// authenticates only the sender's node.
+/// The cluster of a message, and the member IDs of its sender and receiver. Each message carries them, because a link
+/// identifies only the sender's node, not its cluster or member ID.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Route {
     pub(crate) cluster: ClusterId,
@@ -38,7 +38,8 @@ pub(crate) struct Route {
     pub(crate) to: MemberId,
 }
 
-/// A node's identity, sent to any incarnation of another node. Only `from` is set in the message's [`Route`].
+/// Announces the sender's identity to another node. The sender may not know the receiver's member ID, so only `from` is
+/// set in the message's [`Route`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     /// The sender's configured nodes, in ascending order.
@@ -138,7 +139,7 @@ pub(crate) enum EntryKind {
     Change(MemberChange),
 }
 
-/// The last index, its term and the members that a snapshot includes.
+/// The metadata of a snapshot: the index and term of its last entry, and the group's members at that entry.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Meta {
     pub(crate) index: u64,

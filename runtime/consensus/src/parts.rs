@@ -99,8 +99,8 @@ impl Parts {
         self.sending.values().map(|sending| sending.deadline).min()
     }
 
-    /// Adds a part from `from`, which is a member and its term. Returns the number of bytes received so far and whether
-    /// the snapshot is complete, or `None` if the part is ignored.
+    /// Adds a received part. `from` is the sender's member ID and term. Returns the number of bytes received so far and
+    /// whether the snapshot is complete, or `None` if the part is ignored.
     pub(crate) fn take(
         &mut self,
         from: (MemberId, u64),

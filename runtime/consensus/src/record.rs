@@ -22,7 +22,8 @@ pub(crate) enum Record {
     /// A piece of a snapshot from the leader, starting at `offset`. Once all `total` bytes are present, the snapshot
     /// replaces all earlier entries.
     Piece { meta: Meta, offset: u64, total: u64, bytes: Vec<u8> },
-    /// The group's complete state, which replaces all earlier records. The service stores its own state up to `meta`.
+    /// The group's complete state, which replaces all earlier records. The service stores its own state as of
+    /// `meta.index` separately.
     Base { identity: Option<Identity>, hard: Hard, meta: Meta, entries: Vec<Entry> },
     /// The node's identity, which replaces an earlier one.
     Identity(Identity),

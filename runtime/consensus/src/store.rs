@@ -1,5 +1,6 @@
 //! The in-memory storage that the Raft library reads. It holds the recent entries, which followers may still need.
-//! Older entries are covered by the service's state. [`Group`](crate::Group) writes the durable copy to the core's log.
+//! Older entries have been applied to the service's state and dropped. [`Group`](crate::Group) writes the durable copy
+//! to the core's log.
 
 use crate::identity::Identity;
 use crate::members::MemberId;
@@ -18,7 +19,7 @@ pub(crate) struct Store {
     /// The last identity that was replayed. The group takes it when it starts.
     pub(crate) identity: Option<Identity>,
     pub(crate) hard: Hard,
-    /// The last restored snapshot, or the initial members. At startup, all entries up to its index count as applied.
+    /// The last restored snapshot, or the initial members. At startup, all entries up to `base.index` count as applied.
     pub(crate) base: Meta,
     /// The index and term of the last entry that was dropped from memory.
     trimmed: (u64, u64),

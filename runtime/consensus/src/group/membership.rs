@@ -1,14 +1,15 @@
-//! Founds a cluster, refuses foreign data, and replaces members that have lost their disks.
+//! Creates (founds) a new cluster, refuses data from other clusters, and replaces members that have lost their disks.
 //!
 //! A node with an empty disk cannot know whether it has voted before. It therefore generates a random member ID, stores
-//! it, and sends [`Hello`] messages until it is a voter with a leader. There are two possible outcomes:
+//! the ID, and sends [`Hello`] messages until the node is a voter and knows a leader. There are two possible outcomes:
 //!
 //! - **All** nodes report empty disks and the same node list. The node with the lowest number then founds a cluster of exactly these
 //!   member IDs. A majority would not be enough: the remaining nodes could hold the data of an existing cluster.
 //! - A leader answers. It removes the node's previous member ID, adds the new one as a learner, and promotes the learner when it
 //!   has caught up. These are ordinary membership changes, so each needs a majority of the voters that still have their disks.
 //!
-//! The leader takes one step for each `Hello` that it receives. A new leader thus continues a replacement without any handover.
+//! The leader takes one step for each `Hello` that it receives. The joining node keeps sending `Hello`, so a new leader
+//! can continue a replacement without any state from the previous leader.
 
 use crate::config::Config;
 use crate::group::{Effect, Group, Role};
@@ -30,20 +31,23 @@ pub(crate) struct Membership {
     identity: Identity,
     /// The short form of `identity.cluster`, cached because every message needs it.
     cluster_id: Option<ClusterId>,
-    /// The token for a cluster that this node founds or adopts.
+    /// The random number that becomes [`Cluster::token`] if this node founds a cluster, or adds an identity to data
+    /// that has none.
     token: u64,
     durability: Durability,
     /// The contents of the last `Hello` from each configured node that is reachable.
     peers: BTreeMap<NodeId, Peer>,
-    /// The nodes to which a `Hello` must be sent, and whether it requests a reply.
+    /// The nodes to which a `Hello` must be sent. The value is true if that `Hello` requests a reply.
     outbox: BTreeMap<NodeId, bool>,
     next_hello_at: Instant,
-    /// Whether [`Group::campaign`] was called. The first election has to wait until the founders know the cluster.
+    /// Whether [`Group::campaign`] was called. The call is remembered, because the first election cannot start until
+    /// the founding nodes have joined the new cluster.
     pub(crate) wants_first_election: bool,
     error: Option<IdentityError>,
 }
 
-/// Whether the identity is on disk. No `Hello` is sent before that, because other nodes rely on its contents.
+/// Whether the identity is on disk. No `Hello` is sent until it is durable, because other nodes rely on the identity
+/// that a `Hello` announces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Durability {
     Unwritten,
@@ -55,7 +59,8 @@ struct Peer {
     member: MemberId,
     nodes: Vec<NodeId>,
     cluster: Option<ClusterId>,
-    /// The commit index that the peer must reach as a learner. It is fixed, so that constant load cannot delay the promotion.
+    /// The log index that the peer must reach before it is promoted from learner to voter. The index is chosen once,
+    /// because under constant load the peer might never catch up with the moving commit index.
     promote_at: Option<u64>,
 }
 
@@ -80,8 +85,8 @@ impl Membership {
                 self.identity = stored;
                 self.durability = Durability::Durable;
             }
-            // The data was written before identities were stored. Its founders are the members in its snapshot if it
-            // has one, and otherwise the configured nodes.
+            // The data was written by a release that did not store identities. If the data has a snapshot, the
+            // snapshot's members become the founders. Otherwise the configured nodes become the founders.
             None if store.hard.term > 0 => {
                 let mut founders = [&store.base.voters[..], &store.base.learners].concat();
                 founders.sort_unstable();
@@ -119,8 +124,8 @@ impl Membership {
         Some(Cluster { founders, token: self.token })
     }
 
-    /// Returns an error if `peer` and a majority of the nodes in its cluster are foreign. This node is then the
-    /// misconfigured one.
+    /// Returns an error if `peer` has a different cluster or node list from this node, and a majority of the nodes in
+    /// the peer's cluster agree with `peer`. In that case this node is misconfigured, not the peer.
     fn conflict_with(&self, peer: &Peer) -> Option<IdentityError> {
         let theirs = peer.cluster.filter(|_| self.is_foreign(peer))?;
         let is_of_theirs =
@@ -148,7 +153,7 @@ impl Group {
     /// `nodes` lists all nodes in any order, and must name the same nodes for the life of the cluster. A new cluster forms when
     /// all of them run with empty disks. A node that starts with an empty disk later gets a new internal member ID, joins as a
     /// learner, and votes once it has caught up. If the replayed records come from a group made by [`new`](Self::new),
-    /// `nodes` becomes their node list.
+    /// `nodes` is stored as the cluster's node list.
     ///
     /// `seed` must be different on every startup. Call [`greet`](Self::greet) when a link comes up, and check
     /// [`identity_error`](Self::identity_error) after `on_start` and after each message.
@@ -213,7 +218,7 @@ impl Group {
         }
     }
 
-    /// Sets this node's member ID and the store's first voters from the replayed records.
+    /// Sets this node's member ID and the store's initial voters from the replayed records.
     pub(crate) fn recover_identity(&mut self, store: &mut Store) {
         let Some(membership) = &mut self.membership else { return };
         membership.error = membership.recover(self.me, store).err();
@@ -246,7 +251,8 @@ impl Group {
         }
         let Some(theirs) = hello.cluster else { return };
         match &membership.identity.cluster {
-            // A node that is not a founder waits for a leader, because a lone peer could be the one with foreign data.
+            // A node that is not a founder joins only after a `Hello` from a leader. Any other single peer could itself
+            // have been started with the data of another cluster.
             None if hello.is_leader || theirs.founders.contains(&self.id) => self.enter_cluster(theirs),
             None => return,
             Some(ours) if ours.token == 0 && theirs.token != 0 => membership.set_cluster(theirs),
@@ -330,7 +336,8 @@ impl Group {
             .extend(membership.nodes.iter().filter(|node| **node != self.me).map(|node| (*node, true)));
     }
 
-    /// Returns when to send the next `Hello` to all nodes. A voter that has a leader sends none.
+    /// Returns the time of the next periodic `Hello` to all nodes, or `None` if this node is a voter and knows a
+    /// leader.
     pub(crate) fn next_hello_at(&self) -> Option<Instant> {
         let membership = self.membership.as_ref()?;
         (self.leader().is_none() || !self.is_voter(self.id)).then_some(membership.next_hello_at)

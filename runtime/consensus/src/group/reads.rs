@@ -22,7 +22,7 @@ pub(crate) struct Reads {
 struct Request {
     context: u64,
     reads: Vec<ReadId>,
-    /// The leader that the request was sent to. If this changes, the request is repeated.
+    /// The leader that the request was sent to. If the leader changes, the request is repeated.
     leader: LeaderView,
     /// The time at which the request is repeated.
     retry_at: Instant,
@@ -33,7 +33,8 @@ struct Request {
 pub(crate) type LeaderView = (u64, u64, bool);
 
 impl Reads {
-    /// Contexts identify requests and must differ across nodes and restarts, so `first_context` should be random.
+    /// Creates the state with no pending reads. Each read index request is identified by a number, called its context.
+    /// Contexts must differ across nodes and restarts, so `first_context` should be random.
     pub(crate) fn new(first_context: u64) -> Self {
         Self {
             next_read: 1,
@@ -83,7 +84,8 @@ impl Reads {
         }
     }
 
-    /// Removes and returns the reads that may be served once `applied` has been applied.
+    /// Removes and returns the reads that may be served now that all entries up to the index `applied` have been
+    /// applied.
     pub(crate) fn ready(&mut self, applied: u64) -> Vec<ReadId> {
         let mut ready = Vec::new();
         while let Some((_, reads)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {

@@ -1,4 +1,5 @@
-//! Snapshots: the record that replaces a node's own log, and the transfer of the state to followers that are far behind.
+//! Snapshots. This module compacts a node's own log into one record, and sends the service's state to followers that
+//! are far behind.
 
 use crate::group::{Effect, Group};
 use crate::members::{MemberId, node_id};
@@ -12,8 +13,9 @@ impl Group {
     /// Returns one record that replaces all records that the group has logged so far, and drops old entries from
     /// memory.
     ///
-    /// Call it after handling all effects. The service must store its own state up to [`applied`](Self::applied). Write
-    /// both with `Context::write_snapshot`, and commit the snapshot at the position of the last logged record.
+    /// Call this method after handling all effects. The service must also store its own state as of the index
+    /// [`applied`](Self::applied). Write the returned record and that state with `Context::write_snapshot`, and commit
+    /// the snapshot at the position of the last logged record.
     #[must_use]
     pub fn keep(&mut self) -> Vec<u8> {
         let meta = self.applied_meta().expect("the term of the last applied entry is retained");
@@ -25,8 +27,8 @@ impl Group {
         record.write()
     }
 
-    /// Provides the current serialized state in response to `SnapshotWanted`. The group keeps it in memory until it has
-    /// been sent to the lagging followers.
+    /// Provides the current serialized state in response to `SnapshotWanted`. The group keeps the bytes in memory until
+    /// they have been sent to the lagging followers.
     pub fn offer_snapshot(&mut self, now: Instant, bytes: Vec<u8>) {
         self.catch_up(now);
         if let Some(meta) = self.applied_meta().filter(|meta| meta.index > 0) {

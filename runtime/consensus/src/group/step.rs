@@ -12,7 +12,7 @@ use machine::{Instant, LogPosition, NodeId};
 use raft::eraftpb::{self, EntryType, HardState, MessageType};
 use raft::{Ready, SnapshotStatus, StateRole};
 
-/// A step whose records are not yet durable.
+/// A step (one `Ready` of the Raft library) whose records are not yet durable.
 pub(crate) struct Unsynced {
     position: LogPosition,
     number: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Unsynced {
     restored: Option<u64>,
 }
 
-/// The state that effects have already reported.
+/// The values that were last reported to the caller as effects.
 #[derive(Default)]
 pub(crate) struct Reported {
     pub(crate) applied: u64,
@@ -32,8 +32,8 @@ pub(crate) struct Reported {
 }
 
 impl Group {
-    /// Runs the ticks that are due. After a long pause, it runs at most one election timeout of ticks, so that messages
-    /// waiting in the sockets are received before a second timeout expires.
+    /// Runs the ticks that are due. After a long pause, it runs only as many ticks as fit in one election timeout. The
+    /// messages that are waiting in the sockets are then received before a second timeout can expire.
     pub(crate) fn catch_up(&mut self, now: Instant) {
         self.time.now = self.time.now.max(now);
         let tick = self.tick().as_nanos().max(1) as u64;
@@ -55,7 +55,8 @@ impl Group {
     }
 
     /// Replaces the library's random election timeout, which comes from the operating system, with one derived from the
-    /// seed. The value depends only on the term and the number of timeouts, so this can be called at any time.
+    /// seed. The value depends only on the seed, the term and the number of timeouts so far, so extra calls are
+    /// harmless.
     pub(crate) fn reseed_election_timeout(&mut self) {
         let min_ticks = u64::from(self.config.election_ticks());
         let term = self.raft().raft.term;
@@ -81,8 +82,8 @@ impl Group {
     }
 
     /// Returns whether a snapshot from the leader has been restored but is not yet durable. The node must not start an
-    /// election in that state: the library considers the snapshot neither pending nor applied, and would look for
-    /// entries that it has replaced.
+    /// election in that state: the library considers the snapshot neither pending nor applied, and would look for log
+    /// entries that the snapshot has replaced.
     pub(crate) fn is_restoring(&self) -> bool {
         self.unsynced_steps.iter().any(|step| step.restored.is_some())
     }
@@ -148,8 +149,8 @@ impl Group {
     }
 
     /// Logs the term, the vote and new entries. The commit index alone need not be persisted, because the next leader
-    /// sends it again. The exception is a commit index that covers a membership change. If it were lost, the node would
-    /// revert to the previous voters, which may be unable to elect a leader.
+    /// sends it again. The exception is a commit index that covers a membership change. If that commit index were lost,
+    /// the node would revert to the previous voters, which may be unable to elect a leader.
     fn write_records(
         &mut self,
         ready: &mut Ready,
@@ -245,8 +246,8 @@ impl Group {
         self.raft().advance_apply_to(last);
     }
 
-    /// Returns the id of this node's proposal for a committed entry, if any. Reports earlier proposals, and any
-    /// proposal for the same index in another term, as lost.
+    /// Returns the id of this node's proposal for a committed entry, if any. Reports `ProposalLost` for proposals with
+    /// a lower index, and for any proposal that has this index but another term.
     fn resolve_proposals(&mut self, index: u64, term: u64) -> Option<crate::group::ProposalId> {
         let mut ours = None;
         while let Some((at, proposed_term, id)) = self.proposals.pop_front_if(|(at, ..)| *at <= index) {

@@ -1,4 +1,5 @@
-//! Records of format version 1, which named members by their node numbers and had no identity. They are only read.
+//! Records of format version 1, which named members by their node numbers and had no identity. This format can still be
+//! read, but is no longer written.
 
 use crate::members::{Change, raft_id};
 use crate::message;

@@ -1,7 +1,7 @@
 //! A minimal replicated service for tests: an append-only list of distinct numbers.
 //!
 //! - `A 7` appends 7, and is answered with `K 7 POSITION` once it is committed. Retries are idempotent.
-//! - `R 3` reads the list's length as request 3, and is answered with `V 3 LENGTH`.
+//! - `R 3` reads the list's length, and is answered with `V 3 LENGTH`. The number 3 identifies the request.
 //! - A node that cannot serve a request answers `N LEADER`, and the client retries there.
 //!
 //! Every answer names a position in one total order, which makes the linearizability check exact and cheap.
