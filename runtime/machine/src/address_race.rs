@@ -26,8 +26,9 @@ pub struct AddressRace {
 }
 
 impl AddressRace {
-    /// Plans attempts for the addresses that can be reached from `from`. The two address families alternate, beginning
-    /// with the family of the first address, so that a broken family costs only one delay.
+    /// Plans an attempt for each address in `found`. If a local address `from` is given, only addresses of its family
+    /// (IPv4 or IPv6) are used. The two address families alternate, beginning with the family of the first address, so
+    /// that a broken family costs only one delay.
     #[must_use]
     pub fn new(found: &[SocketAddr], from: Option<SocketAddr>, deadline: Instant) -> Self {
         let mut families = [VecDeque::new(), VecDeque::new()];
@@ -65,7 +66,7 @@ impl AddressRace {
         if now < self.next_at || self.untried.is_empty() {
             return Ok(None);
         }
-        // A near deadline shortens the delay, so that the last address is tried too.
+        // Shorten the delay if the deadline is close, so that every address is tried before the deadline.
         let share = self.deadline.since(now) / self.untried.len() as u32;
         self.next_at = now + share.min(ATTEMPT_DELAY);
         self.in_flight += 1;
@@ -98,7 +99,7 @@ mod tests {
         AddressRace::new(&found, from.map(address), Instant::ZERO + Duration::from_millis(deadline_ms))
     }
 
-    /// Checks when each attempt starts, in milliseconds, if no address ever answers.
+    /// Checks the start time of each attempt, in milliseconds, when no address ever answers.
     #[track_caller]
     fn check(mut race: AddressRace, expected: &str) {
         let (mut now, mut steps) = (Instant::ZERO, Vec::new());

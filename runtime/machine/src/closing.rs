@@ -35,7 +35,7 @@ pub const DROPPED_MAX: u64 = 64 << 20;
 
 /// The lowest read rate, in bytes per second, at which a peer is guaranteed to receive all output.
 const READ_RATE_MIN: u64 = 16 * 1024;
-/// The assumed maximum size of the peer's kernel receive buffer, in bytes.
+/// The assumed maximum size, in bytes, of the receive buffer in the peer's kernel.
 const UNREAD_MAX: u64 = 4 << 20;
 
 /// Estimates how long the peer needs to read the bytes that it has received.
@@ -51,7 +51,7 @@ pub struct Reader {
 
 impl Reader {
     /// Records that the peer has received `taken` bytes in total, and returns the time until which it may still be
-    /// reading. The result is at least `now` if `taken` has changed since the last call.
+    /// reading. If `taken` has changed since the last call, the result is not earlier than `now`.
     pub fn look(&mut self, now: Instant, taken: u64) -> Instant {
         if taken != self.taken {
             let until = self.reads_until.max(now) + time_to_read(taken.saturating_sub(self.taken));
@@ -110,8 +110,8 @@ impl Closing {
         self.dropped += count as u64;
     }
 
-    /// Decides whether the connection stays open. `patience` is the longest time for which the peer may neither read
-    /// nor send.
+    /// Decides whether the connection stays open. The connection is reset if the peer has neither read nor sent
+    /// anything for the duration `patience`.
     pub fn next_step(&mut self, now: Instant, progress: Progress, patience: Duration) -> Next {
         let sends = self.dropped != self.dropped_before;
         let has_progressed = sends || self.reader.taken != progress.taken;

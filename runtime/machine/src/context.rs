@@ -17,8 +17,8 @@ use std::net::SocketAddr;
 /// The handle through which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends
 /// messages.
 ///
-/// No method fails or blocks. The result of a request arrives as a later event. Requests for a connection that has
-/// ended, has been closed or belongs to another core are ignored.
+/// No method fails or blocks. The result of a request arrives as a later event. A request is ignored if its connection
+/// has ended, has been closed or belongs to another core.
 pub trait Context {
     /// The type of the messages that the service's cores send to each other.
     type Message;
@@ -97,8 +97,8 @@ pub trait Context {
 
     /// Stops reading from the connection. At most [`READ_SLACK`](crate::READ_SLACK) more bytes are delivered.
     ///
-    /// `on_read_closed` follows the last byte, so it may be delayed until `resume`. `on_close` is called even while the
-    /// connection is paused, and undelivered input is then lost.
+    /// `on_read_closed` is called only after all input has been delivered, so it may be delayed until `resume`.
+    /// `on_close` is called even while the connection is paused, and undelivered input is then lost.
     fn pause(&mut self, conn: ConnId);
 
     /// Resumes reading from the connection, starting with the input that was not consumed.
@@ -126,8 +126,8 @@ pub trait Context {
 
     /// Opens an outgoing connection, which accepts writes immediately. `on_open` or `on_close` reports the result.
     ///
-    /// Every address of a name is tried. The next attempt starts when one fails or after at most 250 ms, and the first
-    /// connection that is established is used.
+    /// If a host name has several addresses, they are tried in turn. The next attempt starts as soon as an attempt
+    /// fails, or after at most 250 ms. The first connection that is established is used.
     fn dial(&mut self, dial: Dial) -> ConnId;
 
     /// Resolves a host name. `on_resolved` receives the ticket, which the service chooses, and either all addresses or
@@ -136,8 +136,8 @@ pub trait Context {
         let _ = (ticket, host);
     }
 
-    /// Starts listening at an address. `on_listen` reports the result. Cores of a node that listen at the same address
-    /// share it, and each new connection goes to the core with the fewest connections.
+    /// Starts listening at an address. `on_listen` reports the result. Several cores of a node may listen at the same
+    /// address. Each new connection then goes to the core with the fewest connections.
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
 
     /// Sends a message to a core of this node or of another node.
@@ -201,15 +201,17 @@ pub trait Context {
         let _ = call;
     }
 
-    /// In `on_timer`, takes the forwarded call that caused the event, if `is_own` accepts its connection.
+    /// Takes the forwarded call that caused the current `on_timer` event. Returns `None` if there is no such call, or
+    /// if `is_own` returns false for the call's connection.
     #[doc(hidden)]
     fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
         let _ = is_own;
         None
     }
 
-    /// Returns how many more bytes can be sent to `core` before back-pressure applies. A service that generates
-    /// messages on its own initiative should check this first, and send the rest from a timer.
+    /// Returns how many more bytes can be sent to `core` before back-pressure applies. A service that sends many
+    /// messages without being prompted by input should check this value first. When it reaches 0, the service should
+    /// send the remaining messages later, from a timer.
     fn core_queue_free(&self, core: CoreId) -> usize;
 
     /// Schedules `on_timer` after at least the given delay. Replaces any pending timer with the same id.
@@ -234,7 +236,8 @@ pub trait Context {
     fn write_snapshot(&mut self, part: &[u8]);
 
     /// Returns how many more snapshot bytes can be buffered for the disk. A service with a large snapshot should check
-    /// this first, and write the rest from a timer.
+    /// this value before each part. When it reaches 0, the service should write the remaining parts later, from a
+    /// timer.
     fn snapshot_bytes_free(&self) -> usize;
 
     /// Commits the current snapshot, which replaces all records before `upto`. Once the snapshot is durable,
@@ -258,9 +261,9 @@ pub trait Context {
     /// Sends a signal to a child's process group. Does nothing if the child has exited.
     fn signal(&mut self, child: ChildId, signal: Signal);
 
-    /// Adopts a child of the previous process after a hot upgrade, using the id that the child had there. `on_child`
-    /// reports whether the child is still running, and later its exit. The child's pipes stay with the previous
-    /// process.
+    /// Adopts a child of the previous process after a hot upgrade. `child` is the id that the previous process used for
+    /// it. `on_child` reports whether the child is still running, and is called again when the child exits. The child's
+    /// pipes stay with the previous process.
     fn adopt(&mut self, child: ChildId);
 
     /// Exports this core's state to the new process in a hot upgrade. Call it once for each
@@ -270,8 +273,8 @@ pub trait Context {
     /// Reloads the configuration, as SIGHUP does. Every core then receives `on_reload` or `on_reload_failed`.
     fn reload_config(&mut self);
 
-    /// Collects the metrics of all cores of this node, including this core. `on_metrics` receives them with the ticket,
-    /// which the service chooses.
+    /// Collects the metrics of all cores of this node, including this core. `on_metrics` receives the metrics together
+    /// with `ticket`, which the service chooses.
     ///
     /// A core that does not respond within a second contributes no metrics. Every core copies its metrics, so use this
     /// for monitoring and not for ordinary requests.

@@ -143,8 +143,7 @@ pub enum StorageEvent {
     /// The snapshot is complete and durable. The log before this position has been removed.
     SnapshotCommitted(LogPosition),
     /// The snapshot in progress was discarded for lack of disk space. The previous snapshot and the log are intact.
-    /// Further parts are ignored until the service calls `abort_snapshot`, because they would form an incomplete
-    /// snapshot.
+    /// Further parts would form an incomplete snapshot, so they are ignored until the service calls `abort_snapshot`.
     SnapshotAborted,
     /// The disk is full. Appended records wait in memory and are retried. The service should refuse writes until the
     /// next `LogDurable`, which shows that space is available again. If the service appends another 16 MiB instead, its
@@ -187,8 +186,8 @@ pub struct Command {
     pub env: Vec<(Box<str>, Box<str>)>,
     /// The working directory, or `None` to inherit it.
     pub dir: Option<Box<str>>,
-    /// The streams that become connections. The others are redirected to `/dev/null`, unless [`Limit::StandardError`]
-    /// applies.
+    /// The child's standard streams that the service receives as connections. The other streams are redirected to
+    /// `/dev/null`, unless [`Limit::StandardError`] applies.
     pub pipes: Vec<PipeKind>,
     /// The resource limits and sandbox settings.
     pub limits: Vec<Limit>,
@@ -213,12 +212,13 @@ pub enum Limit {
     /// Runs an untrusted program in a sandbox.
     ///
     /// The child starts in a new directory inside `dir`, which is also its `TMPDIR` and is removed when the child
-    /// exits. The child cannot see the paths that the parent was configured to hide. Where the system supports it, the
-    /// files of other users are hidden too. The child's descendants, even those that left its process group, are all
-    /// killed at most a second after it exits, or immediately by [`Signal::Kill`].
+    /// exits. The child cannot see the paths that the process supervisor was configured to hide. Where the system
+    /// supports it, the files of other users are hidden too. All of the child's descendants are killed at most a second
+    /// after the child exits, even those that left its process group. [`Signal::Kill`] kills them immediately.
     Isolated,
-    /// The child's standard output and standard error go to this program's standard error, unless they are pipes. After
-    /// a hot upgrade from an older release, the supervisor of that release may discard this output until the next restart.
+    /// The child's standard output and standard error go to this program's standard error, unless they are pipes. A hot
+    /// upgrade keeps the old process supervisor. If that supervisor is from a release without this option, it discards
+    /// the output until the program is restarted.
     StandardError,
 }
 
@@ -253,8 +253,8 @@ pub enum ChildEvent {
     },
     /// The child could not be started, for the given reason. No further event follows.
     ///
-    /// After `Started`, this event means that the child exceeded [`Limit::ResidentMemory`] and was killed. A separate
-    /// variant would break services that match this enum exhaustively.
+    /// After `Started`, this event means that the child exceeded [`Limit::ResidentMemory`] and was killed. That case
+    /// has no variant of its own, because adding one would break services that match this enum exhaustively.
     Unstarted(Box<str>),
     /// The child exited with this status. Its pipes may still hold output, and are closed separately.
     Exited(i32),

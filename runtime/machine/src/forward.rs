@@ -1,8 +1,9 @@
-//! Calls that a component, such as the HTTP server, passes to its counterpart on the core that owns a connection.
+//! Forwards calls between cores for a library component, such as the HTTP server. If the component is called for a
+//! connection of another core, it forwards the call to its own instance on that core.
 //!
-//! The component cannot use the service's message type, and a service forwards only the events that it knows about. A
-//! call is therefore delivered as an event of the component's timer. It travels through the same queue as the messages
-//! between cores, so it stays in order with them.
+//! The component cannot use the service's message type, and an existing service would not pass a new kind of event on
+//! to the component. A call is therefore delivered as an `on_timer` event with the component's timer id. The call
+//! travels through the same queue as the messages between cores, so it stays in order with them.
 
 use crate::id::{ConnId, TimerId};
 use core::any::Any;

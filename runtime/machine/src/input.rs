@@ -105,7 +105,8 @@ impl<'a> Input<'a> {
     /// Defers the next `on_bytes` until `count` unconsumed bytes are available in one buffer. By default, any new byte
     /// triggers `on_bytes`.
     ///
-    /// Limit `count` before calling this: the runtime allocates up to that much memory as the bytes arrive.
+    /// If `count` comes from the peer, check it against a limit first, because the runtime allocates up to that much
+    /// memory as the bytes arrive.
     pub fn require(&mut self, count: usize) {
         self.required = count;
     }

@@ -2,7 +2,8 @@
 //!
 //! A service is a state machine, with one instance per core, that *receives events* and *requests I/O*. It implements
 //! [`Service`] and makes requests through a [`Context`]. The `reactor` crate runs it on real cores, and the `sim` crate
-//! runs the same code in a seeded simulation. The `ringwise` crate re-exports the parts of all three that users need.
+//! runs the same code in a seeded simulation. The `ringwise` crate re-exports what users need from `machine`, `reactor`
+//! and `sim`.
 //!
 //! This crate does not depend on io_uring, threads, files or sockets. It also provides the building blocks that
 //! services, the reactor and the simulator share: [ids](id), [integer time](time), [seeded random numbers](rng),
@@ -70,6 +71,6 @@ pub const READ_SLACK: usize = 256 * 1024;
 /// The maximum number of [messages](Context::send) that one event should send.
 ///
 /// Back-pressure between cores applies only between events, so split longer work into steps that a timer continues.
-/// Messages beyond the limit are still delivered, because otherwise a client could terminate the program by sending
-/// many requests at once. A simulation made by `Simulation::new` asserts this bound.
+/// The real runtime still delivers messages beyond the limit. If exceeding it were fatal, a client could terminate the
+/// program by sending many requests at once. A simulation made by `Simulation::new` asserts this bound.
 pub const FANOUT_MAX: usize = 4096;

@@ -1,4 +1,5 @@
-//! The encoding of messages between cores and nodes: rkyv archives in envelopes, batched and read in place.
+//! The encoding of messages between cores and nodes. Each message is an rkyv archive in an envelope. Envelopes are sent
+//! in batches, and the receiver reads the archives in place.
 //!
 //! A message is serialized directly into the batch that is sent to the other core. An archive can be read in place only
 //! if it is aligned to 16 bytes, so the batch's memory is aligned to 16 bytes, and every header and archive is padded
@@ -115,7 +116,7 @@ pub type Archived<M> = <M as Message>::Archived;
 /// One serialized message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Envelope<'a> {
-    /// The archive, aligned to [`ALIGN`] if it came from a [`Batch`]; its root is at its end.
+    /// The rkyv archive, whose root object is at its end. It is aligned to [`ALIGN`] if it came from a [`Batch`].
     pub archive: &'a [u8],
     /// Whether a blob is attached.
     pub blob: bool,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     entries: Vec<Entry>,
-    /// For each distribution that covers only a recent window, the totals of all values since the start.
+    /// The count and sum of all values since startup, for each histogram that holds only recent values.
     totals: BTreeMap<Cow<'static, str>, Totals>,
 }
 
@@ -79,8 +79,8 @@ impl Metrics {
         self.entries.push(Entry { name: name.into(), help, value: Value::Spread(Box::new(value.clone())) });
     }
 
-    /// Adds a distribution of the `recent` values. `all` holds every value since the start, because Prometheus requires
-    /// that the count and the sum of a summary never decrease.
+    /// Adds a distribution of the `recent` values. `all` must hold every value since startup. The exported count and
+    /// sum are taken from `all`, because Prometheus requires that they never decrease.
     pub fn recent_histogram(
         &mut self,
         name: impl Into<Cow<'static, str>>,

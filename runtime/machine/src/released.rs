@@ -1,5 +1,5 @@
-//! The names of released versions, as aliases and adapters for the current API, so that existing services keep working.
-//! Do not add new features here.
+//! Aliases and adapters that provide the API of earlier releases on top of the current API, so that existing services
+//! keep working. Do not add new features here.
 
 use crate::blob::Blob;
 use crate::closing::Progress;
@@ -27,23 +27,23 @@ pub use crate::rng::{Rng as Stream, Seed as Chance};
 pub use crate::timers::Timers as Deadlines;
 pub use crate::timing::EventTiming as Spent;
 
-/// `metrics`.
+/// The former name of the `metrics` module.
 pub mod gauges {
     pub use crate::metrics::{Entry, Metrics as Gauges, Value};
 }
-/// `timers`.
+/// The former name of the `timers` module.
 pub mod deadlines {
     pub use crate::timers::Timers as Deadlines;
 }
-/// `reply_queue`.
+/// The former name of the `reply_queue` module.
 pub mod pipeline {
     pub use crate::reply_queue::{Piece, ReplyQueue as Pipeline, Ticket};
 }
-/// `rng`.
+/// The former name of the `rng` module.
 pub mod chance {
     pub use crate::rng::{Rng as Stream, Seed as Chance};
 }
-/// `timing`.
+/// The former name of the `timing` module.
 pub mod spent {
     pub use crate::timing::{Event, EventTiming as Spent};
 }
@@ -51,7 +51,7 @@ pub mod spent {
 pub mod order {
     pub use super::Order;
 }
-/// `service` and `context`.
+/// The former module of the traits that are now in `service` and `context`.
 pub mod shard {
     pub use super::{Outbox, Shard};
 }
@@ -545,7 +545,7 @@ impl ReplyQueue {
     }
 
     #[doc(hidden)]
-    /// `buffered_bytes`.
+    /// The former name of `buffered_bytes`.
     #[must_use]
     pub fn held(&self) -> usize {
         self.buffered_bytes()
@@ -554,7 +554,7 @@ impl ReplyQueue {
 
 impl Chance {
     #[doc(hidden)]
-    /// `derive`.
+    /// The former name of `derive`.
     #[must_use]
     pub fn within(&self, name: &str, number: u64) -> Self {
         self.derive(name, number)

@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 
 /// Sends the replies of each connection of a core in request order.
 ///
-/// Reserve a slot when a request arrives, and fill it when the reply is ready. The service must forward
-/// `on_read_closed` and `on_shutdown`, so that a connection is closed only after its last reply.
+/// Reserve a slot when a request arrives, and fill it when the reply is ready. The service must pass its
+/// `on_read_closed` and `on_shutdown` events to the methods of the same names here, so that a connection is closed only
+/// after its last reply.
 #[derive(Debug, Default)]
 pub struct Replies {
     /// Connections with open requests.
     open: BTreeMap<ConnId, Open>,
-    /// The first ticket of the next queue. A connection never gets the same ticket twice, so a duplicate reply is
+    /// The first ticket of the next queue that is created. A connection's queue is dropped whenever it is idle, and
+    /// this counter keeps its next queue from reusing a ticket. A duplicate reply therefore matches no slot and is
     /// ignored.
     next: u64,
     is_shutting_down: bool,
@@ -83,7 +85,8 @@ impl Replies {
                 cx.close(conn);
             }
         }
-        // Do not wait for replies to connections that have already ended.
+        // Forget the pending replies of connections that have already ended, so that the shutdown does not wait for
+        // them.
         let connections = cx.connections();
         self.open.retain(|conn, _| connections.contains(conn));
         self.end_if_done(cx);

@@ -154,7 +154,8 @@ impl ReplyQueue {
         Ticket(self.first + self.slots.len() as u64 - 1)
     }
 
-    /// Adds a piece to a reserved reply. The piece is passed to `out` if the slot is first, and buffered otherwise.
+    /// Adds a piece to a reserved reply. The piece is passed to `out` if all earlier replies are complete, and buffered
+    /// otherwise.
     pub fn part(&mut self, ticket: Ticket, piece: Piece<'_>, out: &mut impl FnMut(Piece<'_>)) {
         let Some(slot) = self.slot(ticket) else { return };
         if ticket.0 == self.first {

@@ -17,13 +17,13 @@ use std::net::IpAddr;
 
 /// The state machine that runs a service on one core.
 ///
-/// Every core has one instance, called a shard. The runtime calls it with one event at a time. It updates its state,
-/// requests I/O through the [`Context`], and returns. It never blocks, and communicates with other cores only by
-/// messages. The same code therefore runs on real cores and in a seeded simulation.
+/// Every core has one instance, called a shard. The runtime calls the shard with one event at a time. The shard updates
+/// its state, requests I/O through the [`Context`], and returns. It never blocks, and communicates with other cores
+/// only by messages. The same code therefore runs on real cores and in a seeded simulation.
 ///
 /// Only [`start`](Self::start) and [`on_bytes`](Self::on_bytes) are required. Most other methods do nothing by default.
-/// The exceptions are handlers for events that the service itself requests, such as `on_timer`. By default, they panic
-/// with a message that names the missing method.
+/// The exceptions are handlers for events that the service itself requests, such as `on_timer`. By default, those
+/// handlers panic with a message that names the missing method.
 #[allow(unused_variables, reason = "the parameter names document the methods for implementers")]
 pub trait Service: Sized + 'static {
     /// The service's configuration, which is the same on every core.
@@ -34,8 +34,10 @@ pub trait Service: Sized + 'static {
 
     /// Whether the cores of a node need causal delivery, which adds two guarantees:
     ///
-    /// - Everything that a core sends in a turn is published atomically, before the turn's writes to connections.
-    /// - A core receives every message published for it before it handles a later message or later client input.
+    /// - All messages that a core sends in one turn (one iteration of its event loop) become visible to their receivers
+    ///   at the same moment. This is called publishing, and happens before the turn's writes to connections.
+    /// - Once a message has been published, its receiver handles it before any message or client input that arrives
+    ///   later.
     ///
     /// As a result, no message or client request can overtake a message that it may depend on. The cost is that a core
     /// may wait briefly for another core to finish publishing.
@@ -57,7 +59,7 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_recover", "there is stored data to recover");
     }
 
-    /// Called once when recovery is complete, before any event other than those that restore state.
+    /// Called once when recovery is complete. Only `on_recover` and `on_import_state` are called earlier.
     fn on_ready(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// Called when a connection is accepted, a dial succeeds or a child's pipe is opened.
@@ -76,7 +78,8 @@ pub trait Service: Sized + 'static {
     #[inline]
     fn prefetch(&self, coming: &[&[u8]]) {}
 
-    /// Called when a connection whose [`writable_bytes`](Context::writable_bytes) was 0 can accept more output.
+    /// Called when a connection can accept more output again, after its [`writable_bytes`](Context::writable_bytes) had
+    /// fallen to 0.
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// Called when the peer has shut down its write side. The peer can still receive.
@@ -198,7 +201,8 @@ pub trait Service: Sized + 'static {
     /// Called when reloading the configuration has failed. The previous configuration stays in effect.
     fn on_reload_failed(&mut self, why: &str, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// Called when a shutdown begins. The program exits at `by` at the latest, and listeners have stopped accepting.
+    /// Called when a shutdown begins. Listeners have already stopped accepting. `by` is the deadline for finishing
+    /// pending work. The program exits right after it, even if work remains.
     ///
     /// By default, every connection is closed after its buffered output is sent, and the core reports completion. A
     /// service with pending work, such as requests that other cores will answer, should instead call
@@ -219,8 +223,8 @@ pub trait Service: Sized + 'static {
     /// Called when the new process of a hot upgrade has failed to start. This process owns the exported state again.
     fn on_upgrade_aborted(&mut self, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// Called with the state that a core of the previous process exported. Every core receives the state of every
-    /// previous core, before `on_ready`.
+    /// Called with the state that a core of the previous process exported. Before `on_ready`, every core of the new
+    /// process receives the state of every core of the previous process.
     fn on_import_state(&mut self, from: CoreId, state: &[u8]) {}
 
     /// Reports the duration of the previous event. This is called after every event, so it must be cheap.

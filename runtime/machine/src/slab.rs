@@ -10,7 +10,7 @@ use crate::id::{Key, ShardInfo};
 pub struct Slab<T> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
-    /// Generations are `first`, `first + step`, and so on.
+    /// The generation of a new slot. Each reuse of a slot adds `step` to its generation.
     first: u32,
     step: u32,
 }

@@ -1,7 +1,8 @@
 //! The timers of a core, ordered by deadline.
 //!
 //! Most timers, such as idle timeouts and leases, are postponed repeatedly and rarely expire. Postponing therefore
-//! costs only a hash lookup: the heap keeps the old entry, which is corrected when it reaches the top.
+//! costs only a hash lookup: the heap keeps the entry with the old deadline, and that entry is requeued with the new
+//! deadline when it reaches the top.
 
 use crate::id::TimerId;
 use crate::time::Instant;
@@ -14,7 +15,8 @@ use std::collections::hash_map::{Entry, HashMap};
 /// simulator agree on the order.
 #[derive(Debug, Default)]
 pub struct Timers {
-    /// Each timer has a live entry, at its `queued` time. All other entries are stale and are skipped.
+    /// The timers, earliest first. An entry is live if its time equals its timer's [`Deadline::queued`]. All other
+    /// entries are stale and are skipped.
     heap: BinaryHeap<Reverse<(Instant, TimerId)>>,
     pending: HashMap<TimerId, Deadline, BuildHasherDefault<IdHasher>>,
 }
@@ -111,7 +113,8 @@ impl Timers {
     }
 }
 
-/// A cheap multiplicative hasher. It is sufficient because the service chooses the timer ids.
+/// A cheap multiplicative hasher. It need not resist deliberate collisions, because timer ids are chosen by the service
+/// and not by clients.
 #[derive(Debug, Default, Clone, Copy)]
 struct IdHasher(u64);
 

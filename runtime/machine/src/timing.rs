@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-/// The kind of an event, by the service method that handled it.
+/// The kind of an event. Each variant lists the service methods that handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Event {
     /// `on_timer`.

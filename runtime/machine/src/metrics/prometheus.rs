@@ -1,14 +1,14 @@
 //! Writes metrics in Prometheus's text format 0.0.4.
 //!
-//! The format requires that all series of a metric are adjacent, although cores may report different labels. Prometheus also expects
-//! times in seconds, whereas services count in integers, so a duration is exported twice: in its original unit and in
-//! seconds.
+//! The format requires that all series of a metric are adjacent, so the series of all cores are grouped by metric name,
+//! whatever their labels. Prometheus also expects times in seconds, whereas services count in integers, so a duration
+//! is exported twice: in its original unit and in seconds.
 
 use super::{Entry, Metrics, Totals, Value};
 use core::fmt::Write as _;
 use std::collections::BTreeMap;
 
-/// A unit of time that may end a metric's name, or precede its `_total`.
+/// A unit of time in a metric's name. Its suffix comes at the end of the name, or just before `_total`.
 struct TimeUnit {
     suffix: &'static str,
     name: &'static str,
@@ -37,8 +37,8 @@ impl Metrics {
     /// Returns the metrics of all cores in Prometheus's text format 0.0.4. Each series has the label `core`, and a distribution
     /// becomes a summary.
     ///
-    /// A metric whose unit is `_ms`, `_us` or `_ns` is also exported in seconds: `wait_us_total` adds `wait_seconds_total`, unless a
-    /// metric of that name exists.
+    /// A metric whose unit is `_ms`, `_us` or `_ns` is also exported in seconds: for example, `wait_us_total` is also
+    /// exported as `wait_seconds_total`, unless a metric of that name already exists.
     #[must_use]
     pub fn prometheus(cores: &[Metrics]) -> String {
         let mut order = Vec::new();
