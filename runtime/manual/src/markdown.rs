@@ -1,7 +1,7 @@
 //! Renders a command line as Markdown, with a heading and a table for each subcommand.
 //!
-//! clap cannot express conditional defaults, so help texts end with them, as in `[default: 6379, or …]`. This module
-//! moves them to the column for defaults.
+//! clap cannot express a conditional default, so such a default is written at the end of the help text, as in
+//! `[default: 6379, or …]`. This module moves that text to the table's `default` column.
 
 use clap::{Arg, ArgAction, Command};
 
