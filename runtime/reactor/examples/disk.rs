@@ -1,8 +1,8 @@
 //! Measures the cost of a group commit with different files, system calls and rings. It provides the figures in
 //! `runtime/decisions/log.md` and asserts nothing.
 //!
-//! Each method writes groups at ascending offsets and waits until each is durable, as a core's log does. Every round
-//! runs all methods, because a disk's speed varies over time.
+//! Each method writes 4 KiB groups at ascending offsets and waits until each group is durable, as a core's log does. A
+//! disk's speed varies over time, so every round runs all methods to keep them comparable.
 //!
 //! `cargo run --release -p reactor --example disk -- DIRECTORY [ROUNDS]`
 

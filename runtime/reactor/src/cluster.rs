@@ -1,12 +1,13 @@
 //! Links to the other nodes of a cluster.
 //!
-//! Each core dials every other node once and sends all its messages for that node over this connection, so they arrive
-//! in order. The accepting node forwards each message to its destination core. Messages in flight are lost when a link
-//! fails. The service is notified, and the link is redialled with exponential backoff.
+//! Each core opens one connection, called a link, to every other node. The core sends all its messages for that node
+//! over this link, so they arrive in order. The accepting node forwards each message to its destination core. Messages
+//! in flight are lost when a link fails. The service is notified, and the link is redialled with exponential backoff.
 //!
 //! A network partition produces no error. Links with data in flight are therefore checked every second ([`liveness`]),
-//! and idle links use TCP keep-alive. Messages from a failed link may also be read after messages from the link that
-//! replaced it, if different cores accepted the two links. Links are numbered to detect this ([`link_order`]).
+//! and idle links use TCP keep-alive. There is a second hazard when a failed link is replaced. If different cores
+//! accepted the two links, messages from the old link may be read after messages from the new link. Links are numbered
+//! to detect this ([`link_order`]).
 
 mod connect;
 mod handshake;
@@ -30,7 +31,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 pub struct ClusterConfig {
     /// The address on which this node accepts links.
     pub at: SocketAddr,
-    /// The version of the messages between nodes of this system.
+    /// The protocol version of the messages that the service sends between nodes.
     pub version: u16,
     /// The other nodes and their link addresses. A node may be listed with several addresses, which are all tried.
     pub nodes: Vec<(NodeId, SocketAddr)>,
@@ -57,7 +58,8 @@ struct DialledLink {
     addresses: Vec<SocketAddr>,
     conn: Option<ConnId>,
     is_up: bool,
-    /// Whether the next handshake includes a link number. Nodes of the first release refuse such handshakes.
+    /// Whether the next handshake includes a link number. The number is sometimes omitted, because nodes that run the
+    /// first release refuse a handshake that has one.
     is_numbered: bool,
     failures: u32,
     redial_at: Option<Instant>,
@@ -116,7 +118,8 @@ impl Links {
 
     /// Logs why a link was refused. Links are retried continually, so the same warning is logged at most once a minute.
     fn warn_refused(&mut self, now: Instant, node: Option<NodeId>, sentence: &str) {
-        // An unidentified peer can influence the text, so a different text does not bypass the rate limit.
+        // For a known node, a warning with a new text is logged at once. For an unidentified peer, the rate limit
+        // applies to any text, because that peer could vary the text to flood the log.
         let is_repeated = self
             .warnings
             .get(&node)

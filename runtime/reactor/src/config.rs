@@ -30,7 +30,7 @@ pub struct RuntimeConfig<C> {
     pub seed: u64,
     /// The listen addresses that were reserved before startup.
     pub listen: ListenAddresses,
-    /// The data directory. Without one, a service that appends a record gets `DiskFailed`.
+    /// The data directory. If it is `None`, a service that appends a record gets `DiskFailed`.
     pub data: Option<PathBuf>,
     /// The version of the records that the service appends.
     pub log_version: u32,
@@ -56,10 +56,11 @@ pub struct RuntimeConfig<C> {
     pub rx_timestamps: bool,
     /// How long a shutdown may take.
     pub shutdown_timeout: Duration,
-    /// How long this process may keep serving its clients after a hot upgrade. Defaults to `shutdown_timeout`. A
-    /// termination signal limits the remaining time to `shutdown_timeout`, but does not call `on_shutdown` again.
+    /// How long this process may keep serving its clients after a hot upgrade. Defaults to `shutdown_timeout`. If a
+    /// termination signal arrives during this period, the remaining time is cut to `shutdown_timeout`. The service's
+    /// `on_shutdown` is not called a second time.
     pub upgrade_timeout: Option<Duration>,
-    /// Whether it is an error if a service has not completed its shutdown by the deadline. If false, the service is
+    /// If true, the run fails when a service has not completed its shutdown by the deadline. If false, the service is
     /// simply stopped, which suits services that wait for their clients to disconnect.
     pub must_complete: bool,
     /// How long an idle core spins before it sleeps.
@@ -68,12 +69,12 @@ pub struct RuntimeConfig<C> {
     pub stall_threshold: Duration,
     /// Receives warnings. The default prints them to standard error.
     pub warn: fn(&str),
-    /// Called once every core has started and the requests that its service made at startup have completed.
+    /// Called when all cores have started and have processed their services' startup requests, such as `listen`.
     pub on_ready: Box<dyn FnOnce() + Send>,
     /// Collects metrics from the running cores. Clone it before calling `run`.
     pub metrics: MetricsCollector,
-    /// An interval and a hook. The main thread calls the hook at that interval with every core's metrics. The hook is
-    /// meant for live displays, and each call wakes every core.
+    /// A hook that the main thread calls with every core's metrics, and the interval between calls. The hook is meant
+    /// for live displays, and each call wakes every core.
     pub metrics_hook: Option<(Duration, MetricsHook)>,
 }
 
@@ -150,11 +151,13 @@ pub struct Limits {
     pub link_max: usize,
     /// The maximum sizes of messages from other nodes. A larger message closes the link.
     pub link: wire::link::Limits,
-    /// After the service closes a connection, how long the peer may go without reading any of the remaining output. The
-    /// connection is then reset. A client that keeps reading, however slowly, receives everything.
+    /// The timeout for sending the remaining output of a connection that the service has closed. If the peer reads
+    /// nothing for this long, the connection is reset. A client that keeps reading at least 16 KiB per second receives
+    /// everything.
     pub flush: Duration,
-    /// The idle time after which an accepted connection is probed with TCP keep-alive. A client that then answers no
-    /// probe for another such period is disconnected. The minimum is one second, and zero disables the probes.
+    /// The idle time after which an accepted connection is probed with TCP keep-alive. If the client answers no probe
+    /// within a second period of the same length, it is disconnected. The minimum is one second, and zero disables the
+    /// probes.
     pub keepalive: Duration,
     /// The number of receive buffers, a power of two. While all are in use, sockets are not read.
     pub buffers: u16,

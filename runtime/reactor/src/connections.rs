@@ -39,7 +39,7 @@ pub(crate) struct Connections {
     pub(crate) dirty: Vec<ConnId>,
     /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
-    /// The timestamp of the current batch of sends. `send_results` collects the batch's results.
+    /// The time at which the current batch of sends was started. The batch's results are collected in `send_results`.
     flushed_at: Instant,
     send_results: Vec<(Tag, i32)>,
     spare_buffers: Vec<Vec<u8>>,

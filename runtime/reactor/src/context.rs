@@ -35,7 +35,8 @@ pub(crate) struct CoreContext<M> {
     pub(crate) now: Now,
     // Declared before the connections and the log, so that the ring is dropped before the memory that its requests use.
     pub(crate) ring: Ring,
-    /// Events other than messages, timers and bytes, which the next step of the turn delivers.
+    /// Queued events for the service, which a later step of the turn delivers. Messages, timers and input do not go
+    /// through this queue.
     pub(crate) pending: VecDeque<PendingEvent>,
     pub(crate) service_timers: Timers,
     pub(crate) runtime_timers: RuntimeTimers,

@@ -67,7 +67,7 @@ pub fn examine_with_children(needs: &Needs, children: usize) -> Vec<Finding> {
 }
 
 /// Runs the checks that do not need to set up cores. Startup itself detects a shortage of locked memory, and reports it
-/// in the same form.
+/// with the same wording as [`examine`].
 ///
 /// # Errors
 /// Returns exit status 3 with the first failed check and the command that fixes it.
@@ -113,7 +113,7 @@ pub fn raise_open_files() -> io::Result<u64> {
 /// Returns the error of setrlimit(2). The limit is then unchanged.
 pub fn raise_locked_memory() -> io::Result<()> {
     let hard = limit_of(libc::RLIMIT_MEMLOCK)?.rlim_max;
-    // Only with CAP_SYS_RESOURCE can the hard limit be raised.
+    // Raising the hard limit needs CAP_SYS_RESOURCE. If that attempt fails, raise only the soft limit.
     for most in [hard.max(MEMLOCK_A_CORE), hard] {
         let limit = libc::rlimit { rlim_cur: most, rlim_max: most };
         // SAFETY: setrlimit reads one rlimit, from `limit`.

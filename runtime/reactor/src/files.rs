@@ -1,5 +1,5 @@
-//! Permissions and locking for the data directory. Only one process may use it at a time. Only its owner may access it,
-//! because it holds clients' data.
+//! Permissions and locking for the data directory. Only one process may use the directory at a time. Only the
+//! directory's owner may access it, because it holds clients' data.
 
 use std::fs::{self, DirBuilder, DirEntry, OpenOptions, Permissions, TryLockError};
 use std::io;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// How long to retry a lock that may be released soon. A killed process holds its lock until the kernel has finished
-/// terminating it, and a newly forked process holds it until it calls `exec`.
+/// terminating it, and a newly forked process shares its parent's lock until it calls `exec`.
 const LOCK_RETRY_FOR: Duration = Duration::from_secs(1);
 const LOCK_RETRY_EVERY: Duration = Duration::from_millis(10);
 

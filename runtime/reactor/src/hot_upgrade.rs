@@ -2,10 +2,10 @@
 //! processes. Both processes share the listening sockets, in which new connections queue, and both own the children
 //! until the old process exits.
 //!
-//! The old process starts the new one ([`child`]) and sends it its resources and state over a socket ([`protocol`]).
-//! This file is the new process's side. Either process may be killed between any two messages, so the old process keeps
-//! all its resources during the handover. Sockets are duplicated, children get a second owner, and the old process
-//! keeps serving until the new one reports that it is serving.
+//! The old process starts the new one ([`child`]). It then sends its resources and state to the new process over a
+//! socket ([`protocol`]). This file is the new process's side. Either process may be killed between any two messages,
+//! so the old process keeps all its resources during the handover. Sockets are duplicated, children get a second owner,
+//! and the old process keeps serving until the new one reports that it is serving.
 
 pub(crate) mod child;
 mod protocol;

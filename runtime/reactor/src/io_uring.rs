@@ -21,8 +21,8 @@ use std::time::Duration;
 
 /// The number of submission entries, 64 bytes each. If a turn needs more, the queue is submitted early.
 const SUBMISSIONS: u32 = 256;
-/// The number of completion entries, 16 bytes each. Few requests complete at once, regardless of the number of
-/// connections, because deferred work runs in small batches. The kernel keeps any overflow on its own list
+/// The number of completion entries, 16 bytes each. This is enough for any number of connections, because the kernel
+/// runs deferred work in small batches, so few requests complete at once. The kernel keeps any overflow on its own list
 /// (IORING_FEAT_NODROP).
 const COMPLETIONS: u32 = 2048;
 /// The locked memory, in bytes, that the kernel charges for both queues and their headers, in whole pages.
@@ -31,13 +31,14 @@ pub(crate) const LOCKED_BYTES: u64 = (SUBMISSIONS as u64 * 64).next_multiple_of(
 const BUFFER_GROUP: u16 = 0;
 /// The maximum number of completions that are handled before the clock is read and output is flushed again.
 pub(crate) const COMPLETIONS_MAX: usize = 256;
-/// Stop asking for completions once this many are ready. More would delay messages from other cores.
+/// The core stops asking the kernel for completions once this many are ready. Handling a larger batch would delay
+/// messages from other cores.
 const COMPLETIONS_ENOUGH: usize = 64;
 /// The number of deferred work items that the kernel runs per call (Linux, io_uring.c, IO_LOCAL_TW_DEFAULT_MAX).
 const WORK_PER_CALL: usize = 20;
 /// A multishot receive ends after this many bytes and is then resubmitted. This bounds the input that a paused
-/// connection has to buffer. Without a bound, one call fills 32 buffers on Linux 6, and twenty times as many on Linux
-/// 7.3.
+/// connection has to buffer. Without a bound, one `io_uring_enter` call can fill 32 buffers for one connection on Linux
+/// 6, and twenty times as many on Linux 7.3.
 const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
 /// The offset of the receive byte limit in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does
 /// not expose it.
@@ -73,8 +74,9 @@ impl Ring {
         Ok(ring)
     }
 
-    /// Probes for support with an invalid descriptor. A kernel without support rejects the request before it checks the
-    /// descriptor, so EBADF means that the bound is supported.
+    /// Tests whether the kernel supports a byte limit on multishot receives, by submitting such a receive with an
+    /// invalid descriptor. A kernel without support rejects the request before it checks the descriptor, so EBADF means
+    /// that the bound is supported.
     fn supports_receive_bound(&mut self) -> io::Result<bool> {
         self.receive(-1, Tag::new(Op::Receive, 0, 0));
         self.uring.submit_and_wait(1)?;
@@ -183,8 +185,8 @@ impl Ring {
                     None => {}
                 }
             }
-            // The next call flushes completions that overflowed the queue. If none arrive, the kernel is short of
-            // memory.
+            // The next call flushes completions that overflowed the queue. If such a call has returned no completions,
+            // the kernel is short of memory, so wait before retrying.
             if flags == ENTER_GETEVENTS && !has_completions {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -229,8 +231,9 @@ impl Ring {
         }
         loop {
             let after = self.uring.completion().len();
-            // Work items that yield several completions are bulk transfers. Fetching more of those would only fill
-            // buffers.
+            // Call again only if the last call produced exactly one completion for each work item that it may run.
+            // Fewer completions mean that no work is left. More completions indicate bulk transfers, and fetching more
+            // of those would only fill buffers.
             if after != before + WORK_PER_CALL || after >= COMPLETIONS_ENOUGH {
                 return;
             }

@@ -22,7 +22,7 @@ pub(crate) struct Counters {
     pub(crate) no_buffers: u64,
 }
 
-/// The collections that this core's service has requested and not yet received.
+/// The pending `collect_metrics` requests of this core's service. Each request is called a collection.
 #[derive(Default)]
 pub(crate) struct Collections {
     /// The number of the first waiting collection. Collections are numbered in request order.

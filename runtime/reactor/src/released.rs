@@ -42,10 +42,10 @@ impl crate::supervisor::SupervisorClient {
 #[allow(non_upper_case_globals, reason = "these were variants")]
 impl crate::wal::DiskQueue {
     #[doc(hidden)]
-    /// `Records`.
+    /// The former name of `Records`.
     pub const Groups: Self = Self::Records;
     #[doc(hidden)]
-    /// `Background`.
+    /// The former name of `Background`.
     pub const Chores: Self = Self::Background;
 }
 
@@ -196,5 +196,6 @@ plan! {
     watch: Option<(Duration, Watch)> => metrics_hook,
 }
 
-// Earlier releases implemented this auto trait, which the stored `io::Error` would otherwise remove.
+// `Log` was automatically `UnwindSafe` in earlier releases. It now contains an `io::Error`, which is not, so the trait
+// is implemented explicitly.
 impl std::panic::UnwindSafe for crate::wal::Log {}

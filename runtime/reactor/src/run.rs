@@ -79,9 +79,9 @@ where
     run_cores(config.into(), |_, _| Vec::new())
 }
 
-/// Like [`run()`], but `stand_in` answers the clients of `addresses` while the cores recover their data, unless
-/// recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the service must be listening on
-/// them by the time `on_ready` is called.
+/// Like [`run()`], but `stand_in` answers the clients that connect to `addresses` while the cores recover their data.
+/// It is not used if recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the service
+/// must be listening on them by the time `on_ready` is called.
 ///
 /// # Errors
 /// The errors of [`run()`].
@@ -103,8 +103,8 @@ where
     })
 }
 
-/// `during_recovery` runs on the main thread once the core threads have started. Its second argument returns true when
-/// a signal or a report is waiting for the main thread. `during_recovery` must then return.
+/// `during_recovery` runs on the main thread once the core threads have started. Its second argument is a function that
+/// returns true when a signal or a report is waiting for the main thread. `during_recovery` must then return.
 fn run_cores<S>(
     mut config: RuntimeConfig<S::Config>,
     during_recovery: impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection>,
@@ -182,12 +182,12 @@ where
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
     // Dropping the configuration closes the handover socket, so the previous process notices if this process has
-    // failed. It also closes the caller's sockets to the supervisor, which would otherwise keep the supervisor from
-    // exiting below.
+    // failed. It also closes any sockets to the supervisor that the caller's configuration holds. While they are open,
+    // the supervisor does not exit, so the wait below would never end.
     drop(config);
     // Join all threads before returning an error, because the caller may run another configuration.
     let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();
-    // A core's own failure takes precedence over its effect on the others.
+    // If a core panicked, report the panic instead of the errors that it caused on other cores.
     let services: Result<Vec<_>, ExitError> = ended.into_iter().map(service_of).collect();
     let outcome = services.and_then(|services| Ok((services, outcome?)));
     // After a hot upgrade the supervisor keeps running for the new process.

@@ -1,7 +1,8 @@
 //! Answers clients on the main thread while the cores recover their logs, which can take minutes.
 //!
-//! No connection may be refused or lost when the cores take over. So the main thread accepts from listening sockets
-//! that the cores later use themselves, and connections that wait in those sockets stay there.
+//! No connection may be refused or lost when the cores take over. The main thread therefore accepts from the same
+//! listening sockets that the cores use later. Connections that are still in a socket's backlog are then accepted by a
+//! core.
 
 use socket2::Socket;
 use std::collections::VecDeque;
@@ -50,8 +51,9 @@ pub trait StandIn {
 pub(crate) struct Recovery {
     /// The number of bytes that core 0 has recovered.
     pub(crate) bytes: AtomicU64,
-    /// A core sets this before it accepts. The stand-in holds the lock while it accepts, so no core can take a
-    /// connection that the stand-in has seen, and `accept` never blocks.
+    /// Whether recovery has finished. A core sets this flag before it starts accepting connections, and the stand-in
+    /// holds the lock while it accepts. A core therefore cannot take a connection between the stand-in's poll and its
+    /// `accept` call, so that call never blocks.
     is_over: Mutex<bool>,
 }
 

@@ -1,16 +1,17 @@
 //! The supervisor is a small single-threaded process that owns all of the program's child processes.
 //!
 //! It exists for three reasons. Forking a large server is slow (measured: 11 ms at 200 MB, 146 ms at 4 GB). A core must
-//! not block waiting for children. And the children must be terminated even if the program is killed. The supervisor
-//! detects that case when its sockets close, and kills every process group that it owns. As a subreaper, it also finds
-//! descendants that have left their group.
+//! not block waiting for children. And the children must be terminated even if the program is killed. When the program
+//! dies, its sockets to the supervisor close, and the supervisor then kills every process group that it owns. As a
+//! subreaper, it also finds descendants that have left their group.
 //!
 //! In a hot upgrade the new process gets its own sockets. A child belongs to every core that started or adopted it, and
-//! is killed when its last owner disconnects. No child is left without an owner, whichever process is killed.
+//! is killed when its last owner disconnects. So even if the old or the new process is killed, no child keeps running
+//! without an owner.
 //!
 //! The supervisor uses a signalfd and waitid(2) instead of a pidfd per child, because it must also reap orphaned
-//! grandchildren, for which it has no pidfd. As the only reaper, it knows that a child's PID is not reused until it has
-//! reaped that child.
+//! grandchildren, for which it has no pidfd. Using PIDs is safe, because no other process reaps these children, and a
+//! PID is not reused until its process has been reaped.
 
 pub(crate) mod children;
 mod client;
@@ -50,10 +51,11 @@ pub const CHILDREN_MAX: usize = 16 * 1024;
 pub const CLEANUP_MAX: Duration = Duration::from_secs(30);
 
 /// How long to wait for an inherited supervisor to exit. The previous process may still be serving its clients, which
-/// keeps the supervisor alive. Usually both processes shut down together, and this is long enough.
+/// keeps the supervisor alive. Usually both processes are told to shut down at the same time, and the supervisor then
+/// exits within this limit.
 const SHARED_END_MAX_MS: libc::c_int = 30_000;
 
-/// The number of attempts, and the delay between them, to send a request while the supervisor's socket is full.
+/// How often sending a request is attempted while the supervisor's socket is full, and the delay between attempts.
 const REQUEST_TRIES: usize = 100;
 const REQUEST_WAIT: Duration = Duration::from_millis(5);
 
@@ -152,8 +154,8 @@ impl ProcessSupervisor {
         Ok(Self { process: self.process, generation: self.generation, clients: Vec::new(), own })
     }
 
-    /// Creates sockets for the `cores` cores of a new process. A child that it adopts lives until both processes have
-    /// exited.
+    /// Creates sockets for the `cores` cores of a new process. A child that the new process adopts is not killed until
+    /// both processes have exited.
     ///
     /// # Errors
     /// Fails if a socket cannot be created or registered. Existing clients are unaffected.
@@ -194,9 +196,9 @@ impl ProcessSupervisor {
         self.process.unsigned_abs()
     }
 
-    /// Disconnects from the supervisor and waits until it has terminated every child. Drop all clients first, because
-    /// each keeps the supervisor alive. The wait for an inherited supervisor is bounded, because the previous process
-    /// may still hold a client.
+    /// Disconnects from the supervisor and waits until it has terminated every child. Drop every [`SupervisorClient`]
+    /// first, because the supervisor keeps running while any of them exists. The wait for an inherited supervisor is
+    /// bounded, because the previous process may still hold a client.
     pub fn wait(self) {
         let Self { process, generation, clients, own } = self;
         let timeout_ms = if generation == 0 { -1 } else { SHARED_END_MAX_MS };

@@ -24,7 +24,8 @@ pub(crate) enum RuntimeTimer {
 }
 
 impl RuntimeTimer {
-    /// A connection's key has a non-zero generation in its upper half, so it cannot collide with the small IDs.
+    /// Returns the timer's ID. A connection's timer uses the connection's key, whose upper 32 bits are never 0, so it
+    /// cannot collide with the fixed IDs 1 to 6.
     fn id(self) -> TimerId {
         TimerId(match self {
             Self::Accept => 1,

@@ -81,7 +81,8 @@ impl<S: Service> Core<S> {
         if let Some(why) = self.cx.lifecycle.failure.take() {
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(why)));
         }
-        // The service has received an event for each failed listener by now, and decides whether that is fatal.
+        // Report `Started` even if a listener has failed. The service has already received that event, and has decided
+        // whether the failure is fatal.
         let _ = self.reports.send(CoreReport::Started);
     }
 
@@ -158,7 +159,8 @@ impl<S: Service> Core<S> {
     fn receive_messages(&mut self) -> bool {
         let is_busy = self.receive_deliveries(DELIVERIES_MAX);
         if is_busy && S::CAUSAL_DELIVERY {
-            // Backpressure between cores bounds the number of waiting deliveries.
+            // Causal delivery requires handling all waiting deliveries before any input. Backpressure between cores
+            // bounds their number.
             self.receive_deliveries(self.cx.channels.waiting());
         }
         is_busy

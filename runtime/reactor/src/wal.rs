@@ -3,10 +3,10 @@
 //! [`Log`] performs no writes itself. It turns the service's requests into write and sync operations, and their results
 //! into [`StorageEvent`]s. The core's io_uring executes the operations ([`disk_io`]), and tests can script them.
 //!
-//! There are two disk queues, each with at most one operation in flight. One carries groups of records, which clients
-//! wait for ([`group_commit`]), and the other carries [`background_tasks`]. While the disk is full, records wait for
-//! space. If a write or sync of a segment fails, the segment is abandoned and its last records are rewritten to
-//! another.
+//! There are two disk queues, each with at most one operation in flight. The first queue writes groups of records
+//! ([`group_commit`]), and clients wait for these writes. The second queue runs [`background_tasks`]. While the disk is
+//! full, records wait for space. The log consists of files called segments. If a write or sync of a segment fails, that
+//! segment is abandoned and its last records are rewritten to another segment.
 
 mod aligned_blocks;
 mod background_tasks;
@@ -76,8 +76,8 @@ impl Log {
     /// Opens this core's log in `directory`, creating both if necessary. Passes the snapshot's parts and then the later
     /// records to `on_recovered`. This call blocks, and all recovered data is durable when it returns.
     ///
-    /// `system` (at most 16 bytes) and `version` are written to each file. Files of another system, a newer version,
-    /// another node or a different number of cores are rejected.
+    /// `system` (at most 16 bytes) and `version` are written to each file. A file is rejected if it was written by
+    /// another system, by a newer version, by another node or with a different number of cores.
     ///
     /// # Errors
     /// Returns exit status 5 if the log is unreadable, damaged, in use, or rejected as described above.
@@ -118,7 +118,8 @@ impl Log {
             File::open(directory.source.path.join(&segment.name))?.sync_all()?;
         }
         directory.remove_unfinished_snapshot();
-        // Remove replaced files now, while the log still contains the notices that mark them as replaced.
+        // Remove the damaged files that other segments have replaced. This must happen now, because a later snapshot
+        // may delete the notices that mark those files as replaced.
         found.broken.iter().try_for_each(|(name, _)| directory.remove(name))?;
         directory.file.sync_all()?;
         let mut spares = Vec::new();
@@ -280,8 +281,8 @@ impl Log {
         event
     }
 
-    /// Fails the log if a failed write needs a new segment and none can be created. Call this when there is no next
-    /// operation.
+    /// Marks the log as failed if a write has failed and no replacement segment can be created. Call this when
+    /// [`next_operation`](Self::next_operation) has no more operations.
     pub fn fail_without_spare(&mut self) -> Option<StorageEvent> {
         if self.has_failed || !self.groups.lacks_segment() || !self.background.has_no_spares {
             return None;
@@ -369,14 +370,15 @@ impl Opening {
 fn reopen_segment(directory: &LogDirectory, segment: &FoundSegment) -> io::Result<CurrentSegment> {
     let mut last = vec![0; (segment.length - segment.last_from) as usize];
     File::open(directory.source.path.join(&segment.name))?.read_exact_at(&mut last, segment.last_from)?;
-    // Count only whole blocks as prewritten, because writing a partial one would extend the file.
+    // Count only whole blocks as prewritten. Writes cover whole blocks, so a write to a partial last block would extend
+    // the file.
     let file = directory.open_file(&segment.name, segment.size / BLOCK as u64 * BLOCK as u64)?;
     debug_assert!(segment.length >= HEADER as u64, "a reopened segment must have a header");
     Ok(CurrentSegment::reopened(segment, file, last))
 }
 
-/// Creates a log's first file, blocking until it is durable. It is a prewritten spare if there is enough space, and
-/// otherwise an empty file that grows.
+/// Creates a log's first file, blocking until the file is durable. If there is enough space, the file is prewritten
+/// with zeros. Otherwise it starts empty and grows with each write.
 fn first_file(background: &mut BackgroundTasks, directory: &mut LogDirectory) -> io::Result<LogFile> {
     while directory.has_room_for_spare()
         && let Some(operation) = background.next_operation(true, directory)

@@ -1,4 +1,5 @@
-//! A dial tries every address of a name. The test runs itself again in a mount namespace, with a hosts file of its own.
+//! Tests that a dial tries every address of a host name. The test runs itself again in a mount namespace, with a hosts
+//! file of its own.
 
 use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Service};
 use reactor::RuntimeConfig;

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The initial and the maximum delay before a link is redialled. The delay doubles after each failure.
 const REDIAL_FIRST: Duration = Duration::from_millis(20);
 const REDIAL_MAX: Duration = Duration::from_secs(1);
-/// The dial timeout. The kernel sends a SYN after 0, 1 and 3 seconds, so this allows two attempts.
+/// The dial timeout. The kernel sends a SYN after 0, 1 and 3 seconds, so two SYNs are sent within this time.
 const DIAL_MAX: Duration = Duration::from_secs(2);
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 /// An idle link is closed after this many unanswered keep-alive probes, which are sent a second apart.

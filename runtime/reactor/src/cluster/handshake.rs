@@ -86,8 +86,8 @@ impl<M: Message> CoreContext<M> {
                 if !matches!(refusal, Refusal::Keyless | Refusal::Keyed) {
                     return Err(reason);
                 }
-                // Only one of the two nodes has a key. Send our hello so that the peer can detect this and warn its
-                // operator.
+                // Only one of the two nodes has a key. Send our hello so that the peer can detect the mismatch and log
+                // a warning too.
                 self.send_hello(id);
                 self.links.roles.remove(&id);
                 self.close_gracefully(id);

@@ -3,14 +3,15 @@
 //!
 //! Numbers are derived from the wall clock, so a restarted process uses higher numbers than its predecessor. If the
 //! clock was set back in between, the new link would look like an old one, and its messages would be dropped. The
-//! receiver therefore forgets the highest number once that link has been silent for `REMEMBER_FOR`.
+//! receiver therefore accepts a lower number again once the link with the highest number has been silent for
+//! `REMEMBER_FOR`.
 
 use machine::{DisconnectReason, Instant, Peer, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long older links are still ignored after the newest link's last message. The cores of one process rarely lag
-/// this far behind each other.
+/// How long older links are still ignored after the newest link's last message. An old link's messages are late only if
+/// the core that reads them lags behind the other cores, and a core rarely lags this long.
 const REMEMBER_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]

@@ -12,11 +12,11 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A link is closed after this many consecutive checks that find no recent acknowledgement. This is long enough to
-/// tolerate a machine that is swapping, and shorter than users are willing to wait.
+/// A link is closed after this many consecutive checks that find no recent acknowledgement. The resulting delay
+/// tolerates a machine that is swapping, but still detects a failure before users give up waiting.
 const SILENT_MAX: u32 = 3;
-/// Replaces `SILENT_MAX` while the peer's window is closed. The peer is alive as long as it answers the kernel's window
-/// probes, which are sent at increasing intervals.
+/// The limit that applies instead of `SILENT_MAX` while the peer's TCP window is closed. A live peer then acknowledges
+/// only the kernel's window probes. They are sent at increasing intervals, so a much longer silence is normal.
 const SILENT_CLOSED_MAX: u32 = 30;
 
 impl<M> CoreContext<M> {

@@ -5,8 +5,8 @@
 //! IO_POLL_UNMASK in Linux's io_uring/poll.c), so after the client's FIN every one-shot poll completes immediately. We
 //! then switch to a multishot poll, which completes once per change.
 //!
-//! Connections that are not being read, because they are paused or have received a FIN, are also polled. Otherwise
-//! their failure would go unnoticed.
+//! A connection that is paused or has received a FIN has no receive request that could report an error. Such a
+//! connection is polled for errors instead.
 
 use super::connection::{Delivery, Kind, SendRoom};
 use super::socket::disconnect_reason;
@@ -67,7 +67,7 @@ impl<M> CoreContext<M> {
             && conn.fd.is_some()
         {
             conn.is_hangup_polled = true;
-            // Errors and hang-ups are always reported.
+            // The event mask is 0, because poll reports errors and hang-ups regardless of the mask.
             self.ring.poll_changes(conn.raw(), 0, tag(Op::Hangup, id));
         }
     }
@@ -92,7 +92,7 @@ impl<M> CoreContext<M> {
 
 impl<S: Service> Core<S> {
     /// Whether input must be held back because too much data is queued for another core or the disk. Held input stays
-    /// in the receive buffers, so the kernel stops receiving when they run out.
+    /// in the receive buffers, so the kernel stops receiving once all those buffers are in use.
     pub(crate) fn must_hold_input(&mut self) -> bool {
         self.cx.channels.is_full() || self.cx.storage.is_full()
     }

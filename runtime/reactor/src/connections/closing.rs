@@ -2,8 +2,9 @@
 //! reading. Then the FIN is sent, and further input is discarded until the peer has acknowledged everything.
 //! [`Closing`] makes the decisions, and this module makes the system calls.
 //!
-//! The kernel buffers a hundred kilobytes or more beyond the peer's window. A reset, or the exit of a container,
-//! destroys that data. Output therefore counts as delivered only once it is acknowledged.
+//! The local kernel may hold a hundred kilobytes or more of output that it has not sent yet, because the peer's window
+//! is full. A reset, or the exit of a container, destroys that data. Output therefore counts as delivered only once it
+//! is acknowledged.
 
 use super::connection::{Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
 use super::input_buffer::UnconsumedInput;
@@ -39,8 +40,8 @@ impl<M> CoreContext<M> {
     pub(super) fn linger(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let (State::Flushing(closing) | State::Lingering(closing)) = conn.state else { return };
-        // Send the FIN first, even if the client has sent its own. Otherwise the close would send a reset, which
-        // destroys data that the client has not read yet.
+        // Send the FIN first, even if the client has sent its own. Without our FIN, the socket would be closed with a
+        // reset, which destroys data that the client has not read yet.
         if conn.kind == Kind::Socket && conn.write_half != WriteHalf::Closed {
             conn.write_half = WriteHalf::Closed;
             shut_down_write(conn.raw());

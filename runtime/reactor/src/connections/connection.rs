@@ -162,7 +162,8 @@ impl Connection {
     pub(super) fn wants_input(&self) -> bool {
         match self.state {
             State::Open => self.delivery != Delivery::Paused && self.read_half == ReadHalf::Open,
-            // The input is discarded, but a client that sends everything before it reads must not be blocked.
+            // Keep reading and discard the input. Otherwise a client that sends its whole request before it reads would
+            // block and never read our output.
             State::Flushing(_) | State::Lingering(_) => {
                 self.kind == Kind::Socket && self.read_half == ReadHalf::Open
             }
@@ -174,7 +175,7 @@ impl Connection {
         matches!(self.state, State::Open | State::Flushing(_))
     }
 
-    /// Whether draining the output needs no follow-up, such as a FIN or a call of `on_writable`.
+    /// Returns false if an action is due once the output has been sent, such as sending a FIN or calling `on_writable`.
     pub(super) fn needs_nothing_after_flush(&self) -> bool {
         matches!(self.state, State::Open) && self.write_half == WriteHalf::Open && !self.is_over_high
     }

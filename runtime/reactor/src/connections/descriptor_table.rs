@@ -1,5 +1,6 @@
 //! Grows the kernel's file descriptor table in advance. The table doubles when it is full. In a multithreaded process,
-//! the thread that triggers this waits for an RCU grace period (10 to 60 ms, measured), which stalls its core.
+//! the thread that causes the table to grow waits for an RCU grace period (10 to 60 ms, measured), which stalls its
+//! core.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;

@@ -114,7 +114,8 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Starts the next attempt of a dial to a name if one is due, or ends the dial if it has failed.
+    /// Advances a dial that has several candidate addresses. Starts the next attempt if one is due, or ends the dial if
+    /// it has failed.
     pub(super) fn advance_race(&mut self, id: ConnId) {
         let Some(race) = self.connections.usable(id).and_then(|conn| conn.race.as_mut()) else { return };
         let (next, from) = (race.poll(self.now.at), race.local_address());

@@ -2,7 +2,8 @@
 
 use machine::blob::BLOB_MIN;
 
-/// A large value gets its own buffer once `1 / LARGE_PART` of it, or `LARGE_AT` bytes, have arrived.
+/// A large value gets its own buffer as soon as the received bytes reach either `1 / LARGE_PART` of its size or
+/// `LARGE_AT`.
 const LARGE_PART: usize = 8;
 const LARGE_AT: usize = 256 * 1024;
 
@@ -48,8 +49,8 @@ impl InputBuffer {
 pub(super) struct UnconsumedInput {
     /// The input that follows `large`, or all input if there is no large value.
     pub(super) rest: InputBuffer,
-    /// The bytes received so far of a value that the service [requires](machine::Input::require) in one piece. The
-    /// buffer has capacity for the whole value.
+    /// The received part of a large value that the service [requires](machine::Input::require) in one piece. The buffer
+    /// has capacity for the whole value.
     pub(super) large: Option<Vec<u8>>,
     pub(super) required: usize,
     /// Whether some of the input has never been delivered.
@@ -96,8 +97,9 @@ impl UnconsumedInput {
         self.large.take_if(|large| large.len() < required)
     }
 
-    /// Allocates the buffer for a large value once part of the value has arrived. A short header that announces a large
-    /// value must not be enough to allocate it, because even the first write to the buffer can fault in a huge page.
+    /// Allocates the buffer for a large value once part of the value has arrived. Otherwise a client could consume much
+    /// memory by sending only a short header that announces a large value, because even the first write to the buffer
+    /// can make the kernel allocate a huge page.
     fn allocate_large(&mut self) {
         let (required, here) = (self.required, self.rest.len());
         let has_arrived = here >= LARGE_AT.min(required / LARGE_PART);

@@ -1,7 +1,7 @@
 //! Finds the user who owns the other end of a local connection. The kernel records the owner of every socket.
 //!
-//! A client may send a request and close its socket before the lookup. The kernel reports such sockets as owned by
-//! root. Unlike root's real sockets, they have no inode.
+//! A client may send a request and close its socket before the lookup. The kernel reports a closed socket as owned by
+//! root. It can be told apart from a socket that root really owns, because a closed socket has no inode.
 
 use machine::User;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
@@ -23,7 +23,8 @@ const LISTENING: u8 = 10;
 pub(super) fn user_of(socket: BorrowedFd<'_>) -> User {
     let socket = SockRef::from(&socket);
     let own = socket.local_addr().ok().and_then(|own| own.as_socket());
-    // If either end is on loopback, both are local. A local client may connect from any address of the machine.
+    // The peer is local if either end has a loopback address. Check both ends, because a local client may connect to a
+    // loopback address from any other address of the machine.
     let is_here = |peer: SocketAddr| {
         [Some(peer), own].into_iter().flatten().any(|at| at.ip().to_canonical().is_loopback())
     };
@@ -53,7 +54,8 @@ fn user_of_unix(socket: &Socket) -> Option<u32> {
 fn user_at(at: SocketAddr, to: SocketAddr) -> Option<u32> {
     let at = SocketAddr::new(at.ip().to_canonical(), at.port());
     let to = SocketAddr::new(to.ip().to_canonical(), to.port());
-    // A minimal kernel may lack socket diagnostics, and then returns the same error as for a closed connection.
+    // A minimal kernel may lack socket diagnostics, and then returns the same error as for a closed connection. So
+    // search the table in /proc after any failure.
     ask_kernel(at, to).ok().flatten().or_else(|| find_in_table(at, to))
 }
 

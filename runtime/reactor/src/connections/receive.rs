@@ -40,7 +40,8 @@ impl<M> CoreContext<M> {
                     self.ring.receive(fd, tag(op, id));
                 }
             }
-            // The multishot receive uses small shared buffers. It is cancelled when a large value has its own buffer.
+            // The multishot receive uses small shared buffers. Keep it, unless a large value has its own buffer to
+            // receive into.
             (Receive::Anything, true) if conn.input.large.is_none() || conn.kind == Kind::Pipe => {}
             (Receive::Anything, _) => {
                 conn.receive = Receive::Cancelled;

@@ -14,7 +14,7 @@ use std::os::fd::RawFd;
 
 /// Space for one control message: a 16-byte header and a 16-byte `timespec`.
 const CONTROL_BYTES: usize = 32;
-/// A longer delay is assumed to be a jump of the wall clock.
+/// The maximum plausible age of a timestamp. A greater age is assumed to result from a jump of the wall clock.
 const DELAY_MAX_MICROS: u64 = 60_000_000;
 
 /// The `msghdr` template for receives. It has no address field and has space for the control message.

@@ -33,7 +33,7 @@ impl<M> CoreContext<M> {
         self.queue(id, |output, _| output.push_blob(blob));
     }
 
-    /// Queues output on a connection of either owner.
+    /// Queues output on a connection, which may belong to the service or to the cluster links.
     #[inline]
     fn queue(&mut self, id: ConnId, push: impl FnOnce(&mut OutputBuffer, &mut Vec<Vec<u8>>)) {
         let connections = &mut self.connections;
@@ -158,7 +158,8 @@ impl<M> CoreContext<M> {
         self.after_flush(id);
     }
 
-    /// Takes the steps that wait for output to drain: calling `on_writable`, sending the FIN, or finishing a close.
+    /// Performs the actions that were deferred until the output had been sent: calling `on_writable`, sending the FIN,
+    /// or finishing a close.
     fn after_flush(&mut self, id: ConnId) {
         let low = self.limits.output_low;
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };

@@ -8,7 +8,8 @@ use std::os::fd::{AsRawFd, RawFd};
 
 /// The maximum number of bytes that the kernel buffers beyond the peer's window (see `tcp_notsent_lowat` in Linux's
 /// Documentation/networking/ip-sysctl). By default the buffer grows to megabytes, and the socket becomes writable only
-/// when a third of it is free. A slow reader would then look stalled, and would cost those megabytes.
+/// when a third of it is free. A slow reader would then look stalled, and its connection would occupy megabytes of
+/// kernel memory.
 pub(crate) const UNSENT_MAX: u32 = 128 << 10;
 
 /// Creates a socket for dialling. It is blocking, because io_uring would return EAGAIN for a non-blocking socket.

@@ -40,8 +40,8 @@ impl Barrier {
         state.given_up.clone().map_or(Ok(()), Err)
     }
 
-    /// Aborts the barrier and releases all waiters. Returns the reason of the first abort, which every core receives,
-    /// or `None` if all cores had already arrived.
+    /// Aborts the barrier and releases all waiters. If it is aborted several times, every core receives the first
+    /// reason. Returns that reason, or `None` if all cores had already arrived.
     pub(crate) fn give_up(&self, why: ExitError) -> Option<ExitError> {
         let mut state = self.state();
         if state.arrived == self.cores {

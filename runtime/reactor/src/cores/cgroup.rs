@@ -1,8 +1,8 @@
 //! Reads a container's CPU and memory limits from its control groups.
 //!
-//! Some machines use cgroup v1 and v2 side by side, and a limit may be set in any directory from the process's own up
-//! to the root. The cgroup path in /proc is the path on the host. Inside a container most of its directories are
-//! missing, and the root directory is the container's own group.
+//! Some machines use cgroup v1 and v2 side by side, and a limit may be set in the process's own cgroup directory or in
+//! any of its ancestors. The cgroup path in /proc is the path on the host. Inside a container, most directories of that
+//! path are missing, and the root of the cgroup mount is the container's own group.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -33,8 +33,8 @@ impl ContainerLimits {
         for line in groups.lines() {
             let mut parts = line.splitn(3, ':').skip(1);
             let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-            // The order of controllers may differ from the directory's name, so prefer the symlink that is named after
-            // the single controller.
+            // This line may list `cpuacct,cpu` while the directory is named `cpu,cpuacct`. So prefer the symlink that
+            // is named after a single controller, such as `cpu`.
             let mount = |one: &str| {
                 let alone = mounts.join(one);
                 if alone.exists() { alone } else { mounts.join(controllers) }
@@ -55,7 +55,8 @@ impl ContainerLimits {
         limits
     }
 
-    /// Returns how many of `allowed` CPUs the quota covers, rounded up to at least one.
+    /// Returns the CPU quota rounded up to a whole number of CPUs, but at most `allowed`. Without a quota, returns
+    /// `allowed`.
     #[must_use]
     pub fn whole_processors(&self, allowed: usize) -> usize {
         self.processors.map_or(allowed, |quota| allowed.min((quota.ceil() as usize).max(1)))
@@ -89,7 +90,7 @@ fn cpu_quota_v1(folder: &Path) -> Option<f64> {
     share(quota, number(folder, "cpu.cfs_period_us")?)
 }
 
-/// A value near the maximum means unlimited.
+/// Reads the memory limit of cgroup v1, which represents "unlimited" as a number near 2^63.
 fn memory_limit_v1(folder: &Path) -> Option<u64> {
     number(folder, "memory.limit_in_bytes").filter(|bytes| *bytes < 1 << 60)
 }

@@ -4,8 +4,8 @@
 //! Sending cannot fail, but memory is still bounded. The bytes queued for each core are counted, and a core stops
 //! reading from sockets while any count exceeds `lane_high`.
 //!
-//! For causal delivery, the deliveries of one turn are published together: a core that receives one of them early waits
-//! until the sender has queued the last one.
+//! For causal delivery, all batches of one turn are published together: a core that receives its batch early waits
+//! until the sender has queued the batches for all other cores too.
 
 use super::wakeup::Wakeup;
 use crate::lifecycle::commands::CoreCommand;
@@ -30,7 +30,8 @@ pub(crate) struct CoreDelivery {
     pub(crate) blobs: Vec<Blob>,
     /// Parcels in order, each with the number of messages that precede it.
     pub(crate) parcels: Vec<(usize, Parcel)>,
-    /// The number of the sender's publication that includes this delivery, or 0 if the receiver need not wait for one.
+    /// For causal delivery, the receiver must wait until the sender's `published` counter reaches this value. It is 0
+    /// if the receiver need not wait.
     publication: u64,
     /// The amount that was added to the receiver's `queued_bytes`.
     bytes: usize,
@@ -114,7 +115,7 @@ pub(crate) struct CoreChannels {
     low: usize,
     /// Set when a queue exceeds the high-water mark, and cleared when no queue exceeds the low-water mark.
     is_full: bool,
-    /// Messages sent and sleeping cores woken, for the metrics.
+    /// Counters for the metrics: the number of messages sent, and the number of times that a sleeping core was woken.
     pub(crate) messages: u64,
     pub(crate) wakes: u64,
 }
@@ -272,7 +273,8 @@ impl CoreChannels {
     pub(crate) fn receive(&mut self) -> Option<CoreDelivery> {
         let delivery = self.arriving.try_recv().ok()?;
         if let (Peer::Core(from), 1..) = (delivery.from, delivery.publication) {
-            // The sender only has to queue its other deliveries, so this takes long only if it was preempted.
+            // Wait until the sender has queued its deliveries for the other cores. The wait is short unless the
+            // sender's thread was preempted.
             while self.cores.state(from).published.load(Ordering::Acquire) < delivery.publication {
                 std::thread::yield_now();
             }

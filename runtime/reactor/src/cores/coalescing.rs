@@ -3,7 +3,7 @@
 //! A core that is woken for each request spends more time on sleeping and waking than on the request. When many clients
 //! send at a high rate, the core therefore sleeps for a short fixed time, during which neither input nor other cores
 //! wake it. The delay is a third of the time that clients take between a reply and their next request. There is no
-//! delay at a low rate, or with a few clients that wait for their replies.
+//! delay if the request rate is low, or if there are only a few clients and each waits for its reply.
 
 use machine::Instant;
 use std::time::Duration;
@@ -40,7 +40,8 @@ impl Coalescing {
         self.last_input_at = now;
     }
 
-    /// Returns the time for which an idle core should sleep without being woken, if that is worth it.
+    /// Returns the time for which an idle core should sleep without being woken, or `None` if too few inputs are
+    /// expected in that time.
     #[inline]
     pub(crate) fn delay(&self, now: Instant) -> Option<Duration> {
         let delay = self.client_time / DELAY_SHARE;
@@ -53,7 +54,8 @@ impl Coalescing {
 mod tests {
     use super::*;
 
-    /// Returns the delay after `clients` clients have each sent every `period_us`, and the core has then been idle for `idle_us`.
+    /// Returns the delay after `clients` clients have each sent one request every `period_us`, and the core has then
+    /// been idle for `idle_us`.
     fn delay_us(clients: u64, period_us: u64, idle_us: u64) -> Option<u64> {
         let mut coalescing = Coalescing::default();
         let mut now = Instant::ZERO + Duration::from_secs(1);

@@ -1,9 +1,9 @@
 //! Sets up each core's thread, executor, io_uring and receive buffers. No core starts unless all of them can be set up.
 //!
-//! Locked memory is the scarce resource. Linux 6.14 to 7.2 charges every page of a ring to the user's locked memory,
-//! summed over all processes, and most systems allow 8 MiB. The pages are released only about 50 ms after a ring is
-//! closed. We therefore keep rings as small as possible, and unregister the executor's unused buffers immediately. Only
-//! one process per user sets up cores at a time, and it retries for a while if the limit is reached.
+//! Locked memory is the scarce resource. Linux 6.14 to 7.2 counts every page of a ring as locked memory. The limit
+//! applies to all of a user's processes together, and is 8 MiB on most systems. The pages are released only about 50 ms
+//! after a ring is closed. We therefore keep rings as small as possible, and unregister the executor's unused buffers
+//! immediately. Only one process per user sets up cores at a time, and it retries for a while if the limit is reached.
 
 use super::pinning::pin_this_thread;
 use crate::config::Limits;
@@ -32,8 +32,8 @@ const PREEMPT: Duration = Duration::from_secs(10);
 /// The memory locked by an executor's three rings, at two pages each.
 const EXECUTOR_LOCKED: usize = 3 * 2 * 4096;
 /// The locked memory that must be available before an executor is created. The first executor of a process creates an
-/// extra ring to probe the kernel's features. If that fails for lack of memory, the executor permanently treats the
-/// features as missing.
+/// extra ring to probe the kernel's features. If creating that ring fails for lack of memory, glommio permanently
+/// treats the features as missing.
 const EXECUTOR_LOCKED_AT_FIRST: usize = EXECUTOR_LOCKED + 2 * 4096;
 
 /// How long to retry locking memory, which another process may be about to release.
@@ -117,15 +117,17 @@ fn local_executor() -> Result<LocalExecutor, Refusal> {
     Ok(executor)
 }
 
-/// Unregisters an executor's file buffers, which we never use. They are charged once for each of its rings: 192 KiB in
-/// total, or whole huge pages if the allocator uses them.
+/// Unregisters an executor's file buffers, which we never use. The kernel counts them as locked memory once for each of
+/// the executor's three rings. That is 192 KiB in total, or more if the allocator has placed them in huge pages, which
+/// count in full.
 fn unregister_buffers(fd: RawFd) {
     const UNREGISTER_BUFFERS: libc::c_uint = 1;
     // SAFETY: no memory is passed. If `fd` is not a ring or has no registered buffers, the call fails without effect.
     unsafe { libc::syscall(libc::SYS_io_uring_register, fd, UNREGISTER_BUFFERS, std::ptr::null::<u8>(), 0) };
 }
 
-/// Returns an empty set if /proc is unavailable. The only effect is that more memory stays locked.
+/// Returns this process's open descriptors, or an empty set if /proc is unavailable. In that case the executor's
+/// buffers stay registered, so more memory stays locked.
 fn open_descriptors() -> BTreeSet<RawFd> {
     let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()

@@ -1,5 +1,5 @@
-//! Chooses the CPUs to run on and whether to pin threads to them. If none are configured, all allowed CPUs are used, up
-//! to the container's CPU quota.
+//! Chooses the CPUs to run on and whether to pin threads to them. If no CPUs are configured, all allowed CPUs are used,
+//! up to the container's CPU quota.
 
 use super::cgroup::ContainerLimits;
 use crate::config::RuntimeConfig;
@@ -15,8 +15,8 @@ pub fn allowed_cores() -> Vec<usize> {
     cores
 }
 
-/// Returns the cores that are used when none are configured. Under a CPU quota only their number matters, because the
-/// threads are not pinned.
+/// Returns the cores that are used when none are configured. Under a CPU quota the threads are not pinned, so only the
+/// length of the list matters.
 #[must_use]
 pub fn default_cores() -> Vec<usize> {
     within_quota(allowed_cores(), &ContainerLimits::of_this_process())
@@ -33,7 +33,8 @@ pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
     is_pinned.then_some(()).ok_or_else(|| format!("cannot pin a thread to core {core}"))
 }
 
-/// Gives a thread spawned by a core the main thread's CPU affinity. If that fails, the thread shares the core's CPU.
+/// Resets this thread's CPU affinity to that of the main thread. A thread that a core spawns would otherwise share the
+/// core's CPU, and still does if this call fails.
 pub(crate) fn unpin_this_thread() {
     let size = size_of::<libc::cpu_set_t>();
     // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and both calls are given its size.
@@ -45,8 +46,8 @@ pub(crate) fn unpin_this_thread() {
     }
 }
 
-/// Switches this thread, and threads that it spawns later, to `SCHED_BATCH`. They then do not preempt a running thread
-/// when they wake, but keep their share of CPU time. Does nothing if the kernel refuses.
+/// Switches this thread, and threads that it spawns later, to `SCHED_BATCH`. A thread with this policy does not preempt
+/// a running thread when it wakes, but still gets its usual share of CPU time. Does nothing if the kernel refuses.
 pub fn wake_without_preempting() {
     // SAFETY: an all-zero `sched_param` is valid for this policy, and the kernel only reads it.
     unsafe {
@@ -64,7 +65,8 @@ fn within_quota(mut allowed: Vec<usize>, limits: &ContainerLimits) -> Vec<usize>
 }
 
 /// Whether the CPU quota covers fewer CPUs than are allowed. Threads are then pinned only if cores are configured
-/// explicitly, because other containers on the machine would choose the same CPUs.
+/// explicitly. With the default choice, every container on the machine would pin its threads to the same first few
+/// CPUs.
 #[must_use]
 pub fn has_cpu_quota() -> bool {
     default_cores().len() < allowed_cores().len()

@@ -1,12 +1,13 @@
 //! The loop that runs turns and sleeps between them.
 //!
 //! An idle core blocks in a single call on its own ring until a request completes or a timer is due. Other cores wake
-//! it by writing an eventfd that the ring reads. The core must not sleep in any other ring. That would need a second
-//! eventfd to signal this ring's completions, and if such a completion is itself caused by an eventfd write, the kernel
-//! defers the signal by an RCU grace period (16 to 30 ms, measured).
+//! it by writing an eventfd that the ring reads. The core must not sleep in any other ring. Sleeping elsewhere would
+//! need a second eventfd through which the core's own ring signals its completions. When a completion is itself caused
+//! by an eventfd write, as a wake-up is, the kernel defers that signal by an RCU grace period (16 to 30 ms, measured).
 //!
-//! The glommio executor runs only this task, so the task rarely needs to yield. glommio may park even though a task is
-//! runnable (measured), so the task always yields by waiting for a timer.
+//! The glommio executor runs only this task, so the task rarely needs to yield. After a plain yield, glommio has been
+//! seen to put the thread to sleep even though the task was runnable. The task therefore always yields by waiting for a
+//! timer.
 
 use crate::timers::clock;
 use crate::turn::Core;
@@ -16,8 +17,8 @@ use std::time::Duration;
 
 /// The longest sleep. It bounds the cost of a lost wake-up, and makes an idle core wake once a second.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// The longest sleep while input is held back. The core is then waiting for another core to drain its queue, which does
-/// not cause a wake-up.
+/// The longest sleep while input is held back. The core is then waiting for another core to drain its queue. That other
+/// core sends no wake-up when it has done so, so this core must poll.
 const SLEEP_WITH_HELD_INPUT: Duration = Duration::from_micros(50);
 /// How often the task yields so that the executor can handle its own timers and wake-ups. Lower this if you add another
 /// task that must run sooner. Each yield delays sockets by about 50 µs.

@@ -1,5 +1,6 @@
-//! Checks that all cores can run at once by setting them up and releasing them. The answer cannot be calculated,
-//! because the accounting of locked memory varies between kernels and covers all of the user's processes.
+//! Checks whether all cores can run at the same time. The check really sets them up, and then releases them. The answer
+//! cannot be calculated, because the accounting of locked memory varies between kernels and covers all of the user's
+//! processes.
 
 use super::{Finding, MEMLOCK_A_CORE};
 use crate::config::Limits;

@@ -1,6 +1,6 @@
-//! The old process's side of a hot upgrade. It starts the new process, sends it resources and state, and tracks its
-//! progress. This runs on a separate thread, because the new process may be slow and the main thread must handle
-//! signals.
+//! The old process's side of a hot upgrade. It starts the new process, sends the resources and the state, and tracks
+//! the new process's progress. This runs on a separate thread, because the new process may be slow and the main thread
+//! must handle signals.
 
 use super::protocol::{HandoverSocket, Message, PROTOCOL, VARIABLE};
 use crate::lifecycle::fatal::ExitError;
@@ -62,7 +62,8 @@ impl UpgradeChild {
         let hand_over = move || {
             let mut handover = Handover { socket, child };
             let sent = handover.send_resources(&addresses, supervisor.as_ref());
-            // The supervisor considers this process alive for as long as this handle exists.
+            // Drop the supervisor handle early, because the supervisor considers this process alive for as long as the
+            // handle exists.
             drop((addresses, supervisor));
             let outcome = sent.and_then(|()| {
                 let _ = report.send(Progress::Ready);
@@ -112,8 +113,8 @@ fn spawn(theirs: &HandoverSocket) -> io::Result<Child> {
     }
 }
 
-/// Duplicates `socket` so that it survives `exec`. It cannot leak to other children, because the supervisor starts
-/// those.
+/// Duplicates `socket` so that it survives `exec`. The duplicate cannot leak to the service's child processes, because
+/// they are forked by the supervisor and not by this process.
 fn inheritable(socket: &OwnedFd) -> io::Result<OwnedFd> {
     // SAFETY: `socket` is a valid descriptor. The duplicate has no close-on-exec flag and is above the standard
     // streams.

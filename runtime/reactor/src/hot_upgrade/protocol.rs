@@ -42,7 +42,8 @@ pub(super) enum Message {
     EndOfResources,
     /// From the new process: it can serve as soon as it has the state.
     Ready,
-    /// From the old process: a core's number, whether this is the last part of that core's state, and the part.
+    /// From the old process: one part of a core's exported state. The fields are the core's number, whether this is the
+    /// last part, and the bytes.
     State(u16, bool, Vec<u8>),
     EndOfState,
     /// From the new process: it is serving.

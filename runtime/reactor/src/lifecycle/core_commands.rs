@@ -1,4 +1,4 @@
-//! The core's side of the lifecycle: it executes the main thread's commands and sends it reports.
+//! The core's side of the lifecycle: the core executes the main thread's commands and sends reports back.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::ExitError;
@@ -99,7 +99,8 @@ impl<S: Service> Core<S> {
     fn stop(&mut self) {
         let lifecycle = &mut self.cx.lifecycle;
         lifecycle.exit = Exit::Stopping;
-        // `StoppingAccept` counts too, because a busy core may be stopped before it has reported `NotAccepting`.
+        // `StoppingAccept` also counts as shutting down, because a busy core may be stopped before it has reported
+        // `NotAccepting`.
         let was_shutting_down = matches!(lifecycle.phase, Phase::StoppingAccept | Phase::ShuttingDown(_));
         if was_shutting_down && lifecycle.work == Work::Unfinished {
             let _ = self.reports.send(CoreReport::Unfinished(self.cx.shard.core));

@@ -1,5 +1,5 @@
 //! Fatal errors. An operational error prints a one-line message for the operator and exits with a specific status. A
-//! bug prints the details to report and exits with 101.
+//! panic prints the details that a bug report needs and exits with status 101.
 //!
 //! A panic in any thread ends the whole process, because running with a dead core is worse than not running at all.
 
@@ -109,7 +109,8 @@ fn name() -> String {
     file.to_string_lossy().into_owned()
 }
 
-/// Formats a bug report with the panic message, its location, the version, and the backtrace or how to get one.
+/// Formats a bug report with the panic message, its location, the version and the backtrace. If no backtrace was
+/// captured, the report explains how to get one.
 fn report(panic: &PanicHookInfo<'_>) -> String {
     let what = panic.payload_as_str().unwrap_or("no message");
     let place = panic.location().map_or_else(|| "an unknown place".to_owned(), ToString::to_string);

@@ -1,7 +1,8 @@
 //! The main thread's loop. It waits for signals and reports, and commands the cores to reload, upgrade and shut down.
 //!
 //! The first termination signal starts a shutdown, and the second exits immediately. The shutdown after a hot upgrade
-//! may have a longer timeout. In that case the first signal shortens it to the normal timeout.
+//! may have a longer timeout. During such a shutdown, the first signal shortens the remaining time to the normal
+//! timeout.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
@@ -18,8 +19,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Cores must finish this long before the shutdown timeout. Cores that are still running halfway through this period
-/// are stopped, so that the process exits in time.
+/// The margin between the deadline that cores are given and the end of the shutdown timeout. Cores that are still
+/// running when half of this margin has passed are stopped, so that the process exits in time.
 const GRACE: Duration = Duration::from_millis(200);
 
 enum Event {
@@ -51,7 +52,9 @@ struct State {
     /// The shutdown deadline, or `None` if no shutdown has begun.
     ends_at: Option<Instant>,
     failure: Option<ExitError>,
-    /// SIGUSR2 arrived before all cores had reported their start. A core may already have answered clients by then.
+    /// Whether SIGUSR2 arrived before all cores had reported that they had started. The upgrade then begins after
+    /// startup. The signal is not ignored, because a core may already be serving clients, so the process can look ready
+    /// to the sender.
     is_upgrade_deferred: bool,
     upgrade: Upgrade,
 }
@@ -256,14 +259,15 @@ impl<C: Clone> MainThread<'_, C> {
         self.command_all(|| CoreCommand::ShutDown(by));
     }
 
-    /// Returns the cores' deadline, on their clock, for a shutdown that must be over at `ends_at`.
+    /// Returns the deadline to give to the cores for a shutdown that must be over at `ends_at`. The result uses the
+    /// cores' clock.
     fn finish_by(&self, ends_at: Instant) -> machine::Instant {
         let left = ends_at.saturating_duration_since(Instant::now());
         clock::instant() + left.saturating_sub(self.grace() / 2)
     }
 
-    /// Handles a termination signal during a shutdown. If more than `shutdown_timeout` remains, the deadline is
-    /// shortened to that. Otherwise the process exits immediately.
+    /// Handles a termination signal during a shutdown. If more than `shutdown_timeout` remains, the remaining time is
+    /// cut to `shutdown_timeout`. Otherwise the process exits immediately.
     fn end_sooner(&self, ends_at: Instant) -> Instant {
         let sooner = self.end_within(self.config.shutdown_timeout);
         if ends_at <= sooner {

@@ -1,5 +1,6 @@
-//! Shutdown of a core. The core first waits until its peers have acknowledged all output. After its last turn, it gives
-//! remaining output and log records a bounded time to be written, and waits for the kernel to release its buffers.
+//! Shutdown of a core. The core first waits until its peers have acknowledged all output. After its last turn, the core
+//! keeps writing any remaining output and log records for a limited time. It then waits until the kernel no longer uses
+//! the core's buffers.
 
 use super::{Exit, Phase};
 use crate::context::CoreContext;
@@ -13,8 +14,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// The interval between delivery checks grows to the elapsed shutdown time divided by this number. The checks thus
 /// prolong a shutdown by at most that fraction.
 const CHECK_DIVISOR: u32 = 8;
-/// How long a stopped core keeps sending, within the shutdown deadline. A client that does not read cannot delay the
-/// exit any further.
+/// How long a stopped core keeps sending, unless the shutdown deadline comes first. A client that does not read cannot
+/// delay the exit any further.
 const SEND_MAX: Duration = Duration::from_millis(500);
 /// How long a stopped core waits for log records to become durable.
 const SYNC_MAX: Duration = Duration::from_secs(5);

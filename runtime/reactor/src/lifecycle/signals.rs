@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// Receives SIGTERM and SIGINT, and SIGHUP and SIGUSR2 if the program handles them. The first [`run`](crate::run())
-/// starts the signal thread, and later runs share it. With one thread per run, a signal could go to a run that has
-/// ended.
+/// starts the signal thread, and later runs share it. If each run had its own signal thread, a signal could go to the
+/// thread of a run that has already ended.
 static ARRIVED: Mutex<Option<Receiver<i32>>> = Mutex::new(None);
 static IS_SHUTDOWN_REQUESTED: AtomicBool = AtomicBool::new(false);
 
-/// Whether SIGTERM or SIGINT has arrived since this process's first run. A program that performs several runs should
-/// stop after the current one.
+/// Whether SIGTERM or SIGINT has arrived since this process first called [`run`](crate::run()). A program that calls
+/// `run` several times should not call it again once this is true.
 #[must_use]
 pub fn shutdown_requested() -> bool {
     IS_SHUTDOWN_REQUESTED.load(Ordering::Relaxed)

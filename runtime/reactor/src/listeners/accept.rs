@@ -18,7 +18,8 @@ use std::time::Duration;
 
 /// The delay before accepting is retried after descriptors ran out.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// A new connection is passed to another core if this core's connection count exceeds that core's by more than this.
+/// The largest tolerated difference between the connection counts of two cores. If the accepting core is further ahead
+/// of the least busy core, it passes the new connection to that core.
 const IMBALANCE_MAX: usize = 1;
 
 impl Listeners {

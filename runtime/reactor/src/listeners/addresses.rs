@@ -14,8 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// How long to retry a port that is in use. A killed process's ring holds its listeners for a short while after it
-/// exits, and two processes that claim a port at the same moment may both fail.
+/// How long to retry a port that is in use. Retrying helps in two cases. A killed process's io_uring keeps its
+/// listening sockets open for a short while after the process exits. And if two processes claim a port at the same
+/// moment, both may fail at first.
 const RETRY_FOR: Duration = Duration::from_secs(2);
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// An upper bound on the number of cores.
@@ -26,14 +27,15 @@ const CORES_MAX: usize = 1024;
 pub struct ListenAddresses {
     reserved: Arc<Mutex<BTreeMap<SocketAddr, Reserved>>>,
     inherited: Arc<Mutex<Vec<Inherited>>>,
-    /// Unix sockets, by the address whose listener receives their connections.
+    /// The Unix sockets. Each key is the TCP address whose listener also receives the Unix socket's connections.
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
 }
 
 /// One core's sockets for an address that cores share.
 pub(super) struct Joined {
     pub(super) sockets: Vec<Socket>,
-    /// The address with its port. Cores identify the listener by it when they pass on a connection.
+    /// The address with its actual port. When a core passes a connection to another core, this address identifies the
+    /// listener.
     pub(super) at: SocketAddr,
     /// The addresses at which the sockets listen.
     pub(super) bound: Vec<Address>,
@@ -111,9 +113,9 @@ impl ListenAddresses {
         Ok(found)
     }
 
-    /// Creates a Unix socket at `path` whose connections go to the service's listener for `at`, on every core that
-    /// listens there. The service receives a `Listening::Bound` with the path. If `at` has not been
-    /// [reserved](Self::reserve), the Unix socket replaces it, and no TCP port is opened.
+    /// Creates a Unix socket at `path`. Every core that listens at the TCP address `at` also accepts connections from
+    /// this socket, under the same listener id. The service receives a `Listening::Bound` with the path. If `at` has
+    /// not been [reserved](Self::reserve), only the Unix socket is used, and no TCP port is opened.
     ///
     /// `mode` sets the file's permissions. If it is `None`, the umask determines them. A stale socket file is replaced.
     /// The file is removed when the program stops accepting connections. A hot upgrade does not hand the socket over.
@@ -126,9 +128,9 @@ impl ListenAddresses {
         Ok(())
     }
 
-    /// Listens at reserved addresses before the cores do, and returns duplicates of their TCP and Unix sockets. The
-    /// cores use the same sockets later. An address with inherited sockets is skipped, because the previous process is
-    /// still serving it.
+    /// Starts listening at reserved addresses before the cores do, and returns duplicates of the listening TCP and Unix
+    /// sockets. The cores use the same sockets later. An address with inherited sockets is skipped, because the
+    /// previous process is still serving it.
     pub(crate) fn listen_early(
         &self,
         addresses: &[SocketAddr],

@@ -13,8 +13,9 @@ const PROBES: u32 = 3;
 /// The longest idle time that the kernel accepts before the first probe (Linux, net/tcp.h, MAX_TCP_KEEPIDLE).
 const SILENCE_MAX: Duration = Duration::from_secs(32_767);
 
-/// Claims a free address. Returns it with the actual port, and a socket that is bound to it but not listening. Other
-/// claims fail until [`release_claim`], so only one of several processes that start together gets the address.
+/// Claims a free address. Returns the address with its actual port, and a holder socket that is bound to the address
+/// but does not listen. Other claims fail until [`release_claim`], so only one of several processes that start together
+/// gets the address.
 pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
     // The probe omits SO_REUSEPORT, so it fails if another server has the port instead of silently sharing it.
     let probe = new_socket(at)?;

@@ -22,7 +22,8 @@ impl UnixSocket {
     /// Listens at `path`. Without a `mode`, the umask determines the file's permissions.
     pub(super) fn listen(path: &str, mode: Option<u32>) -> io::Result<Self> {
         let this = Self { socket: bind(path)?, path: path.into(), file_id: file_id(path)? };
-        // No client can connect before `listen`, so no client can take advantage of the initial permissions.
+        // Set the permissions before `listen`. No client can connect earlier, so the file's initial permissions do not
+        // matter.
         if let Some(mode) = mode {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
@@ -66,7 +67,7 @@ fn bind(path: &str) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Returns whether nothing listens at a socket file. A server whose backlog is full still listens.
+/// Returns true if no process listens at a socket file. A server whose backlog is full counts as listening.
 fn is_stale(address: &SockAddr) -> io::Result<bool> {
     let probe = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     probe.set_nonblocking(true)?;

@@ -2,7 +2,8 @@
 //! cannot shorten that part of a slow event.
 //!
 //! The kernel reports only a running total. It is read periodically and again after a slow event, and the difference is
-//! the recent delay. Steal time of a virtual machine's host is not included.
+//! the recent delay. In a virtual machine, the total does not include steal time, during which the host ran something
+//! else.
 
 use machine::Instant;
 use std::fs::File;
@@ -10,8 +11,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-/// The maximum age of a reading while the thread is busy. A reading takes 1 µs, which is 0.001% of this interval. A
-/// longer interval would accumulate too many of the short delays of ordinary wake-ups.
+/// The maximum age of a reading while the thread is busy. A reading takes 1 µs, which is 0.001% of this interval.
+/// Ordinary wake-ups also add short delays. With a longer interval, too many of those would be attributed to the next
+/// slow event.
 const READ_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) struct RunDelay {

@@ -1,23 +1,25 @@
 //! A fast clock for short intervals within a turn. It uses the CPU's timestamp counter (TSC), and is synchronised with
 //! the kernel's clock at the start of each turn.
 //!
-//! Reading the kernel's clock costs about 40 ns, because it waits for earlier instructions, and a measured event may
-//! take only 500 ns. The TSC is used only if it is the kernel's own clock source, and never across turns. Its rate is
-//! recalibrated every second from uninterrupted pairs of readings, so it is wrong for only a second after a virtual
-//! machine is migrated.
+//! Reading the kernel's clock costs about 40 ns, because the read waits for earlier instructions to finish. That is too
+//! slow for timing events that may take only 500 ns. The TSC is used only if it is the kernel's own clock source, and
+//! never across turns. The TSC's rate is recalibrated every second by reading both clocks together. If a virtual
+//! machine is migrated, the rate is therefore wrong for only a second.
 
 use crate::timers::clock;
 use machine::Instant;
 use std::time::Duration;
 
-/// The minimum lengths of the first and of later calibration periods. They make the error of one reading negligible.
+/// The minimum length of the first calibration period, and of each later period. Both are long enough that the error of
+/// a single reading is negligible.
 const FIRST_CALIBRATION: Duration = Duration::from_millis(10);
 const LATER_CALIBRATION: Duration = Duration::from_secs(1);
 /// Readings of both clocks count as simultaneous if fewer than this many ticks (about 10 µs) passed between them.
 const PAIR_TICKS_MAX: u64 = 1 << 15;
 /// The number of fractional bits in the rate.
 const FRACTION_BITS: u32 = 32;
-/// Beyond this many ticks since the start of the turn, the kernel's clock is used. This keeps `ticks * rate` in range.
+/// The kernel's clock is used instead of the TSC once this many ticks have passed in one turn, so that `ticks * rate`
+/// cannot overflow.
 const TURN_TICKS_MAX: u64 = 1 << 31;
 
 /// Simultaneous readings of the kernel's clock and the TSC.

@@ -210,8 +210,9 @@ impl SupervisorClient {
         let what = match started {
             None => ChildEvent::Unstarted("cannot start the child: the process supervisor has exited".into()),
             Some(pid) => {
-                // A group's ID is not reused while it has members. If it has just become empty, reuse would require all
-                // PIDs to have wrapped around in the meantime.
+                // This cannot hit an unrelated group in practice. A group's ID is not reused while the group has
+                // members. If the group has just become empty, its ID is reused only after the kernel has cycled
+                // through all other PIDs.
                 // SAFETY: `kill` takes only integers.
                 unsafe { libc::kill(-pid.cast_signed(), libc::SIGKILL) };
                 ChildEvent::Killed(libc::SIGKILL)

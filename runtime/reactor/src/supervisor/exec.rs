@@ -2,8 +2,9 @@
 //! watcher of a [process tree](super::process_tree) uses this, because a second fork would needlessly copy the page
 //! tables.
 //!
-//! Nothing is allocated between the watcher's fork and the `exec`. The first write to each page causes a fault, and a
-//! new huge page of the allocator would have two megabytes to clear.
+//! Nothing is allocated between the watcher's fork and the `exec`. Allocating there would be slow: after a fork, the
+//! first write to each page causes a fault, and if the allocator touched a new huge page, the kernel would have to
+//! clear two megabytes.
 
 use crate::syscall::check;
 use std::ffi::{CString, OsStr, c_char, c_int, c_void};

@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 /// The number of user IDs that are assigned to children before the first is reused.
 const USERS: u32 = 65_536;
 
-/// Children's user IDs start above the IDs of login users, services and containers. Each program uses its own range, as
-/// `faas` does.
+/// Children's user IDs start above the IDs of login users, services and containers. The supervised program's PID
+/// selects one of `RANGES` ranges, so that different programs use different user IDs. `faas` also uses a range of its own.
 const FIRST_USER: u32 = 1_000_000_000;
 const RANGES: u32 = 16_384;
 
@@ -31,7 +31,8 @@ const FOR_OWNER: u32 = 0o700;
 /// The number of names to try for a child's directory.
 const FOLDER_TRIES: u32 = 1000;
 
-/// A directory within these limits on file count and file size can be removed faster than the supervisor can fork.
+/// The limits on file count and file size for a small directory. The supervisor removes a small directory itself,
+/// because that is faster than forking a process to do it.
 const SMALL_FILES_MAX: usize = 8;
 const SMALL_BYTES_MAX: u64 = 128 * 1024;
 
@@ -40,14 +41,14 @@ const SMALL_BYTES_MAX: u64 = 128 * 1024;
 pub struct Isolation {
     hidden: Vec<CString>,
     first_user: Option<u32>,
-    /// The files in /proc, and their contents, that set up a user namespace for a non-root user.
+    /// The files in /proc that a non-root user must write to set up a user namespace, each with the text to write.
     identity: Vec<(&'static CStr, String)>,
 }
 
 impl Isolation {
-    /// Creates a sandbox in which the `hidden` paths appear empty. When running as root, each child gets its own user
-    /// ID. Permissions then already protect private paths, so only paths that other users can access are hidden. This
-    /// avoids needless mounts, for which a container may lack the privilege.
+    /// Creates a sandbox in which the `hidden` paths appear empty. If this program runs as root, each child gets its
+    /// own user ID. File permissions then already keep the child out of private paths, so only paths that other users
+    /// can access are hidden. This avoids needless mounts, for which a container may lack the privilege.
     ///
     /// A hidden file that is replaced while a child is running becomes visible to that child. A hidden directory stays
     /// hidden regardless of changes inside it.
@@ -131,8 +132,8 @@ impl Isolation {
         Ok(())
     }
 
-    /// Mounts an empty directory or file over each hidden path. The child cannot unmount them: it lacks the privilege
-    /// in this namespace, and the kernel locks inherited mounts in any namespace that it creates.
+    /// Mounts an empty directory or file over each hidden path. The child cannot undo these mounts. It lacks the
+    /// privilege in this namespace, and if it creates a new namespace, the kernel locks the inherited mounts there.
     fn hide(&self) -> io::Result<()> {
         let own_user = if self.identity.is_empty() { 0 } else { libc::CLONE_NEWUSER };
         // SAFETY: plain system calls whose string arguments outlive them.
@@ -162,7 +163,8 @@ pub(super) fn world_accessible_path(path: &OsStr) -> OsString {
     std::env::join_paths(std::env::split_paths(path).filter(is_open)).unwrap_or_default()
 }
 
-/// Makes `user` the owner of those standard streams that are pipes, so that it can open them by name (`/dev/stderr`).
+/// Makes `user` the owner of each standard stream that is a pipe, so that the child can open the stream by a name such
+/// as `/dev/stderr`.
 fn chown_pipes(user: u32) -> io::Result<()> {
     for stream in 0..3 {
         // SAFETY: plain system calls. An all-zero `stat` is valid, and `fstat` writes only to it.
@@ -214,8 +216,8 @@ pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::R
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// Whether an entry in an isolated child's environment describes a file for its directory. Such names start with `=`,
-/// which no real variable's name can contain.
+/// Whether an entry in an isolated child's environment is not a variable, but a file to create in the child's
+/// directory. The name of such an entry starts with `=`, which no real variable's name can contain.
 pub(super) fn is_file(name: &str) -> bool {
     name.starts_with('=')
 }

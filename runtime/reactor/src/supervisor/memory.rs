@@ -1,7 +1,8 @@
 //! Limits the memory of a child and its descendants. The kernel enforces the limit if a control group is available.
 //! Otherwise the supervisor polls the usage and kills children that exceed it.
 //!
-//! Only anonymous, shared and swapped memory counts. Address space and file pages, which the kernel can evict, do not.
+//! Only anonymous, shared and swapped memory counts. Unused address space does not count, and neither do file pages,
+//! because the kernel can evict them.
 
 use super::memory_group::{MemoryGroup, MemoryGroups};
 use super::process_table::{Families, read_proc_file};
@@ -83,8 +84,9 @@ fn used_proportionally(pid: libc::pid_t) -> u64 {
     }
 }
 
-/// Sums the proportional memory of the processes. Shares change during the scan as processes exit or fork, which could
-/// count a page more than once. Each process is therefore read twice, and the smaller value is used.
+/// Sums the proportional memory of the processes. A process's share of a page changes when another process exits or
+/// forks during the scan, so a single pass could count the page more than once. Each process is therefore read twice,
+/// and the smaller value is used.
 fn used_together(tree: &[libc::pid_t], mut part: impl FnMut(libc::pid_t) -> u64) -> u64 {
     let first: Vec<u64> = tree.iter().map(|pid| part(*pid)).collect();
     tree.iter().zip(first).map(|(pid, first)| part(*pid).min(first)).sum()

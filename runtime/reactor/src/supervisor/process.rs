@@ -21,8 +21,8 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Instant;
 
-/// A client's requests are not read while this many reports are queued for it. Exit reports are still queued, which
-/// adds at most [`CHILDREN_MAX`] entries.
+/// A client's requests are not read while this many reports are queued for the client. Reports of exited children are
+/// still added, so the queue can grow by up to [`CHILDREN_MAX`] more entries.
 const REPORTS_MAX: usize = 256;
 
 /// The number of requests handled for one client before moving to the next. A spawn takes about half a millisecond.
@@ -61,12 +61,14 @@ struct OwnedChild {
 }
 
 impl OwnedChild {
-    /// Signals the program's process group. SIGKILL terminates the whole tree if there is a watcher.
+    /// Signals the child program's process group. `pid` is the supervisor's direct child, which is either the child
+    /// program or its watcher. If there is a watcher, SIGKILL terminates the whole process tree.
     fn signal(&self, pid: libc::pid_t, signal: i32) {
         if signal == libc::SIGKILL && pid != self.program {
             process_tree::end(pid);
         } else if pid == self.program || parent_of(self.program).is_none_or(|parent| parent == pid) {
-            // If the program's parent is not the watcher, the program has been reaped and its PID reused.
+            // The condition guards against PID reuse: a process with this PID whose parent is not the watcher is an
+            // unrelated process.
             kill_group(self.program, signal);
         }
     }
@@ -169,7 +171,8 @@ impl Supervisor {
         let is_watched = |owned: &OwnedChild| owned.memory.as_ref().is_some_and(MemoryLimit::is_watched);
         let watched: Vec<_> = self.children.iter_mut().filter(|(_, owned)| is_watched(owned)).collect();
         let Some(oldest) = watched.iter().map(|(_, owned)| owned.started_at).min() else { return -1 };
-        // A check lists all of /proc, which is slow, so delay the first check until short-lived programs have exited.
+        // A check lists all of /proc, which is slow. Delay the first check by one interval, so that short-lived
+        // children need no check at all.
         self.next_watch = self.next_watch.max(oldest + WATCH_EVERY);
         let began = Instant::now();
         if began >= self.next_watch {
@@ -185,8 +188,8 @@ impl Supervisor {
     }
 
     /// Polls, and returns whether the signalfd and each client's socket are readable. If `room` is set, it also wakes
-    /// when a socket with queued reports is writable. Clear `room` if sending failed for another reason, to avoid a
-    /// busy loop.
+    /// when a socket with queued reports is writable. Pass false for `room` if a send failed although the socket was
+    /// writable, because the poll would otherwise return at once in a busy loop.
     fn poll(&self, timeout_ms: libc::c_int, room: bool) -> io::Result<Vec<bool>> {
         let mut polled =
             vec![libc::pollfd { fd: self.child_signals.as_raw_fd(), events: libc::POLLIN, revents: 0 }];
@@ -362,7 +365,8 @@ impl Supervisor {
     /// Kills all descendants. Orphans are reparented to this process and are found in the next round.
     fn end(&mut self) -> io::Result<()> {
         let began = Instant::now();
-        // Remove the directories in this process, because a forked remover would be killed along with the children.
+        // Remove the directories in this process, because a process forked for that purpose would be killed along with
+        // the children.
         let folders: Vec<_> = self.children.values_mut().filter_map(|owned| owned.folder.take()).collect();
         for pid in self.children.keys() {
             kill_group(*pid, libc::SIGKILL);

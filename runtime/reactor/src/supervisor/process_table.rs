@@ -51,7 +51,8 @@ pub(super) fn has_child_in(group: libc::pid_t) -> bool {
     peek_exited(libc::P_PGID, group.unsigned_abs()).is_ok()
 }
 
-/// Kills all direct children. A subreaper inherits their children, so it must repeat this until none are left.
+/// Kills all direct children. If the caller is a subreaper, the grandchildren then become its children, so it must
+/// repeat the call until no children are left.
 pub(super) fn kill_children() {
     let own = std::process::id().cast_signed();
     for pid in ProcessTable::default().families().remove(&own).unwrap_or_default() {
@@ -60,8 +61,8 @@ pub(super) fn kill_children() {
     }
 }
 
-/// Finds this process's descendants in /proc. Unrelated processes are cached, because they can never become descendants
-/// and reading them on every scan would cost a few percent of a CPU.
+/// Finds this process's descendants in /proc. Unrelated processes can never become descendants, so the table remembers
+/// them and skips them in later scans. Reading them on every scan would cost a few percent of a CPU.
 #[derive(Debug, Default)]
 pub(super) struct ProcessTable {
     /// Unrelated processes, with the inodes of their /proc directories to detect PID reuse.
@@ -83,9 +84,9 @@ impl ProcessTable {
                 families.entry(parent).or_default().push(*pid);
             }
         }
-        // A process is cached as unrelated only if its parent is unrelated. A process whose parent has just exited may
-        // be ours, and can briefly show parent 0. Only PIDs 1 and 2, the ancestors of all others, really have that
-        // parent.
+        // A process is cached as unrelated only if its parent is unrelated. A process whose parent has just exited can
+        // briefly show parent 0, and may still be our descendant. So trust parent 0 only for PIDs 1 and 2, which are
+        // the ancestors of all other processes.
         families.entry(0).or_default().retain(|pid| *pid <= 2);
         let own = std::process::id().cast_signed();
         let mut parents: BTreeSet<libc::pid_t> = self.others.keys().copied().chain([0]).collect();

@@ -1,8 +1,9 @@
 //! Keeps all descendants of an isolated child in one process tree.
 //!
-//! A watcher process sits between the supervisor and the program. It is a subreaper, so it inherits orphans even if
-//! they have started their own session. No descendant can leave the tree, and the watcher kills them all when the
-//! program exits or the supervisor requests it.
+//! The supervisor forks a watcher process, and the watcher starts the child's program. In this file, "the program"
+//! always means that child. The watcher is a subreaper, so it inherits orphans even if they have started their own
+//! session. No descendant can leave the tree, and the watcher kills them all when the program exits or the supervisor
+//! requests it.
 
 use super::exec::Exec;
 use super::process_table::{
@@ -29,8 +30,9 @@ pub(super) fn end(watcher: libc::pid_t) {
     unsafe { libc::kill(watcher, END) };
 }
 
-/// Turns a process that the supervisor has forked into a watcher. Starts `program`, which first calls `before` with the
-/// watcher's PID, and writes the program's PID to `pipe`. Returns only if the program cannot be started.
+/// Turns a process that the supervisor has forked into a watcher. The watcher starts `program` and writes the program's
+/// PID to `pipe`. Before its `exec`, the new process calls `before` with the watcher's PID. Returns only if the program
+/// cannot be started.
 ///
 /// # Safety
 /// The requirements of [`Exec::start`] apply.

@@ -1,7 +1,8 @@
 //! The messages between a core and the supervisor. Each packet holds one message, whose first byte is its type.
 //!
-//! Both ends come from the same binary, or from a hot upgrade that checked the version ([`PROTOCOL`](crate::PROTOCOL)).
-//! Malformed input still returns `None` instead of panicking, because the supervisor must survive bugs in the program.
+//! Both ends use the same protocol version: either they run the same binary, or a hot upgrade has compared their
+//! versions ([`PROTOCOL`](crate::PROTOCOL)). The parsers still return `None` for malformed input instead of panicking,
+//! because the supervisor must survive bugs in the program.
 
 use machine::{ChildEvent, ChildId, Command, Limit, PipeKind, Signal};
 use std::time::Duration;
@@ -21,9 +22,9 @@ const ADD_CLIENT: u8 = 8;
 /// The order in which a packet carries the ends of pipes.
 pub(super) const PIPE_KINDS: [PipeKind; 3] = [PipeKind::Input, PipeKind::Output, PipeKind::Error];
 
-/// Encodes [`Limit::StandardError`] among the pipe bits instead of as a limit. After a hot upgrade the supervisor may
-/// be older than its client. An older supervisor ignores unknown bits. An unknown limit would make it disconnect the
-/// client and kill that client's children.
+/// The bit that represents [`Limit::StandardError`]. It is sent in the byte that lists the pipes, and not in the list
+/// of limits. After a hot upgrade the supervisor may be older than its client. An older supervisor ignores unknown
+/// bits. An unknown limit, however, would make that supervisor disconnect the client and kill that client's children.
 const STANDARD_ERROR_BIT: u8 = 8;
 
 /// A message to the supervisor.
@@ -156,7 +157,8 @@ fn with_number(kind: u8, child: ChildId, number: i32) -> Vec<u8> {
     [&begin(kind, child)[..], &number.to_le_bytes()].concat()
 }
 
-/// Writes a count as four bytes. A count that saturates belongs to an oversized message, which is never sent.
+/// Writes a count as four bytes. A count above `u32::MAX` is clamped, which is harmless because such a message is too
+/// large to be sent.
 fn put_count(bytes: &mut Vec<u8>, count: usize) {
     bytes.extend_from_slice(&u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
 }

@@ -1,4 +1,4 @@
-//! Starts a child in the supervisor. The child gets its own process group, the program's original CPU affinity and
+//! Starts a child in the supervisor. The child gets its own process group, the server's original CPU affinity and
 //! limits, default signal handling, and no descriptors except its standard streams. Only async-signal-safe calls are
 //! allowed between fork and exec, so all allocation happens beforehand.
 
@@ -20,7 +20,7 @@ use std::process::Stdio;
 /// The highest signal number. The kernel's signal set is eight bytes long.
 const SIGNAL_MAX: libc::c_int = 64;
 
-/// Defaults for children, captured when the program started.
+/// Defaults for children, captured when the server started.
 #[derive(Debug)]
 pub(super) struct ChildDefaults {
     env: Vec<(&'static str, OsString)>,
@@ -32,7 +32,7 @@ pub(super) struct ChildDefaults {
 }
 
 impl ChildDefaults {
-    /// Captures the defaults. Call this before the program changes its environment or limits.
+    /// Captures the defaults. Call this before the server changes its environment or limits.
     pub(super) fn of_this_process(isolation: Isolation) -> io::Result<Self> {
         let names = ["PATH", "HOME", "LANG"];
         let env = names.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))).collect();
@@ -46,7 +46,8 @@ impl ChildDefaults {
 pub(super) struct Child {
     /// The supervisor's direct child, whose exit is reported.
     pub(super) pid: libc::pid_t,
-    /// The program's PID. It differs from `pid` if the program runs in a [process tree](process_tree).
+    /// The PID of the child's program. It differs from `pid` if the program runs under the watcher of a [process
+    /// tree](process_tree).
     pub(super) program: libc::pid_t,
     pub(super) memory: Option<MemoryLimit>,
     /// Our ends of the child's pipes, in the order of [`PIPE_KINDS`](super::protocol::PIPE_KINDS).
@@ -132,7 +133,8 @@ fn prepare(
     let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
     prepared.stdin(stream(PipeKind::Input)).stdout(stream(PipeKind::Output)).stderr(stream(PipeKind::Error));
     if command.limits.contains(&Limit::StandardError) {
-        // The supervisor has kept the program's standard error. Unlike a pipe, it survives a hot upgrade.
+        // The supervisor has kept the server's standard error open. Unlike a pipe to the server, that stream survives a
+        // hot upgrade.
         if !command.pipes.contains(&PipeKind::Output) {
             prepared.stdout(io::stderr());
         }
@@ -149,7 +151,7 @@ fn prepare(
             // SAFETY: the kernel reads one byte of a constant. Writing "0" adds the calling process to the group.
             check(unsafe { libc::write(group.as_raw_fd(), c"0".as_ptr().cast(), 1) } as libc::c_int)?;
         }
-        // This must precede PR_SET_PDEATHSIG, which a change of user clears.
+        // Enter the sandbox before `become_child` sets PR_SET_PDEATHSIG, because changing the user clears that setting.
         place.isolation.as_ref().map_or(Ok(()), |isolation| isolation.enter(place.user))?;
         become_child(parent, &limits)
     };
@@ -179,7 +181,8 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
         let mut none: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut none);
         check(libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut()))?;
-        // Kill the child if its parent dies. This tracks the parent thread, which is the parent's only one.
+        // Kill the child if its parent dies. The kernel ties this signal to the thread that forked, which is correct
+        // here because the parent is single-threaded.
         check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))?;
         if libc::getppid() != parent {
             return Err(io::Error::from_raw_os_error(libc::ESRCH));
@@ -193,7 +196,8 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
     Ok(())
 }
 
-/// Returns the limits to set: the program's original limit on open files (before it raised it), then the command's.
+/// Returns the limits to set, in order. The first is the limit on open files that the server had at startup, before
+/// raising it. The command's own limits follow.
 fn limits_for(
     command: &Command,
     defaults: &ChildDefaults,

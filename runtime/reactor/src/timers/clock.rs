@@ -1,4 +1,5 @@
-//! The monotonic clock and the wall clock. Instants are measured from the start of the process on all cores.
+//! The monotonic clock and the wall clock. All cores measure instants from the same origin, which is set when the
+//! process starts.
 
 use machine::{Instant, Now, WallTime};
 use std::sync::OnceLock;

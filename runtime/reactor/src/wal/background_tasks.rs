@@ -1,5 +1,6 @@
 //! The log's background work, done one step at a time. It fills spare segments with zeros, so that one is ready when
-//! the current segment is full, and it writes snapshots. This work has its own queue, so it never delays a group.
+//! the current segment is full, and it writes snapshots. This work has its own queue, so a group of records never waits
+//! for it.
 
 use super::aligned_blocks::AlignedBlocks;
 use super::calls::Call;
@@ -30,7 +31,8 @@ pub(super) struct BackgroundTasks {
     /// Set if a snapshot failed while the service was still writing it. Its further parts are dropped until the service
     /// aborts it.
     ignores_parts: bool,
-    /// Set if writing a spare failed for a reason other than lack of space. Segments then grow instead.
+    /// Set if writing a spare failed for a reason other than lack of space. No more spares are created then, and the
+    /// current segment keeps growing.
     pub(super) has_no_spares: bool,
     has_failed: bool,
 }
@@ -41,7 +43,7 @@ enum Step {
     Idle,
     SpareWrite,
     SpareSync,
-    /// Syncs the directory, so that the spare's name is durable before any of its records are.
+    /// Syncs the directory, so that the spare's directory entry is durable before any record is written to the file.
     SpareName,
     SnapshotWrite,
     SnapshotSync,

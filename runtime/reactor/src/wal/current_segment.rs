@@ -9,8 +9,8 @@ use super::directory::{LogFile, random_salt};
 use super::disk_format::{HEADER, Header, PREFIX, record_at};
 use super::recovery::FoundSegment;
 
-/// The longest record that is kept in memory. A longer one is followed by padding to the end of the block, so that no
-/// later group shares a block with it.
+/// The longest record that is kept in memory. If a longer record would overlap the last block, its group is padded to
+/// the end of that block, so that no later write can damage the record.
 pub(super) const KEPT_RECORD_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -65,8 +65,9 @@ impl CurrentSegment {
         self.end() - self.endangered().len() as u64
     }
 
-    /// Returns the padding needed after a group that ends at `end` to keep long records out of the last block.
-    /// `long_end` is the position after the last long record.
+    /// Returns the number of padding bytes to add to a group that ends at `end`. Padding is needed if the next group
+    /// would otherwise rewrite a block that holds part of a record longer than [`KEPT_RECORD_MAX`]. `long_end` is the
+    /// position after the last such record.
     pub(super) fn padding_behind_long(&self, end: u64, long_end: u64) -> usize {
         let offset = |position: u64| position.saturating_sub(self.base) as usize + HEADER;
         let in_block = offset(end) % BLOCK;
@@ -78,8 +79,8 @@ impl CurrentSegment {
         if padding < PREFIX { padding + BLOCK } else { padding }
     }
 
-    /// Records that a group is durable. `group` starts at the last block, and its first `old` bytes precede the new
-    /// records.
+    /// Records that a group is durable. `group` holds the written bytes, starting at what was the segment's last block.
+    /// The new records begin at offset `old` in `group`.
     pub(super) fn wrote(&mut self, group: &[u8], old: usize) {
         let begin = self.last_block();
         self.length = begin + group.len() as u64;

@@ -5,9 +5,10 @@
 //! - `core-N.snapshot` is the last complete snapshot.
 //! - `core-N.snapshot.new` is a snapshot that is being written.
 //!
-//! A log file is never renamed, and only its header determines what it holds. A spare can thus become a segment, and a
-//! segment that a snapshot covers can become a spare, without changing the directory. Otherwise we would need a
-//! sequence of renames and syncs that survives a power cut at every step.
+//! A `.log` file is never renamed. Its header, and not its name, determines whether it is a segment and where it
+//! belongs in the log. A spare can thus become a segment, and a segment that a snapshot covers can become a spare,
+//! without changing the directory. Otherwise we would need a sequence of renames and syncs that survives a power cut at
+//! every step.
 
 use super::aligned_blocks::{BLOCK, supports_direct_writes};
 use super::calls::{Call, Calls};
@@ -207,7 +208,8 @@ pub(super) fn drop_page_cache(directory: &Path) {
     for path in entries.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
         // Recovery reports files that cannot be opened.
         let Ok(file) = File::open(path) else { continue };
-        // Only clean pages can be evicted. Any data that fails to sync now was never acknowledged.
+        // Sync first, because only clean pages can be evicted. An error can be ignored, because data that is still
+        // unsynced was never acknowledged.
         drop(file.sync_data());
         // SAFETY: the descriptor is open, and the other arguments are integers.
         unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };

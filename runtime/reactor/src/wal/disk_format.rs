@@ -4,11 +4,12 @@
 //! never be ignored. Files are also reused, so stale data follows the end of the log.
 //!
 //! A record's checksum covers its position and the file's *salt*, a random number that clients cannot know. Neither
-//! stale data nor a client's payload can therefore pass as a record. Each group also ends with a *notice* of the
-//! position that was durable when it was written. A valid notice beyond an invalid record can thus prove that the
-//! record had been durable.
+//! stale data nor a client's payload can therefore pass as a record. Each group of records also ends with a *notice*,
+//! which holds the position up to which the log was durable when the group was written. If recovery finds an invalid
+//! record, and a later notice shows that this record was durable, the log is damaged and not merely torn.
 //!
-//! Notices of other lengths pad a block or name an abandoned file. Readers skip notices that they do not understand.
+//! Two other kinds of notice are recognised by their length: one pads a block, and the other names an abandoned file.
+//! Readers skip notices that they do not understand.
 
 use machine::ShardInfo;
 
@@ -123,10 +124,10 @@ impl Header {
 pub(super) enum Kind {
     /// A record or a part of a snapshot.
     Data,
-    /// Marks where the log was reopened. Everything before this record was durable when it was written. Its payload is
-    /// the salt of later records.
+    /// Marks where the log was reopened. When this record was written, everything before it was already durable. The
+    /// payload is the salt for later records.
     Reopened,
-    /// Ends a group. Everything before the position in its payload was durable when it was written.
+    /// Ends a group. The payload is the position up to which the log was durable when this notice was written.
     Notice,
     /// Ends a snapshot. Its payload is the position that the snapshot covers and the number of parts.
     SnapshotEnd,
@@ -194,8 +195,8 @@ pub(super) fn parse_u64(payload: &[u8]) -> Option<u64> {
 /// The prefix of a notice that names a replaced file.
 const REPLACED: [u8; 8] = *b"replaced";
 
-/// Returns the payload of a notice that the file with this serial number failed. Its durable records, from the current
-/// file's base position onwards, have been copied to the current file.
+/// Returns the payload of a notice that marks the file with this serial number as failed and replaced. The failed
+/// file's durable records have been copied to the current file, starting at the current file's base position.
 pub(super) fn replaced(serial: u32) -> [u8; 12] {
     let mut payload = [0; 12];
     payload[..8].copy_from_slice(&REPLACED);

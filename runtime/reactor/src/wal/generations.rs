@@ -1,10 +1,9 @@
 //! Lets a node's data directory survive changes in the number of cores.
 //!
-//! A *generation* is a directory of logs written by a fixed number of cores, such as `era-0003-of-8`. Starting with a
-//! different number of cores or a newer log version begins a new generation. If a service's records are not specific to
-//! the core that wrote them, each core recovers all logs: first the logs of earlier generations, then the other cores'
-//! logs, and finally its own log. Earlier generations are removed once every core has written a snapshot in the current
-//! one.
+//! A *generation* is a directory of logs written by a fixed number of cores, such as `era-0003-of-8`. A new generation
+//! begins when the node starts with a different number of cores or a newer log version. With [`RecoveryScope::All`],
+//! each core recovers all logs: first the logs of earlier generations, then the other cores' logs, and finally its own
+//! log. Earlier generations are removed once every core has written a snapshot in the current one.
 //!
 //! Cores recover concurrently, and a log must not be modified while another core is reading it. All cores therefore
 //! wait at a barrier until every one has finished reading or one has failed.
@@ -29,10 +28,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Which logs a core recovers at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RecoveryScope {
-    /// Only its own log. Starting with a different number of cores is refused.
+    /// Each core recovers only its own log. Startup fails if the number of cores has changed.
     #[default]
     Own,
-    /// The logs of all cores of the node, with its own log last.
+    /// Each core recovers the logs of all cores of the node, and reads its own log last.
     All,
 }
 
@@ -69,7 +68,7 @@ impl Generations {
             lock = Some(lock_directory(data)?);
             let mut generations = list(data).map_err(wrong)?;
             // Check every generation, because a running process with a different number of cores holds its locks in a
-            // different one.
+            // different generation from the one that we will use.
             generations.iter().try_for_each(Generation::refuse_if_in_use)?;
             remove_superseded(&mut generations, data).map_err(wrong)?;
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
@@ -222,8 +221,8 @@ fn directory_name(number: u32, cores: u16) -> String {
 }
 
 impl Generation {
-    /// Fails if a process has a log of this generation open. Its writes in progress would look like damage, and a
-    /// second writer would cause real damage.
+    /// Fails if a process has a log of this generation open. That process's unfinished writes would look like damage to
+    /// a reader, and a second writer would cause real damage.
     fn refuse_if_in_use(&self) -> Result<(), ExitError> {
         (0..self.cores).try_for_each(|core| {
             let Ok(lock) = File::open(self.path.join(format!("core-{core}.lock"))) else { return Ok(()) };
@@ -278,8 +277,9 @@ fn list(data: &Path) -> io::Result<Vec<Generation>> {
     Ok(generations)
 }
 
-/// Returns the number of leading generations that later snapshots have made obsolete. Any of their files may be
-/// missing, because a process may have been killed while removing them.
+/// Returns how many of the oldest generations are obsolete, because every core has a snapshot in a later generation.
+/// Obsolete generations must not be read: they may be incomplete, because a process may have been killed while removing
+/// them.
 fn superseded(generations: &[Generation]) -> usize {
     generations.iter().rposition(Generation::has_all_snapshots).unwrap_or(0)
 }

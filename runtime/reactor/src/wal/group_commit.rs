@@ -3,8 +3,9 @@
 //!
 //! A failed sync cannot be retried, because the kernel marks the lost pages as clean and a second sync would succeed. A
 //! failed write may corrupt its blocks, including durable records that share them
-//! ([`current_segment`](super::current_segment)). In both cases the segment is abandoned, and those records and the
-//! group are rewritten to another segment. If that fails too, the log fails permanently.
+//! ([`current_segment`](super::current_segment)). In both cases the segment is abandoned. The failed group, and the
+//! durable records that shared a block with it, are rewritten to another segment. If that fails too, the log fails
+//! permanently.
 //!
 //! Positions and durability are checked with assertions that stay on in release builds. They depend only on the log's
 //! own bookkeeping, so a damaged file or a failing disk cannot trigger them.
@@ -28,8 +29,8 @@ pub(super) struct GroupCommit {
     /// Whether `pending` contains any of the service's records. A `Reopened` record alone does not trigger a write.
     has_records: bool,
     group: AlignedBlocks,
-    /// `old` is the number of bytes in `group` that precede the new records. `written` counts the bytes of `group` that
-    /// have been written, in whole blocks.
+    /// `old` is the number of bytes at the start of `group` that are not new records, such as the existing contents of
+    /// the last block. `written` counts the bytes of `group` that have been written, in whole blocks.
     old: usize,
     written: usize,
     /// The position after everything that was appended.
@@ -46,10 +47,12 @@ pub(super) struct GroupCommit {
     gave_up: bool,
     /// The serial number of the last abandoned segment, until a notice for it has been appended.
     replaced: Option<u32>,
-    /// The header of a replacement segment, which is withheld until the rest of the group is durable. Until then,
-    /// recovery ignores the headerless file, and reads the copied records from the old segment.
+    /// The header of a segment that replaces an abandoned one. The header is written only after the rest of the first
+    /// group is durable. If the process crashes before that, recovery ignores the new file because it has no header,
+    /// and reads the original records from the old segment.
     header: Option<[u8; HEADER]>,
-    /// The position after the last record that is too long to be rewritten to another segment.
+    /// The end position of the most recent record that is longer than [`KEPT_RECORD_MAX`]. Such a record is not kept in
+    /// memory, so it cannot be rewritten to another segment.
     long_end: u64,
     /// The number of abandoned segments.
     pub(super) given_up: u64,
@@ -244,7 +247,8 @@ impl GroupCommit {
         );
         assert!(self.noticed <= self.durable, "a notice must not claim more than is durable");
         if current.length == 0 {
-            // A segment that replaces an abandoned one starts earlier, because it holds copies of durable records.
+            // A segment that replaces an abandoned one starts before the durable position, because it holds copies of
+            // durable records.
             assert!(current.base <= self.durable, "a new segment must not leave a gap in the log");
         } else {
             assert_eq!(current.end(), self.durable, "the segment must end at the durable position");
@@ -330,7 +334,8 @@ impl GroupCommit {
         self.old = 0;
         self.step = Step::Idle;
         self.health = Health::Good;
-        // If this fails, the file is removed at the next startup, because the log marks it as replaced.
+        // An error can be ignored. The log marks the abandoned file as replaced, so the file is removed at the next
+        // startup.
         drop(self.segments.remove_replaced(directory));
         Some(StorageEvent::LogDurable(LogPosition(self.durable)))
     }
@@ -356,8 +361,8 @@ impl GroupCommit {
         }
     }
 
-    /// Abandons the current segment. The group is queued again, after the durable records that the failure may have
-    /// damaged.
+    /// Abandons the current segment. The durable records that the failure may have damaged are queued for writing
+    /// again, followed by the failed group.
     fn give_up_segment(&mut self, directory: &LogDirectory) {
         self.given_up += 1;
         self.gave_up = true;

@@ -19,7 +19,7 @@ pub struct PowerCutDisk {
     files: Vec<Content>,
     /// The durable directory entries.
     names: BTreeMap<String, usize>,
-    /// Directory changes that are not durable yet, each with whether the sync in progress covers it.
+    /// Directory changes that are not durable yet. The flag is true if the sync in progress covers the change.
     renaming: Vec<(Naming, bool)>,
     /// The directory entries as the process sees them.
     seen: BTreeMap<String, usize>,

@@ -113,7 +113,8 @@ impl Source {
             found.end = found.end.max(header.base + segment.length - HEADER as u64);
             found.segments.push(segment);
         }
-        // The snapshot may extend beyond the durable end of the log, in which case no segment is needed.
+        // The snapshot may cover more than the segments contain, because it can become durable before the records that
+        // it replaces. No segment is needed in that case.
         if found
             .segments
             .last()
@@ -210,8 +211,9 @@ impl Source {
         }
     }
 
-    /// Reads a segment and delivers the records that the snapshot does not cover. If there is a next segment, the
-    /// records must reach exactly its base position, `next`. Anything beyond that is ignored.
+    /// Reads a segment and delivers the records that the snapshot does not cover. `next` is the base position of the
+    /// following segment, if there is one. This segment's records must reach exactly that position, and any data beyond
+    /// it is ignored.
     fn segment(
         &self,
         name: &str,
@@ -307,7 +309,8 @@ fn refuse_if_was_durable(
     Ok(())
 }
 
-/// If `bytes` is a valid notice or `Reopened` record at `position`, returns the position that it proves was durable.
+/// If `bytes` is a valid notice or `Reopened` record at `position`, returns the position up to which the log was
+/// durable when that record was written.
 fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
     let (prefix, payload) = bytes.split_first_chunk::<PREFIX>()?;
     let prefix = Prefix::read(*prefix);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 /// The core stops reading from sockets while more than this many bytes of records are waiting for the disk.
 const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The equivalent limit for snapshot parts. A service that respects `snapshot_bytes_free` approaches it only if much of
-/// its data changes during a snapshot.
+/// The core also stops reading while more than this many bytes of snapshot parts are waiting. A service that respects
+/// `snapshot_bytes_free` comes near this limit only if much of its data changes during a snapshot.
 const SNAPSHOT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// A service should pause its snapshot once this many bytes are waiting.
 const SNAPSHOT_BYTES_HIGH: usize = 512 * 1024;
@@ -23,7 +23,8 @@ pub(crate) struct Storage {
     pub(super) is_retrying: bool,
     /// Whether the service tried to store data without a log.
     pub(super) has_refused: bool,
-    /// Notified of this core's first snapshot. It is set only if there are earlier generations to remove.
+    /// The generations, which must be notified when this core commits its first snapshot. This is `None` if there are
+    /// no earlier generations to remove.
     pub(super) generations: Option<Arc<Generations>>,
     is_full_reported: bool,
     /// Why the last snapshot failed, if it did.
@@ -89,8 +90,8 @@ impl Storage {
     }
 
     /// Whether the core must stop reading input because too much data is queued for the disk. While the disk is full,
-    /// only records appended since it filled up count. A service that refuses writes can then keep serving reads, and
-    /// memory use stays bounded for a service that keeps writing.
+    /// the limit applies only to the records that were appended after the disk filled up. A service that refuses writes
+    /// can then keep serving reads, and memory use stays bounded for a service that keeps writing.
     pub(crate) fn is_full(&self) -> bool {
         let Some(log) = &self.log else { return false };
         let record_bytes = if log.is_full() { self.appended_while_full } else { log.waiting_record_bytes() };

@@ -86,8 +86,8 @@ fn stopped() {
     cluster.stop_all();
 }
 
-/// A regression test. `TCP_USER_TIMEOUT` also counts the time that the peer's window is closed, so with it a node that
-/// read nothing for three seconds lost all its links.
+/// A regression test. `TCP_USER_TIMEOUT` also counts the time that the peer's window is closed, so while links used
+/// that option, a node that read nothing for three seconds lost all its links.
 fn paused() {
     let mut cluster = Cluster::new(loopback(2), None);
     cluster.start_all();

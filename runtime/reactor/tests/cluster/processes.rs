@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// The timeout for every wait. On an idle machine, nothing takes a tenth of it.
+/// The timeout for every wait. On an idle machine, every wait takes less than a tenth of this time.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 type Lines = Arc<Mutex<Vec<String>>>;
