@@ -1,8 +1,9 @@
 //! A runtime for network services on Linux.
 //!
-//! A service is a state machine with one instance per core. The runtime calls it with events, such as a new connection,
-//! received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`], and returns.
-//! It never blocks, and cores communicate only by messages, so there are no locks, no `async` and no data races.
+//! A service is a state machine with one instance per core. The runtime calls the service with events, such as a new
+//! connection, received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`],
+//! and returns. It never blocks, and cores communicate only by messages, so there are no locks, no `async` and no data
+//! races.
 //!
 //! The same code runs in a [simulation](sim), which injects slow clients, lost connections and power cuts, and
 //! reproduces any run from its seed.

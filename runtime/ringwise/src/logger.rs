@@ -1,5 +1,5 @@
-//! The default logger, which writes to standard error with the core's number. It is used unless the program installs
-//! its own.
+//! The default logger, which writes each message to standard error, prefixed with the core's number. It is used unless
+//! the program installs its own logger.
 
 use log::{LevelFilter, Log, Metadata, Record};
 

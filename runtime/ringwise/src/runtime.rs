@@ -14,13 +14,15 @@ use std::time::Duration;
 ///
 /// On a fatal error, the program prints a message and exits with one of these statuses:
 ///
+/// - 2: a configured CPU is not available to this process.
 /// - 3: a resource such as a free port is unavailable, or the service [fails](crate::Context::fail).
+/// - 4: the address for metrics cannot be bound.
 /// - 5: the stored data cannot be read.
 /// - 6: a core did not complete its shutdown.
 /// - 101: the program panicked.
 ///
 /// # Errors
-/// Never returns an error. The return type matches that of `main`.
+/// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
 pub fn run<S>(config: S::Config) -> Result
 where
     S: Service + Send,
@@ -106,7 +108,7 @@ impl<C: Clone + Send> Runtime<C> {
     /// Runs the service. See [`run`] for the exit statuses.
     ///
     /// # Errors
-    /// Never returns an error. The return type matches that of `main`.
+    /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
     pub fn run<S: Service<Config = C> + Send>(self) -> Result {
         fatal::install(name::<S>());
         match self.try_run::<S>() {
@@ -141,7 +143,8 @@ impl<C: Clone + Send> Runtime<C> {
         let on_ready = std::mem::replace(&mut self.settings.on_ready, Box::new(|| {}));
         self.settings.on_ready = Box::new(move || {
             log::info!("{} runs on {cores} cores", name::<S>());
-            // Start the thread only now. If it were started before the runtime, it would receive the runtime's signals.
+            // Start the thread only now. A thread that was started before the runtime blocked its signals would not
+            // inherit that mask, and could receive signals that are meant for the runtime.
             if let Some(port) = metrics {
                 metrics_server::start(port, collector);
             }
