@@ -1,5 +1,5 @@
-//! Scripted child processes, which can fail to start, exit, print endlessly, echo, hang, or implement their own
-//! protocol. Each child is a [`Process`] that receives events, as a shard does.
+//! Scripted child processes. A child can fail to start, exit after a delay, print endlessly, echo its input, hang, or
+//! implement a custom protocol. Each child is a [`Process`] that receives events, as a shard does.
 
 use core::time::Duration;
 use machine::id::Key;
@@ -38,7 +38,7 @@ pub enum ChildScript {
     Acts(Box<dyn Process>),
 }
 
-/// Whether a child process keeps running, and how it ends otherwise.
+/// The state of a child process: still running, exited, or killed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fate {
     /// The process keeps running.
@@ -63,7 +63,8 @@ pub trait Process {
     fn on_room(&mut self, stage: &mut Stage) {}
     /// Called when the delay passed to [`Stage::wake`] has elapsed.
     fn on_wake(&mut self, stage: &mut Stage) {}
-    /// Called for a signal that can be handled, so never for `Kill`, `Stop` or `Continue`.
+    /// Called when the process receives a signal that it can handle. It is never called for `Kill`, `Stop` or
+    /// `Continue`.
     fn on_signal(&mut self, signal: Signal, stage: &mut Stage) {
         stage.end(Fate::Killed(number(signal)));
     }

@@ -1,8 +1,8 @@
 //! The simulator's [`Context`]: one core's connections, lanes (queues to other cores), timers and log.
 //!
-//! A service records its requests here while it handles an event. The simulation reads them after the call and at each
-//! step of the turn. Return values, such as free space, IDs and log positions, come from this state alone, so the
-//! service never needs access to the rest of the simulation.
+//! A service records its requests here while it handles an event. The simulation reads those requests after the call
+//! and at each step of the turn. Return values, such as free space, IDs and log positions, come from this state alone,
+//! so the service never needs access to the rest of the simulation.
 
 use crate::disk::Log;
 use crate::setup::Limits;
@@ -55,8 +55,8 @@ pub(crate) enum FromLink {
 /// An event waiting to be delivered to the service. These events are delivered in the order in which they occurred.
 #[derive(Debug)]
 pub(crate) enum CoreReport {
-    /// An event from a child. `Started` comes with the child's pipes, which must be opened even if the child has died
-    /// before the event is delivered.
+    /// An event from a child. A `Started` event includes the child's pipes. The pipes must be opened even if the child
+    /// has died before the event is delivered.
     Child(ChildId, ChildEvent, Vec<(PipeKind, Key)>),
     Stored(StorageEvent),
     BlobStore(BlobEvent),
@@ -95,7 +95,7 @@ pub(crate) struct Ends {
 pub(crate) struct Conn {
     /// `None` while the dial is in progress.
     pub(crate) ends: Option<Ends>,
-    /// The addresses of the name that is being dialled.
+    /// The connection attempts to the addresses of a host name, while a dial to that name is in progress.
     pub(crate) race: Option<AddressRace>,
     /// The argument for `on_open`, until that event is delivered.
     pub(crate) how: Option<Opened>,
@@ -145,12 +145,14 @@ pub(crate) struct SimContext<M> {
     pub(crate) deadlines: Timers,
     /// This turn's outgoing messages, by destination core.
     pub(crate) lanes: Vec<Vec<MessageBytes>>,
-    /// The bytes sent to each core that it has not yet processed.
+    /// For each destination core, the number of bytes that this core has sent and the destination has not yet
+    /// processed.
     pub(crate) lane_waiting: Vec<usize>,
     pub(crate) backlog: bool,
     /// Received messages, by sending core.
     pub(crate) inbox: Vec<VecDeque<MessageBytes>>,
-    /// With causal delivery, the sender of each message in `inbox`, in the order in which the messages were published.
+    /// The sender of each message in `inbox`, in the order in which the messages were published. This is used only with
+    /// causal delivery.
     pub(crate) published: VecDeque<CoreId>,
     pub(crate) sends: Vec<(NodeId, CoreId, MessageBytes)>,
     pub(crate) from_links: BTreeMap<NodeId, VecDeque<FromLink>>,

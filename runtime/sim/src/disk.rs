@@ -1,7 +1,7 @@
 //! One core's log and snapshot, on a simulated disk that can be slow, tear writes, fill up and fail.
 //!
 //! Data is durable only after a commit has finished. A power cut during a commit keeps or loses each sector
-//! independently. The first record that touches a lost sector is discarded, along with all later records.
+//! independently. The first record that overlaps a lost sector is discarded, along with all later records.
 
 use machine::{LogPosition, Recovered, Rng, StorageEvent};
 use std::collections::VecDeque;
@@ -25,21 +25,24 @@ pub(crate) struct Log {
     saving: VecDeque<(LogPosition, Vec<Box<[u8]>>)>,
     /// The snapshot bytes written since the last commit finished.
     fresh: usize,
-    /// Set when the disk aborts an unfinished snapshot. Further parts are ignored until the service aborts it too.
+    /// Set when the disk aborts an unfinished snapshot. Further parts are ignored until the service also aborts the
+    /// snapshot.
     snapshot_aborted: bool,
     /// Everything before this position is durable.
     durable: LogPosition,
     /// Everything before this position is durable or part of the commit in progress.
     submitted: LogPosition,
     next: LogPosition,
-    /// Whether a commit is in progress. If `lying` is also set, it will report success without making anything durable.
+    /// Whether a commit is in progress. If `lying` is also set, the commit will report success without making anything
+    /// durable.
     pub(crate) busy: bool,
     pub(crate) lying: bool,
     reported_full: bool,
     /// The service has received `DiskFull` and must not append records.
     pub(crate) known_full: bool,
     pub(crate) failed: bool,
-    /// The position last reported as durable. It is ahead of `durable` after a commit with `lying` set.
+    /// The position last reported as durable. It is ahead of `durable` if the last commit falsely reported success (see
+    /// `lying`).
     claimed: LogPosition,
 }
 
@@ -157,7 +160,7 @@ impl Log {
         }
         let torn = records.iter().any(|(position, _)| *position > survives);
         records.retain(|(position, _)| *position <= survives);
-        // If no record is left, the last durable record was replaced by the snapshot.
+        // If no record is left, the snapshot has replaced all durable records, so the log ends at the durable position.
         let end = records.back().map_or(self.durable, |(position, _)| *position);
         let kept = Self {
             records,

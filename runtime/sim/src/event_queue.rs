@@ -1,5 +1,5 @@
-//! Future events, ordered by virtual time. Events at the same instant run in random order: real systems guarantee no
-//! order there, and a fixed order would hide bugs that depend on it.
+//! Future events, ordered by virtual time. Events at the same instant run in random order: real systems do not
+//! guarantee an order for simultaneous events, and a fixed order would hide bugs in code that relies on one.
 
 use machine::{Instant, Rng};
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! The state of the links between nodes: which nodes are connected, and which messages are in flight.
 //!
 //! A link lasts from its `Up` event to its `Down` event, and messages that are in flight when it goes down are lost. A
-//! link can also be cut in one direction only. That is the harder case for a service, because one side keeps receiving
-//! for a while.
+//! link can also be cut in one direction only. A one-way cut is harder for a service to handle, because one node keeps
+//! receiving messages for a while although its own messages no longer arrive.
 
 use crate::context::MessageBytes;
 use machine::{CoreId, Instant, NodeId};
@@ -35,7 +35,8 @@ pub(crate) struct LinkDirection {
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     pub(crate) directions: BTreeMap<(NodeId, NodeId), LinkDirection>,
-    /// The generation of the link between two nodes, keyed with the lower node first.
+    /// The generation of each link, which increases whenever the link ends. The key is the pair of nodes, with the
+    /// lower node ID first.
     pub(crate) generations: BTreeMap<(NodeId, NodeId), u64>,
 }
 

@@ -16,12 +16,12 @@ pub(crate) enum Owner {
     Child(NodeId, ChildId, PipeKind),
     /// A service on this node closed the connection. Input is discarded, and the remaining output is still sent.
     Lingering(NodeId),
-    /// The lingering end has delivered all its output. Further input is answered with a reset.
+    /// The end was `Lingering` and has now delivered all its output. Further input is answered with a reset.
     Closed,
     /// The end has no owner.
     Nobody,
-    /// The end belongs to a core that has not been notified yet, so input is buffered. A child can print before its
-    /// start is reported.
+    /// The end belongs to a core that has not been notified yet, so input is buffered. This happens when a child prints
+    /// before its start is reported to the service.
     Coming,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct Wire {
     pub(crate) ends: [Owner; 2],
     pub(crate) flows: [Flow; 2],
     pub(crate) window: usize,
-    /// The state of the graceful close of each lingering side.
+    /// The progress of the graceful close for each end. It is used only while that end is `Lingering`.
     pub(crate) closing: [Closing; 2],
 }
 
@@ -139,7 +139,8 @@ pub(crate) fn name_of(node: NodeId) -> String {
     format!("node{}", node.0)
 }
 
-/// Returns the source address of a client of the listener at `bound`. Clients of a loopback listener are local.
+/// Returns the source address for a client that connects to the listener at `bound`. If the listener is on a loopback
+/// address, the client also gets a loopback address.
 pub(crate) fn address_of(client: usize, bound: &Address) -> Address {
     let port = 1024 + (client % 60_000) as u16;
     let is_here = matches!(bound, Address::Ip(at) if at.ip().is_loopback());

@@ -1,5 +1,5 @@
-//! Runs a test for many seeds and reports how to repeat a failure. This is the only module that reads environment
-//! variables, which let the user choose the seeds.
+//! Runs a test for many seeds and reports how to repeat a failure. The user can choose the seeds with environment
+//! variables. No other module of this crate reads the environment.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -8,9 +8,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 ///
 /// - `RINGWISE_SEED` runs a single seed, given in decimal or in hexadecimal with `0x`. Only the first 16 hexadecimal
 ///   digits are used, so a commit hash works.
-/// - `RINGWISE_SEEDS` sets the number of seeds, or a half-open range `FROM..TO` for splitting a long run. The suffix
-///   `x` multiplies a number by `count`, which each test chooses according to its cost. For example, `1x..3x` runs
-///   twice the usual number of seeds, starting after the usual ones.
+/// - `RINGWISE_SEEDS` sets the number of seeds, or a half-open range `FROM..TO` for splitting a long run. A number with
+///   the suffix `x` is multiplied by `count`, the test's usual number of seeds, which is lower for expensive tests. For
+///   example, `1x..3x` runs twice the usual number of seeds, starting after the usual ones.
 ///
 /// A failure prints the seed and the command that repeats it. Any live `Simulation` also prints its last steps.
 ///

@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-/// A connection held by the test.
+/// A handle for a connection end that the test controls, either as a client or as a mock server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Client(pub(crate) usize);
 

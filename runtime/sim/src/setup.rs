@@ -1,7 +1,7 @@
 //! The configuration of a simulation: its nodes and cores, their limits, the injected faults and the broken guarantees.
 //!
-//! Probabilities are in parts per thousand. A probability of 0 disables the fault and does not affect the other random
-//! streams, so runs stay comparable.
+//! Probabilities are in parts per thousand. A probability of 0 disables the fault. Disabling a fault does not affect
+//! the other random streams, so runs stay comparable.
 
 use core::time::Duration;
 
@@ -22,7 +22,7 @@ pub struct Setup<C> {
     pub lies: BrokenGuarantees,
     /// How much virtual time `run_until` waits before it fails the test.
     pub patience: Duration,
-    /// Whether each core recovers the logs of all cores of its node at startup. Its own log is replayed last.
+    /// Whether each core recovers the logs of all cores of its node at startup. A core replays its own log last.
     pub all_logs: bool,
 }
 
@@ -86,10 +86,11 @@ pub struct Limits {
     pub output_max: usize,
     /// The high watermark for a connection's queued output, in bytes. At this level, no more bytes are writable.
     pub output_high: usize,
-    /// The low watermark for queued output, in bytes. Falling below it after the high watermark triggers `on_writable`.
+    /// The low watermark for queued output, in bytes. If the output has reached the high watermark, `on_writable` is
+    /// called when the output falls below this level.
     pub output_low: usize,
-    /// The maximum unconsumed input of a connection, in bytes. Exceeding it ends the connection with `BufferLimit`. A
-    /// large value that the service is waiting for does not count.
+    /// The maximum unconsumed input of a connection, in bytes. Exceeding it ends the connection with `BufferLimit`. The
+    /// limit does not apply while the service is waiting for the rest of a large value.
     pub input_max: usize,
     /// The maximum number of connections per core. A client is refused when all listening cores are at the limit.
     pub connections_max: usize,
@@ -101,7 +102,7 @@ pub struct Limits {
     pub link_max: usize,
     /// The capacity of a node's disk in bytes.
     pub disk_max: u64,
-    /// How long a closed connection keeps trying to deliver its remaining output while the peer accepts none.
+    /// How long a closed connection keeps trying to deliver its remaining output if the peer accepts no more bytes.
     pub flush: Duration,
 }
 
@@ -141,7 +142,8 @@ pub struct Faults {
     pub lose_dial: u64,
     /// The probability that bytes which have already arrived are still delivered after a connection is paused.
     pub slack: u64,
-    /// The probability that a small input which the service was waiting for is delivered in its own buffer, like a large one.
+    /// The probability that a short input that the service was waiting for is delivered in its own buffer. Normally
+    /// only long inputs are delivered that way.
     pub hold: u64,
     /// The probability that a core is descheduled after a turn, for up to `slow_turn_max`.
     pub slow_turn: u64,
@@ -167,7 +169,8 @@ pub struct Faults {
     pub disk_fails: u64,
     /// The probability that a child process fails to start.
     pub child_fails: u64,
-    /// The longest interval between two node faults, which affect a whole node or link. Zero disables node faults.
+    /// The longest interval between two node faults. A node fault affects a whole node or link. Zero disables node
+    /// faults.
     pub blow_every: Duration,
     /// The longest time until a node or link recovers from a node fault.
     pub heal_max: Duration,
@@ -223,7 +226,8 @@ impl Faults {
     }
 
     /// Injects faults that must not affect a service's results: fragmented input, occasional delays everywhere, and
-    /// input that arrives after a pause. No data is lost and no connection fails.
+    /// input that is still delivered after the service has paused a connection. No data is lost and no connection
+    /// fails.
     #[must_use]
     pub fn rough() -> Self {
         Self {
@@ -261,13 +265,14 @@ impl Faults {
     }
 }
 
-/// Deliberate violations of the runtime's guarantees, used to check that a test which relies on a guarantee fails
-/// without it. Each field is a probability in parts per thousand.
+/// Deliberate violations of the runtime's guarantees. Use them to check that a test fails when a guarantee that it
+/// relies on is broken. Each field is a probability in parts per thousand.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BrokenGuarantees {
     /// The probability that a commit is reported as durable although a power cut would lose it.
     pub unsynced: u64,
-    /// The probability, per core and power cut, that recovery accepts torn records, with zeros for the lost bytes.
+    /// The probability that a core accepts torn records when it recovers from a power cut. The lost bytes of those
+    /// records are zero.
     pub unchecked: u64,
     /// The probability that two adjacent messages in a batch between cores are swapped.
     pub swap_lane: u64,

@@ -53,7 +53,7 @@ pub struct Simulation<S: Service> {
     links: Links,
     pub(crate) clients: Vec<ClientState>,
     servers: Vec<(Address, Option<Box<dyn Server>>)>,
-    /// The addresses of hosts.
+    /// The IP addresses of each host name.
     names: BTreeMap<Box<str>, Vec<IpAddr>>,
     /// Addresses at which dials get no answer.
     unresponsive: BTreeSet<IpAddr>,
@@ -139,8 +139,9 @@ struct Core<S: Service> {
 impl<S: Service> Simulation<S> {
     /// Creates a simulation in which every core has started and every listener requested during startup is bound.
     ///
-    /// Unlike [`seeds`](crate::seeds()) and the reactor, this simulation panics when one event sends more than
-    /// [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service appends a record after `DiskFull`.
+    /// A simulation created here is stricter than the reactor and than one created by [`seeds`](crate::seeds()). It
+    /// panics when one event sends more than [`FANOUT_MAX`](machine::FANOUT_MAX) messages, or when a service appends a
+    /// record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
         assert!(setup.nodes > 0 && setup.cores > 0, "a simulation needs at least one node and one core");
@@ -294,7 +295,8 @@ impl<S: Service> Simulation<S> {
         !self.faults_stopped && self.inject(per_mille, name)
     }
 
-    /// Like `inject_fault`, but ignores `stop_faults`. Broken guarantees use this, because they stay in effect.
+    /// Like `inject_fault`, but ignores `stop_faults`. This is used for `BrokenGuarantees`, which stay in effect after
+    /// `stop_faults`.
     fn inject(&mut self, per_mille: u64, name: &'static str) -> bool {
         if per_mille == 0 || !self.rngs.faults.chance_per_mille(per_mille) {
             return false;
@@ -326,7 +328,7 @@ impl<S: Service> Simulation<S> {
 
 impl<S: Service> Drop for Simulation<S> {
     fn drop(&mut self) {
-        // A simulation with broken guarantees is expected to fail.
+        // A simulation with broken guarantees is expected to fail, so no report is printed for it.
         if std::thread::panicking() && !self.setup.lies.any() {
             eprintln!("{}", self.report());
         }

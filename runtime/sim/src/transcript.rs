@@ -48,7 +48,7 @@ pub struct Transcript {
 pub(crate) enum Step {
     Send(Vec<u8>),
     Expect(Vec<u8>),
-    /// The literal parts of a pattern, with a wildcard between each two.
+    /// The literal parts of a pattern. A wildcard lies between consecutive parts.
     Like(Vec<Vec<u8>>),
     Listener(usize),
     Wait(Duration),
@@ -191,7 +191,8 @@ impl Connection {
 
     fn expect_like(&mut self, target: &mut impl Target, parts: &[Vec<u8>]) -> Result<(), String> {
         let pattern = || parts.iter().map(|part| escaped(part)).collect::<Vec<_>>().join("*");
-        // Without a line ending to wait for, wait until the input matches the pattern.
+        // If the pattern ends with a line ending, wait for a complete line. Otherwise, wait until the input matches the
+        // pattern.
         let is_line = parts.last().is_some_and(|last| last.ends_with(b"\n"));
         let end = loop {
             match self.received.iter().position(|byte| *byte == b'\n').filter(|_| is_line) {

@@ -124,7 +124,8 @@ impl<S: Service> Simulation<S> {
         })
     }
 
-    /// Returns the core with the fewest connections among those that listen on this address and still accept.
+    /// Returns the core with the fewest connections. Only cores that listen on this address and still accept
+    /// connections are considered.
     fn least_loaded(&self, node: NodeId, bound: usize) -> Option<(CoreId, ListenerId)> {
         let cores = &self.node(node).cores;
         let max = self.setup.limits.connections_max;

@@ -29,7 +29,8 @@ impl<S: Service> Simulation<S> {
         let blobs = self.stored_blobs(node);
         let event = match request {
             BlobRequest::Store(key, blob) if is_writable => {
-                // Stores and loads both copy the bytes, because a service can observe whether a blob is shared.
+                // Both storing and loading copy the bytes. Otherwise the service could observe that its blob is shared
+                // with the store, which never happens with a real disk.
                 blobs.insert(key, Blob::from(blob.to_vec()));
                 BlobEvent::Stored(key, Ok(()))
             }

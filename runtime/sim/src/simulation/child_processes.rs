@@ -34,8 +34,8 @@ impl<S: Service> Simulation<S> {
         self.schedule_on(node, self.time + delay, NodeEvent::ChildStarts(child));
     }
 
-    /// Creates the process for a command. The script is chosen when the child starts, not when it is requested, so that
-    /// a test can call `children` after creating the simulation.
+    /// Creates the process for a command. The script is chosen when the child starts rather than when the service calls
+    /// `spawn`, so that a test can call `children` after creating the simulation.
     fn script(&mut self, command: &Command) -> Result<Box<dyn Process>, Box<str>> {
         let script = match &mut self.scripts {
             Some(script) => script(command, &mut self.rngs.children),

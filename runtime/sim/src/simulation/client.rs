@@ -290,7 +290,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Reads everything that arrived before a reset, ignoring the client's rate limit.
+    /// Makes the client read all bytes that arrived before a reset, ignoring the client's rate limit.
     pub(super) fn client_receives_remaining(&mut self, key: Key, side: usize) {
         if let Some(wire) = self.wires.get(key)
             && let Owner::Client(client) = wire.ends[side]

@@ -34,8 +34,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Resolves a host name. Returns nothing for other kinds of address, or if a mock server is registered under the
-    /// name.
+    /// Resolves a host name. Returns an empty list if `to` is not a host name, or if a mock server is registered under
+    /// the name.
     fn addresses_to_race(&self, to: &Address) -> Vec<SocketAddr> {
         match to {
             Address::Name(host, port) if self.servers.iter().all(|(at, _)| at != to) => {
@@ -58,7 +58,8 @@ impl<S: Service> Simulation<S> {
         self.schedule_event(at, Event::ConnectRequest(Owner::Service(node, core, conn), node, to));
     }
 
-    /// Starts the next attempt of a dial to a name if one is due, or ends the dial if it has failed.
+    /// Advances a dial to a host name. Starts the next connection attempt if one is due, or ends the dial if the dial
+    /// as a whole has failed.
     pub(super) fn advance_race(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
         let now = self.time;
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };

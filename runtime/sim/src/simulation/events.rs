@@ -20,7 +20,7 @@ pub(super) enum Event {
     Arrive(Key, usize),
     /// A connection request arrives at this address.
     ConnectRequest(Owner, NodeId, Address),
-    /// The progress of a graceful close on this side is checked.
+    /// It is time to check the progress of a graceful close on this side of the wire.
     CheckClosing(Key, usize),
     /// A slow client reads its next bytes.
     Reads(usize),

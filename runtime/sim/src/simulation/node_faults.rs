@@ -1,4 +1,5 @@
-//! Injects random faults into whole nodes and links. `stop_faults` ends them so that a test can check convergence.
+//! Injects random faults into whole nodes and links. `stop_faults` ends the injection, so that a test can check that
+//! the nodes converge afterwards.
 
 use super::Simulation;
 use super::events::Event;

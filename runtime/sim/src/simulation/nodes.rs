@@ -199,8 +199,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Closes an end whose node went down. The close is graceful only if the process had closed the connection, all its
-    /// output was delivered, and the machine still has power.
+    /// Closes one end of a connection after that end's node has gone down. The close is graceful only if the process
+    /// had closed the connection, all its output was delivered, and the machine still has power.
     fn leave(&mut self, key: Key, side: usize, power: bool) {
         let Some(wire) = self.wires.get_mut(key) else { return };
         let is_over =

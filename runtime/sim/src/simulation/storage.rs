@@ -1,5 +1,6 @@
-//! Log commits. Each core runs one commit at a time, which makes all records appended before its start durable. A full
-//! disk is reported once and then retried. A failed disk is reported once and stays failed until a restart.
+//! Commits of the log. Each core runs one commit at a time. A commit makes durable all records that were appended
+//! before it began. If the disk is full, that is reported once and the commit is retried. A failed disk is reported
+//! once and stays failed until a restart.
 
 use super::Simulation;
 use super::events::NodeEvent;

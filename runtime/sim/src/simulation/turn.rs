@@ -1,6 +1,6 @@
-//! One turn of a core's event loop. The steps run in the reactor's order: due timers, peer messages, completions,
-//! flushing the lanes, the log and the writes, and sleep. Each turn handles a random maximum number of timers and
-//! messages, and the rest wait for the next turn.
+//! One turn of a core's event loop. The steps run in the same order as in the reactor: fire due timers, deliver peer
+//! messages, deliver completions, flush outgoing messages, start a log commit, flush writes, and sleep. Each turn picks
+//! a random limit on the number of timers and messages that it handles, and the rest wait for the next turn.
 
 use super::Simulation;
 use super::events::NodeEvent;
@@ -9,7 +9,7 @@ use machine::forward::ForwardedCall;
 use machine::message::Message;
 use machine::{CoreId, NodeId, Peer, Service};
 
-/// The upper bound for both the timers and the messages handled in one turn.
+/// The maximum number of timers that one turn handles, and also the maximum number of messages.
 const STEP_MAX: u64 = 256;
 
 impl<S: Service> Simulation<S> {

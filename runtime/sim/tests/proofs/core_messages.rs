@@ -1,6 +1,6 @@
 //! Tests the guarantees for messages between cores. Parcels stay in order with messages, and messages sent from
-//! `on_turn_end` leave in the same turn. With causal delivery, neither a message nor a client overtakes an earlier
-//! message.
+//! `on_turn_end` leave in the same turn. With causal delivery, a message reaches its destination core before any
+//! message or client request that causally follows it.
 
 use crate::real::{DEADLINE, Server};
 use crate::trial;
@@ -15,7 +15,7 @@ const CORES: u16 = 3;
 const CLIENTS: usize = 6;
 
 // A request is one of these bytes and a number. A reply is one byte.
-/// Stores the number on every core, and replies without waiting for them.
+/// Stores the number on every core, and replies without waiting for the other cores.
 const WRITE: u8 = b'w';
 /// Replies with the number stored on this core.
 const READ: u8 = b'r';

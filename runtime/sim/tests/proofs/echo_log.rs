@@ -19,7 +19,8 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     listen: SocketAddr,
-    /// False only in a canary, which replies before the commit.
+    /// Whether a reply waits for the commit. It is false only in the test in `canaries.rs` that must detect early
+    /// replies.
     waits: bool,
 }
 
@@ -240,7 +241,7 @@ fn full_real() {
         eprintln!("not run: mounting a small disk needs root");
         return;
     };
-    // The server's disk, seen through its own namespace.
+    // The server's disk is mounted only in the server's mount namespace, so reach it through /proc.
     let filler = PathBuf::from(format!("/proc/{}/root{}/filler", server.id(), scratch.0.display()));
     let (mut stream, mut reader) = connect(&server);
     let fill = "x".repeat(60_000);

@@ -2,8 +2,9 @@
 //! `promises/` that runs against a probe service. Three small services stress the hardest cases: `forward` for
 //! backpressure in both directions, `pipe` for a child that prints endlessly, and `echo_log` for a full disk.
 //!
-//! Each test runs in the simulator for many seeds, and against a real process, which is this binary started as `serve
-//! NAME`. The binary has its own `main` because the process supervisor must be forked before any thread starts.
+//! Each test runs in the simulator for many seeds, and also against a real process. That process is this test binary,
+//! started with the arguments `serve NAME`. The binary has its own `main` because the process supervisor must be forked
+//! before any thread starts.
 #![allow(
     clippy::disallowed_methods,
     reason = "the tests start real processes and wait in real time; the services do neither"

@@ -239,7 +239,8 @@ impl Service for Probe {
 
     fn on_event_timed(&mut self, what: EventTiming, cx: &mut impl Context<Message = Message>) {
         assert!(what.count > 0 && !what.took.is_zero(), "{what:?}");
-        // Uppercase, so that the `facts` command does not match it when searching for a lowercase word.
+        // The event name is in uppercase, so that the `facts` command does not match this fact when searching for a
+        // lowercase word.
         let fact = format!("spent {}", what.event.name().to_ascii_uppercase());
         if !self.facts.contains(&fact) {
             self.fact(&fact, cx);

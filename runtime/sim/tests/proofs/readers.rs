@@ -1,4 +1,5 @@
-//! Tests slow and stalled readers of real sockets that the probe has closed. `tests/closing.rs` covers the simulator.
+//! Tests clients that read slowly, or not at all, from a real socket after the probe service has closed its end.
+//! `tests/closing.rs` covers the simulator.
 
 use crate::real::{DEADLINE, FLUSH, Scratch, Server};
 use crate::trial;
