@@ -1,12 +1,12 @@
-//! Measures the memory footprint of a table. It fills all slots with keys of one size, and prints the resident and the
-//! accounted memory per key and the time taken.
+//! Measures the memory footprint of a table. It fills all slots with keys of one size, and prints the resident memory
+//! per key, the memory per key that the table itself counts, and the time taken.
 //!
 //! `cargo run --profile profiling -p state --example footprint -- KEYS KEY_LEN VALUE_LEN [expiring|bounded]`
 //!
 //! The default is 5,000,000 keys of 16 bytes with values of 32 bytes. With `bounded`, memory is limited to half of what
 //! the keys need, entries are evicted by LRU, and values have random lengths up to twice `VALUE_LEN`. Memory is
-//! measured as the growth of the resident set (from `/proc` on Linux), with the allocator that the programs use. Use a
-//! new process for each measurement, because previously freed memory would distort it.
+//! measured as the growth of the resident set (from `/proc` on Linux), with mimalloc, the allocator that the Ringwise
+//! binaries use. Use a new process for each measurement, because previously freed memory would distort it.
 
 use machine::{Seed, WallTime};
 use state::table::ENTRY_OVERHEAD;

@@ -1,5 +1,6 @@
-//! Measures random lookups, with and without batched prefetching, and overwrites in a table much larger than the CPU
-//! caches. The machine may be busy, so the cases are interleaved and medians are printed. Compare the ratios.
+//! Measures random lookups and overwrites in a table that is much larger than the CPU caches. Lookups are measured with
+//! and without batched prefetching. The machine may be busy, so the cases are interleaved and medians are printed.
+//! Compare the ratios.
 //!
 //! `cargo run --profile profiling -p state --example lookups -- KEYS LOOKUPS ROUNDS`
 //!

@@ -1,6 +1,7 @@
 //! The fixed hashes: XXH64, and the CRC that maps a key to its slot. Both are implemented from their specifications and
 //! pinned by test vectors. Other nodes, data on disk and clients depend on their results, so any change would lose
-//! data. Neither resists an attacker who chooses the input, so hash tables filled by clients use a keyed hash.
+//! data. An attacker who chooses the input can produce collisions in both, so hash tables whose keys come from clients
+//! use a keyed hash instead.
 
 const PRIME_1: u64 = 0x9E37_79B1_85EB_CA87;
 const PRIME_2: u64 = 0xC2B2_AE3D_27D4_EB4F;
@@ -17,7 +18,8 @@ pub fn hash64(bytes: &[u8], seed: u64) -> u64 {
     finish(start.wrapping_add(bytes.len() as u64), rest)
 }
 
-/// Steps 1 to 3: four lanes over all whole stripes, then their convergence.
+/// Implements steps 1 to 3 of the specification: processes all complete 32-byte stripes in four accumulators (lanes),
+/// and then merges the accumulators.
 fn lanes(stripes: &[[u8; 32]], seed: u64) -> u64 {
     let mut lanes = [
         seed.wrapping_add(PRIME_1).wrapping_add(PRIME_2),
@@ -44,7 +46,8 @@ fn round(lane: u64, word: u64) -> u64 {
     lane.wrapping_add(word.wrapping_mul(PRIME_2)).rotate_left(31).wrapping_mul(PRIME_1)
 }
 
-/// Steps 5 and 6: consumes the remaining input, which is under 32 bytes, and applies the final mix.
+/// Implements steps 5 and 6 of the specification: consumes the remaining input, which is under 32 bytes, and applies
+/// the final mix.
 fn finish(mut sum: u64, rest: &[u8]) -> u64 {
     let (words, rest) = rest.as_chunks::<8>();
     for word in words {
@@ -68,8 +71,8 @@ fn finish(mut sum: u64, rest: &[u8]) -> u64 {
 /// The generator of CRC-16/XMODEM: x^16 + x^12 + x^5 + 1.
 const CRC16_POLYNOMIAL: u16 = 0x1021;
 
-/// `CRC16_TABLES[k][b]` is the CRC of the byte `b` followed by `k` zero bytes. This allows eight independent lookups
-/// for eight bytes instead of a chain of dependent ones.
+/// `CRC16_TABLES[k][b]` is the CRC of the byte `b` followed by `k` zero bytes. With these tables, eight input bytes
+/// need eight independent lookups, instead of a chain in which each lookup waits for the previous one.
 const CRC16_TABLES: [[u16; 256]; 8] = crc16_tables();
 
 const fn crc16_tables() -> [[u16; 256]; 8] {

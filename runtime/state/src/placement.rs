@@ -1,21 +1,22 @@
-//! The placement maps each slot to the core that owns it. It is derived from the hash ring, but the map itself,
-//! versioned by an epoch, is what nodes agree on.
+//! The placement maps each slot to the core that owns it. The map is derived from the hash ring and versioned by an
+//! epoch. Nodes agree on the map itself rather than on the ring.
 //!
-//! It has three competing goals: no core owns more than 1.05 times its even share, few slots move, and no slot moves
-//! between two cores that both stay. Each placement is therefore computed from the previous one, and slots move only
-//! away from a core that left or to a core that joined.
+//! A placement has three competing goals: no core owns more than 1.05 times its even share, few slots move, and no slot
+//! moves between two cores that both remain members. Each placement is therefore computed from the previous one, and
+//! slots move only away from a core that left or to a core that joined.
 //!
 //! After every [`Placement::with`] that results in `n` members, these rules hold:
 //!
 //! 1. Every slot has exactly one owner, a member.
-//! 2. No slot moves between two cores that both stay.
-//! 3. When cores only leave, exactly their slots move, and no core exceeds [`bound`]`(n)`.
-//! 4. When `j` cores only join, each ends with at least `16,384 / n` slots rounded down and at most `bound(n)`:
-//!    at most `j · bound(n)` slots move, and no more than the even share unless rule 5 forces it.
-//! 5. No remaining core exceeds `bound(n)`, unless every core that joined is already full. From a placement
-//!    within its bound, one core joining always keeps the bound while `n` is at most [`CERTAIN_MEMBERS_MAX`];
-//!    with more members, shares are so small that rounding can require moving more slots than a single
-//!    new core may own. Rule 2 then takes precedence.
+//! 2. No slot moves between two cores that are members both before and after the change.
+//! 3. When cores leave and none join, only the slots of the leaving cores move, and no core exceeds [`bound`]`(n)`.
+//! 4. When `j` cores join and none leave, each new core gets at least `16,384 / n` slots (rounded down) and at most
+//!    `bound(n)`. At most `j · bound(n)` slots therefore move. A new core gets more than its even share only if rule 5
+//!    requires that.
+//! 5. No remaining core exceeds `bound(n)`, unless every core that joined is already full. If the previous placement
+//!    was within its bound and a single core joins, the bound always holds as long as `n` is at most
+//!    [`CERTAIN_MEMBERS_MAX`]. With more members, shares are so small that, because of rounding, keeping the bound can
+//!    require moving more slots than the new core may own. Rule 2 then takes precedence.
 
 use crate::hash::hash64;
 use crate::ring::{Member, Ring, points_of};
@@ -81,8 +82,8 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Computes the first placement, with epoch 1. Each slot in turn goes to the first core after its ring position
-    /// that is not full. The result does not depend on the order of `members`.
+    /// Computes the first placement, with epoch 1. Each slot in turn is assigned by walking the ring from the slot's
+    /// position to the first core that is not full. The result does not depend on the order of `members`.
     pub fn propose(members: &[Member]) -> Result<Self, Refused> {
         let empty = Self { epoch: 0, members: Vec::new(), owners: vec![0; Slot::COUNT].into() };
         empty.with(members, &[])
@@ -128,8 +129,8 @@ impl Placement {
         Slot::all().filter(move |slot| self.owners[slot.index()] == owner)
     }
 
-    /// Returns the runs of consecutive slots with the same owner as `(first, last, owner)`, in the form that cluster
-    /// clients request.
+    /// Returns the runs of consecutive slots with the same owner as `(first, last, owner)`, which is the form in which
+    /// cluster clients expect the slot map.
     pub fn ranges(&self) -> impl Iterator<Item = (Slot, Slot, Member)> + '_ {
         let numbers: Vec<Slot> = Slot::all().collect();
         let mut from = 0;
@@ -241,8 +242,8 @@ impl Plan {
         Self { bound: bound(members.len()), members, owners, loads }
     }
 
-    /// Assigns each unowned slot to the first core after its ring position that is not full. Such a core always exists,
-    /// because the bounds add up to more than the number of slots.
+    /// Assigns each unowned slot by walking the ring from the slot's position to the first core that is not full. Such
+    /// a core always exists, because the bounds add up to more than the number of slots.
     fn assign_unowned(&mut self) {
         if self.owners.iter().all(Option::is_some) {
             return;
@@ -258,9 +259,10 @@ impl Plan {
         }
     }
 
-    /// Moves slots from the fullest remaining core to the emptiest joining core, choosing the slot that most closely
-    /// precedes one of the joiner's ring points. It continues until every joiner has an even share. After that, it
-    /// continues only while a core exceeds the bound and a joiner has room.
+    /// Repeatedly moves a slot from the fullest existing core (the donor) to the emptiest joining core (the joiner). Of
+    /// the donor's slots, it picks the one that lies closest before one of the joiner's ring points. It continues until
+    /// every joiner has an even share. After that, it continues only while a core exceeds the bound and a joiner has
+    /// room.
     fn fill_joiners(&mut self, joined: &[Member]) {
         let share = Slot::COUNT / self.members.len();
         let mut donors: BinaryHeap<(usize, Reverse<usize>)> = (0..self.members.len())
@@ -330,7 +332,8 @@ impl Candidates {
         Self(by_donor)
     }
 
-    /// Returns the next slot to take from a donor, which must own one. Skips slots that another joiner has taken.
+    /// Returns the next slot to take from a donor. The donor must still own at least one slot. Skips slots that another
+    /// joiner has taken.
     fn nearest_of(&mut self, donor: usize, owners: &[Option<u32>]) -> Slot {
         loop {
             let slot = self.0[donor].pop().expect("a donor has a slot to give");

@@ -1,5 +1,5 @@
-//! Tests of the placement rules: exhaustive for small clusters, randomized for larger ones, and by worst-case
-//! arithmetic where a bound depends only on the counts.
+//! Tests of the placement rules. Small clusters are tested exhaustively, and larger ones with random changes. Where a
+//! bound depends only on the numbers of slots and cores, the worst case is calculated.
 
 use super::*;
 use machine::Seed;
@@ -49,8 +49,8 @@ fn check_step(before: &Placement, joined: &[Member], left: &[Member]) -> Placeme
     after
 }
 
-/// The expected values come from an independent implementation. Each is the XXH64 of the numbers in little-endian
-/// order.
+/// The expected values come from an independent implementation. Each is the XXH64 hash of the output of `to_numbers`,
+/// encoded in little-endian order.
 #[test]
 fn proposals_never_change() {
     #[track_caller]
@@ -133,7 +133,8 @@ fn single_join_preserves_the_bound_up_to_certain_members_max() {
     assert!(!suffices(CERTAIN_MEMBERS_MAX), "CERTAIN_MEMBERS_MAX could be higher");
 }
 
-/// Builds that worst placement and checks that a joiner takes more than its even share to preserve the bound.
+/// Builds the placement with as many full cores as possible, and checks that a joiner takes more than its even share to
+/// preserve the bound.
 #[test]
 fn joiner_takes_more_than_its_share_if_the_bound_requires_it() {
     let mut forced = 0;

@@ -1,15 +1,16 @@
-//! A work queue with leases, retries, priorities and fairness between groups. An item is ready, delayed, leased or dead
-//! until it is completed.
+//! A work queue with leases, retries, priorities and fairness between groups. Until an item is completed, it is in one
+//! of four states: ready, delayed, leased or dead.
 //!
 //! Taking an item returns a *lease* with an attempt number. Only the holder of the current attempt can complete the
 //! item, and results from earlier attempts are ignored. When a lease is lost, the item is retried with exponential
-//! backoff. After its last attempt it is dead, and stays in the queue until it is revived or removed.
+//! backoff. When its last attempt is lost, the item becomes dead and stays in the queue until it is revived or removed.
 //!
 //! Ready items wait in one FIFO *line* per priority and group. Higher priorities are served first. Within a priority,
 //! the groups are served round-robin, so a group with a large backlog does not delay a group with a small one.
 //!
-//! Cancelling an item must not require a search through its line or the delay heap. Each entry in them therefore
-//! carries a stamp, and an entry whose stamp no longer matches its item is skipped when it reaches the front.
+//! Cancelling an item must not require a search through its line or the delay heap. Each entry in a line or in the heap
+//! therefore carries a version number, called a stamp. An entry whose stamp no longer matches its item's stamp is
+//! skipped when it reaches the front.
 
 pub mod keys;
 #[cfg(test)]
@@ -124,12 +125,12 @@ struct Line {
 pub struct Queue<H> {
     items: Slab<Item<H>>,
     lines: BTreeMap<LineKey, Line>,
-    /// The round-robin order of the groups for each priority, with the stamp of each group's line. Entries whose line
-    /// is gone are skipped. There are few priorities, so empty ones are not removed.
+    /// For each priority, the groups in round-robin order, each with the stamp of its line. An entry is skipped if its
+    /// line no longer exists. There are few priorities, so a priority without groups is not removed.
     turns: BTreeMap<Reverse<i8>, VecDeque<(u32, u64)>>,
     /// The lines that `pass` has set aside, with their stamps.
     passed: Vec<(LineKey, u64)>,
-    /// The number of lines created so far, which provides their stamps.
+    /// The number of lines created so far. Each new line uses this count as its stamp.
     lines_created: u64,
     delayed: BinaryHeap<Reverse<(Instant, Key, u32)>>,
     counts: Counts,
@@ -210,8 +211,9 @@ impl<H: Copy + Eq> Queue<H> {
         self.delayed.push(Reverse((until, item, stamp)));
     }
 
-    /// Restores an item's attempt counters from storage. `attempt` attempts were started, and `tried` of them count
-    /// against the limit. The next attempt gets the following number, so no number is used twice.
+    /// Restores an item's attempt counters from storage. `attempt` is the number of attempts that were started, and
+    /// `tried` is how many of them count against the limit. The next attempt gets the following number, so no number is
+    /// used twice.
     pub fn resume(&mut self, item: Key, attempt: u32, tried: u32) {
         if let Some(found) = self.items.get_mut(item) {
             (found.attempt, found.forgiven) = (attempt, attempt.saturating_sub(tried));
@@ -238,8 +240,8 @@ impl<H: Copy + Eq> Queue<H> {
         self.front().map(|(_, token)| token)
     }
 
-    /// Sets aside the line of the next item, for when no holder can take it now. [`peek`](Self::peek) and
-    /// [`take`](Self::take) skip that line until [`end_passes`](Self::end_passes) is called.
+    /// Sets aside the line that contains the next item. Call this when no holder can take that item at the moment.
+    /// [`peek`](Self::peek) and [`take`](Self::take) skip that line until [`end_passes`](Self::end_passes) is called.
     pub fn pass(&mut self) {
         if self.front().is_none() {
             return;
@@ -311,7 +313,7 @@ impl<H: Copy + Eq> Queue<H> {
         true
     }
 
-    /// Marks an item as dead, for restoring its state from storage.
+    /// Marks an item as dead. Use this when restoring the queue from storage.
     pub fn insert_dead(&mut self, item: Key) {
         let Some(found) = self.items.get_mut(item) else { return };
         found.stamp += 1;
@@ -348,7 +350,7 @@ impl<H: Copy + Eq> Queue<H> {
         Some(found.state)
     }
 
-    /// Makes all items ready whose delay has ended.
+    /// Makes every delayed item ready if its delay has ended.
     pub fn wake(&mut self, now: Instant) {
         while self.next_due().is_some_and(|at| at <= now) {
             if let Some(Reverse((_, item, _))) = self.delayed.pop() {
@@ -397,7 +399,7 @@ impl<H: Copy + Eq> Queue<H> {
         line.waiting.push_back((item, stamp));
     }
 
-    /// Records that an item in this line is no longer ready, and removes the line if it was the last.
+    /// Records that an item in this line is no longer ready, and removes the line if it has no ready items left.
     fn leave(&mut self, line: LineKey) {
         self.counts.ready -= 1;
         let Some(found) = self.lines.get_mut(&line) else { return };

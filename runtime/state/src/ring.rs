@@ -8,7 +8,8 @@ use machine::{CoreId, NodeId};
 /// A core of a node.
 pub type Member = (NodeId, CoreId);
 
-/// The number of points per core. With 256, a core's share deviates by about 1/16 before the load bound is applied.
+/// The number of points per core. With 256 points, a core's share of the ring differs from an even share by about 1/16.
+/// The placement then limits each core's load further.
 pub const POINTS_PER_CORE: usize = 256;
 
 /// A consistent-hash ring of cores.
@@ -54,7 +55,8 @@ impl Ring {
     }
 }
 
-/// Returns the positions of a member's points. Each is the fixed hash of its name, with the point number as the seed.
+/// Returns the positions of a member's points. Each position is the fixed hash of the member's name, with the point
+/// number as the seed.
 pub fn points_of(member: Member) -> impl Iterator<Item = u64> {
     let name = name_of(member);
     (0..POINTS_PER_CORE as u64).map(move |point| hash64(name.as_bytes(), point))

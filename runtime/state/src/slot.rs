@@ -64,7 +64,7 @@ impl FromIterator<Slot> for SlotSet {
 }
 
 /// Returns the part of a key that determines its slot. This is the text between the first `{` and the next `}`. If that
-/// text is missing or empty, it is the whole key (Redis Cluster specification, "Hash tags").
+/// text is missing or empty, the whole key is returned (Redis Cluster specification, "Hash tags").
 #[must_use]
 pub fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = find(b'{', key) else { return key };

@@ -1,5 +1,6 @@
-//! Bookkeeping. Every change of a segment goes through this file, which keeps the counts, the bytes, the hints and the
-//! indexes correct. It also splits full segments, merges sparse ones and releases the tables of empty slots.
+//! The table's bookkeeping. Every change to a segment goes through this file, which keeps the entry counts, the memory
+//! totals, the expiry hints and the segment indexes correct. This file also splits full segments, merges sparse ones
+//! and releases the tables of empty slots.
 
 use super::large::Large;
 use super::record::NEVER;
@@ -82,7 +83,8 @@ impl Table {
     /// Finishes the removal of entries from a segment. `deadline` is the earliest deadline among them.
     pub(super) fn after_removal(&mut self, name: SegmentName, deadline: u64) {
         let segment = named_mut(&mut self.slots, name);
-        // Expiry would correct the hint later, but eviction by expiry needs it now.
+        // The next expiry check would correct the hint, but the `volatile-ttl` policy picks its victim by the hints, so
+        // correct the hint now.
         if deadline != NEVER && segment.walk_at == deadline {
             let earliest = segment.earliest();
             self.hints.set(name, segment, earliest);
@@ -95,7 +97,8 @@ impl Table {
         }
     }
 
-    /// Merges a segment with its sibling, and the result with its own sibling, as long as they have few entries.
+    /// Merges a segment with its sibling, and the result with its own sibling, for as long as the two segments together
+    /// have few entries.
     fn merge_while_sparse(&mut self, SegmentName { slot, mut segment }: SegmentName) {
         while let Some(table) = of_slot(&self.slots, slot)
             && let Some(sibling) = table.sparse_sibling(segment)
@@ -118,7 +121,7 @@ impl Table {
         }
     }
 
-    /// Brings a segment's hint and listings up to date.
+    /// Updates a segment's expiry hint and its positions in the segment indexes.
     fn register(&mut self, name: SegmentName) {
         let segment = named_mut(&mut self.slots, name);
         let earliest = segment.earliest();

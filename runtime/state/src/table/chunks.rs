@@ -1,13 +1,13 @@
-//! Storage for the records of a segment, in chunks of a fixed size. Any segment can reuse a chunk that another has
-//! freed, and a growing segment copies nothing.
+//! Storage for the records of a segment, in chunks of a fixed size. Any segment can reuse a chunk that another segment
+//! has freed, and a segment can grow without copying its records.
 //!
 //! One contiguous buffer per segment was tried and rejected. The buffers grew through a dozen size classes, which left
 //! a fifth of all memory in free blocks that the allocator could not reuse.
 
 use super::relocation::Relocator;
 
-/// The size of a chunk in bytes. Smaller chunks waste more space at their ends, where no record fits. Larger ones waste
-/// more in the last chunk of each segment. This size wasted the least in measurements.
+/// The size of a chunk in bytes. Smaller chunks waste more space at their ends, where no record fits. Larger chunks
+/// waste more space in the partly filled last chunk of each segment. This size wasted the least in measurements.
 pub(super) const CHUNK: usize = 384;
 
 /// The number of chunks reachable without an extra cache miss. They hold 56 records of 53 bytes.

@@ -1,10 +1,11 @@
 //! Compaction keeps resident memory close to the size of the data.
 //!
-//! The allocator can reuse a page for another block size, or return it, only when all its blocks are free. After
-//! random removals, a few survivors keep nearly every page resident. The compactor tracks the peak of each
-//! [size class](super::size_classes). When the classes together have fallen far enough below their peaks, it makes a
-//! pass over all entries and [relocates](super::relocation) them. A cache whose value sizes are steady refills its
-//! holes, so it never starts a pass.
+//! The allocator can reuse a page for another block size, or return the page to the operating system, only when all
+//! blocks in the page are free. After random removals, nearly every page still holds a few live blocks and therefore
+//! stays resident. The compactor tracks the peak memory use of each [size class](super::size_classes). When the classes
+//! together have fallen far enough below their peaks, the compactor makes a pass over all entries and
+//! [relocates](super::relocation) them. In a cache whose value sizes do not change, new values fill the freed blocks,
+//! so no pass is ever started.
 
 use super::relocation::Relocator;
 use super::segment::SegmentCursor;
@@ -12,16 +13,18 @@ use super::size_classes::CLASSES;
 use super::{Table, of_slot_mut};
 use crate::slot::Slot;
 
-/// A pass starts when the waste exceeds this many bytes plus [`WASTE_SHARE`].
+/// A pass starts when the wasted memory exceeds this many bytes plus the size of the data divided by [`WASTE_SHARE`].
 const WASTE_MIN: usize = 2 << 20;
 
-/// The tolerated waste is the size of the data divided by this number.
+/// In addition to [`WASTE_MIN`], the compactor tolerates waste up to the size of the data divided by this number.
 const WASTE_SHARE: usize = 16;
 
-/// The classes are summed again when the tables have grown or shrunk by this many bytes.
+/// The compactor recomputes the memory of each size class (a *survey*) whenever the tables have grown or shrunk by this
+/// many bytes.
 const SURVEY_TURNOVER: usize = 128 << 10;
 
-/// The work budget of a step while the waste is at its threshold. One unit is about one block or one KiB.
+/// The work budget of a step while the waste is at its threshold. One unit of work corresponds to visiting one block or
+/// copying about one KiB.
 const STEP_WORK_MIN: usize = 1024;
 
 /// The work budget of a step once the waste is twice its threshold. Steps grow so that they keep up with fast writers.
@@ -33,7 +36,7 @@ type ByClass = [usize; CLASSES];
 /// serves all of them.
 #[derive(Debug)]
 pub struct Compactor {
-    /// The tables' turnover at the last survey.
+    /// The tables' turnover (the sum of their growth and shrinkage, in bytes) at the last survey.
     turnover: usize,
     /// The most bytes that each class has had since the last complete pass began.
     peaks: ByClass,
@@ -52,7 +55,8 @@ struct Pass {
     cursor: Cursor,
 }
 
-/// The position of a pass in a table. Changes between steps can make it skip or repeat entries, which is harmless.
+/// The position of a pass in a table. If the table changes between steps, the pass may skip or repeat entries, which is
+/// harmless.
 #[derive(Debug, Default)]
 struct Cursor {
     slot: u16,
@@ -69,7 +73,8 @@ impl Default for Compactor {
 impl Compactor {
     /// Returns the index of the table that needs the next [`step`](Self::step), or `None` if there is nothing to do.
     ///
-    /// Call it after each batch of changes, so that it sees the peaks. It usually reads one counter of each table.
+    /// Call this method after each batch of changes, so that the compactor observes the peaks in memory use. A call is
+    /// cheap, because it usually reads only one counter from each table.
     pub fn next_table<'a>(
         &mut self,
         tables: impl ExactSizeIterator<Item = &'a Table> + Clone,

@@ -4,7 +4,7 @@ use super::entry::{Object, Value};
 use super::usage::Usage;
 use machine::WallTime;
 
-/// The greatest type tag of a value. The tag 0 costs no memory, and any other costs at most two bytes.
+/// The greatest type tag of a value. The tag 0 costs no memory, and any other tag costs at most two bytes.
 pub const TAG_MAX: u8 = 31;
 
 /// A value with its type tag, to be stored in a table.

@@ -7,9 +7,9 @@ use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::{Blob, WallTime};
 
-/// The average memory overhead of a small entry in bytes, when segments are two thirds full. It consists of the record
-/// header (5), the tag and offset (5), a share of the segment and slot table (5), unused chunk ends (5) and allocator
-/// overhead (2).
+/// The average memory overhead of a small entry in bytes, when segments are two thirds full. It consists of 5 bytes for
+/// the record header, 5 for the hash tag and offset, 5 for the entry's share of the segment and slot table, 5 for
+/// unused space at the ends of chunks, and 2 for allocator overhead.
 pub const ENTRY_OVERHEAD: usize = 22;
 
 /// A value to be stored in a table.
@@ -83,8 +83,8 @@ pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     fn duplicate(&self) -> Box<dyn Object>;
 
     /// Returns the typical size of the object's heap blocks, in bytes. Compaction counts the whole object in that size
-    /// class, so a different result can start a compaction pass. The result should therefore change rarely and, like
-    /// [`bytes`](Self::bytes), only during an edit.
+    /// class, so a change in the result can start a compaction pass. The result should therefore change rarely. Like
+    /// the result of [`bytes`](Self::bytes), it may change only during an edit.
     fn block_bytes(&self) -> usize {
         0
     }
@@ -92,7 +92,8 @@ pub trait Object: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Passes the object's heap blocks to `relocator`, starting at position `from`, which is 0 in the first call. If
     /// the relocator's work budget runs out before the end, returns a later position at which to continue.
     ///
-    /// The object may change between calls, so every position must be accepted. [`bytes`](Self::bytes) must not change.
+    /// The object may change between calls, so this method must accept any value of `from`. Relocating must not change
+    /// the result of [`bytes`](Self::bytes).
     fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
         let _ = (from, relocator);
         None
@@ -108,7 +109,8 @@ pub struct Entry<'a> {
     pub value: View<'a>,
     /// The time at which the entry expires, if any.
     pub expiry: Option<WallTime>,
-    /// The wall-clock second of the last lookup or write, modulo 2^32. In a sampled entry it is modulo 2^24.
+    /// The wall-clock second of the last lookup or write, modulo 2^32. In an entry returned by random sampling, it is
+    /// modulo 2^24.
     pub used_second: u32,
     pub(super) tag: u8,
     pub(super) object: Option<&'a dyn Object>,

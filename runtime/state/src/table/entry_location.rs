@@ -1,6 +1,6 @@
 //! The location of a key, computed once and reused for several operations.
 //!
-//! A single lookup does not need this. A caller with a batch of keys computes all locations,
+//! A single lookup does not need a precomputed location. A caller with a batch of keys computes all locations,
 //! [prefetches](Table::prefetch) them and then looks up each key. A location holds only a slot and a hash, so changes
 //! to the table cannot invalidate it.
 

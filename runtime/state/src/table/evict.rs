@@ -1,7 +1,8 @@
 //! Eviction: which entry is removed when memory is full.
 //!
-//! LRU and LFU are approximated as in Redis: the victim is the best of a few random entries, so no list has to be
-//! kept. The entry that expires first needs no sampling, because the expiry hints identify its segment.
+//! LRU and LFU are approximated as in Redis: the victim is the best of a few random entries, so no list has to be kept.
+//! Finding the entry that expires first needs no sampling, because the expiry hints identify the segment that contains
+//! it.
 
 use super::Table;
 use super::entry::Entry;
@@ -10,9 +11,9 @@ use super::segment_index::{Scope, SegmentName};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
 
-/// The maximum number of times that sampling retries after it picks an empty position. It then uses another entry of
-/// the segment that it picked. More than a quarter of all positions in the index hold an entry, so fewer than one
-/// sample in a million reaches this limit.
+/// The maximum number of times that sampling retries after it picks an empty position. After the last retry, sampling
+/// returns an existing entry from the segment that it picked last. More than a quarter of all positions in the index
+/// hold an entry, so fewer than one sample in a million reaches this limit.
 const REDRAWS_MAX: usize = 48;
 
 /// Selects the entries to evict when memory is full. The names in parentheses are those of the Redis configuration.
@@ -60,7 +61,8 @@ impl Table {
         samples: usize,
     ) -> Option<(Slot, Vec<u8>)> {
         let idle = |entry: &Entry<'_>| u64::from(entry.idle_seconds(now));
-        // The lowest count wins, and among equal counts the longest idle time.
+        // Evict the entry with the lowest access count. If the counts are equal, evict the entry that has been idle
+        // longest.
         let rare = |entry: &Entry<'_>| u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle(entry);
         let (slot, entry) = match policy {
             Policy::NoEviction => None,
@@ -99,8 +101,8 @@ impl Table {
         }
     }
 
-    /// Returns the entry that expires first in the segment with the earliest hint. No entry expires earlier, unless
-    /// the hint is outdated because an expiry in that segment was postponed.
+    /// Takes the segment with the earliest hint, and returns the entry in it that expires first. No entry in the table
+    /// expires earlier, unless the hint is outdated because an expiry in that segment was postponed.
     fn first_to_expire(&self) -> Option<(Slot, Entry<'_>)> {
         let name = self.hints.first()?;
         let segment = self.named(name);

@@ -119,7 +119,8 @@ fn mistakes_per_mille(track: Track, policy: Policy) -> usize {
 
 #[test]
 fn lru_and_lfu_keep_used_entries() {
-    // Random eviction picks a used entry half of the time. With five samples, that initially happens in 1 of 32 cases.
+    // Random eviction picks a used entry half of the time. LRU and LFU pick one only if all five samples are used
+    // entries, which initially happens in 1 of 32 cases.
     assert!(mistakes_per_mille(Track::Recency, Policy::AllKeysLru) < 90);
     assert!(mistakes_per_mille(Track::Frequency, Policy::AllKeysLfu) < 90);
     assert!(mistakes_per_mille(Track::Recency, Policy::AllKeysRandom) > 400);

@@ -1,7 +1,8 @@
 //! Expiry hints, which record when each segment must next be checked for expired entries.
 //!
 //! There is one hint per segment with expiring entries, not one per entry, so ten million expiring entries need only a
-//! few hundred thousand hints. Nearly all new deadlines are later than their segment's hint and need no update here.
+//! few hundred thousand hints. Nearly all new deadlines are later than their segment's hint, so the hint rarely needs
+//! an update.
 
 use super::record::NEVER;
 use super::segment::Segment;

@@ -1,12 +1,12 @@
 //! The key-value table of one core. It consists of a small hash table for each slot, so slots can be moved, counted,
 //! snapshotted and scanned independently.
 //!
-//! No call moves more than [`MOVES_MAX`] entries, regardless of the table's size. To keep that bound, growth splits one
-//! segment of a slot, shrinking merges sparse segments, expiry handles one segment at a time, and cleared data is set
-//! aside and freed incrementally.
+//! No call moves more than [`MOVES_MAX`] entries, regardless of the table's size. To keep that bound, a slot grows by
+//! splitting one segment and shrinks by merging sparse segments. Expired entries are removed one segment at a time, and
+//! cleared data is set aside and freed incrementally.
 //!
-//! The lookup hash is keyed at startup, because clients choose the keys. The order of a scan depends only on the seed
-//! and the history of operations.
+//! The hash function for lookups gets a random key at startup, because clients choose the table's keys and could
+//! otherwise cause collisions. The order of a scan depends only on the seed and the history of operations.
 
 mod accounting;
 mod cache_line;
@@ -113,8 +113,8 @@ pub struct Table {
 
 impl Table {
     /// Creates an empty table. It allocates nothing until the first insertion, after which each unused slot costs eight
-    /// bytes. The hash is keyed from `keys`, which must be seeded by the operating system in production and from the
-    /// seed in a simulation.
+    /// bytes. The random generator `keys` provides the key of the hash function. It must be seeded by the operating
+    /// system in production, and from the simulation's seed in a simulation.
     #[must_use]
     pub fn new(keys: &mut Rng) -> Self {
         let [a, b, c, d] = core::array::from_fn(|_| keys.next_u64());
@@ -141,7 +141,8 @@ impl Table {
         self.track = track;
     }
 
-    /// Returns the entry of a key and marks it as used. An entry that has expired at `now` is removed instead.
+    /// Returns the entry of a key and marks it as used. If the entry has expired at `now`, it is removed and `None` is
+    /// returned.
     #[inline]
     pub fn get(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<Entry<'_>> {
         let (segment, at) = self.find_used(slot, key, now)?;
@@ -241,10 +242,11 @@ impl Table {
 
     /// Returns the memory used by all entries, in bytes.
     ///
-    /// This is the allocated memory, rounded up to the allocator's size classes, minus half of the holes left by
-    /// removals. The discount makes every removal lower the result immediately. Resident memory is about 4% higher for
-    /// a table that has only grown, and about 10% higher under constant eviction. The slot array takes a further 128
-    /// KiB after the first insertion. Cleared entries are not counted, even before [`Table::free_some`] frees them.
+    /// This is the allocated memory, rounded up to the allocator's size classes, minus half the size of the holes that
+    /// removed entries have left. Subtracting the holes makes every removal lower the result immediately. Resident
+    /// memory is about 4% higher for a table that has only grown, and about 10% higher under constant eviction. The
+    /// slot array takes a further 128 KiB after the first insertion. Cleared entries are not counted, even before
+    /// [`Table::free_some`] frees them.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
@@ -282,7 +284,8 @@ impl Table {
         of_slot(&self.slots, slot)?.find(hash, key)
     }
 
-    /// Returns the segment and position of a key's entry. An expired entry is removed instead.
+    /// Returns the segment and position of a key's entry. If the entry has expired, it is removed and `None` is
+    /// returned.
     fn find_live(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<(u32, usize)> {
         let (segment, at) = self.find(slot, self.hash(key), key)?;
         if self.deadline_of(slot, segment, at)? <= now.micros() {
@@ -322,7 +325,8 @@ impl Table {
         match expiry {
             Expiry::Never => NEVER,
             Expiry::Keep => kept,
-            // `u64::MAX` means "never", but as a time it is about 580,000 years away.
+            // A time of `u64::MAX` would be mistaken for `NEVER`. That is harmless, because it is about 580,000 years
+            // away.
             Expiry::At(at) => at.micros(),
         }
     }

@@ -1,4 +1,5 @@
-//! Access to an entry that was looked up once, for callers that handle expiry and value types themselves.
+//! Methods that look up an entry once and then access it by its position. They are for callers that handle expiry and
+//! value types themselves.
 //!
 //! These methods never remove an expired entry implicitly, so the caller can log each removal.
 

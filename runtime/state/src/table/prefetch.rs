@@ -3,8 +3,8 @@
 //! A lookup has about three cache misses, and each address depends on the previous load. The misses of one key cannot
 //! overlap, but the CPU can keep about a dozen misses for different keys in flight. Prefetching therefore runs in three
 //! stages across the batch: slot tables, segments and records. Each stage reads only memory that the previous stage
-//! prefetched, so it rarely stalls itself. Plain loads were tried instead of prefetch instructions, but they fill the
-//! CPU's reorder window after about eight keys and leave half of the stalls.
+//! prefetched, so the stage itself rarely waits for memory. Plain loads were tried instead of prefetch instructions,
+//! but they filled the CPU's reorder window after about eight keys and removed only half of the stalls.
 
 use super::segment::Segment;
 use super::{EntryLocation, Table, of_slot};
@@ -21,7 +21,7 @@ pub struct Warming {
 }
 
 /// While a batch is being parsed, each stage runs this many keys behind the previous one. Parsing a key takes about ten
-/// nanoseconds, so the prefetched data has arrived by then.
+/// nanoseconds, so the data that one stage prefetched has arrived by the time the next stage reads it.
 const LAG: usize = 4;
 
 impl Table {

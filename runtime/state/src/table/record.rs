@@ -17,14 +17,15 @@ use machine::WallTime;
 /// The deadline of an entry that never expires.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// The maximum size of a record, chosen so that two fit into a chunk. A longer entry gets its own allocation, whose
-/// overhead is small at that size.
+/// The maximum size of a record, chosen so that two records fit into a chunk. A longer entry gets its own allocation,
+/// whose overhead is small at that size.
 pub(super) const RECORD_MAX: usize = CHUNK / 2;
 
 const EXPIRES: u8 = 0x80;
 const OUTSIDE: u8 = 0x40;
 const LONG: u8 = 0x20;
-/// The rest of the first byte: the key's length in the short form, and the type tag in the long form.
+/// The mask for the remaining bits of the first byte. They hold the key's length in a record with the short (2-byte)
+/// header, and the type tag in a record with the long (4-byte) header.
 const LENGTH: u8 = 0x1f;
 const SHORT_KEY_MAX: usize = 31;
 const SHORT_VALUE_MAX: usize = 255;

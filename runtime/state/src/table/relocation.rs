@@ -1,12 +1,14 @@
-//! Moves blocks out of sparse allocator pages, with ordinary allocations only.
+//! Moves heap blocks out of sparsely used allocator pages. It needs only ordinary allocations, and no special allocator
+//! API.
 //!
 //! mimalloc serves each size class from one page until that page is full. A page that has received a copied block
-//! during a pass is therefore full or soon will be, so its other blocks need not move. Every other block is copied,
-//! which fills the holes of some pages and empties the rest. Copying all blocks would cost more and gain less, because
-//! it would open new holes in the pages that were just filled.
+//! during a pass is therefore full or soon will be, so the blocks in that page need not move. All remaining blocks are
+//! copied, which fills the holes in some pages and empties the other pages. Copying all blocks would cost more and gain
+//! less, because it would open new holes in the pages that were just filled.
 //!
-//! Addresses only decide whether a block is copied. The work that a step is charged does not depend on them, so
-//! simulations stay deterministic. With another allocator, relocation is harmless but may free less.
+//! A block's address determines only whether the block is copied. The work that is counted against a step's budget does
+//! not depend on addresses, so simulations stay deterministic. With another allocator, relocation is harmless but may
+//! free less memory.
 
 use std::sync::Arc;
 
@@ -121,7 +123,8 @@ fn page_size(block: usize) -> Option<usize> {
 ///
 /// mimalloc purges only when it allocates or frees a page, so an idle process would otherwise keep its free pages.
 pub fn purge_free_pages() {
-    // Each allocation purges at least a quarter of the allocator's arenas. The memory is never touched.
+    // Each of these allocations makes mimalloc purge at least a quarter of its arenas, so four allocations cover them
+    // all. The allocated memory is never touched.
     for _ in 0..4 {
         core::hint::black_box(Vec::<u8>::with_capacity(2 * SHARED_PAGE_BLOCK_MAX));
     }

@@ -1,11 +1,11 @@
 //! A segment holds up to 64 entries of a slot whose hashes share a prefix.
 //!
-//! The segment stores one byte of each hash, the tag, and a lookup compares eight tags at a time. On a match, an offset
-//! leads to the record in the segment's chunks. A lookup therefore has two cache misses, for the segment and the
-//! record, and a small entry needs no allocation of its own.
+//! For each entry, the segment stores one byte of the hash, called the tag, and the offset of the entry's record in the
+//! segment's chunks. A lookup compares eight tags at a time, and reads a record only if its tag matches. A lookup
+//! therefore has two cache misses, for the segment and the record, and a small entry needs no allocation of its own.
 //!
-//! A record that is removed, or that grows and is rewritten at the end, leaves a hole. When the holes add up to more
-//! than the contents of the last chunk, the segment is compacted by rewriting its records.
+//! A record leaves a hole when it is removed, or when it grows and is therefore rewritten after the last record. When
+//! the holes add up to more than the contents of the last chunk, the segment is compacted by rewriting its records.
 
 mod records;
 mod reshape;
@@ -35,8 +35,8 @@ struct Group {
     offsets: [u16; GROUP],
 }
 
-/// Up to 64 entries, indexed by hash tag. The fields are ordered as a lookup reads them. The first cache line ends with
-/// the pointer to the first chunk, so a lookup in a small segment needs only that line.
+/// Up to 64 entries, indexed by hash tag. The fields are declared in the order in which a lookup reads them. The first
+/// cache line ends with the pointer to the first chunk, so a lookup in a small segment needs only that line.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct Segment {
@@ -50,7 +50,8 @@ pub(super) struct Segment {
     first: Group,
     /// The records, with holes.
     chunks: Chunks,
-    /// The time of the next expiry check, which is never after the earliest deadline. It mirrors the segment's hint.
+    /// The time of the next expiry check, which is never after the earliest deadline. It equals the time of the
+    /// segment's entry in the expiry hints.
     pub(super) walk_at: u64,
     more: [Group; GROUPS_MORE],
     /// The large entries. Boxed because few segments have any.
@@ -111,8 +112,8 @@ impl Segment {
         }
     }
 
-    /// Returns the memory of the segment's allocations and its hint, in bytes. Half of the holes are subtracted,
-    /// because compaction is deferred but eviction must see the effect of each removal immediately.
+    /// Returns the memory of the segment's allocations and its hint, in bytes. Half the size of the holes is
+    /// subtracted, because compaction is deferred but eviction must see the effect of each removal immediately.
     pub(super) fn allocated(&self) -> usize {
         let large_entries = self.large_entries.as_ref().map_or(0, |large_entries| large_entries.allocated());
         let hint = if self.expiring == 0 { 0 } else { HINT_BYTES + size_of::<SegmentName>() };
@@ -297,7 +298,8 @@ impl Segment {
     }
 
     /// Tries to overwrite an entry's value and deadline in place, and returns whether it succeeded. The old value must
-    /// be unshared bytes with the same length and type tag, and either both or neither must have a deadline.
+    /// be unshared bytes with the same length and type tag, and it must have a deadline exactly if the new value has
+    /// one.
     #[inline]
     pub(super) fn overwrite(&mut self, at: usize, content: &Content<'_>, deadline: u64) -> bool {
         let Body::Bytes(value) = &content.body else { return false };
@@ -415,8 +417,8 @@ impl Segment {
         bits(self.expiring).map(|at| self.record(at).deadline()).min().unwrap_or(NEVER)
     }
 
-    /// Not inlined, because every lookup would then read `large_entries` speculatively and wait for a cache line that
-    /// is not prefetched.
+    /// Returns the large entry at index `place`. If this function were inlined, every lookup would read `large_entries`
+    /// speculatively and wait for a cache line that is not prefetched.
     #[inline(never)]
     fn large(&self, place: usize) -> &Large {
         self.large_entries.as_ref().expect("the record refers to a large entry").get(place)
@@ -428,7 +430,8 @@ const LINE: usize = 64;
 
 const LOW_BITS: u64 = 0x0101_0101_0101_0101;
 
-/// Returns the tag of a hash. It is the lowest byte, because the hashes in a segment share their leading bits.
+/// Returns the tag of a hash. The tag is the lowest byte, because the hashes in a segment share their leading bits, so
+/// those bits would not distinguish them.
 const fn tag(hash: u32) -> u8 {
     hash as u8
 }

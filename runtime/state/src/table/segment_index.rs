@@ -1,13 +1,15 @@
 //! The segment index: the list of segments from which random entries are drawn.
 //!
 //! A draw picks a random segment and a random position in it, and retries until the position holds an entry. Every
-//! entry then has the same probability. To limit the retries in a sparse table, segments are listed by level. For a
-//! segment on level `n`, only `2^n` positions can be picked, and more than a quarter of them hold an entry.
+//! entry then has the same probability. To limit the retries in a sparse table, segments are listed by level. A
+//! segment's level depends on its number of entries. For a segment on level `n`, a draw picks only among the first
+//! `2^n` positions, and more than a quarter of those positions hold an entry.
 
 use crate::slot::Slot;
 use machine::Rng;
 
-/// The address of a segment in its table. It is packed because the indexes and the hints each store one per segment.
+/// Identifies a segment within a table. The struct is packed to save memory, because each segment index and the expiry
+/// hints store one name per segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(2))]
 pub(super) struct SegmentName {
@@ -15,7 +17,7 @@ pub(super) struct SegmentName {
     pub(super) segment: u32,
 }
 
-/// A segment with this many entries is split before it takes another.
+/// The maximum number of entries in a segment. A full segment is split before another entry is added.
 pub(super) const SEGMENT_ENTRIES_MAX: usize = 64;
 
 /// The memory that one expiry hint uses, in bytes, assuming B-tree nodes that are two thirds full.
@@ -52,8 +54,8 @@ impl Listing {
         self.0 as usize >> LEVEL_BITS
     }
 
-    /// Whether a segment with `count` entries may keep this listing. The ranges of the levels overlap, so that a
-    /// segment does not change its level each time one entry is added and removed.
+    /// Whether a segment with `count` entries may keep this listing. The ranges of entry counts that the levels allow
+    /// overlap, so that a segment does not change its level each time one entry is added and removed.
     #[inline]
     pub(super) const fn suits(self, count: usize) -> bool {
         let places = 1 << self.level();
@@ -135,7 +137,7 @@ impl Names {
     fn swap_remove(&mut self, index: usize) -> Option<SegmentName> {
         self.len -= 1;
         let last = self.chunks[self.len / CHUNK_NAMES].pop()?;
-        // One empty chunk is kept, so that a list that shrinks and grows by one name does not allocate.
+        // One empty chunk is kept, so that repeatedly removing and adding one name does not allocate.
         self.chunks.truncate(self.len / CHUNK_NAMES + 1);
         (index < self.len).then(|| {
             self.chunks[index / CHUNK_NAMES][index % CHUNK_NAMES] = last;

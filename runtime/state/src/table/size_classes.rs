@@ -1,5 +1,6 @@
-//! A table's memory by size class of the allocator. A block that is freed in one class cannot be reused by another, so
-//! [compaction](super::compaction) estimates the wasted memory from how far each class has fallen below its peak.
+//! Tracks how much memory a table uses in each of the allocator's size classes. A block that is freed in one class
+//! cannot be reused for another class, so [compaction](super::compaction) estimates the wasted memory from how far each
+//! class has fallen below its peak.
 
 use super::relocation::SHARED_PAGE_BLOCK_MAX;
 
@@ -12,8 +13,8 @@ const STRUCTURE: usize = 0;
 /// The number of classes.
 pub(super) const CLASSES: usize = class_of(usize::MAX) + 1;
 
-/// Returns the class of a block. There are four classes between powers of two, and one for all blocks that have an
-/// allocator page to themselves.
+/// Returns the class of a block. There are four classes between powers of two, and one more class for all blocks that
+/// are so large that each has its own allocator page.
 const fn class_of(block: usize) -> usize {
     let last_byte = match block {
         ..=BLOCK_MIN => BLOCK_MIN,

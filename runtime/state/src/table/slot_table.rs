@@ -1,10 +1,10 @@
 //! The table of one slot. A directory maps the leading bits of a hash to a segment (extendible hashing: Fagin,
 //! Nievergelt, Pippenger, Strong 1979).
 //!
-//! The table grows by splitting one full segment, so no call moves more than 64 entries. Only two other things are ever
-//! copied. The directory is copied when it doubles; it takes four bytes for about thirty entries. Up to 64 segments are
-//! copied, without their records, when their vector grows. A small directory is stored inline, which saves a cache miss
-//! per lookup.
+//! The table grows by splitting one full segment, so no call moves more than 64 entries. Besides those entries, growth
+//! copies only two things. First, the directory is copied when it doubles; it needs only four bytes for about thirty
+//! entries. Second, when a vector of segments grows, its segments (at most 64) are copied, but their records are not. A
+//! small directory is stored inline, which saves a cache miss per lookup.
 
 use super::cache_line::prefetch_line;
 use super::relocation::Relocator;
@@ -24,8 +24,8 @@ const NEAR_DEPTH_MAX: u8 = 5;
 /// The number of segments per allocation.
 const CHUNK_SEGMENTS: usize = 64;
 
-/// Sibling segments are merged when they have at most this many entries together. It is half of the number at which
-/// they are split, so a slot of steady size neither splits nor merges segments.
+/// Sibling segments are merged when they have at most this many entries together. This is half the number of entries at
+/// which a segment is split, so a slot of steady size neither splits nor merges segments.
 const MERGED_ENTRIES_MAX: usize = SEGMENT_ENTRIES_MAX / 2;
 
 /// The entries of one slot. The fields that a lookup reads come first and share one cache line.
@@ -81,8 +81,9 @@ impl SlotTable {
         if index == 0 { &self.first } else { self.further(index as usize - 1) }
     }
 
-    /// Not inlined, because the vectors would then be read speculatively. They are in a cache line that a lookup in the
-    /// first segment does not otherwise touch.
+    /// Returns a segment that is stored in `near` or `far`. If this function were inlined, every lookup would read
+    /// those vectors speculatively. The vectors are in a cache line that a lookup in the first segment does not
+    /// otherwise touch.
     #[inline(never)]
     fn further(&self, index: usize) -> &Segment {
         match index / CHUNK_SEGMENTS {
@@ -171,7 +172,8 @@ impl SlotTable {
     #[inline]
     pub(super) fn sparse_sibling(&self, index: u32) -> Option<u32> {
         let segment = self.segment(index);
-        // Never merge at the maximum depth. Overflow segments are linked by index there, and a merge changes indexes.
+        // Never merge once the directory has reached its maximum depth. The table may then have overflow segments,
+        // which are linked by index, and a merge would change those indexes.
         if segment.len() > MERGED_ENTRIES_MAX / 2 || segment.depth == 0 || self.depth == DEPTH_MAX {
             return None;
         }
@@ -181,12 +183,13 @@ impl SlotTable {
             .then_some(other)
     }
 
-    /// Merges two siblings into `kept`, the lower index. The last segment takes the index `removed`. Returns how many
-    /// entries moved.
+    /// Merges the segment at index `removed` into its sibling at the lower index `kept`. The last segment is then moved
+    /// to the index `removed`. Returns how many entries moved.
     pub(super) fn merge(&mut self, kept: u32, removed: u32) -> usize {
         let before = self.structure() + self.segment(kept).allocated() + self.segment(removed).allocated();
         let mut sibling = self.pop().expect("a slot with siblings has two segments");
-        // `shrink_to_fit` would keep the block unless it shrinks by half.
+        // Copy the vector to release its spare capacity. With `shrink_to_fit`, the allocator would keep the same block
+        // unless the size had halved.
         let last = self.far.last_mut().unwrap_or(&mut self.near);
         if last.len() < last.capacity() {
             *last = moved(last, last.len());
@@ -208,7 +211,7 @@ impl SlotTable {
         cursor: &mut SegmentCursor,
         relocator: &mut Relocator,
     ) -> bool {
-        // Each vector of segments moves when the pass reaches its first segment.
+        // Relocate each vector of segments when the pass reaches the first segment in that vector.
         if index as usize % CHUNK_SEGMENTS == 1 && cursor.is_at_start() {
             match index as usize / CHUNK_SEGMENTS {
                 0 => relocator.vec(&mut self.near),
@@ -246,7 +249,7 @@ impl SlotTable {
         (hash & !rest, hash | rest)
     }
 
-    /// Removes the last segment, unless it is the first. The directory and the sums are not updated.
+    /// Removes the last segment, unless it is the only segment. The directory and the sums are not updated.
     pub(super) fn pop(&mut self) -> Option<Segment> {
         let Some(last) = self.far.last_mut() else {
             return self.near.pop();

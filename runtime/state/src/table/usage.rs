@@ -1,5 +1,6 @@
 //! The three bytes of usage data in each entry, on which eviction is based. They hold either the time of the last use
-//! or a frequency counter, as selected by [`Track`]. Storing both in full would not be worth the memory.
+//! or a frequency counter, as selected by [`Track`]. Storing both a precise time and a counter would not be worth the
+//! memory.
 //!
 //! The frequency counter is the same as in Redis ("LFU mode" in its documentation on eviction; Morris 1978). It grows
 //! logarithmically, saturates after about a million uses, and decreases by one for each idle minute.
@@ -27,7 +28,8 @@ const SECONDS: u32 = 0xff_ffff;
 /// The longest idle time that can be set, in seconds. A longer one would soon wrap around and look recent.
 const IDLE_MAX: u64 = SECONDS as u64 / 2;
 
-/// The encoded usage: either a second modulo 2^24 (194 days), or a minute modulo 2^16 and a counter.
+/// The encoded usage data. With `Track::Recency`, it is the second of the last use, modulo 2^24 (194 days). With
+/// `Track::Frequency`, it is the minute of the last use, modulo 2^16, together with a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage(u32);
 

@@ -1,8 +1,8 @@
 //! Incremental operations on a table: expiry, scanning and clearing. Each call handles one or a few segments.
 //!
-//! The table itself records the progress of expiry and clearing. A scan's cursor is a hash, below which all entries have
-//! been visited. An entry's hash never changes, so growth or removals between calls cannot make a scan miss or repeat
-//! an entry.
+//! The table itself records the progress of expiry and clearing. A scan's cursor is a hash value: all entries with a
+//! lower hash have been visited. An entry's hash never changes, so growth or removals between calls cannot make a scan
+//! miss or repeat an entry.
 
 use super::entry::{Entry, Object};
 use super::entry_location::EntryLocation;
@@ -19,7 +19,7 @@ use machine::WallTime;
 pub struct Expired {
     /// How many entries were removed.
     pub removed: usize,
-    /// Whether more entries may have expired already.
+    /// Whether the table may still contain expired entries.
     pub more: bool,
 }
 
@@ -74,8 +74,8 @@ impl Table {
         while let Some(segment) = index.map(|index| table.segment(index)) {
             (0..segment.len())
                 .filter(|at| !segment.record(*at).is_expired(now))
-                // The cursor points into the middle of a segment only after a merge. That is rare, so rehashing is
-                // fine.
+                // The cursor points into the middle of a segment only after a merge. Only then must the keys be hashed
+                // again to skip those already visited, and that is rare enough to be cheap.
                 .filter(|at| from == first || self.hash(segment.key(*at)) >= from)
                 .for_each(|at| visit(segment.entry(at, self.track, now)));
             index = segment.next.map(core::num::NonZeroU32::get);

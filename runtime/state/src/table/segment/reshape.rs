@@ -39,8 +39,8 @@ impl Segment {
         whole.len()
     }
 
-    /// Takes over the entries and the hash range of `sibling`. Neither segment may have a hint or a listing. Returns
-    /// the number of entries moved, which is the length of the smaller segment.
+    /// Takes over the entries and the hash range of `sibling`. Both segments must first be removed from the expiry
+    /// hints and the segment indexes. Returns the number of entries moved, which is the length of the smaller segment.
     pub(in crate::table) fn merge(&mut self, mut sibling: Self) -> usize {
         if sibling.len() > self.len() {
             core::mem::swap(self, &mut sibling);
