@@ -31,7 +31,7 @@ pub struct HttpConfig {
     /// Formats the events of `/live`.
     pub view: View,
     /// Other origins, such as `http://localhost:3000`, whose pages may change state, open WebSockets and read
-    /// responses. The server's own pages are always allowed to.
+    /// responses. The server's own pages may always do these things.
     pub origins: Vec<Box<str>>,
     /// The server's host names, in addition to `localhost` and IP addresses. Requests for other hosts are refused.
     pub host_names: Vec<Box<str>>,

@@ -3,8 +3,8 @@
 /// The headers of every response that a browser renders or executes. They forbid external resources, prevent framing
 /// (clickjacking), and keep this server's URLs out of `Referer` headers sent to other sites.
 ///
-/// The referrer policy is `same-origin` because with `no-referrer`, browsers submit forms with `Origin: null`, which
-/// looks like a cross-site request.
+/// The referrer policy is `same-origin` rather than `no-referrer`. With `no-referrer`, browsers would submit this
+/// server's own forms with `Origin: null`, and the server would refuse them as cross-site requests.
 pub(crate) const PAGE_HEADERS: &[(&str, &str)] = &[
     (
         "Content-Security-Policy",

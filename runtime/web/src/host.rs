@@ -1,16 +1,16 @@
 //! Checks the `Host` header to prevent DNS rebinding.
 //!
 //! Browsers isolate pages by host name. If an attacker's name resolves to 127.0.0.1, the attacker's page has the same
-//! origin as any server that listens there, and only the name in the request reveals the attack. The server therefore
-//! refuses unknown names before it does anything else.
+//! origin as any server that listens there, and only the `Host` header of the request reveals the attack. The server
+//! therefore refuses unknown names before it does anything else.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use wire::http::RequestHead;
 
-/// Returns whether a request is addressed to a server with these names.
+/// Returns whether a request is addressed to this server. `names` lists the server's configured host names.
 ///
-/// Clients other than browsers may also use any name without a dot, such as a container's service name. Such names
-/// belong to a local network, and the attack requires a browser.
+/// Clients other than browsers may also use any name without a dot, such as a container's service name. This is safe,
+/// because such names resolve only on a local network and DNS rebinding requires a browser.
 #[must_use]
 pub fn is_own_host(head: &RequestHead<'_>, names: &[Box<str>]) -> bool {
     is_own_name(head.host, names)
@@ -26,7 +26,7 @@ pub(crate) fn is_from_browser(head: &RequestHead<'_>) -> bool {
 }
 
 /// Accepts the configured names, `localhost` and its subdomains, and IP addresses. Also accepts a missing host, because
-/// browsers always send one.
+/// browsers always send one, so such a request cannot be a rebinding attack.
 fn is_own_name(host: Option<&str>, names: &[Box<str>]) -> bool {
     let name = host.map_or("", name_of);
     name.is_empty()
@@ -35,7 +35,8 @@ fn is_own_name(host: Option<&str>, names: &[Box<str>]) -> bool {
         || names.iter().any(|known| known.trim_end_matches('.').eq_ignore_ascii_case(name))
 }
 
-/// Returns the error message for a request to an unknown host, which names the option that allows the host.
+/// Returns the error message for a request to an unknown host. The message tells the user which option would allow that
+/// host.
 #[must_use]
 pub fn misdirected(host: Option<&str>) -> String {
     let name = host.map_or("", name_of);

@@ -1,8 +1,8 @@
 //! An HTTP/1.1 server for one core of a service, with routing, JSON, static files, server-sent events and WebSockets.
 //!
 //! The `wire` crate parses and serializes HTTP. This crate adds the connection handling: it keeps responses in request
-//! order and enforces limits and timeouts. Like a service, it receives events and requests I/O, so it runs unchanged in
-//! the simulator.
+//! order and enforces limits and timeouts. Like a service, the server only reacts to events and does all I/O through a
+//! context, so it runs unchanged in the simulator.
 //!
 //! A service owns one [`HttpServer`], forwards each connection event to the method of the same name, and responds to
 //! the requests that the server returns:
@@ -30,7 +30,8 @@
 //! }
 //! ```
 //!
-//! Every server has `/metrics`, `/healthz`, `/live` (the metrics of all cores as server-sent events), `/kit.css` and `/kit.js`.
+//! By default, a server provides `/metrics`, `/healthz`, `/live` (the metrics of all cores as server-sent events),
+//! `/kit.css` and `/kit.js`.
 //!
 //! Cross-site requests are refused for every route that is not marked [`Route::read_only`]. Requests for unknown host
 //! names are also refused (see [`HttpConfig::host_names`]).

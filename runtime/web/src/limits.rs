@@ -10,33 +10,35 @@ pub struct Limits {
     pub connections_max: usize,
     /// The size limits for request heads and body framing. Violations get status 414, 431 or 400.
     pub http: http::Limits,
-    /// The maximum number of pipelined requests per connection whose responses have not been sent. At the limit, the
-    /// server stops reading until a response is sent. A higher limit hides more latency from pipelining clients, and
-    /// costs memory for each pending request.
+    /// The maximum number of pipelined requests on one connection that may be waiting for their responses to be sent.
+    /// At the limit, the server stops reading until a response is sent. A higher limit hides more latency from
+    /// pipelining clients, and costs memory for each pending request.
     pub places_max: usize,
-    /// The maximum number of response bytes per connection that are buffered behind an unanswered request. At the
-    /// limit, the server stops reading.
+    /// The maximum number of response bytes that one connection buffers while an earlier request is still unanswered.
+    /// At the limit, the server stops reading.
     pub held_max: usize,
-    /// The timeout from the first byte of a request head to its last. It results in status 408.
+    /// The time allowed for receiving a request head, measured from its first byte to its last byte. A request that
+    /// takes longer gets status 408.
     pub head: Duration,
-    /// The timeout for a request body, which results in status 408. It is extended by a second for every `body_rate`
-    /// bytes received. It also limits the pause between two pieces of the body.
+    /// The time allowed for receiving a request body. A slower request gets status 408. The deadline is extended by one
+    /// second for every `body_rate` bytes received. This duration is also the longest allowed pause between two pieces
+    /// of the body.
     pub body: Duration,
     /// The minimum transfer rate of a request body, in bytes per second.
     pub body_rate: u64,
     /// How long a connection may be idle before its first or next request. It is then closed without a response.
     pub idle: Duration,
-    /// How long a client may make no progress in reading its output before the connection is reset. The timeout starts
-    /// after the estimated time that the client needs to read what it has already received, so a slow reader gets all
-    /// output.
+    /// How long a client may make no progress in reading its output before the connection is reset. The server
+    /// estimates how long the client needs to read the data that it has already received, and starts the timeout only
+    /// after that time. A slow reader therefore gets all its output.
     pub stall: Duration,
     /// The maximum size of a WebSocket message, in bytes. A longer message closes the socket with code 1009.
     pub message_max: usize,
     /// The heartbeat interval. An idle WebSocket is sent a ping, and an idle event stream an empty line. A client that
     /// has not answered a ping by the next heartbeat is disconnected.
     pub beat: Duration,
-    /// The number of consecutive events that a slow listener may miss. If it misses more, it is disconnected, and a
-    /// browser then reconnects automatically.
+    /// The number of consecutive events that a slow client of an event stream may miss. If the client misses more, it
+    /// is disconnected, and a browser then reconnects automatically.
     pub missed_max: u32,
     /// The minimum interval between two `/live` updates from one core.
     pub live: Duration,

@@ -4,8 +4,9 @@
 //! are not subject to this attack.
 //!
 //! Over plain HTTP to a non-local address, however, browsers omit those headers for links and images, and the linking
-//! page can also suppress `Referer`. In that case, a browser must send a `Referer` that names this server. As a result,
-//! a URL that changes state cannot be typed into the address bar there.
+//! page can also suppress `Referer`. If a browser sends neither `Origin` nor `Sec-Fetch-Site`, the server therefore
+//! requires a `Referer` that names this server. As a result, on such an address, a URL that changes state is refused
+//! when it is typed into the address bar.
 
 use crate::host::is_from_browser;
 use wire::http::RequestHead;

@@ -8,8 +8,9 @@ use serde::Deserialize;
 use std::borrow::Cow;
 use wire::http::RequestHead;
 
-/// Identifies a request that is to be answered. Any core of the process that received the request can answer it. Another node must
-/// send its result back to that process: a response issued on another node is dropped, and an error is logged.
+/// Identifies a request that is to be answered. Any core of the process that received the request can answer it. If
+/// another node computes the result, that node must send the result back to this process. A response issued on another
+/// node is dropped, and an error is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RequestId {
     pub(crate) conn: ConnId,
@@ -87,7 +88,7 @@ impl RequestId {
 pub struct Request<'i, R> {
     /// The id to respond with. Every request must be answered, or its connection waits forever.
     pub id: RequestId,
-    /// The value of the matching route.
+    /// The value that the service assigned to the matching route.
     pub to: R,
     /// The method, target and headers.
     pub head: RequestHead<'i>,

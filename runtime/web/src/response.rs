@@ -82,8 +82,8 @@ impl<'a> Response<'a> {
     }
 
     /// Checks that this response can be sent. The server sends status 500 in place of an invalid response, and logs the
-    /// error. Call this first if a header contains a client's input and the client should get another status, such as
-    /// 400.
+    /// error. If a header contains input from the client, call this method before responding, so that invalid input can
+    /// be answered with a more suitable status, such as 400.
     ///
     /// # Errors
     /// Fails if the status does not have three digits or a header name is not a token. Also fails if the media type or

@@ -13,8 +13,8 @@ pub const PARAMETERS_MAX: usize = 4;
 /// How a route receives request bodies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyRule {
-    /// The body is buffered and delivered whole. A body over this many bytes gets status 413. Each connection that
-    /// sends a body may use this much memory.
+    /// The body is buffered and delivered whole. A request whose body exceeds this many bytes gets status 413. Each
+    /// connection that sends a body may use this much memory.
     Whole(usize),
     /// The body is delivered in parts as it arrives, up to this many bytes in total.
     Parts(u64),

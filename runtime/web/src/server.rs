@@ -39,9 +39,10 @@ pub(crate) const LIVE: TimerId = TimerId(u64::MAX);
 /// A service forwards each event to the method of the same name. If the service has other connections too, it can use
 /// [`owns`](Self::owns) to distinguish them.
 ///
-/// Methods that write to a client work on every core of the process. A call on a core that did not accept the
-/// connection is forwarded to the accepting core, in order with the service's messages. Flow control
-/// ([`has_room`](Self::has_room), [`pause`](Self::pause)) and [`ended`](Self::ended) work only on the accepting core.
+/// Methods that write to a client work on every core of the process. If such a method is called on a core that did not
+/// accept the connection, the call is forwarded to the accepting core. Forwarded calls stay in order with the service's
+/// own messages. Flow control ([`has_room`](Self::has_room), [`pause`](Self::pause)) and [`ended`](Self::ended) work
+/// only on the accepting core.
 #[derive(Debug)]
 pub struct HttpServer<R: 'static> {
     pub(crate) config: HttpConfig,
@@ -63,7 +64,8 @@ pub struct HttpServer<R: 'static> {
     is_shutting_down: bool,
 }
 
-/// The end of a WebSocket or a streamed request body. The service should release its state for it.
+/// Reports that a WebSocket or a streamed request body has ended. The service should release any state that it keeps
+/// for that socket or request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// A WebSocket has closed.
@@ -125,8 +127,9 @@ impl<R: Copy> HttpServer<R> {
         (self.guard.tokens, self.guard.is_open) = (tokens, is_open);
     }
 
-    /// Refuses requests from other users of this machine while no tokens are configured, except on routes for which
-    /// `but_for` returns true. Use this in a server that runs clients' programs as its own user.
+    /// Refuses requests from other users of this machine, except on routes for which `but_for` returns true. This
+    /// applies only while no tokens are configured. Use it in a server that runs programs from clients under the
+    /// server's own user account.
     pub fn refuse_other_users(&mut self, but_for: fn(R) -> bool) {
         self.guard.is_for_others = but_for;
     }
@@ -190,7 +193,8 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Handles a connection that can accept more output. Returns whether the connection belongs to this server.
+    /// Handles the event that a connection can accept more output. Returns whether the connection belongs to this
+    /// server.
     pub fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
         let Some(session) = self.sessions.take(conn) else { return false };
         self.finish_event(session, cx);
@@ -293,7 +297,8 @@ impl<R: Copy> HttpServer<R> {
         into.gauge("web_listeners", "clients connected to event streams", self.live.listeners() as i64);
     }
 
-    /// Handles a connection's timer. Timers are postponed lazily, so the actual deadline may not have passed yet.
+    /// Handles a connection's timer. The timer is not reset when the connection's deadline moves later, so the actual
+    /// deadline may not have passed yet.
     fn on_deadline(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         session.armed = None;
         let conn = session.conn;

@@ -1,7 +1,9 @@
-//! Authentication by token. A server that runs programs and has no tokens can instead check the client's local user.
+//! Authentication by token. A server that runs clients' programs and has no tokens configured can instead check which
+//! local user the client runs as.
 //!
 //! Credentials are checked as soon as the head is parsed, so the body of an unauthenticated request is never buffered.
-//! Programs send `Bearer TOKEN`. A browser prompts its user for a password (RFC 7617), which is the token.
+//! Clients other than browsers send `Bearer TOKEN`. A browser prompts its user for a password (RFC 7617), and the user
+//! enters the token as the password.
 
 use core::fmt;
 use machine::User;
@@ -12,7 +14,7 @@ use wire::http::RequestHead;
 pub(crate) const TOKEN_REQUIRED: &str =
     "a token from --auth-file is required: send Authorization: Bearer TOKEN";
 
-/// The error message for another local user, when only the server's own user is allowed.
+/// The error message for a request from another local user, sent when only the user who runs the server is allowed.
 pub(crate) const OTHER_USER: &str = "without --auth-file only the user who runs this program may send requests, \
      because they run programs as that user; add --insecure-open to allow all users";
 
@@ -21,7 +23,7 @@ pub const BASIC: (&str, &str) =
     ("WWW-Authenticate", "Basic realm=\"a token as password\", charset=\"UTF-8\"");
 
 /// Returns the `WWW-Authenticate` headers for a request. Browsers prompt for credentials only if `Basic` is offered,
-/// whereas programs expect `Bearer`.
+/// whereas other clients expect `Bearer`.
 pub(crate) fn challenges(head: &RequestHead<'_>) -> &'static [(&'static str, &'static str)] {
     const BEARER: (&str, &str) = ("WWW-Authenticate", "Bearer");
     let is_browser = head.fields.get("user-agent").is_some_and(|agent| agent.starts_with(b"Mozilla/"));
@@ -114,7 +116,7 @@ mod tests {
         };
         check("Bearer secret", true);
         check("bearer  other ", true);
-        // ann:secret, :other, secret:ann, secret
+        // The four base64 values below encode `ann:secret`, `:other`, `secret:ann` and `secret`, in that order.
         check("Basic YW5uOnNlY3JldA==", true);
         check("basic Om90aGVy", true);
         for wrong in ["", "secret", "Bearer", "Bearer ", "Bearer secre", "Bearer secrets", "Basic secret"] {

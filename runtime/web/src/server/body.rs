@@ -1,4 +1,4 @@
-//! Request bodies: delivered whole, in parts, or skipped.
+//! Reads request bodies. A body is delivered whole, delivered in parts, or skipped.
 //!
 //! A body that is delivered whole is not copied, because its request stays in the input buffer until it is complete.
 //! The head is therefore parsed twice: once to find the body's length, and once to deliver the request.
@@ -15,7 +15,8 @@ use std::borrow::Cow;
 use wire::Outcome;
 use wire::http::{Body, Framing, Limits, RequestHead};
 
-/// The longest body that is skipped to keep the connection open. After a longer body, the connection is closed.
+/// The longest unwanted body, in bytes, that the server reads and discards in order to keep the connection open. If the
+/// body is longer, the server closes the connection instead.
 const SKIP_MAX: u64 = BODY_MAX as u64;
 
 /// The maximum ratio of a chunked body's encoded size to its payload. A body with more overhead gets status 413.
@@ -157,7 +158,7 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Skips a request's body, and returns the id to respond with. If the body is long or the client may never send it,
-    /// the returned id closes the connection after the response.
+    /// the returned id is marked so that the connection closes after the response.
     pub(crate) fn skip_body<'i>(
         &self,
         session: &mut Session,

@@ -1,7 +1,8 @@
-//! Forwards method calls for a connection that another core owns. The arguments are copied, and the call runs on that
-//! core's server.
+//! Forwards a method call to the core that owns the connection. The arguments are copied, and the call runs on the
+//! owning core's server.
 //!
-//! Connection ids are unique within a process and a request id also names its node, so a call can reach only its own client.
+//! Connection ids are unique within a process and a request id also names its node, so a forwarded call can never reach
+//! the wrong client.
 
 use crate::request::RequestId;
 use crate::response::{Response, ResponseBody};
@@ -11,7 +12,7 @@ use core::fmt;
 use machine::forward::ForwardedCall;
 use machine::{Blob, ConnId, Context};
 
-/// A call of a method of [`HttpServer`], with arguments that it owns.
+/// A call to an [`HttpServer`] method, with owned copies of the arguments.
 pub(crate) enum Call {
     Respond(RequestId, OwnedResponse),
     Refuse(RequestId, u16, String),
@@ -113,7 +114,8 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Runs the call from another core that the current timer event carries. Returns whether there was one.
+    /// If the current timer event carries a call that another core forwarded, runs that call. Returns whether there was
+    /// such a call.
     pub(crate) fn run_forwarded_call(&mut self, cx: &mut impl Context) -> bool {
         let Some(forwarded) = cx.take_forwarded_call(&|conn| self.owns(conn)) else { return false };
         let conn = forwarded.conn;

@@ -1,7 +1,8 @@
-//! Server-sent events by topic, and the `/metrics` and `/live` routes, which collect metrics only on demand.
+//! Publishes server-sent events by topic, and serves `/metrics` and `/live`. Metrics are collected only when a client
+//! needs them.
 //!
-//! Events are not queued for slow listeners. A listener whose output buffer is full misses the event, and is
-//! disconnected if it misses too many in a row.
+//! A *listener* is a client that receives an event stream. Events are not queued for slow listeners. A listener whose
+//! output buffer is full misses the event, and is disconnected if it misses too many in a row.
 
 use crate::request::RequestId;
 use crate::response::Response;
@@ -12,7 +13,7 @@ use machine::{ConnId, Context, Instant, Metrics, Ticket};
 use std::collections::BTreeMap;
 use wire::http::chunk;
 
-/// The topic of the metrics at `/live`. A service's own topics must be lower.
+/// The topic of the metrics at `/live`. A service must use lower numbers for its own topics.
 pub const GAUGES: u16 = u16::MAX;
 
 /// How long a browser waits before it reconnects, in milliseconds.
@@ -25,7 +26,8 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     topics: BTreeMap<u16, Vec<ConnId>>,
-    /// Requests that arrived during a collection. They wait for the next one, so that they never get stale values.
+    /// Requests that arrived during a collection. They wait for the next collection, so that they never get stale
+    /// values.
     next: Vec<RequestId>,
     /// Requests that the collection in progress will answer.
     current: Vec<RequestId>,

@@ -1,7 +1,7 @@
 //! The state of one connection: what is being read, the order of its responses, and its deadlines.
 //!
-//! Resetting a timer for each request would cost more than the request itself. A timer is therefore left in place, and
-//! the actual deadline is recomputed when it expires.
+//! Resetting a timer for each request would cost more than the request itself. The timer is therefore not reset. When
+//! it fires, the server recomputes the actual deadline.
 
 use crate::limits::Limits;
 use crate::request::{REQUESTS_MAX, RequestId, ResponseForm};
@@ -68,9 +68,10 @@ pub(crate) struct Session {
     /// expires.
     pub(crate) received: u64,
     pub(crate) received_at: Instant,
-    /// The start of the idle timeout: the time of the last completed response, or of the accept.
+    /// The start of the idle timeout. This is when the last response was completed or, before the first response, when
+    /// the connection was accepted.
     pub(crate) idle_since: Instant,
-    /// The start of the stall timeout, while the output buffer is full.
+    /// The start of the stall timeout. It is set only while the output buffer is full.
     pub(crate) stalled: Option<Instant>,
     /// Estimates how long the client needs to read its output.
     pub(crate) read_estimate: Reader,

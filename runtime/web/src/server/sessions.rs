@@ -1,9 +1,11 @@
-//! The session table of a core. A session is taken out of the table while one of its events is handled.
+//! The session table of a core. While the server handles an event for a session, it temporarily removes that session
+//! from the table.
 
 use crate::server::session::Session;
 use machine::ConnId;
 
-/// Sessions by [`ConnId::index`], which is small and is reused.
+/// The sessions, in a vector indexed by [`ConnId::index`]. Those indexes are small and are reused, so the vector stays
+/// short.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     slots: Vec<Option<Box<Session>>>,
@@ -11,8 +13,8 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Makes room for a new session. The session counts as taken out, so the caller must pass it to
-    /// [`put_back`](Self::put_back) or [`forget`](Self::forget).
+    /// Reserves and counts a place for a new session, but does not store the session. As after [`take`](Self::take),
+    /// the caller must pass the session to [`put_back`](Self::put_back) or [`forget`](Self::forget).
     pub(crate) fn add(&mut self, conn: ConnId) {
         if self.slots.len() <= conn.index() {
             self.slots.resize_with(conn.index() + 1, || None);
@@ -20,7 +22,8 @@ impl Sessions {
         self.count += 1;
     }
 
-    /// Takes a session out. The caller must pass it to [`put_back`](Self::put_back) or [`forget`](Self::forget).
+    /// Temporarily removes a session from the table. The caller must pass it to [`put_back`](Self::put_back) or
+    /// [`forget`](Self::forget).
     pub(crate) fn take(&mut self, conn: ConnId) -> Option<Box<Session>> {
         let slot = self.slots.get_mut(conn.index())?;
         slot.take_if(|session| session.conn == conn)
@@ -31,7 +34,7 @@ impl Sessions {
         self.slots[index] = Some(session);
     }
 
-    /// Drops a session that was taken out.
+    /// Drops a session that the caller holds after [`add`](Self::add) or [`take`](Self::take).
     pub(crate) fn forget(&mut self, session: Box<Session>) {
         drop(session);
         self.count -= 1;

@@ -76,8 +76,8 @@ impl<R: Copy> HttpServer<R> {
         is_granted
     }
 
-    /// Sends a text message on a WebSocket. Returns false if there is no such socket, or if its output buffer is full,
-    /// in which case the connection is reset.
+    /// Sends a text message on a WebSocket. Returns false if there is no such socket. If the socket's output buffer is
+    /// full, resets the connection and returns false.
     ///
     /// On a core that did not accept the connection, the message is forwarded and the result is always true.
     pub fn send_text(&mut self, conn: ConnId, text: &str, cx: &mut impl Context) -> bool {

@@ -239,7 +239,8 @@ impl<R: Copy> HttpServer<R> {
     ) {
         let fields = [("ETag", asset.tag()), ("Cache-Control", "no-cache")];
         let response = match is_cached {
-            // Passing the media type causes the security headers to be added, which browsers apply to their cached copy.
+            // A 304 has no body, but passing the media type adds the security headers. Browsers apply those headers to
+            // their cached copy.
             true => Response::new(304, asset.media, b""),
             false => Response::new(200, asset.media, asset.bytes),
         };
@@ -270,7 +271,8 @@ impl<R: Copy> HttpServer<R> {
         let mut head = HeadWriter::response(&mut self.buffer, Version::Http11, response.status, "");
         head.known("Date", date);
         for (name, value) in response.headers() {
-            // The response was checked, so only a framing header can be refused. The server writes its own below.
+            // The response has passed `check`, so `field` can fail only for a framing header. Dropping that header is
+            // correct, because the server writes its own framing below.
             let _ = head.field(name, value);
         }
         if let Some(origin) = usize::from(id.form.origin).checked_sub(1) {

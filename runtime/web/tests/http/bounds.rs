@@ -1,4 +1,4 @@
-//! Checks invariants that must hold however the input is split and however clients behave: requests are delivered
+//! Checks invariants that must hold no matter how the input is split or how clients behave: requests are delivered
 //! complete and in order, buffers stay bounded, and ended connections leave no state.
 
 use crate::test_context::{Ended, TestContext};
@@ -160,7 +160,7 @@ fn responses_keep_the_order_of_requests() {
     }
 }
 
-/// Answers a deferred request with its rank among all deferred requests.
+/// Answers a deferred request. The body gives the request's position among all deferred requests, in arrival order.
 fn answer_later(fixture: &mut Fixture, index: usize) {
     let id = fixture.later[index];
     let earlier = fixture.later.iter().filter(|other| other.to_bits().1 < id.to_bits().1).count();

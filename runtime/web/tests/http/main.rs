@@ -1,5 +1,6 @@
 //! Tests the HTTP server with readable transcripts of client sessions. Each transcript runs in simulation over many
-//! seeds, with and without faults, and against a real process, which is this binary with the argument `serve`.
+//! seeds, with and without faults, and also against a real process. That process is this test binary, started with the
+//! argument `serve`.
 #![allow(
     clippy::disallowed_methods,
     reason = "the tests start a process and wait in real time; the services do not"

@@ -20,7 +20,8 @@ fn get(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n")
 }
 
-/// The bytes that one client sends, and the texts that it must receive in order. Only tags contain `<`.
+/// The bytes that one client sends, and the texts that it must receive in order. Each client uses unique tags such as
+/// `<json-4>`, and no other text contains `<`.
 struct Exchange {
     request: Vec<u8>,
     expected: Vec<String>,

@@ -1,4 +1,5 @@
-//! A service that receives requests on one core and answers them on the next. Every answer repeats its request's tag.
+//! A service that receives requests on one core and answers them on the next. Every response repeats the tag from its
+//! request's path.
 
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, Input, NodeId, Opened, Peer, Service, TimerId,

@@ -1,4 +1,4 @@
-//! A context with one connection that only records the server's requests.
+//! A test context for a single connection. It performs no I/O and only records the calls that the server makes.
 
 use machine::{
     Address, Blob, ChildId, Command, ConnId, CoreId, Dial, Instant, ListenerId, LogPosition, Now, Peer, Seed,
